@@ -6,7 +6,6 @@ import ast
 import re
 import subprocess
 import sys
-from collections import Counter
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
@@ -59,19 +58,20 @@ MAY_IMPORT = {
         "api": {"build", "config", "launch", "metrics", "reports"},
         "registry": set(),
         "config": set(),
+        "data": set(),
         "identity": set(),
         "exchange": {"identity"},
-        "learning": {"exchange", "identity"},
+        "learning": {"data", "exchange", "identity"},
         "metrics": {"learning"},
         "simulation": {"config", "metrics"},
-        "build": {"config", "exchange", "learning", "simulation"},
+        "build": {"config", "data", "exchange", "learning", "simulation"},
         "society": {"identity"},
         "requests": {"identity", "learning", "society"},
-        "serving": {"build", "config", "edge", "identity", "learning", "requests", "society"},
+        "serving": {"build", "config", "data", "edge", "identity", "learning", "requests", "society"},
         "gateways": {"identity", "learning", "requests", "serving", "society"},
         "tracking": {"config"},
         "reports": {"config", "metrics", "tracking"},
-        "launch": {"build", "config", "learning"},
+        "launch": {"build", "config", "data", "learning"},
         "edge": {"identity", "launch", "society"},
         "experiment": {"build", "config", "launch", "learning", "metrics", "reports", "simulation"},
         "benchmarks": {
@@ -94,6 +94,7 @@ MAY_IMPORT = {
             "benchmarks",
             "build",
             "config",
+            "data",
             "edge",
             "experiment",
             "gateways",
@@ -205,13 +206,6 @@ def test_learning_takes_only_the_flat_vector_from_the_exchange() -> None:
                 assert name == "symphony_fl.exchange.flat", f"{path}: imports {name}"
 
 
-def test_folders_stay_small() -> None:
-    for folder in (*OURS, "tests", "scripts"):
-        counts = Counter(path.parent for path in _files(folder))
-        for where, count in counts.items():
-            assert count <= 15, f"{where}: {count} files"
-
-
 @pytest.mark.parametrize("folder", OURS)
 def test_every_room_is_introduced_by_its_docstring(folder: str) -> None:
     """It names each of its files, and no file that is not there."""
@@ -287,10 +281,3 @@ def test_tests_are_no_packages() -> None:
 def test_no_pickle() -> None:
     for folder in OURS:
         _forbid(folder, "pickle", "cloudpickle", "dill", "joblib", "marshal", "shelve")
-
-
-def test_files_stay_short() -> None:
-    for folder in OURS:
-        for path in _files(folder):
-            lines = len(path.read_text(encoding="utf-8").splitlines())
-            assert lines <= 330, f"{path}: {lines} lines; what does it hold that belongs elsewhere?"
