@@ -29,7 +29,7 @@ from symphony_fl.build.asynchrony import last_round
 from symphony_fl.build.centralized import TRAINER, is_centralized
 from symphony_fl.build.checks import check_recipe
 from symphony_fl.config.options import Recipe
-from symphony_fl.config.recipe import RecipeError, load_recipe
+from symphony_fl.config.recipe import RecipeError, check_run_folder, load_recipe
 from symphony_fl.launch.runtime import FLOWER
 from symphony_fl.launch.watchdog import die_with_launcher
 from symphony_fl.metrics.history import History
@@ -229,6 +229,5 @@ def claimed(run: Run) -> Iterator[None]:
     ):
         if not path.exists():
             write_atomically(path, run.recipe.to_json().encode())
-        elif path.read_text() != run.recipe.to_json():
-            raise RecipeError(f"run-dir = {str(run.folder)!r}: holds a run of another recipe")
+        check_run_folder(run.recipe, run.folder)
         yield

@@ -71,7 +71,7 @@ class RolloutAgent(BaseAgent):
     def _terms(self, run: str) -> Session:
         recipe, layout = self.recipe, self.policy.layout
         return Session(
-            run=hashlib.sha256(f"{run}\0{recipe.digest}".encode()).digest()[:16],
+            run=hashlib.sha256(f"{run}\0{recipe.identity}".encode()).digest()[:16],
             base=self.policy.base.digest,
             layout=layout.digest,
             kind="values" if recipe.centralized.send == "weights" else "difference",

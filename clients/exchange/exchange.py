@@ -99,7 +99,7 @@ class Exchange:
         self.restore(arrays)
         self.bounds = Bounds(recipe, initial, self.rule.kind)
         self.session = Session(
-            run=hashlib.sha256(f"{run}\0{recipe.digest}".encode()).digest()[:16],
+            run=hashlib.sha256(f"{run}\0{recipe.identity}".encode()).digest()[:16],
             base=base,
             layout=layout.digest,
             kind=self.rule.kind,

@@ -5,6 +5,7 @@ checks.py            refuses, before a run starts, what does not fit together or
                      tasks that cannot be asked; learning_checks.py: memory, self-play and shared reward that would
                      have nothing to act on
 learners.py          policy, memory, sampler, learner, shared reward of an agent
+local_data.py        a device's own data and reward functions in place of the recipe's
 samplers.py          the tasks it trains on, where they are given
 feedback.py          what an agent learns from feedback; feedback_checks.py: what it cannot
 asynchrony.py        `async_gossip`: how far rounds reach; centralized.py: one trainer and its workers

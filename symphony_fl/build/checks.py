@@ -17,6 +17,7 @@ from symphony_fl.build.components import (
 from symphony_fl.build.feedback_checks import check_feedback
 from symphony_fl.build.generalization import check_generalization
 from symphony_fl.build.learning_checks import check_memory, check_reward, check_selfplay
+from symphony_fl.build.local_data import localize_recipe
 from symphony_fl.build.task_checks import check_rows, check_tasks
 from symphony_fl.config.exchange import (
     AverageOptions,
@@ -51,17 +52,20 @@ from symphony_fl.registry import RegistryError
 _ANY_LAYOUT = Layout(names=("any",), shapes=((1 << 20,),))  # to check what does not depend on the model
 
 
-def check_recipe(recipe: Recipe) -> Recipe:
+def check_recipe(recipe: Recipe, *, local: bool = True) -> Recipe:
     """The recipe itself, once everything it names exists and fits together. Loads no model.
+
+    With `local=False` the agents run on other machines: data, reward code, model and adapter need not be here.
 
     Raises
     ------
     RecipeError
         Names the field, its value and what is allowed.
     """
-    check_rows(recipe)
+    check_rows(localize_recipe(recipe))
+    tasks = recipe.tasks if local else recipe.tasks.model_copy(update={"sources": []})
     try:
-        install_sources(recipe)
+        install_sources(recipe.model_copy(update={"tasks": tasks}))
     except SkillError as error:
         named = str(error).partition(":")[0]
         raise LocalRecipeError(str(error), f"{named}: cannot be used here") from None
@@ -80,7 +84,7 @@ def check_recipe(recipe: Recipe) -> Recipe:
     check_memory(recipe)
     check_selfplay(recipe)
     _check_learner(recipe)
-    _check_adapter(recipe)
+    _check_adapter(recipe, local)
     check_reward(recipe)
     check_feedback(recipe)
     _check_defence(recipe)
@@ -96,9 +100,10 @@ def check_recipe(recipe: Recipe) -> Recipe:
             _check_graph(recipe, recipe_topology(recipe))
         recipe_rule(recipe, size=1, agent=0)
         recipe_selection(recipe, _ANY_LAYOUT, recipe_density(recipe, _ANY_LAYOUT.size))
-        check_model(recipe.model.name, recipe.model.quantization)
-        check_tasks(recipe)
-        check_generalization(recipe)
+        if local:
+            check_model(recipe.model.name, recipe.model.quantization)
+            check_tasks(recipe)
+            check_generalization(recipe)
     except (TopologyError, MergeError, DensityError, SelectionError) as error:
         raise RecipeError(str(error)) from None
     except RegistryError as error:
@@ -200,7 +205,7 @@ def _check_learner(recipe: Recipe) -> None:
             )
 
 
-def _check_adapter(recipe: Recipe) -> None:
+def _check_adapter(recipe: Recipe, local: bool) -> None:
     """Some model can have the adapter."""
     options = recipe.adapter
     try:
@@ -213,7 +218,9 @@ def _check_adapter(recipe: Recipe) -> None:
         raise RecipeError(
             "adapter.start: must be empty where agents have several ranks, or kind is not 'lora'"
         )
-    if not options.start.startswith(("/", "~")) or not adapters_in(Path(options.start).expanduser()):
+    if not options.start.startswith(("/", "~")) or (
+        local and not adapters_in(Path(options.start).expanduser())
+    ):
         raise LocalRecipeError(
             f"adapter.start = {options.start!r}: must be a path from / or ~ on to an adapter or a finished run",
             "adapter.start: cannot be used here",

@@ -81,12 +81,10 @@ def options(
 
 def _resolved(name: str, settings: Sequence[str]) -> str:
     """The recipe as YAML that gives the same recipe again; its digest as a comment."""
-    import yaml
-
-    from symphony_fl.config.recipe import load_recipe
+    from symphony_fl.config.recipe import dump_yaml, load_recipe
 
     recipe = load_recipe(name, settings)
-    text = yaml.safe_dump(recipe.model_dump(), sort_keys=False, allow_unicode=True, width=100)
+    text = dump_yaml(recipe.model_dump())
     return f"# digest {recipe.digest}\n{text}"
 
 

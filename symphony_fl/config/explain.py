@@ -11,7 +11,7 @@ from pydantic.fields import FieldInfo
 
 from symphony_fl import registry
 from symphony_fl.config.layers import WANTED, chosen, is_section
-from symphony_fl.config.option import ComponentOptions, Options
+from symphony_fl.config.option import ComponentOptions, Options, get_options
 
 SHOWN = 80  # characters of a value
 
@@ -61,7 +61,7 @@ def idle_option(
     together with the strategy or after it counts.
     """
     for values in reversed(layers):
-        if values.keys() >= schema.model_fields.keys():
+        if values.keys() >= get_options(schema).keys():
             return None  # the resolved recipe of an earlier run: it says everything
         for section in strategy.unread:
             if section in values:
@@ -104,7 +104,7 @@ def _unknown_key(where: str, key: str, section: type[Options], schema: type[Opti
     if "." in key and where in option_paths(schema):  # as on the command line
         nested = where.replace(".", ": {") + ": ..." + "}" * where.count(".")
         return f"unknown key {shown(where)}; in a file write {nested}"
-    known = [name for name in section.model_fields if name != "name" or not _is_component(section)]
+    known = [name for name in get_options(section) if name != "name" or not _is_component(section)]
     if not _is_component(section):
         paths = [] if difflib.get_close_matches(key, known, n=1) else option_paths(schema)
         last = {path.rpartition(".")[2]: path for path in reversed(paths)}
@@ -130,7 +130,7 @@ def _unknown_key(where: str, key: str, section: type[Options], schema: type[Opti
 def option_paths(schema: type[Options], prefix: str = "") -> list[str]:
     """Every key of a recipe, those of all components included, once each."""
     found: list[str] = []
-    for name, field in schema.model_fields.items():
+    for name, field in get_options(schema).items():
         path, mark = f"{prefix}{name}", chosen(field)
         if mark is not None:
             found.append(path)

@@ -6,12 +6,14 @@ from typing import Literal
 
 from symphony_fl import registry
 from symphony_fl.config.option import ComponentOptions, Options, option
+from symphony_fl.config.rows import RowsOptions as RowsOptions
 
 
 class ModelOptions(Options):
     """The base model: frozen, the same on every agent."""
 
     name: str = option("tiny", "tiny, smollm2, a Hugging Face causal LM, or a folder that holds one")
+    revision: str = option("", "branch, tag or commit of a Hugging Face model; empty: its default")
     quantization: Literal["none", "nf4"] = option(
         "none", "nf4 loads the base model in 4 bit through bitsandbytes"
     )
@@ -77,6 +79,13 @@ class GRPOOptions(LearnerOptions):
         "how tokens of older weights count: clipped, as PPO does; truncated at ratio_cap; none, as if they were new",
     )
     ratio_cap: float = option(2.0, "most that a ratio weighs (ratio=truncated)", low=1, high=100)
+    supervised: int = option(
+        0, "rows per step whose answers are supervised targets (eq. 7); needs tasks.rows with answers", low=0
+    )
+    supervised_weight: float = option(1.0, "weight of the supervised loss", above=0, high=100)
+    schedule: Literal["constant", "linear"] = option(
+        "constant", "learning rate schedule; linear decays towards 0 over the rounds"
+    )
 
 
 class TRLOptions(LearnerOptions):
@@ -86,27 +95,6 @@ class TRLOptions(LearnerOptions):
 
 
 registry.add("learners", (GRPOOptions, TRLOptions))
-
-
-class RowsOptions(Options):
-    """A skill of your own rows, each with a prompt and an answer; its name goes into `tasks.skills`."""
-
-    name: str = option("", "the skill's name")
-    source: str = option(
-        "",
-        "a .jsonl, .json or .parquet file, whose path starts beside the recipe; a folder, from / or ~ on; or a hub "
-        "dataset owner/name",
-    )
-    split: str = option("train", "split of a folder or hub dataset")
-    metric: Literal["exact", "numeric", "f1", "contains", "math", "python"] = option(
-        "exact", "how a completion is compared with the answer"
-    )
-    prompt: str = option("prompt", "field that holds the prompt")
-    answer: str = option("answer", "field that holds the answer")
-    max_new_tokens: int = option(16, "longest right answer, in tokens", low=1, high=32768)
-    stop: list[str] = option(
-        [], "strings that end an answer; without them the end of its line, where the metric reads one line"
-    )
 
 
 class TaskOptions(Options):
@@ -237,6 +225,12 @@ class CellsOptions(SelfPlayOptions):
     relabel: bool = option(
         False,
         "a task of another difficulty than was asked for counts as one of that difficulty, not as invalid",
+    )
+    agreement: float = option(
+        0.5,
+        "share of the solver's samples that must give a proposal's target answer (tasks.rows)",
+        above=0,
+        high=1,
     )
 
 

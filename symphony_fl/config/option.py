@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, ClassVar
 
 from pydantic import BaseModel, ConfigDict, Field, GetCoreSchemaHandler, GetJsonSchemaHandler, ValidationInfo
+from pydantic.fields import FieldInfo
 from pydantic.json_schema import JsonSchemaValue
 from pydantic_core import CoreSchema, PydanticCustomError, core_schema
 
@@ -24,6 +25,11 @@ class Options(BaseModel):
     """A section of a recipe. Exactly its fields, exactly their types, nothing infinite, nothing changed afterwards."""
 
     model_config = ConfigDict(extra="forbid", frozen=True, strict=True, allow_inf_nan=False, defer_build=True)
+
+
+def get_options(schema: type[Options]) -> dict[str, FieldInfo]:
+    """Return the fields of a section that a user can set."""
+    return {name: field for name, field in schema.model_fields.items() if not field.exclude}
 
 
 class ComponentOptions(Options):

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import hashlib
 import json
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
+
+from pydantic import Field
+from pydantic.json_schema import SkipJsonSchema
 
 from symphony_fl.config.exchange import ExchangeOptions, SparseOptions
 from symphony_fl.config.feedback import NoFeedbackOptions
@@ -27,6 +30,7 @@ from symphony_fl.config.strategy import (
     GossipOptions,
     VirtualClockOptions,
 )
+from symphony_fl.config.versions import VERSION, dump_stable
 
 EXPERIMENT = "symphony-fl"
 
@@ -130,6 +134,7 @@ class Recipe(Options):
     )
     tracking: TrackingOptions = option(TrackingOptions(), "what MLflow is told")
     limits: LimitOptions = option(LimitOptions(), "how long to wait, and how many at once")
+    version: SkipJsonSchema[int] = Field(VERSION, exclude=True, description="stored format; not an option")
 
     @property
     def places(self) -> int:
@@ -179,9 +184,39 @@ class Recipe(Options):
 
     def to_json(self) -> str:
         """Canonical text: the same recipe gives the same bytes on every machine."""
-        return json.dumps(self.model_dump(), sort_keys=True, separators=(",", ":"))
+        if self.version == 1:
+            return _dump_json(dump_stable(self))
+        return _dump_json(self.model_dump() | {"version": self.version})
 
     @property
     def digest(self) -> str:
-        """16 hex digits of SHA-256 over the canonical text."""
-        return hashlib.sha256(self.to_json().encode()).hexdigest()[:16]
+        """Fingerprint of all settings, as 16 hex digits. It stays the same when a release adds options."""
+        return _hash_values(dump_stable(self))
+
+    @property
+    def identity(self) -> str:
+        """Fingerprint of the settings that must match for updates to merge. Agents sign it with the run's name."""
+        if self.version == 1:
+            return self.digest
+        return _hash_values(
+            {
+                "model": self.model.model_dump(include={"name", "revision"}),
+                "adapter": self.adapter.model_dump(include={"kind", "rank", "ranks", "alpha", "targets"}),
+                "exchange": dump_stable(self.exchange),
+                "seed": self.seed,
+                "skills": self.tasks.skills,
+            }
+        )
+
+    def can_resume(self, stored: Recipe) -> bool:
+        """Return whether this recipe can continue from agent state that was saved under `stored`."""
+        unchanged = self.model_copy(update={"tracking": stored.tracking, "limits": stored.limits})
+        return self.identity == stored.identity and unchanged.digest == stored.digest
+
+
+def _dump_json(values: dict[str, Any]) -> str:
+    return json.dumps(values, sort_keys=True, separators=(",", ":"))
+
+
+def _hash_values(values: dict[str, Any]) -> str:
+    return hashlib.sha256(_dump_json(values).encode()).hexdigest()[:16]

@@ -3,12 +3,14 @@
 A file may leave keys out, write a value in several ways and refer to the environment. Its author's machine resolves
 all that before the recipe travels. So a value from the network has exactly its field's type: true is no number, 1 is
 not 1.0, "1" is not 1. Every field is there once, and text is short, printable, and contains no references.
+The exceptions are options newer than the sender (`versions.py`) and the prompt texts in `FREE_TEXTS`.
 """
 
 from __future__ import annotations
 
 import json
 import math
+import re
 from typing import Any, TypeVar, get_args, get_origin
 
 from pydantic import ValidationError
@@ -16,12 +18,22 @@ from pydantic import ValidationError
 from symphony_fl.config.explain import explain, shown
 from symphony_fl.config.layers import chosen, is_section
 from symphony_fl.config.option import Options
+from symphony_fl.config.versions import fill_added_options, read_version
 
 MAX_TEXT = 1 << 20  # characters of a whole text
 MAX_STRING = 1000  # characters of one value
 MAX_ITEMS = 100_000  # of one list
 MAX_DIGITS = 16  # of an integer
 INTEGER_LIMIT = 1 << 53  # beyond it, JSON's readers differ
+MAX_PROMPT = 20_000  # characters of a system prompt or template
+
+# Options that hold text from a user's prompts or data, and their maximum lengths.
+FREE_TEXTS = {
+    "tasks.system": MAX_PROMPT,
+    "tasks.rows.template": MAX_PROMPT,
+    **{f"tasks.rows.{name}": MAX_STRING for name in ("stop", "labels", "prompt", "answer", "partition_by")},
+}
+_CONTROL = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\ud800-\udfff]")
 
 T = TypeVar("T", bound=Options)
 
@@ -48,6 +60,12 @@ def read_plain(text: str, schema: type[T]) -> T:
         raise NotPlainError(f"not JSON ({error})") from None
     except RecursionError:
         raise NotPlainError("not JSON (nested too deeply)") from None
+    if isinstance(values, dict) and "version" in schema.model_fields:
+        try:
+            values["version"] = read_version(values)
+        except ValueError as error:
+            raise NotPlainError(str(error)) from None
+    fill_added_options(schema, values)
     _check_complete(schema, values, "")
     try:
         return schema.model_validate(values)
@@ -75,8 +93,13 @@ def check_text(value: str, where: str) -> str:
     NotPlainError
         It is too long, not printable, or refers to something: `${...}`, or `???` for a value to come.
     """
-    if len(value) > MAX_STRING:
-        raise NotPlainError(f"{where}: {len(value)} characters, at most {MAX_STRING}")
+    limit = FREE_TEXTS.get(where, MAX_STRING)
+    if len(value) > limit:
+        raise NotPlainError(f"{where}: {len(value)} characters, at most {limit}")
+    if where in FREE_TEXTS:
+        if control := _CONTROL.search(value):
+            raise NotPlainError(f"{where} = {shown(value)}: must not contain the character {control[0]!r}")
+        return value
     if not value.isprintable():
         raise NotPlainError(f"{where} = {shown(value)}: must be printable text of one line")
     if "${" in value or value == "???":

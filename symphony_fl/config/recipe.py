@@ -11,6 +11,7 @@ not contain references, and OmegaConf never sees it (`received.py`).
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
@@ -19,18 +20,30 @@ from typing import Any, NamedTuple
 
 import yaml
 from omegaconf import OmegaConf
-from omegaconf.errors import OmegaConfBaseException
+from omegaconf.errors import GrammarParseError, InterpolationKeyError, OmegaConfBaseException
 from pydantic import ValidationError
 
 from symphony_fl.config.explain import did_you_mean, explain, idle_option
 from symphony_fl.config.layers import ValueTypeError, merged, typed
 from symphony_fl.config.options import Recipe
+from symphony_fl.config.paths import resolve_row_paths
 from symphony_fl.config.plugins import PluginError, activate, needed, resolve
 from symphony_fl.config.received import NotPlainError, check_text, plugins_of, read_plain
+from symphony_fl.config.versions import VERSION, fill_added_options, read_version
 from symphony_fl.errors import PublicError
 
 RECIPES_FOLDER = Path(__file__).resolve().parents[2] / "recipes"
-ROW_FILES = (".jsonl", ".json", ".parquet")
+# Every stored recipe has these keys. They tell one of version 1 from a recipe that a user wrote in JSON.
+_STORED_KEYS = {
+    "name",
+    "description",
+    "plugins",
+    "agents_per_node",
+    "adversary",
+    "clock",
+    "tracking",
+    "limits",
+}
 _LEADING_ZERO = re.compile(r"[+-]?0[0-9_]+")
 _LOADER = getattr(
     yaml, "CSafeLoader", yaml.SafeLoader
@@ -78,6 +91,27 @@ def load_recipe(name_or_path: str, overrides: Iterable[str] = (), *, common: Ite
     return _build(layers, name_or_path, list(dict.fromkeys([*plugins, *used]))) if used else recipe
 
 
+def escape_references(value: Any) -> Any:
+    """Escape every `${` in a text, list or dict, so that a recipe file or override reads it literally."""
+    if isinstance(value, dict):
+        return {key: escape_references(item) for key, item in value.items()}
+    if isinstance(value, list):
+        return [escape_references(item) for item in value]
+    return re.sub(r"(\\*)\$\{", r"\1\1\\${", value) if isinstance(value, str) else value
+
+
+def dump_yaml(values: Mapping[str, Any]) -> str:
+    """Return YAML from which `load_recipe` reads exactly `values`."""
+    return OmegaConf.to_yaml(escape_references(dict(values)))
+
+
+def check_run_folder(recipe: Recipe, folder: Path) -> None:
+    """Raise RecipeError unless the run stored in `folder` has the settings of `recipe`."""
+    path = folder / "recipe.json"
+    if path.read_bytes() != recipe.to_json().encode() and load_recipe(str(path)).digest != recipe.digest:
+        raise RecipeError(f"run-dir = {str(folder)!r}: holds a run of another recipe")
+
+
 def check_common(recipes: Sequence[Recipe], common: Iterable[str]) -> None:
     """Refuse an override of several recipes that none of them has a use for; raises RecipeError."""
     strategies = [recipe.strategy for recipe in recipes]
@@ -121,18 +155,41 @@ class Layer(NamedTuple):
 
     values: Mapping[str, Any]
     folder: Path
+    version: int | None = None  # of a stored recipe
 
 
 def _layers(name_or_path: str, seen: tuple[Path, ...]) -> list[Layer]:
     path = _find(name_or_path, beside=seen[-1].parent if seen else None)
     if path in seen:
         raise LocalRecipeError(f"recipe {path.name!r}: extends itself")
+    if stored := _read_stored(path):
+        return [stored]
     values = _read_file(path)
     parent = values.pop("extends", None)
     values.setdefault("name", path.stem)
-    _place_rows(values, path.parent)
+    resolve_row_paths(values, path.parent)
     below = [] if parent is None else _layers(str(parent), (*seen, path))
     return [*below, Layer(values, path.parent)]
+
+
+def _read_stored(path: Path) -> Layer | None:
+    """Read a run's `recipe.json` literally. Return None for any other file."""
+    if path.suffix != ".json":
+        return None
+    try:
+        values = json.loads(path.read_bytes())
+    except (OSError, ValueError, RecursionError):
+        return None  # `_read_file` reports the error
+    if not isinstance(values, dict) or "extends" in values:
+        return None
+    if "version" not in values and not values.keys() >= _STORED_KEYS:
+        return None
+    try:
+        version = read_version(values)
+    except ValueError as error:
+        raise LocalRecipeError(f"recipe {str(path)!r}: {error}") from None
+    values.pop("version", None)
+    return Layer(values, path.parent, version)
 
 
 def _read_file(path: Path) -> dict[str, Any]:
@@ -145,6 +202,9 @@ def _read_file(path: Path) -> dict[str, Any]:
                 f"recipe {str(path)!r}: must be a mapping of keys to values, and not empty"
             )
         _refuse_octal(node, path)
+        if "${" in text:
+            _escape_templates(node)
+            text = yaml.serialize(node)
         values = OmegaConf.to_container(OmegaConf.create(text), resolve=True)
     except (OmegaConfBaseException, yaml.YAMLError, OSError, UnicodeDecodeError) as error:
         raise LocalRecipeError(f"recipe {str(path)!r}: {_one_line(error)}") from None
@@ -152,14 +212,16 @@ def _read_file(path: Path) -> dict[str, Any]:
     return {str(key): value for key, value in values.items()}
 
 
-def _place_rows(values: Mapping[str, Any], folder: Path) -> None:
-    """Files of rows lie beside the recipe that names them; the processes of a run have other working folders."""
-    tasks = values.get("tasks")
-    rows = tasks.get("rows") if isinstance(tasks, dict) else None
-    for entry in rows if isinstance(rows, list) else []:
-        source = entry.get("source") if isinstance(entry, dict) else None
-        if isinstance(source, str) and source.endswith(ROW_FILES) and not source.startswith("~"):
-            entry["source"] = str((folder / source).resolve())
+def _escape_templates(node: yaml.Node, key: str = "") -> None:
+    """Escape `${price}` in row templates, where it is a dollar sign and a column rather than a reference."""
+    if isinstance(node, yaml.MappingNode):
+        for name, value in node.value:
+            _escape_templates(value, f"{key}.{name.value}")
+    elif isinstance(node, yaml.SequenceNode):
+        for item in node.value:
+            _escape_templates(item, key)
+    elif key == ".tasks.rows.template":
+        node.value = re.sub(r"(?<!\\)\$\{", r"\\${", node.value)
 
 
 def _refuse_octal(node: yaml.Node | None, path: Path) -> None:
@@ -221,13 +283,15 @@ def _parse_overrides(overrides: Iterable[str]) -> Mapping[str, Any]:
     except (OmegaConfBaseException, yaml.YAMLError) as error:
         raise LocalRecipeError(f"overrides {' '.join(items)!r}: {_one_line(error)}") from None
     assert isinstance(values, dict)
-    return {str(key): value for key, value in values.items()}
+    layer = {str(key): value for key, value in values.items()}
+    resolve_row_paths(layer, Path.cwd())
+    return layer
 
 
 def _activated(layers: Sequence[Layer]) -> list[str]:
     """The plug-ins of all layers, resolved and loaded."""
     found: list[str] = []
-    for values, folder in layers:
+    for values, folder, _ in layers:
         entries = values.get("plugins", [])
         entries = yaml.load(entries, yaml.BaseLoader) if isinstance(entries, str) else entries
         if not isinstance(entries, list) or not all(isinstance(entry, str) for entry in entries):
@@ -257,9 +321,15 @@ def _build(layers: Sequence[Layer], source: str, plugins: Sequence[str]) -> Reci
     values: dict[str, Any] = {}
     try:
         for layer in layers:
+            if "version" in layer.values:
+                raise NotPlainError("unknown key 'version'; only a run's recipe.json has one")
+            if layer.version is not None:
+                fill_added_options(Recipe, layer.values)
             _check_texts(layer.values, prefix="")
             values = merged(Recipe, values, layer.values)
         values["plugins"] = list(plugins)
+        # A stored recipe that is extended or overridden describes a new run.
+        values["version"] = next(layer.version for layer in reversed(layers) if layer.values) or VERSION
         values = typed(Recipe, values)
         recipe = Recipe.model_validate(values)
     except ValidationError as error:
@@ -283,4 +353,7 @@ def _check_texts(value: Any, prefix: str) -> None:
 
 
 def _one_line(error: BaseException) -> str:
-    return " ".join(str(error).split())
+    line = " ".join(str(error).split())
+    if isinstance(error, GrammarParseError | InterpolationKeyError):
+        return line + "; for a literal ${, write \\${ (in YAML, within single quotes)"
+    return line

@@ -17,7 +17,7 @@ from pydantic.fields import FieldInfo
 from symphony_fl import registry
 from symphony_fl.config.explain import choices, did_you_mean, range_of
 from symphony_fl.config.layers import chosen, is_section
-from symphony_fl.config.option import ComponentOptions, Options
+from symphony_fl.config.option import ComponentOptions, Options, get_options
 
 TYPES = {int: "integer", float: "number", bool: "true or false", str: "text"}
 GENERAL = "general"
@@ -152,7 +152,7 @@ def _keys(
 ) -> Iterator[Key]:
     """`section`: its name and what it is for."""
     component = issubclass(schema, ComponentOptions)
-    for name, field in schema.model_fields.items():
+    for name, field in get_options(schema).items():
         path, mark = f"{prefix}{name}", chosen(field)
         own = (
             (name, field.description or "")

@@ -1,6 +1,7 @@
 """Agents on real devices (section 5.4.1): what runs beside Flower's programs, and how it is kept running.
 
 device.py         `symphony up`: checks, SuperNode, executor, agent process
+bindings.py       the data and reward functions that a device's owner names
 network.py        `symphony network`: the SuperLink and what runs its ServerApps
 fleet_proxy.py    all of a network that others see; wire.py: one connection of it; admitted.py: who asks
 invitations.py    a short text by which a fresh device joins

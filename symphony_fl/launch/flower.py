@@ -15,7 +15,7 @@ from typing import Any
 
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.plugins import FILE
-from symphony_fl.config.recipe import RecipeError
+from symphony_fl.config.recipe import RecipeError, check_run_folder
 from symphony_fl.launch.failure_causes import ENDED, RAY_LATE, cause
 from symphony_fl.launch.local_superlink import (
     APP_FOLDER,
@@ -132,8 +132,7 @@ def prepare_folder(recipe: Recipe, folder: Path) -> Path:
     if not recipe_file.exists():
         write_json(folder / ORIGIN, origin(APP_FOLDER))
         write_atomically(recipe_file, recipe.to_json().encode())
-    elif recipe_file.read_text() != recipe.to_json():
-        raise RecipeError(f"run-dir = {str(folder)!r}: holds a run of another recipe")
+    check_run_folder(recipe, folder)
     name = _begun_as(folder)
     if name != folder.name:  # which its agents would refuse
         raise RecipeError(f"{folder}: its agents know this run as {name!r}; give the folder that name again")

@@ -1,0 +1,36 @@
+"""Data and reward functions that a device's owner binds to skill names. Bindings never leave the device."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from symphony_fl.config.rows import RowsOptions
+
+
+@dataclass(frozen=True)
+class Bindings:
+    """Values of `symphony up --data`, `--test` and `--reward`, by skill name."""
+
+    data: Mapping[str, str] = field(default_factory=dict)
+    test: Mapping[str, str] = field(default_factory=dict)
+    rewards: Mapping[str, Sequence[str]] = field(default_factory=dict)
+
+    @property
+    def names(self) -> set[str]:
+        """Skills that have a binding."""
+        return {*self.data, *self.test, *self.rewards}
+
+    def apply(self, rows: RowsOptions) -> RowsOptions:
+        """Return `rows` with the owner's files in place of the recipe's."""
+        update: dict[str, Any] = {}
+        if rows.name in self.data:
+            update = RowsOptions(source=self.data[rows.name]).model_dump(
+                include={"source", "files", "partition", "partition_by", "concentration"}
+            )
+        if rows.name in self.test:
+            update["test"] = self.test[rows.name]
+        if rows.name in self.rewards:
+            update["rewards"] = list(self.rewards[rows.name])
+        return rows.model_copy(update=update) if update else rows

@@ -1,0 +1,55 @@
+"""Resolution of relative paths in `tasks.rows`. The processes of a run have different working directories."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+_HUB_NAME = re.compile(r"\w[\w.-]*/\w[\w.-]*")
+_DATA_FILE = re.compile(r"\.(csv|tsv|txt|xls[xm]?|jsonl?|ndjson|parquet|arrow|gz|bz2|xz|zst|zip)$", re.I)
+
+
+def resolve_data_path(source: str, folder: Path) -> str:
+    """Return `source` as an absolute path. Keep a path from `~`, and a hub name that is not in `folder`."""
+    if not source or source.startswith("~") or "://" in source or "\0" in source:
+        return source
+    path = folder / source
+    if _DATA_FILE.search(source):
+        target = Path(os.path.realpath(path))
+        return str(target if target.suffixes == path.suffixes else path)  # the suffix selects the reader
+    if os.path.isabs(source) or (_HUB_NAME.fullmatch(source) and not os.path.exists(path)):
+        return source
+    return os.path.abspath(path)
+
+
+def resolve_reward_path(entry: str, folder: Path) -> str:
+    """Return `file.py:function` with an absolute file."""
+    file, _, function = entry.rpartition(":")
+    if not file.endswith(".py") or file.startswith("~"):
+        return entry
+    return f"{os.path.abspath(folder / file)}:{function}"
+
+
+def resolve_row_paths(values: Mapping[str, Any], folder: Path) -> None:
+    """Resolve the paths of one recipe layer in place. Malformed values are left to validation."""
+    tasks = values.get("tasks")
+    if not isinstance(tasks, dict):
+        return
+    if isinstance(tasks.get("rows"), str):  # an override
+        with suppress(yaml.YAMLError):
+            tasks["rows"] = yaml.load(tasks["rows"], yaml.BaseLoader)
+    for rows in tasks["rows"] if isinstance(tasks.get("rows"), list) else []:
+        if not isinstance(rows, dict):
+            continue
+        for key in ("source", "test"):
+            if isinstance(rows.get(key), str):
+                rows[key] = resolve_data_path(rows[key], folder)
+        for key, resolve in (("files", resolve_data_path), ("rewards", resolve_reward_path)):
+            if isinstance(rows.get(key), list):
+                rows[key] = [resolve(item, folder) if isinstance(item, str) else item for item in rows[key]]

@@ -1,0 +1,56 @@
+"""Options of a skill that is defined by a user's dataset."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from symphony_fl.config.option import Options, option
+
+
+class RowsOptions(Options):
+    """A skill defined by your own rows. List its name in `tasks.skills`."""
+
+    name: str = option("", "name of the skill")
+    source: str = option(
+        "",
+        "training data: a file or folder, relative to the recipe, or a hub dataset owner/name; empty: `files`, or "
+        "each device's `symphony up --data NAME=PATH`",
+    )
+    files: list[str] = option([], "one training file per agent, instead of `source`")
+    split: str = option("train", "split of a folder or hub dataset")
+    config: str = option("", "configuration of a hub dataset, or sheet of a workbook")
+    test: str = option(
+        "", "test data, evaluated whole and never trained on; empty: a tenth of the rows is held out"
+    )
+    test_split: str = option("test", "split of `test`, if it is a folder or hub dataset")
+    metric: Literal["exact", "match", "numeric", "f1", "contains", "math", "python", "reward"] = option(
+        "exact",
+        "comparison of a completion with the answer; match ignores case, punctuation and articles; reward uses "
+        "`rewards` and needs no answers",
+    )
+    prompt: str = option("", "column with the prompt; empty: inferred")
+    answer: str = option("", "column with the answer; empty: inferred")
+    template: str = option("", "prompt template with column names in braces, such as 'Text: {text}'")
+    labels: list[str] = option([], "all possible answers of a classification task")
+    levels: Literal["auto", "none"] = option(
+        "auto",
+        "groups of rows for the curriculum and the shared reward; auto: by `labels`, or else by prompt length",
+    )
+    max_new_tokens: int = option(16, "longest correct answer, in tokens", low=1, high=32768)
+    stop: list[str] = option(
+        [],
+        "strings that end a completion; empty: a line break after a plain prompt, if the metric reads one line",
+    )
+    multiline: bool = option(False, "answers have several lines, so a line break does not end a completion")
+    partition: Literal["none", "iid", "dirichlet", "column"] = option(
+        "none", "division of `source` among simulated agents; none: every agent has all rows"
+    )
+    partition_by: str = option("", "column of a dirichlet or column partition; empty: the answer")
+    concentration: float = option(0.5, "alpha of a dirichlet partition; lower is more skewed", above=0)
+    rewards: list[str] = option(
+        [], "TRL reward functions, as file.py:function; they replace the metric as the training reward"
+    )
+    reward_weights: list[float] = option([], "weight of each reward function; empty: 1 each")
+    reward_range: list[float] = option(
+        [0.0, 1.0], "total rewards that count as accuracy 0 and 1 (metric=reward); training uses raw rewards"
+    )

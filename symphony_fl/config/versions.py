@@ -1,0 +1,98 @@
+"""Versions of the stored recipe, and the options that older recipes lack.
+
+A stored recipe lists every option, so a changed default never affects it. A new option needs an entry in `ADDED`
+with the value that preserves the earlier behaviour. Recipes that lack the option take that value, and digests omit
+it, so stored runs, state directories and pins stay valid. tests/config/test_versions.py enforces this.
+
+Version 1 has no `version` key, and all of its settings identify the run. Since version 2, only the settings in
+`Recipe.identity` do. Increase `VERSION` when stored values change their meaning, not for a new option.
+"""
+
+from __future__ import annotations
+
+from copy import deepcopy
+from functools import cache
+from typing import Any, get_args
+
+from symphony_fl.config.layers import chosen, is_section
+from symphony_fl.config.learning import CellsOptions, GRPOOptions, ModelOptions
+from symphony_fl.config.option import Options
+from symphony_fl.config.rows import RowsOptions
+
+VERSION = 2
+
+# Append only: stored digests depend on these values.
+ADDED: dict[type[Options], dict[str, Any]] = {
+    ModelOptions: {"revision": ""},
+    GRPOOptions: {"supervised": 0, "supervised_weight": 1.0, "schedule": "constant"},
+    CellsOptions: {"agreement": 0.5},
+    RowsOptions: {
+        "files": [],
+        "config": "",
+        "test": "",
+        "test_split": "test",
+        "template": "",
+        "labels": [],
+        "levels": "none",
+        "partition": "none",
+        "partition_by": "",
+        "concentration": 0.5,
+        "rewards": [],
+        "reward_weights": [],
+        "reward_range": [0.0, 1.0],
+    },
+}
+
+
+def read_version(values: dict[str, Any]) -> int:
+    """Return the version of a stored or received recipe. Raises ValueError if this release cannot read it."""
+    version = values.get("version", 1)
+    if type(version) is not int or not 1 <= version <= VERSION:
+        raise ValueError(
+            f"version = {version!r:.40}: this release reads recipe versions 1 to {VERSION}; upgrade symphony-fl"
+        )
+    return version
+
+
+@cache
+def get_added_options(schema: type[Options]) -> dict[str, Any]:
+    """Return the entries of `ADDED` for a class, including inherited ones."""
+    return {name: value for base in reversed(schema.__mro__) for name, value in ADDED.get(base, {}).items()}
+
+
+def fill_added_options(schema: type[Options], values: Any) -> None:
+    """Add the options that an older recipe lacks, in place. Malformed values are left to validation."""
+    if not isinstance(values, dict):
+        return
+    for name, value in get_added_options(schema).items():
+        values.setdefault(name, deepcopy(value))
+    for name, field in schema.model_fields.items():
+        value, component = values.get(name), chosen(field)
+        kind = (get_args(field.annotation) or (field.annotation,))[0]
+        if component is not None:
+            try:
+                kind = component.options_of(value["name"])
+            except (KeyError, TypeError):
+                continue
+        if is_section(kind):
+            for section in value if isinstance(value, list) else [value]:
+                fill_added_options(kind, section)
+
+
+def dump_stable(options: Options) -> dict[str, Any]:
+    """Return `options.model_dump()` without the added options that have their behaviour-preserving value."""
+    values = options.model_dump()
+    _drop_added_options(options, values)
+    return values
+
+
+def _drop_added_options(options: Options, values: dict[str, Any]) -> None:
+    added = get_added_options(type(options))
+    for name, value in options:
+        if isinstance(value, Options):
+            _drop_added_options(value, values[name])
+        elif isinstance(value, list) and value and isinstance(value[0], Options):
+            for section, dumped in zip(value, values[name], strict=True):
+                _drop_added_options(section, dumped)
+        if name in added and values[name] == added[name]:
+            del values[name]

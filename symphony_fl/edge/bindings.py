@@ -1,0 +1,74 @@
+"""Parsing and storage of a device's data bindings (`bindings.json` in its folder)."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterator, Sequence
+from dataclasses import asdict
+from pathlib import Path
+
+from pydantic import TypeAdapter
+
+from symphony_fl.config.bindings import Bindings
+from symphony_fl.config.paths import resolve_data_path, resolve_reward_path
+from symphony_fl.storage.folders import read_file, write_atomically
+from symphony_fl.storage.private import EdgeError
+
+BINDINGS_FILE = "bindings.json"
+
+
+def parse_bindings(data: Sequence[str], test: Sequence[str], rewards: Sequence[str]) -> Bindings:
+    """Parse the values of `--data`, `--test` and `--reward`. Paths are relative to the working directory.
+
+    Raises
+    ------
+    EdgeError
+        A value is malformed or repeated, or its file does not exist.
+    """
+    functions: dict[str, list[str]] = {}
+    for name, entry in _split_entries("--reward", rewards, "FILE.py:FUNCTION"):
+        file, _, function = resolve_reward_path(entry, Path.cwd()).rpartition(":")
+        if not file.endswith(".py") or not function.isidentifier():
+            raise EdgeError(f"--reward {name}={entry}: must be NAME=FILE.py:FUNCTION")
+        if not os.path.isfile(file):
+            raise EdgeError(f"--reward {name}={entry}: no such file")
+        functions.setdefault(name, []).append(f"{file}:{function}")
+    return Bindings(_parse_paths("--data", data), _parse_paths("--test", test), functions)
+
+
+def write_bindings(device: Path, bindings: Bindings) -> None:
+    """Replace the bindings in a device's folder."""
+    write_atomically(device / BINDINGS_FILE, json.dumps(asdict(bindings), indent=1).encode())
+
+
+def read_bindings(device: Path) -> Bindings:
+    """Return the bindings of the last `symphony up`. Raises EdgeError if their file is corrupt."""
+    path = device / BINDINGS_FILE
+    if not os.path.lexists(path):
+        return Bindings()
+    try:
+        return TypeAdapter(Bindings).validate_python(json.loads(read_file(path)))
+    except (OSError, ValueError):
+        raise EdgeError(f"{path}: cannot be read; run `symphony up` again to rewrite it") from None
+
+
+def _parse_paths(option: str, entries: Sequence[str]) -> dict[str, str]:
+    paths: dict[str, str] = {}
+    for name, value in _split_entries(option, entries, "PATH"):
+        if name in paths:
+            raise EdgeError(f"{option} {name}: given twice; put several files in one folder")
+        if not os.path.exists(value):
+            raise EdgeError(f"{option} {name}={value}: no such file or folder")
+        paths[name] = resolve_data_path(value, Path.cwd())
+    return paths
+
+
+def _split_entries(option: str, entries: Sequence[str], form: str) -> Iterator[tuple[str, str]]:
+    for entry in entries:
+        name, _, value = entry.partition("=")
+        if not name.isidentifier() or not value:
+            raise EdgeError(
+                f"{option} {entry}: must be NAME={form}, with a name from the recipe's tasks.rows"
+            )
+        yield name, os.path.expanduser(value)
