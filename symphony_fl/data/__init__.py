@@ -1,0 +1,10 @@
+"""Reading and partitioning datasets. Nothing here imports torch.
+
+tables.py       `read_table`: rows of a file, a folder or a hub dataset
+formats.py      one reader per file format; text_files.py: compression and encodings; sheets.py: CSV, TSV and XLSX
+examples.py     `load_examples`: rows as prompts and answers
+columns.py      choice of the prompt and answer columns; values.py: cells as text, answers and messages
+templates.py    prompt templates over columns
+partitions.py   division of rows among agents
+errors.py       the errors of this package
+"""

@@ -1,0 +1,160 @@
+"""One streaming reader per file format.
+
+JSON and CSV go through the standard library. The Arrow readers behind `datasets` reject a whole file for one bad row
+or a column of mixed types, and rewrite text that looks like a number or a date.
+"""
+
+from __future__ import annotations
+
+import csv
+import json
+import re
+import zipfile
+import zlib
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import Any
+
+from symphony_fl.data.columns import list_names
+from symphony_fl.data.errors import DataError, RowError
+from symphony_fl.data.sheets import Records, read_delimited, read_workbook
+from symphony_fl.data.text_files import check_size, detect_encoding, open_binary, open_text, read_lines
+from symphony_fl.data.values import is_conversation
+
+FORMATS = {
+    ".csv": "CSV",
+    ".tsv": "TSV",
+    ".tab": "TSV",
+    ".txt": "TSV",
+    ".xlsx": "XLSX",
+    ".xlsm": "XLSX",
+    ".json": "JSON",
+    ".jsonl": "JSONL",
+    ".ndjson": "JSONL",
+    ".parquet": "parquet",
+}
+MAX_JSON = 256 * 2**20
+"""Longest JSON document, in characters. Unlike the other formats, it is parsed in one piece."""
+BATCH_ROWS = 4096
+
+_NON_SPACE = re.compile(r"\S")
+_PARSER_ERRORS = (
+    *(OSError, EOFError, ValueError, KeyError, SyntaxError, RecursionError, NotImplementedError),
+    *(csv.Error, zlib.error, zipfile.BadZipFile),
+)
+
+
+def get_format(file: Path) -> str | None:
+    """Return the format that a file's name stands for, if any."""
+    return FORMATS.get(Path(file.name.lower().removesuffix(".gz")).suffix)
+
+
+def read_records(file: Path, notes: list[str], *, split: str = "train", sheet: str = "") -> Records:
+    """Yield a file's numbered rows, with a `RowError` in place of each unreadable one.
+
+    Guesses about the file are appended to `notes`. Raises `DataError` if the file as a whole is unreadable.
+    """
+    kind = get_format(file)
+    if kind is None:
+        raise DataError(f"{file}: unsupported file type; save it as one of {', '.join(FORMATS)}")
+    if sheet and kind != "XLSX":
+        raise DataError(f"{file}: a {kind} file has no sheet or configuration {sheet!r}; remove `config`")
+    try:
+        check_size(file.stat().st_size, file)
+        if kind == "XLSX":
+            yield from read_workbook(file, sheet, split, notes)
+        elif kind == "parquet":
+            yield from _read_parquet(file)
+        elif kind in ("CSV", "TSV"):
+            yield from read_delimited(file, "," if kind == "CSV" else "\t", notes)
+        else:
+            yield from _read_json(file, kind == "JSONL", split, notes)
+    except DataError:
+        raise
+    except _PARSER_ERRORS as error:
+        raise DataError(f"{file}: not readable as {kind}: {error}") from None
+
+
+def _read_json(file: Path, lines: bool, split: str, notes: list[str]) -> Records:
+    """Read a JSON document or JSON Lines. The content decides, since the two suffixes are often swapped."""
+    encoding = detect_encoding(file, notes)
+    with open_text(file, encoding) as stream:
+        text = stream.read(2**20)
+        first, _, rest = text.lstrip().partition("\n")
+        if first.rstrip() in ("[", "{") or re.match(r"\[\s*\{", first):
+            lines = False
+        elif not first or (first[0] == "{" and first.rstrip()[-1] == "}" and rest.lstrip().startswith("{")):
+            lines = True
+        if not lines:
+            text += stream.read(MAX_JSON + 1 - len(text))
+    if lines:
+        for number, line in enumerate(read_lines(file, encoding), start=1):
+            if line.strip():
+                try:
+                    yield number, json.loads(line)
+                except (ValueError, RecursionError) as error:
+                    yield number, RowError(f"not readable as JSON: {getattr(error, 'msg', error)}")
+        return
+    if len(text) > MAX_JSON:
+        raise DataError(f"{file}: larger than the JSON limit of {MAX_JSON // 2**20} MiB; save it as JSONL")
+    decoder, documents, position = json.JSONDecoder(), [], 0
+    while start := _NON_SPACE.search(text, position):  # jq writes one indented object after another
+        document, position = decoder.raw_decode(text, start.start())
+        documents.append(document)
+    yield from enumerate(documents if len(documents) > 1 else _find_rows(documents[0], file, split), start=1)
+
+
+def _find_rows(document: Any, file: Path, split: str) -> Iterable[Any]:
+    """Return the rows of a JSON document: a list, a list under a key, columns, or a single row."""
+    if isinstance(document, list):
+        return document
+    if not isinstance(document, dict):
+        raise DataError(f"{file}: must be a list of rows, is {str(document)[:40]!r}")
+    tables = [
+        key
+        for key, value in document.items()
+        if isinstance(value, list) and value and isinstance(value[0], dict) and not is_conversation(value)
+    ]
+    if split in tables or len(tables) == 1:
+        return list(document[split if split in tables else tables[0]])
+    if tables:
+        raise DataError(f"{file}: holds several lists of rows; set `split` to one of {list_names(tables)}")
+    values = list(document.values())
+    if values and all(isinstance(value, dict) for value in values):
+        if not all(key.isdigit() for key in values[0]):
+            return values  # rows by identifier
+        return ({name: column.get(key) for name, column in document.items()} for key in values[0])  # pandas
+    if values and all(isinstance(value, list) and not is_conversation(value) for value in values):
+        if len(set(map(len, values))) > 1:
+            raise DataError(f"{file}: must be a list of rows, or columns of equal length")
+        return (dict(zip(document, row, strict=True)) for row in zip(*values, strict=True))
+    return [document]
+
+
+def _read_parquet(file: Path) -> Records:
+    from pyarrow import parquet
+
+    with open_binary(file) as stream:
+        reader = parquet.ParquetFile(stream)
+        groups = map(reader.metadata.row_group, range(reader.num_row_groups))
+        check_size(sum(group.total_byte_size for group in groups), file)
+        metadata = json.loads((reader.schema_arrow.metadata or {}).get(b"huggingface", "{}"))
+        batches = reader.iter_batches(BATCH_ROWS, use_threads=False)
+        yield from read_batches(batches, metadata.get("info", {}).get("features", {}))
+
+
+def read_batches(batches: Iterable[Any], features: Mapping[str, Any]) -> Records:
+    """Yield the rows of Arrow batches, with names in place of the integers of `ClassLabel` features."""
+    labels = {}
+    for column, feature in features.items():
+        inner = feature.get("feature", feature) if isinstance(feature, dict) else feature[0]
+        if isinstance(inner, dict) and inner.get("_type") == "ClassLabel":
+            labels[column] = dict(enumerate(inner["names"]))
+    for number, row in enumerate((row for batch in batches for row in batch.to_pylist()), start=1):
+        for column, names in labels.items():
+            value = row.get(column)
+            if isinstance(value, list):
+                row[column] = [names.get(item) for item in value]
+            elif isinstance(value, int):
+                row[column] = names.get(value)  # -1 marks an unlabelled row
+        yield number, row

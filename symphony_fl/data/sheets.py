@@ -1,0 +1,179 @@
+"""Rows of CSV, TSV and XLSX files. Cells stay text, and rows are numbered as a spreadsheet shows them."""
+
+from __future__ import annotations
+
+import csv
+import re
+import zipfile
+from collections import Counter, deque
+from collections.abc import Iterable, Iterator
+from contextlib import closing
+from itertools import chain, islice
+from pathlib import Path
+from typing import Any
+
+from symphony_fl.data.columns import KNOWN_NAMES, PROMPT_NAMES, list_names, normalize_name
+from symphony_fl.data.errors import DataError, RowError
+from symphony_fl.data.text_files import MAX_LINE, check_size, detect_encoding, open_binary, read_lines
+from symphony_fl.data.values import to_text
+
+Records = Iterator[tuple[int, Any]]
+"""Pairs of a row number and the row, or the `RowError` that stands in for it."""
+
+_Cells = list[str] | RowError
+_SAMPLE = 200  # rows that decide the delimiter and the header
+_DELIMITER_LINE = re.compile(r'"?sep=(.)"?\s*', re.IGNORECASE)
+
+
+def read_delimited(file: Path, delimiter: str, notes: list[str]) -> Records:
+    """Read a CSV or TSV file. `delimiter` applies unless another one fits the file better."""
+    csv.field_size_limit(max(csv.field_size_limit(), MAX_LINE))
+    encoding = detect_encoding(file, notes)
+    with closing(read_lines(file, encoding)) as lines:
+        sample = list(islice(lines, _SAMPLE))
+    if sample and (declared := _DELIMITER_LINE.fullmatch(sample[0])):
+        delimiter = declared[1]
+    else:
+        delimiter = max(delimiter + "\t;,|", key=lambda candidate: _score_delimiter(sample, candidate))
+    quoted = True
+    if delimiter == "\t":  # spreadsheets quote TSV cells; most published corpora do not
+        try:
+            deque(csv.reader(read_lines(file, encoding), delimiter="\t", strict=True), maxlen=0)
+        except csv.Error:
+            quoted = False
+            notes.append(f"{file.name}: quotation marks do not enclose whole cells and were read as text")
+    yield from _name_cells(_split_lines(file, encoding, delimiter, quoted), file, notes)
+
+
+def _score_delimiter(lines: list[str], delimiter: str) -> tuple[int, int]:
+    """Rank a delimiter by the usual column names it reveals, then by the rows it splits evenly."""
+    rows = [row for row in csv.reader(lines, delimiter=delimiter, skipinitialspace=True) if len(row) > 1]
+    widths = Counter(map(len, rows))
+    return max(map(_count_known_names, rows[:10]), default=0), max(widths.values(), default=0)
+
+
+def _count_known_names(cells: list[str]) -> int:
+    return len(KNOWN_NAMES.intersection(map(normalize_name, cells)))
+
+
+def _split_lines(file: Path, encoding: str, delimiter: str, quoted: bool) -> Iterator[_Cells]:
+    pending: list[str] = []  # lines of the current row
+
+    def feed() -> Iterator[str]:
+        for line in read_lines(file, encoding):
+            pending.append(line)
+            yield line
+
+    dialect: dict[str, Any] = {"delimiter": delimiter, "skipinitialspace": True}
+    reader = csv.reader(
+        feed(), strict=True, quoting=csv.QUOTE_MINIMAL if quoted else csv.QUOTE_NONE, **dialect
+    )
+    padding = re.compile(rf'" +(?={re.escape(delimiter)}|$)')
+    while True:
+        pending.clear()
+        try:
+            yield next(reader)
+        except StopIteration:
+            return
+        except csv.Error:
+            try:  # spaces after a closing quote are harmless
+                next(csv.reader([padding.sub('"', line) for line in pending], strict=True, **dialect))
+                yield next(csv.reader(pending, **dialect))
+            except csv.Error:
+                problem = 'unbalanced quotation mark; enclose the cell in " and write "" inside it'
+                if len(pending) > 1:  # the rows that follow cannot be told apart
+                    raise DataError(f"{file}, line {reader.line_num - len(pending) + 1}: {problem}") from None
+                yield RowError(problem)
+
+
+def read_workbook(file: Path, sheet: str, split: str, notes: list[str]) -> Records:
+    """Read the named sheet of a workbook, or else the one named like the split, or the only one with data."""
+    import openpyxl
+
+    with open_binary(file) as stream:
+        check_size(sum(entry.file_size for entry in zipfile.ZipFile(stream).infolist()), file)
+        with closing(openpyxl.load_workbook(stream, read_only=True, data_only=True)) as workbook:
+            for worksheet in workbook.worksheets:
+                worksheet.reset_dimensions()  # some writers store wrong ones
+            chosen = [
+                one for one in workbook.worksheets if one.title.casefold() == (sheet or split).casefold()
+            ]
+            if not chosen and not sheet:
+                visible = [one for one in workbook.worksheets if one.sheet_state == "visible"]
+                chosen = [one for one in visible if any(map(any, one.values))] or visible[:1]
+            if len(chosen) != 1:
+                problem = f"no sheet {sheet!r}" if sheet else "several sheets have data"
+                raise DataError(
+                    f"{file}: {problem}; set `config` to one of {list_names(workbook.sheetnames)}"
+                )
+            if len(workbook.worksheets) > 1 and not sheet:
+                notes.append(f"{file.name}: read sheet {chosen[0].title!r}; `config` selects another")
+            yield from _name_cells(
+                ([_format_cell(cell) for cell in row] for row in chosen[0].rows), file, notes
+            )
+
+
+def _format_cell(cell: Any) -> str:
+    value = cell.value
+    if cell.data_type == "e":  # #N/A, #DIV/0!
+        return ""
+    if type(value) in (int, float):
+        if "%" in cell.number_format:
+            return f"{value * 100:.15g}%"
+        if isinstance(value, float):
+            value = float(f"{value:.15g}")  # the precision that Excel shows
+        elif re.fullmatch("0+", cell.number_format):
+            return str(value).zfill(len(cell.number_format))
+    return to_text(value).replace("_x000D_", "").replace("\r\n", "\n")
+
+
+def _name_cells(rows: Iterable[_Cells], file: Path, notes: list[str]) -> Records:
+    """Find the header and turn the rows below it into mappings."""
+    stripped = (row if isinstance(row, RowError) else [cell.strip() for cell in row] for row in rows)
+    filled = (
+        (number, row) for number, row in enumerate(stripped, 1) if isinstance(row, RowError) or any(row)
+    )
+    sample = list(islice(filled, _SAMPLE))
+    readable = [(number, row) for number, row in sample if isinstance(row, list)]
+    if not readable:
+        yield from sample
+        return
+    start, header = _find_header(readable)
+    if start != sample[0][0]:
+        notes.append(f"{file.name}: row {start} is the header; the rows above it were ignored")
+    names = [cell or f"column {index}" for index, cell in enumerate(header, start=1)]
+    if repeated := [name for name, count in Counter(names).items() if count > 1]:
+        raise DataError(f"{file}, row {start}: the header repeats {list_names(repeated)}; rename one column")
+    unnamed = [name for name, cell in zip(names, header, strict=True) if not cell]
+    width = len(names)
+    for number, cells in chain((entry for entry in sample if entry[0] > start), filled):
+        if isinstance(cells, RowError):
+            yield number, cells
+        elif cells == header:
+            yield number, RowError("repeats the header")
+        elif any(cells[width:]):
+            yield (
+                number,
+                RowError(f"more cells than the header's {width}; quote text that holds the delimiter"),
+            )
+        else:
+            row = dict(zip(names, cells + [""] * (width - len(cells)), strict=False))
+            for name in unnamed:
+                if not row[name]:
+                    del row[name]
+            yield number, row
+
+
+def _find_header(rows: list[tuple[int, list[str]]]) -> tuple[int, list[str]]:
+    """Return the header, skipping titles: rows with fewer cells than the data, and no usual column names."""
+    for number, cells in rows[:20]:
+        if _count_known_names(cells) >= 2:
+            return number, cells
+    counts = [sum(map(bool, cells)) for _, cells in rows]
+    usual = max(Counter(counts).items(), key=lambda item: item[::-1])[0]
+    return next(
+        (number, cells)
+        for (number, cells), count in zip(rows, counts, strict=True)
+        if count + (count > 1 and not cells[0]) >= usual  # pandas leaves its index column unnamed
+        or any(normalize_name(cell) in PROMPT_NAMES for cell in cells)
+    )
