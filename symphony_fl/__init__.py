@@ -15,6 +15,7 @@ society/     agents among others             requests/    from people's words to
 serving/     a run's agents answer           gateways/    people and programs over HTTP
 launch/      starting a run, watching it     edge/        devices and networks
 experiment/  the paper's section 6           benchmarks/  what the parts cost
+data/        readers and partitions          training/    from a dataset to a recipe
 cli/         the `symphony` command
 
 The nodes' side is in `clients/`, the server's in `strategies/`; nothing here imports either, or Flower.
@@ -39,6 +40,7 @@ if TYPE_CHECKING:
     from symphony_fl.launch.local_superlink import LaunchError
     from symphony_fl.learning.skills.base import Skill, Task
     from symphony_fl.registry import register
+    from symphony_fl.training.api import train
 
 __version__ = "0.2.0"
 
@@ -63,6 +65,7 @@ _PUBLIC = {
     "register": "symphony_fl.registry",
     "resume": "symphony_fl.api",
     "run": "symphony_fl.api",
+    "train": "symphony_fl.training.api",
 }
 
 __all__ = [
@@ -86,6 +89,7 @@ __all__ = [
     "register",
     "resume",
     "run",
+    "train",
 ]
 
 

@@ -59,6 +59,7 @@ MAY_IMPORT = {
         "registry": set(),
         "config": set(),
         "data": set(),
+        "training": {"api", "build", "config", "data", "launch", "learning"},
         "identity": set(),
         "exchange": {"identity"},
         "learning": {"data", "exchange", "identity"},
@@ -108,6 +109,7 @@ MAY_IMPORT = {
             "simulation",
             "society",
             "tracking",
+            "training",
         },
     },
     "clients": {

@@ -24,11 +24,13 @@ from clients.protocol.report import AgentError, Report
 from symphony_fl.build.asynchrony import kept_outboxes
 from symphony_fl.build.feedback import feedback_figures, store_path, with_lessons
 from symphony_fl.build.learners import recipe_learner, recipe_memory, recipe_reward
+from symphony_fl.build.samplers import name_reward_cells
 from symphony_fl.config.learning import SharedRewardOptions
 from symphony_fl.config.options import Recipe
-from symphony_fl.exchange.messages.header import RewardReport
+from symphony_fl.exchange.messages.header import MAX_REPORTS, RewardReport
 from symphony_fl.learning.memory.episodes import Episode
-from symphony_fl.learning.report import LearnReport
+from symphony_fl.learning.report import LearnReport, average_scores
+from symphony_fl.learning.rl.rewards import take_reward_metrics
 from symphony_fl.learning.skipped import LogitsNotFinite
 from symphony_fl.learning.tasks.task_sharing import Proposal
 from symphony_fl.refusals import Diverged
@@ -53,6 +55,7 @@ class Agent(BaseAgent):
         self.encryption = EdgeEncryption(self.exchange) if recipe.exchange.encryption == "edge" else None
         self.shared: tuple[Proposal, ...] = ()  # of this round's own tasks, what the neighbours are shown
         self.earned: dict[str, tuple[float, int]] = {}  # by skill: mean reward and attempts of this round
+        self.level_scores: dict[str, tuple[float, int]] = {}  # the same by level of rows
         self.memory = recipe_memory(recipe, home.folder / "memory.sqlite")
         self.feedback = store_path(recipe, home.identity, home.folder)
         self.reward = recipe_reward(recipe, number)
@@ -256,7 +259,7 @@ class Agent(BaseAgent):
         FloatingPointError
             The adapter, or the model's answers with it, are not finite.
         """
-        values = {skill: self.reward.value(round, skill) for skill in self.recipe.tasks.skills}
+        values = {skill: self.reward.value(round, skill) for skill in self.reward.skills}
         shared = {skill: value for skill, value in values.items() if value is not None}
         self.metrics |= {f"reward_shared/{skill}": value for skill, value in shared.items()}
         tasks = recipe_learner(
@@ -281,6 +284,14 @@ class Agent(BaseAgent):
         self.metrics |= compared(self.state, report.attempts)
         self._remember(report, round)
         self.earned = report.earned()
+        names = name_reward_cells(self.recipe)
+        self.level_scores = average_scores(
+            (names[cell], attempt.reward)
+            for attempt in report.attempts
+            if attempt.task.origin != "proposed"
+            and (cell := (attempt.task.skill, attempt.task.difficulty)) in names
+        )
+        self.metrics |= take_reward_metrics(self.recipe.tasks.skills)
         self.shared = report.shared
         options = self.recipe.learner
         return {
@@ -293,6 +304,8 @@ class Agent(BaseAgent):
         if not isinstance(self.recipe.reward, SharedRewardOptions):
             return []
         reports = [RewardReport(skill, mean, count) for skill, (mean, count) in self.earned.items()]
+        levels = [RewardReport(name, mean, count) for name, (mean, count) in self.level_scores.items()]
+        reports += sorted(levels, key=lambda level: -level.count)[: MAX_REPORTS - len(reports)]
         self.reward.hear(self.number, round, reports)
         return reports
 

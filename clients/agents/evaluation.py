@@ -19,14 +19,19 @@ from symphony_fl.build.components import held_out_tasks
 from symphony_fl.build.generalization import harder_tasks, unseen_tasks
 from symphony_fl.build.learners import task_form
 from symphony_fl.config.options import Recipe
+from symphony_fl.exchange.flat import digest
 from symphony_fl.learning.memory.episodes import SOLVED
 from symphony_fl.learning.model.adapters import Policy
-from symphony_fl.learning.rl.sampling import greedy_rewards, mean_by_skill
+from symphony_fl.learning.rl.sampling import GreedyAnswer, answer_greedily, mean_by_skill
 from symphony_fl.learning.skills import Task, get_skill
+from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.serving.confidence import write_curve
 from symphony_fl.society.calibration import calibration_error, fit
 
 BATCH = 256
+
+_Answers = tuple[dict[int, GreedyAnswer], Counter[str]]  # by the task's index; unanswered tasks by reason
+_latest: list[tuple[object, _Answers]] = []  # the process's last evaluation, with its inputs
 
 
 def evaluation(
@@ -64,18 +69,25 @@ def held_out_accuracies(policy: Policy, recipe: Recipe, number: int) -> tuple[di
     unanswered/{logits,too_long}           tasks without an answer, for that reason; they count as wrong
     confidence/{offset,slope}              of the curve from confidence to the share of right answers
     confidence/error                       calibration error of the confidence as it is
+    held_out/<skill>                       number of evaluated rows of a user's skill
+    reward/held_out, reward/clipped        where rewards differ from scores: their mean, and the share out of range
     """
     tasks = held_out_tasks(recipe)
-    skips: Counter[str] = Counter()
-    sure: dict[int, float] = {}
-    rewards = _rewards(policy, recipe, tasks, recipe.learner.max_new_tokens, skips, sure)
+    answers, skips = _answer_tasks(policy, recipe, tasks, recipe.learner.max_new_tokens)
+    rewards = _list_scores(answers, len(tasks))
     found = mean_by_skill(tasks, rewards)
     own = recipe.skills_of(number)
     metrics = {f"accuracy/{skill}": value for skill, value in found.items()}
     metrics |= {f"unanswered/{why}": float(count) for why, count in skips.items() if count}
     metrics["accuracy/mean"] = sum(found.values()) / len(found)
     metrics["accuracy/own"] = sum(found[skill] for skill in own) / len(own)
-    outcomes = [(sure[place], rewards[place] >= SOLVED) for place in sorted(sure)]
+    counts = Counter(task.skill for task in tasks)
+    metrics |= {f"held_out/{rows.name}": float(counts[rows.name]) for rows in recipe.tasks.rows}
+    rewarded = [(tasks[index], one) for index, one in answers.items() if np.isfinite(one.reward)]
+    if any(one.reward != one.score for _, one in rewarded):
+        metrics["reward/held_out"] = float(np.mean([one.reward for _, one in rewarded]))
+        metrics["reward/clipped"] = float(np.mean([_is_clipped(task, one.reward) for task, one in rewarded]))
+    outcomes = [(answers[place].confidence, rewards[place] >= SOLVED) for place in sorted(answers)]
     metrics["confidence/offset"], metrics["confidence/slope"] = fit(outcomes).tolist()
     if outcomes:
         metrics["confidence/error"] = calibration_error(*np.array(outcomes, dtype=np.float64).T)
@@ -112,23 +124,36 @@ def _longest(recipe: Recipe, tasks: Sequence[Task]) -> int:
     return max(recipe.learner.max_new_tokens, *(get_skill(task.skill).max_new_tokens for task in tasks))
 
 
-def _rewards(
-    policy: Policy,
-    recipe: Recipe,
-    tasks: Sequence[Task],
-    max_new_tokens: int,
-    skips: Counter[str] | None = None,
-    sure: dict[int, float] | None = None,
-) -> Sequence[float]:
-    form = task_form(recipe)
-    return greedy_rewards(
-        policy.forward(train=False),
-        policy.base.tokenizer,
-        tasks,
-        max_new_tokens=max_new_tokens,
-        batch_size=BATCH,
-        skips=skips,
-        confidences=sure,
-        end_ids=policy.base.end_ids,
-        asked=lambda task: form.prompt(policy.base, task),
-    )
+def _is_clipped(task: Task, reward: float) -> bool:
+    skill = get_skill(task.skill)
+    if not isinstance(skill, PromptAnswer):
+        return not 0 <= reward <= 1
+    return skill.metric == "reward" and not skill.reward_range[0] <= reward <= skill.reward_range[1]
+
+
+def _rewards(policy: Policy, recipe: Recipe, tasks: Sequence[Task], max_new_tokens: int) -> list[float]:
+    return _list_scores(_answer_tasks(policy, recipe, tasks, max_new_tokens)[0], len(tasks))
+
+
+def _list_scores(answers: dict[int, GreedyAnswer], count: int) -> list[float]:
+    return [answers[index].score if index in answers else 0.0 for index in range(count)]
+
+
+def _answer_tasks(policy: Policy, recipe: Recipe, tasks: Sequence[Task], max_new_tokens: int) -> _Answers:
+    """Answer the tasks greedily. Simulated agents of one process often hold the same adapter, and share the result."""
+    inputs = policy, digest(policy.get()), recipe, max_new_tokens, [(task, task.example) for task in tasks]
+    if not _latest or _latest[0][0] != inputs:
+        form = task_form(recipe)
+        skips: Counter[str] = Counter()
+        answers = answer_greedily(
+            policy.forward(train=False),
+            policy.base.tokenizer,
+            tasks,
+            [form.prompt(policy.base, task) for task in tasks],
+            max_new_tokens=max_new_tokens,
+            batch_size=BATCH,
+            skips=skips,
+            end_ids=policy.base.end_ids,
+        )
+        _latest[:] = [(inputs, (dict(answers), skips))]
+    return _latest[0][1]

@@ -6,8 +6,11 @@ the server checks a recipe without loading torch. `checks.py` refuses what does 
 
 from __future__ import annotations
 
+from collections import Counter
+from dataclasses import replace
 from functools import lru_cache, partial
 
+from symphony_fl.build.local_data import localize_rows
 from symphony_fl.config.exchange import (
     AdaptiveOptions,
     AverageOptions,
@@ -27,7 +30,7 @@ from symphony_fl.config.exchange import (
     TopKOptions,
     TrimmedOptions,
 )
-from symphony_fl.config.learning import GRPOOptions, TRLOptions
+from symphony_fl.config.learning import GRPOOptions, SharedRewardOptions, TRLOptions
 from symphony_fl.config.network import (
     EdgesOptions,
     FreshKRegularOptions,
@@ -35,6 +38,7 @@ from symphony_fl.config.network import (
     SmallWorldOptions,
 )
 from symphony_fl.config.options import Recipe
+from symphony_fl.config.rows import RowsOptions
 from symphony_fl.exchange.codecs.codec import CODECS, Codec, build_codec
 from symphony_fl.exchange.flat import Layout
 from symphony_fl.exchange.guests import with_guests
@@ -57,8 +61,17 @@ from symphony_fl.exchange.selection.density import (
 )
 from symphony_fl.exchange.selection.selection import SELECTIONS, Selection, build_selection
 from symphony_fl.exchange.topology import TOPOLOGIES, Topology, build_topology
-from symphony_fl.learning.skills import SkillError, Task, install_prompts, install_registered, install_rows
+from symphony_fl.learning.skills import (
+    SKILLS,
+    SkillError,
+    Task,
+    install_prompts,
+    install_registered,
+    install_rows,
+)
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer, stop_of
+from symphony_fl.learning.skills.datasets.row_sets import Partition
+from symphony_fl.learning.skills.reward_functions import RewardFunctions
 from symphony_fl.learning.tasks.task_sampler import held_out
 from symphony_fl.registry import builder
 
@@ -66,8 +79,61 @@ SPECIALISTS = 3.0
 """Standard deviations of a fair coin by which agents with skills of their own may contradict one another."""
 
 
-def install_sources(recipe: Recipe) -> None:
+def build_row_skill(recipe: Recipe, options: RowsOptions, agent: int = 0) -> PromptAnswer:
+    """Return the skill of an entry of `tasks.rows`, drawing from this agent's rows. Reads no file."""
+    rows = localize_rows(options)
+    owners = list_owners(recipe, rows.name)
+    partition = Partition(rows.partition, rows.partition_by, rows.concentration, len(owners), recipe.seed)
+    weights = tuple(rows.reward_weights) or (1.0,) * len(rows.rewards)
+    return PromptAnswer(
+        rows.name,
+        rows.source,
+        rows.split,
+        rows.metric,
+        rows.prompt,
+        rows.answer,
+        rows.max_new_tokens,
+        stop=tuple(rows.stop) or (() if rows.multiline else stop_of(rows.metric)),
+        chat_stop=tuple(rows.stop),
+        files=tuple(rows.files),
+        config=rows.config,
+        test=rows.test,
+        test_split=rows.test_split,
+        template=rows.template,
+        labels=tuple(rows.labels),
+        has_levels=rows.levels == "auto",
+        partition=Partition() if rows.partition == "none" else partition,
+        rewards=RewardFunctions(tuple(rows.rewards), weights) if rows.rewards else None,
+        reward_range=tuple(rows.reward_range),
+        max_steps=recipe.rounds * recipe.learner.steps,
+        agent=owners.index(agent) if agent in owners else 0,
+    )
+
+
+def list_owners(recipe: Recipe, skill: str) -> list[int]:
+    """Return the agents that draw tasks of a skill, among which its rows are divided."""
+    reward = recipe.reward
+    everyone = isinstance(reward, SharedRewardOptions) and (reward.reach == "network" or reward.probes > 0)
+    return [agent for agent in range(recipe.places) if everyone or skill in recipe.skills_of(agent)]
+
+
+def count_partitions(recipe: Recipe) -> dict[str, list[dict[str, int]]]:
+    """Return, for each skill whose rows are divided, every agent's row count by answer or partition column."""
+    counts: dict[str, list[dict[str, int]]] = {}
+    for options in recipe.tasks.rows:
+        if options.files or options.partition != "none":
+            counts[options.name] = [{} for _ in range(recipe.places)]
+            for agent in list_owners(recipe, options.name):
+                skill = build_row_skill(recipe, options, agent)
+                values = skill.load_rows().list_values(options.partition_by)
+                counts[options.name][agent] = Counter(values[index] for index in skill.own_rows)
+    return counts
+
+
+def install_sources(recipe: Recipe, agent: int | None = None) -> None:
     """See to it that this process asks the recipe's skills with the recipe's rows, before any task is drawn.
+
+    Training tasks come from the partition of `agent`; None keeps the agent that the process is serving.
 
     Raises
     ------
@@ -75,19 +141,9 @@ def install_sources(recipe: Recipe) -> None:
         Names the section of the recipe that cannot be used, and why.
     """
     tasks = recipe.tasks
-    rows = [
-        PromptAnswer(
-            item.name,
-            item.source,
-            item.split,
-            item.metric,
-            item.prompt,
-            item.answer,
-            item.max_new_tokens,
-            tuple(item.stop) or stop_of(item.metric),
-        )
-        for item in tasks.rows
-    ]
+    rows = [build_row_skill(recipe, options, agent or 0) for options in tasks.rows]
+    if agent is None:
+        rows = [replace(skill, agent=getattr(SKILLS.get(skill.name), "agent", 0)) for skill in rows]
     for section, install in (
         ("plugins", install_registered),
         ("tasks.rows", partial(install_prompts, rows)),

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from symphony_fl.build.components import agent_rank, install_sources
-from symphony_fl.build.samplers import recipe_emphasis, recipe_sampler
+from symphony_fl.build.samplers import build_row_sampler, name_reward_cells, recipe_emphasis, recipe_sampler
 from symphony_fl.config.learning import (
     CellsOptions,
     EpisodicOptions,
@@ -26,6 +26,7 @@ from symphony_fl.config.learning import (
     TRLOptions,
 )
 from symphony_fl.config.options import Recipe
+from symphony_fl.config.versions import dump_stable
 from symphony_fl.exchange.flat import DIGEST_BYTES, digest
 from symphony_fl.learning.memory.memory import Memory
 from symphony_fl.learning.rl.shared_reward import SharedReward
@@ -41,6 +42,8 @@ if TYPE_CHECKING:
     from symphony_fl.learning.rl.grpo import Baseline
     from symphony_fl.learning.rl.grpo_settings import GRPOSettings
     from symphony_fl.learning.rl.probes import Probes
+    from symphony_fl.learning.rl.supervised import Supervision
+    from symphony_fl.learning.selfplay.row_selfplay import RowProposer
 
 
 def recipe_policy(recipe: Recipe, agent: int = 0) -> Policy:
@@ -78,7 +81,7 @@ def recipe_start(recipe: Recipe, policy: Policy, agent: int = 0) -> tuple[np.nda
         found = adapters_in(Path(recipe.adapter.start).expanduser())
         start = np.stack([load_adapter(folder, policy.layout) for folder in found]).mean(0)
         return start, start_base(policy, start)
-    if not isinstance(options, SelfPlayOptions) or not options.bootstrap:
+    if not isinstance(options, SelfPlayOptions) or not options.bootstrap or recipe.tasks.rows:
         return policy.initial(recipe.seed), policy.base.digest
     from symphony_fl.learning.selfplay.bootstrap import Bootstrap
     from symphony_fl.learning.selfplay.common_start import common_start
@@ -100,14 +103,19 @@ def start_base(policy: Policy, start: np.ndarray) -> bytes:
 def start_name(recipe: Recipe, agent: int = 0) -> str:
     """What the folder of an agent's theta_0 begins with; "" where nothing is taught. Needs no torch."""
     options, learner = recipe.selfplay, recipe.learner
-    if not isinstance(options, SelfPlayOptions) or not options.bootstrap or recipe.adapter.start:
+    if (
+        not isinstance(options, SelfPlayOptions)
+        or not options.bootstrap
+        or recipe.adapter.start
+        or recipe.tasks.rows
+    ):
         return ""
     taught = [options.name, options.bootstrap, options.bootstrap_batch, options.bootstrap_rate]
     asked = [recipe.seed, recipe.tasks.skills]
     settings = [learner.beta1, learner.beta2, learner.weight_decay, learner.max_grad_norm]
     sampling = [learner.max_new_tokens, learner.temperature]
     adapter = recipe.adapter.model_dump(exclude={"ranks"}) | {"rank": agent_rank(recipe, agent)}
-    model = [recipe.model.model_dump(), adapter]
+    model = [dump_stable(recipe.model), adapter]
     text = json.dumps([taught, asked, settings, sampling, model], sort_keys=True)
     return f"start-{hashlib.sha256(text.encode()).hexdigest()[:12]}"
 
@@ -126,7 +134,7 @@ def recipe_reward(recipe: Recipe, agent: int) -> SharedReward:
     return SharedReward(
         agent,
         recipe.places,
-        recipe.tasks.skills,
+        [*recipe.tasks.skills, *name_reward_cells(recipe).values()],
         options.window,
         options.delay,
         options.trim,
@@ -148,9 +156,9 @@ def recipe_learner(
     The memory is read here, as of the round's beginning, and `shared` holds the shared reward of each skill that has
     one: a learner is for one round. `received` are tasks of the neighbours, and `start` theta_0, for self-play.
     """
-    install_sources(recipe)  # an agent's messages may each come to a fresh process
+    install_sources(recipe, agent)  # an agent's messages may each come to a fresh process
     seed, settings = agent_seed(recipe, agent), grpo_settings(recipe)
-    if isinstance(recipe.selfplay, SelfPlayOptions):
+    if isinstance(recipe.selfplay, SelfPlayOptions) and not recipe.tasks.rows:
         assert memory is not None  # check_recipe sees to it
         return _selfplay(recipe, policy, agent, memory, settings, seed, shared, received, start)
     sampler = recipe_sampler(recipe, agent, memory, seed, shared)
@@ -164,7 +172,64 @@ def recipe_learner(
         return learner
     from symphony_fl.learning.rl.grpo import GRPO
 
-    return GRPO(policy, sampler, settings, seed, _baseline(recipe, shared), _probes(recipe, seed))
+    return GRPO(
+        policy,
+        sampler,
+        settings,
+        seed,
+        _baseline(recipe, shared),
+        _probes(recipe, seed),
+        _build_supervision(recipe, agent, seed + 1, shared),
+        _build_row_proposer(recipe, agent, memory, seed + 2, shared, start),
+    )
+
+
+def _build_supervision(
+    recipe: Recipe, agent: int, seed: int, shared: Mapping[str, float]
+) -> Supervision | None:
+    from symphony_fl.learning.rl.supervised import Supervision
+
+    options = recipe.learner
+    assert isinstance(options, GRPOOptions)
+    sampler = build_row_sampler(recipe, agent, seed, shared) if options.supervised else None
+    return None if sampler is None else Supervision(sampler, options.supervised, options.supervised_weight)
+
+
+def _build_row_proposer(
+    recipe: Recipe,
+    agent: int,
+    memory: Memory | None,
+    seed: int,
+    shared: Mapping[str, float],
+    start: np.ndarray | None,
+) -> RowProposer | None:
+    options = recipe.selfplay
+    if not isinstance(options, CellsOptions):
+        return None
+    from symphony_fl.learning.rl.batches import Anchor
+    from symphony_fl.learning.selfplay.row_selfplay import DEFAULT_EXAMPLES, RowProposer
+
+    return RowProposer(
+        recipe_sampler(recipe, agent, memory, seed, shared),
+        seeds=max(1, round(options.most * recipe.learner.prompts / options.group)),
+        group=options.group,
+        examples=options.examples or DEFAULT_EXAMPLES,
+        agreement=options.agreement,
+        weight=options.weight,
+        anchor=Anchor(options.kl, start) if options.kl else None,
+        shared=shared,
+        shared_weight=_get_proposer_shared_weight(recipe),
+        seed=seed,
+    )
+
+
+def _get_proposer_shared_weight(recipe: Recipe) -> float:
+    reward = recipe.reward
+    return (
+        reward.weight
+        if isinstance(reward, SharedRewardOptions) and reward.use in ("proposer", "both")
+        else 0.0
+    )
 
 
 def agent_seed(recipe: Recipe, agent: int) -> int:
@@ -187,7 +252,7 @@ def _probes(recipe: Recipe, seed: int) -> Probes | None:
         return None
     from symphony_fl.learning.rl.probes import Probes
 
-    plays = isinstance(recipe.selfplay, SelfPlayOptions)
+    plays = isinstance(recipe.selfplay, SelfPlayOptions) and not recipe.tasks.rows
     return Probes(tuple(recipe.tasks.skills), options.probes, options.probed, seed, plays)
 
 
@@ -204,10 +269,9 @@ def _selfplay(
 ) -> Learner:
     from symphony_fl.learning.selfplay.selfplay import SelfPlay, SelfPlaySettings
 
-    options, curriculum, reward = recipe.selfplay, recipe.curriculum, recipe.reward
+    options, curriculum = recipe.selfplay, recipe.curriculum
     assert isinstance(options, SelfPlayOptions) and isinstance(curriculum, LearnabilityOptions)
     assert isinstance(recipe.memory, EpisodicOptions)  # check_recipe sees to it
-    proposers_too = isinstance(reward, SharedRewardOptions) and reward.use in ("proposer", "both")
     play = SelfPlaySettings(
         group=options.group,
         weight=options.weight,
@@ -217,7 +281,7 @@ def _selfplay(
         by=curriculum.by,
         most=options.most,
         examples=options.examples,
-        shared_weight=reward.weight if isinstance(reward, SharedRewardOptions) and proposers_too else 0.0,
+        shared_weight=_get_proposer_shared_weight(recipe),
         share=options.share if isinstance(options, CellsOptions) else 0,
         free=isinstance(options, FreeOptions),
         kl=options.kl,
@@ -271,4 +335,7 @@ def grpo_settings(recipe: Recipe) -> GRPOSettings:
         ratio=options.ratio if isinstance(options, GRPOOptions) else "clipped",
         ratio_cap=options.ratio_cap if isinstance(options, GRPOOptions) else 2.0,
         form=task_form(recipe),
+        decay_rounds=recipe.rounds
+        if isinstance(options, GRPOOptions) and options.schedule == "linear"
+        else 0,
     )

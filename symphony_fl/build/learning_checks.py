@@ -46,20 +46,15 @@ def check_selfplay(recipe: Recipe) -> None:
         raise RecipeError(
             f"tasks.turns = {recipe.tasks.turns}: must be 0 for {named}, whose curriculum chooses"
         )
-    for name in recipe.tasks.skills:
-        if not isinstance(SKILLS[name], ProposingSkill):
-            raise RecipeError(f"tasks.skills = {name!r}: a model cannot propose its tasks ({named})")
-        if options.bootstrap and not isinstance(SKILLS[name], TeachableSkill):
-            raise RecipeError(f"selfplay.bootstrap = {options.bootstrap}: must be 0 for skill {name!r}")
-    if recipe.learner.prompts % options.group:
-        raise RecipeError(
-            f"learner.prompts = {recipe.learner.prompts}: must be a multiple of selfplay.group, {options.group}"
-        )
+    if recipe.tasks.rows:
+        _check_row_proposer(recipe, named)
+    else:
+        _check_skill_proposer(recipe, options, named)
     if not isinstance(recipe.learner, GRPOOptions):
         raise RecipeError(f"learner = {recipe.learner.name!r}: must be 'grpo' for {named}")
     if not isinstance(recipe.curriculum, LearnabilityOptions):
         raise RecipeError(f"curriculum = {recipe.curriculum.name!r}: must be 'learnability' for {named}")
-    if isinstance(recipe.memory, EpisodicOptions) and recipe.memory.replay:
+    if isinstance(recipe.memory, EpisodicOptions) and recipe.memory.replay and not recipe.tasks.rows:
         raise RecipeError(
             f"memory.replay = {recipe.memory.replay}: must be 0 for {named}, which draws no tasks"
         )
@@ -75,6 +70,36 @@ def check_selfplay(recipe: Recipe) -> None:
         raise RecipeError(f"selfplay.bootstrap = 0: must be above 0 for {named}")
     if isinstance(options, CellsOptions):
         _check_sharing(recipe, options.share)
+
+
+def _check_skill_proposer(recipe: Recipe, options: SelfPlayOptions, named: str) -> None:
+    for name in recipe.tasks.skills:
+        if not isinstance(SKILLS[name], ProposingSkill):
+            raise RecipeError(f"tasks.skills = {name!r}: a model cannot propose its tasks ({named})")
+        if options.bootstrap and not isinstance(SKILLS[name], TeachableSkill):
+            raise RecipeError(f"selfplay.bootstrap = {options.bootstrap}: must be 0 for skill {name!r}")
+    if recipe.learner.prompts % options.group:
+        raise RecipeError(
+            f"learner.prompts = {recipe.learner.prompts}: must be a multiple of selfplay.group, {options.group}"
+        )
+    if isinstance(options, CellsOptions) and options.agreement != CellsOptions().agreement:
+        raise RecipeError(f"selfplay.agreement = {options.agreement}: applies only to tasks.rows")
+
+
+def _check_row_proposer(recipe: Recipe, named: str) -> None:
+    options, rows = recipe.selfplay, recipe.tasks.rows
+    if not isinstance(options, CellsOptions):
+        raise RecipeError(f"{named}: must be 'cells' or 'none' with tasks.rows")
+    if len(rows) != len(recipe.tasks.skills):
+        raise RecipeError(
+            f"{named}: cannot mix tasks.rows with other skills; remove those, or set selfplay=none"
+        )
+    if any(entry.rewards or entry.metric == "reward" for entry in rows):
+        raise RecipeError(f"{named}: proposals have no columns for reward functions; set selfplay=none")
+    if options.share or options.relabel:
+        raise RecipeError(
+            "selfplay.share and selfplay.relabel must be off with tasks.rows, whose proposals are private"
+        )
 
 
 def _check_sharing(recipe: Recipe, share: int) -> None:
@@ -97,6 +122,10 @@ def check_reward(recipe: Recipe) -> None:
     if not recipe.gossips:
         raise RecipeError(
             f"{named}: must be 'local' for strategy {recipe.strategy.name!r}, in which agents hear no rewards"
+        )
+    if options.use in ("baseline", "both") and any(rows.rewards for rows in recipe.tasks.rows):
+        raise RecipeError(
+            f"reward.use = {options.use!r}: must be 'curriculum' with reward functions, whose range is not [0, 1]"
         )
     plays = isinstance(recipe.selfplay, SelfPlayOptions)
     if options.use in ("proposer", "both") and not plays:

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from symphony_fl.build.components import build_row_skill
 from symphony_fl.config.learning import EpisodicOptions, LearnabilityOptions, SharedRewardOptions
 from symphony_fl.config.options import Recipe
+from symphony_fl.learning.memory.episodes import Cell
 from symphony_fl.learning.memory.memory import Memory
 from symphony_fl.learning.tasks.curriculum import Curriculum, emphasis
 from symphony_fl.learning.tasks.replay import Recall, ReplaySampler, alike, renewed, stored
@@ -21,22 +23,66 @@ def recipe_emphasis(recipe: Recipe, agent: int, shared: Mapping[str, float]) -> 
     return emphasis(shared, own, among, options.weight)
 
 
+def name_reward_cells(recipe: Recipe) -> dict[Cell, str]:
+    """Return the levels of rows that have a shared reward of their own, with their names in envelopes."""
+    if not isinstance(recipe.reward, SharedRewardOptions) or recipe.reward.use != "curriculum":
+        return {}
+    return {
+        (options.name, level): f"{index}.{level}"
+        for index, options in enumerate(recipe.tasks.rows)
+        if options.levels == "auto"
+        for level in build_row_skill(recipe, options).difficulties
+    }
+
+
+def _compute_needs(recipe: Recipe, shared: Mapping[str, float]) -> dict[Cell, float]:
+    """Return a factor for each level of rows: above 1 where the network scores less than on the others."""
+    names = name_reward_cells(recipe)
+    if not names:
+        return {}
+    assert isinstance(recipe.reward, SharedRewardOptions)
+    levels = list(names.values())
+    factors = emphasis(shared, levels, levels, recipe.reward.weight)
+    return {
+        cell: factors.get(name, 1e-6) for cell, name in names.items()
+    }  # an agent may hold only solved levels
+
+
+def build_row_sampler(recipe: Recipe, agent: int, seed: int, shared: Mapping[str, float]) -> Sampler | None:
+    """Return a sampler of the agent's rows that ignores learnability, or None if the agent has no rows.
+
+    Supervised targets need it: a label that is never sampled has no learnability.
+    """
+    names = {options.name for options in recipe.tasks.rows}
+    parts = {name: part for name, part in recipe_emphasis(recipe, agent, shared).items() if name in names}
+    if not parts:
+        return None
+    if not isinstance(recipe.curriculum, LearnabilityOptions):
+        return TaskSampler(list(parts), seed)
+    needs = _compute_needs(recipe, shared)
+    return Curriculum(list(parts), {}, seed, floor=recipe.curriculum.floor, emphasis=parts, needs=needs)
+
+
 def recipe_sampler(
     recipe: Recipe, agent: int, memory: Memory | None, seed: int, shared: Mapping[str, float]
 ) -> Sampler:
     """Fresh tasks, and those that the memory brings back."""
     parts, turns = recipe_emphasis(recipe, agent, shared), recipe.tasks.turns
     if turns:
-        fresh: Sampler = InTurns([_fresh(recipe, {skill: 1.0}, memory, seed) for skill in parts], turns)
+        fresh: Sampler = InTurns(
+            [_fresh(recipe, {skill: 1.0}, memory, seed, shared) for skill in parts], turns
+        )
     else:
-        fresh = _fresh(recipe, parts, memory, seed)
+        fresh = _fresh(recipe, parts, memory, seed, shared)
     options = recipe.memory
     if memory is None or not isinstance(options, EpisodicOptions) or not options.replay:
         return fresh
     return ReplaySampler(fresh, _recall(options, memory, fresh, seed), options.replay, seed)
 
 
-def _fresh(recipe: Recipe, parts: Mapping[str, float], memory: Memory | None, seed: int) -> Sampler:
+def _fresh(
+    recipe: Recipe, parts: Mapping[str, float], memory: Memory | None, seed: int, shared: Mapping[str, float]
+) -> Sampler:
     curriculum = recipe.curriculum
     if not isinstance(curriculum, LearnabilityOptions):
         return TaskSampler(list(parts), seed)
@@ -50,6 +96,7 @@ def _fresh(recipe: Recipe, parts: Mapping[str, float], memory: Memory | None, se
         by=curriculum.by,
         samples=recipe.learner.samples,
         emphasis=parts,
+        needs=_compute_needs(recipe, shared),
     )
 
 

@@ -2,27 +2,115 @@
 
 from __future__ import annotations
 
-from symphony_fl.build.components import held_out_tasks
+import re
+import sys
+from functools import partial
+
+from symphony_fl.build.components import build_row_skill, held_out_tasks, list_owners
+from symphony_fl.build.local_data import localize_rows
+from symphony_fl.config.learning import GRPOOptions, SelfPlayOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import LocalRecipeError, RecipeError
+from symphony_fl.config.rows import MAX_LABELS, RowsOptions
+from symphony_fl.data.tables import DataError
+from symphony_fl.data.templates import split_template
 from symphony_fl.learning.skills import get_skill
-from symphony_fl.learning.skills.base import ChatSkill
+from symphony_fl.learning.skills.base import ChatSkill, SkillError
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.skills.symbolic import is_readable
 
 
 def check_rows(recipe: Recipe) -> None:
     """Rows have a name that is asked for, and a place that is the same for all processes of the run."""
+    for name in (*recipe.tasks.skills, *recipe.tasks.unseen):
+        if not re.fullmatch(r"[A-Za-z0-9_.-]+", name):  # it becomes part of metric names
+            raise RecipeError(
+                f"tasks.skills = {name!r}: must consist of ASCII letters, digits, '_', '.' and '-'"
+            )
+    names = [rows.name for rows in recipe.tasks.rows]
+    if len(set(names)) < len(names):
+        raise RecipeError(f"tasks.rows.name = {names}: must be distinct")
+    _check_supervision(recipe)
     for rows in recipe.tasks.rows:
         if not rows.name.isidentifier() or rows.name not in recipe.tasks.skills:
             raise RecipeError(f"tasks.rows.name = {rows.name!r}: must be a word that tasks.skills names, too")
         if "" in rows.stop:
             raise RecipeError(f"tasks.rows.stop = {rows.stop}: must be strings that are not empty")
-        local = rows.source.startswith(("/", "~"))
-        if not local and not (rows.source.count("/") == 1 and not rows.source.startswith(".")):
-            raise LocalRecipeError(
-                f"tasks.rows.source = {rows.source!r}: must be a hub dataset owner/name, or a path from / or ~ on"
-            )
+        paths = [("source", rows.source), ("test", rows.test), *(("files", file) for file in rows.files)]
+        for key, path in paths:
+            on_hub = path.count("/") == 1 and not path.startswith(".")
+            if path and not on_hub and not path.startswith(("/", "~")):
+                raise LocalRecipeError(
+                    f"tasks.rows.{key} = {path!r}: must be a hub dataset owner/name, or a path from / or ~ on"
+                )
+        _check_row_options(recipe, rows)
+
+
+def _check_row_options(recipe: Recipe, rows: RowsOptions) -> None:
+    default, owners, bounds = RowsOptions(), len(list_owners(recipe, rows.name)), rows.reward_range
+    labels = {label.casefold() for label in rows.labels}
+    centralized = recipe.strategy.name == "centralized"
+    for key, valid, fix in (
+        (
+            "files",
+            not rows.source and rows.partition == "none",
+            "cannot be combined with source or partition",
+        ),
+        ("files", len(rows.files) == owners, f"must be one file for each of {owners} agents"),
+        ("files", not centralized, "strategy 'centralized' needs the same rows on all agents"),
+        ("partition", not centralized, "strategy 'centralized' needs the same rows on all agents"),
+        ("partition_by", rows.partition in ("dirichlet", "column"), "needs partition dirichlet or column"),
+        ("concentration", rows.partition == "dirichlet", "needs partition dirichlet"),
+        (
+            "labels",
+            len(labels) == len(rows.labels) <= MAX_LABELS,
+            f"must be at most {MAX_LABELS} distinct labels",
+        ),
+        ("labels", rows.levels == "auto", "needs levels auto"),
+        ("reward_range", len(bounds) == 2 and bounds[0] < bounds[1], "must be [low, high] with low < high"),
+        ("reward_range", rows.metric == "reward", "needs metric reward"),
+    ):
+        if not valid and getattr(rows, key) != getattr(default, key):
+            raise RecipeError(f"tasks.rows.{key} = {getattr(rows, key)!r:.200}: {fix}")
+    try:
+        if rows.template:
+            split_template(rows.template)
+    except DataError as error:
+        raise RecipeError(f"tasks.rows: {error}") from None
+
+
+def _check_supervision(recipe: Recipe) -> None:
+    options, metrics = recipe.learner, {rows.metric for rows in recipe.tasks.rows}
+    if not isinstance(options, GRPOOptions):
+        return
+    if recipe.strategy.name == "centralized" and (options.supervised or options.schedule != "constant"):
+        raise RecipeError("strategy 'centralized' needs learner.supervised=0 and learner.schedule=constant")
+    if options.supervised and (not metrics or metrics & {"python", "reward"} or recipe.tasks.turns):
+        raise RecipeError(
+            f"learner.supervised = {options.supervised}: needs tasks.rows whose answers are completions (any metric "
+            "but python and reward), and tasks.turns=0"
+        )
+    if not options.supervised and options.supervised_weight != GRPOOptions().supervised_weight:
+        raise RecipeError(
+            f"learner.supervised_weight = {options.supervised_weight}: needs learner.supervised above 0"
+        )
+
+
+def _load_rows(recipe: Recipe, options: RowsOptions) -> None:
+    """Read and partition a skill's data and load its reward functions, so that faults show before the run."""
+    rows, progress = localize_rows(options), partial(print, file=sys.stderr)
+    if rows.metric == "reward" and not rows.rewards:
+        raise SkillError(f"rows of {rows.name!r}: metric reward needs reward functions in rewards")
+    if len(rows.reward_weights) not in (0, len(rows.rewards)):
+        raise SkillError(f"rows of {rows.name!r}: reward_weights must have one weight per reward function")
+    for agent in list_owners(recipe, rows.name)[: len(rows.files) or 1]:
+        skill = build_row_skill(recipe, options, agent)
+        for data in (skill.load_rows(progress), skill.load_test(progress)):
+            if data is not None and data.examples.conversational and recipe.tasks.prompt != "chat":
+                raise SkillError(f"rows of {rows.name!r} are lists of messages; set tasks.prompt=chat")
+        _ = skill.rows_by_level
+        if skill.rewards is not None:
+            skill.rewards.load()
 
 
 def check_tasks(recipe: Recipe) -> None:
@@ -35,6 +123,8 @@ def check_tasks(recipe: Recipe) -> None:
     SkillError
         A skill has no such tasks, or too few.
     """
+    for options in recipe.tasks.rows:
+        _load_rows(recipe, options)
     tasks = held_out_tasks(recipe)
     _check_form(recipe)
     turns = recipe.tasks.turns
@@ -45,10 +135,15 @@ def check_tasks(recipe: Recipe) -> None:
     rows = [skill for skill in map(get_skill, recipe.tasks.skills) if isinstance(skill, PromptAnswer)]
     for task in (*tasks, *(task for skill in rows for task in skill.tasks)):
         if not is_readable(task.prompt):
-            raise RecipeError(
+            raise LocalRecipeError(
                 f"model.name = 'tiny': cannot read the tasks of skill {task.skill!r}, such as {task.prompt[-40:]!r}; "
-                "must be a pretrained model, such as smollm2"
+                "must be a pretrained model, such as smollm2",
+                f"model.name = 'tiny': cannot read the tasks of skill {task.skill!r}",
             )
+    if rows and isinstance(recipe.selfplay, SelfPlayOptions):
+        raise RecipeError(
+            "model.name = 'tiny': cannot propose rows; name a pretrained model, or set selfplay=none"
+        )
 
 
 def _check_form(recipe: Recipe) -> None:

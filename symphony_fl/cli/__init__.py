@@ -2,6 +2,7 @@
 
 main.py              the list of commands, and what becomes of errors; __main__.py: `python -m symphony_fl.cli`
 runs.py              commands that start runs; results.py: that read what runs left; devices.py: of devices and networks
+train.py             a run from a dataset and a model name
 recipes.py           commands about recipes and their options; data.py: real data for them
 requests/            commands for people who ask
 ledger.py            commands about what agents have on record; bench.py: what the parts do and cost

@@ -21,7 +21,7 @@ import typer
 from typer.core import TyperGroup
 
 from symphony_fl import __version__
-from symphony_fl.cli import bench, data, devices, ledger, recipes, results, runs
+from symphony_fl.cli import bench, data, devices, ledger, recipes, results, runs, train
 from symphony_fl.cli.requests import adapters, ask, demo, feedback, gateway, routing, teach
 from symphony_fl.cli.words import Command
 from symphony_fl.errors import printable
@@ -32,6 +32,7 @@ STOPPED = (signal.SIGTERM, signal.SIGHUP)  # the latter when a terminal is close
 FAILURE = "symphony_fl.launch.local_superlink.LaunchError"
 REFUSALS = {
     "symphony_fl.config.recipe.RecipeError",
+    "symphony_fl.data.errors.DataError",
     "symphony_fl.identity.key_file.KeyFileError",
     "symphony_fl.learning.feedback.contents.FeedbackError",
     "symphony_fl.learning.model.model_check.ModelError",
@@ -44,7 +45,7 @@ REFUSALS = {
 """Errors that refuse what was asked for, by name: importing them all would take longer than the refusal."""
 NAMED_WRONGLY = (FileNotFoundError, FileExistsError, IsADirectoryError, NotADirectoryError, PermissionError)
 PANELS = {
-    "Runs": (runs.run, runs.resume, runs.compare, runs.frontier, runs.experiment),
+    "Runs": (train.train, runs.run, runs.resume, runs.compare, runs.frontier, runs.experiment),
     "Recipes": (recipes.recipes, recipes.options, data.data),
     "Requests": (ask.ask, routing.routing, gateway.gateway, gateway.token, teach.teach, demo.demo),
     "Results": (results.report, results.diff, results.dashboard, results.timing, results.replay),

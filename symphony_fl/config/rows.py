@@ -6,6 +6,8 @@ from typing import Literal
 
 from symphony_fl.config.option import Options, option
 
+MAX_LABELS = 200
+
 
 class RowsOptions(Options):
     """A skill defined by your own rows. List its name in `tasks.skills`."""

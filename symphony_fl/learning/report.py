@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import time
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Protocol
@@ -24,7 +24,7 @@ PHASES = ("generate", "score", "backward", "optimizer")
 
 @dataclass(frozen=True)
 class Attempt:
-    """One completion of a task, its reward in [0, 1], and the digest (hex) of the adapter that wrote it."""
+    """One completion of a task, its score in [0, 1], and the digest (hex) of the adapter that wrote it."""
 
     task: Task
     text: str
@@ -78,8 +78,15 @@ class LearnReport:
         """Skill -> mean reward and number of attempts: of the probes where there were any, else of the training."""
         if self.probed is not None:
             return self.probed
-        counts = Counter(attempt.task.skill for attempt in self.attempts)
-        return {skill: (self.rewards[skill], count) for skill, count in sorted(counts.items())}
+        return average_scores((attempt.task.skill, attempt.reward) for attempt in self.attempts)
+
+
+def average_scores(scores: Iterable[tuple[str, float]]) -> dict[str, tuple[float, int]]:
+    """Return the mean and the count of the scores under each name, sorted by name."""
+    by_name: dict[str, list[float]] = defaultdict(list)
+    for name, score in scores:
+        by_name[name].append(score)
+    return {name: (_mean(values), len(values)) for name, values in sorted(by_name.items())}
 
 
 class Learner(Protocol):
@@ -102,6 +109,7 @@ class Meter:
         self.counts: dict[str, int] = defaultdict(int)
         self.rewards: dict[str, list[float]] = defaultdict(list)
         self.tokens = 0
+        self.metrics: dict[str, float] = {}  # reported as they are
         self.attempts: list[Attempt] = []
         self.skips: Counter[str] = Counter()  # steps and tasks that were not learnt from, by why
 
@@ -122,7 +130,8 @@ class Meter:
             self.skips[error.name] += 1
 
     def add(self, name: str, total: float, count: int = 1) -> None:
-        """``name`` is one of loss, kl, grad_norm, mismatch, clip_fraction, zero_advantage; its mean is reported."""
+        """``name`` is one of loss, kl, grad_norm, mismatch, clip_fraction, zero_advantage, or a metric name with a
+        slash; its mean is reported."""
         self.sums[name] += total
         self.counts[name] += count
 
@@ -151,6 +160,7 @@ class Meter:
         probed: dict[str, tuple[float, int]] | None = None,
     ) -> LearnReport:
         every = [reward for values in self.rewards.values() for reward in values]
+        metrics = self.metrics | {name: self._mean(name) for name in self.sums if "/" in name}
         return LearnReport(
             reward=_mean(every),
             loss=self._mean("loss"),
@@ -163,7 +173,9 @@ class Meter:
             rewards={skill: _mean(values) for skill, values in sorted(self.rewards.items())},
             seconds=dict(self.seconds),
             attempts=tuple(self.attempts),
-            figures=dict(figures or {}) | {f"skipped/{name}": float(n) for name, n in (+self.skips).items()},
+            figures=metrics
+            | dict(figures or {})
+            | {f"skipped/{name}": float(n) for name, n in (+self.skips).items()},
             shared=shared,
             clip_fraction=self._mean("clip_fraction"),
             cpu_seconds=dict(self.cpu_seconds),

@@ -7,4 +7,5 @@ adapters.py          the trainable part as one flat vector; layer_adapters.py, c
 forward.py           a forward pass; llama_forward.py: the plain one; forward_choice.py: which one a model takes
 tiny.py              the embedded model (warm_start.py: how it is made); smollm2.py: a real one from the hub
 modules/             transformers' modules and peft
+text_model.py        tokenizer and context length without the weights
 """

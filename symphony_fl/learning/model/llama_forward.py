@@ -6,7 +6,8 @@ both ways.
 
 - The adapter is folded into the weights: W' = W + s B A, computed once per reading, not once per token.
 - Linear layers with the same input (q, k, v; gate, up) are one matrix product.
-- Padding is left out of the linear layers, where these are large enough to pay for the copying.
+- Padding is left out of the linear layers, where these are large enough to pay for the copying. So are repeats
+  of a prefix that several prompts share, such as a system prompt.
 - The gradient goes to the factors alone, and that of W' is never formed (`_FoldedLinear`).
 
 Touvron et al., "LLaMA", arXiv 2302.13971; rotary positions: Su et al., arXiv 2104.09864; grouped queries: Ainslie et
@@ -23,7 +24,7 @@ from dataclasses import dataclass
 from typing import Any
 
 import torch
-from torch.nn.functional import embedding, linear, silu
+from torch.nn.functional import embedding, linear, pad, silu
 
 PACKED_FROM = 256
 """Entries of a hidden state from which padding is dropped: SmolLM2 has 576, the embedded model 96."""
@@ -120,11 +121,15 @@ class Packing:
     ----------
     mask : int64 [B, n], 0 on padding.
     drop : whether padding is left out; if not, R = B n.
+    tokens : int64 [B, n, 2], ids and positions of rows that begin here. Rows then share the tokens of equal prefixes.
     """
 
-    def __init__(self, mask: torch.Tensor, *, drop: bool) -> None:
+    def __init__(self, mask: torch.Tensor, *, drop: bool, tokens: torch.Tensor | None = None) -> None:
         self._shape = mask.shape
+        self._sources: torch.Tensor | None = None
         places = mask.reshape(-1).nonzero().squeeze(1) if drop else None
+        if drop and tokens is not None:
+            places, self._sources = _share_prefixes(tokens, mask)
         self._places = None if places is None or len(places) == mask.numel() else places
 
     def packed(self, x: torch.Tensor) -> torch.Tensor:
@@ -134,9 +139,27 @@ class Packing:
 
     def padded(self, x: torch.Tensor) -> torch.Tensor:
         """[B, n, C] from [R, C], 0 on padding."""
-        if self._places is not None:
+        if self._places is not None and self._sources is not None:
+            x = pad(x, (0, 0, 1, 0)).index_select(0, self._sources)
+        elif self._places is not None:
             x = x.new_zeros(self._shape.numel(), x.shape[-1]).index_copy(0, self._places, x)
         return x.view(*self._shape, x.shape[-1])
+
+
+def _share_prefixes(tokens: torch.Tensor, mask: torch.Tensor) -> tuple[torch.Tensor, torch.Tensor]:
+    """Return the first occurrence of each distinct prefix [R], and each token's prefix from 1, 0 on padding [B n]."""
+    prefixes: dict[tuple[int, ...], int] = {}
+    firsts: list[int] = []
+    sources: list[int] = []
+    for row, row_mask in zip(tokens.tolist(), mask.tolist(), strict=True):
+        prefix = 0
+        for token, is_real in zip(row, row_mask, strict=True):
+            if is_real:
+                prefix = prefixes.setdefault((prefix, *token), len(prefixes) + 1)
+                if prefix > len(firsts):
+                    firsts.append(len(sources))
+            sources.append(prefix if is_real else 0)
+    return mask.new_tensor(firsts, dtype=torch.int64), mask.new_tensor(sources, dtype=torch.int64)
 
 
 def side_by_side(parts: Sequence[tuple[torch.Tensor, Factors | None]]) -> Projection:
@@ -193,7 +216,11 @@ def _layers(
     """The new tokens and their states [R, hidden] after the last layer."""
     bias = _attention_bias(mask, ids.shape[1])
     rotation = _rotation(llama, positions)
-    tokens = Packing(mask[:, -ids.shape[1] :], drop=llama.packs and llama.embedding.shape[1] >= PACKED_FROM)
+    tokens = Packing(
+        mask[:, -ids.shape[1] :],
+        drop=llama.packs and llama.embedding.shape[1] >= PACKED_FROM,
+        tokens=None if cache.layers else torch.stack([ids, positions.expand_as(ids)], dim=2),
+    )
     x = tokens.packed(embedding(ids, llama.embedding))  # [R, hidden], as everywhere but in attention
     for number, layer in enumerate(llama.layers):
         qkv = tokens.padded(layer.qkv(_normalized(x, layer.attention_norm, llama.eps)))

@@ -1,22 +1,24 @@
 """How a task is put to a model: in plain few-shot lines, or as a message by the model's own chat template.
 
 Base models and small instruct models do better with lines that show the form of an answer; larger instruct models were
-trained on their template. A reply to a message ends by the model's end of turn, so a skill's stop strings do not count.
+trained on their template. A reply to a message ends by the model's end of turn, so only a user's stop strings count.
 Requests for proposals are lines to be continued in both forms.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from jinja2 import TemplateError
 
 from symphony_fl.learning.model.base_model import Base
 from symphony_fl.learning.model.model_check import ModelError
+from symphony_fl.learning.model.text_model import TextModel
 from symphony_fl.learning.model.tokenizer import with_plain_text
 from symphony_fl.learning.prompts.prompt import Prompt, as_prompt, task_prompt
 from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.learning.skills.base import ChatSkill
+from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 
 Messages = list[dict[str, str]]
 
@@ -36,7 +38,7 @@ class TaskForm:
     system: str = ""
     thinking: bool = False
 
-    def prompt(self, base: Base, task: Task) -> Prompt:
+    def prompt(self, base: Base | TextModel, task: Task) -> Prompt:
         """What this model is fed for this task.
 
         Raises
@@ -48,9 +50,10 @@ class TaskForm:
             return task_prompt(task)
         skill = get_skill(task.skill)
         assert isinstance(skill, ChatSkill)  # check_recipe sees to it
-        return self._prompt(base, _with_system(skill.chat(task), self.system))
+        prompt = self._prompt(base, _with_system(skill.chat(task), self.system))
+        return replace(prompt, stop=skill.chat_stop) if isinstance(skill, PromptAnswer) else prompt
 
-    def question(self, base: Base, text: str) -> Prompt:
+    def question(self, base: Base | TextModel, text: str) -> Prompt:
         """What this model is fed for a person's own words: a message, or the text as it is.
 
         Raises
@@ -62,20 +65,20 @@ class TaskForm:
             return as_prompt(text)
         return self._prompt(base, _with_system([{"role": "user", "content": text}], self.system))
 
-    def _prompt(self, base: Base, messages: Messages) -> Prompt:
+    def _prompt(self, base: Base | TextModel, messages: Messages) -> Prompt:
         messages = _plain(base, messages)
         if messages[0]["role"] == "system" and not self._knows_system(base, messages):
             messages = _merged(messages)
         return Prompt(self._rendered(base, messages), whole=True)
 
-    def _knows_system(self, base: Base, messages: Messages) -> bool:
+    def _knows_system(self, base: Base | TextModel, messages: Messages) -> bool:
         """Some templates refuse a system prompt (Gemma's), some leave it out and say nothing (Phi-3's first)."""
         try:
             return messages[0]["content"].strip() in self._rendered(base, messages)
         except TemplateError:
             return False
 
-    def _rendered(self, base: Base, messages: Messages) -> str:
+    def _rendered(self, base: Base | TextModel, messages: Messages) -> str:
         tokenizer = base.transformers_tokenizer()
         if tokenizer.chat_template is None:
             raise ModelError(
@@ -90,7 +93,7 @@ class TaskForm:
 FEW_SHOT = TaskForm()
 
 
-def _plain(base: Base, messages: Messages) -> Messages:
+def _plain(base: Base | TextModel, messages: Messages) -> Messages:
     """No message ends itself and begins another one: only the template writes special tokens."""
     special = [
         token.content
@@ -102,7 +105,7 @@ def _plain(base: Base, messages: Messages) -> Messages:
 
 def _with_system(messages: Messages, system: str) -> Messages:
     """A run's system prompt, then the skill's, which says in what form an answer is judged."""
-    if not system:
+    if not system or messages[0] == {"role": "system", "content": system}:
         return messages
     if messages[0]["role"] != "system":
         return [{"role": "system", "content": system}, *messages]

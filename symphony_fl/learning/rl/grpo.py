@@ -24,6 +24,8 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
+from typing import Protocol
 
 import numpy as np
 import torch
@@ -35,7 +37,8 @@ from symphony_fl.learning.rl.grpo_loss import group_advantages, mixed_advantages
 from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.rl.probes import Probes
-from symphony_fl.learning.rl.rewards import task_rewards
+from symphony_fl.learning.rl.rewards import score_groups
+from symphony_fl.learning.rl.supervised import Supervision
 from symphony_fl.learning.skills import Task
 from symphony_fl.learning.tasks.task_sampler import Sampler
 
@@ -50,6 +53,14 @@ class Baseline:
     weight: float
 
 
+class TaskProposer(Protocol):
+    """A source of model-written tasks that are mixed with the given ones."""
+
+    def propose(self, gradient: PolicyGradient, round: int, meter: Meter) -> tuple[list[Task], list[Scored]]:
+        """Return a round's new tasks, and the rollouts on which the proposer is trained."""
+        ...
+
+
 class GRPO:
     """Trains the adapter that is in ``policy``, in place; its optimizer's state lasts, see `state`."""
 
@@ -61,7 +72,11 @@ class GRPO:
         seed: int,
         baseline: Baseline | None = None,
         probes: Probes | None = None,
+        supervision: Supervision | None = None,
+        proposer: TaskProposer | None = None,
     ) -> None:
+        self.supervision = supervision
+        self.proposer = proposer
         self.probes = probes
         self.baseline = baseline
         self.sampler = sampler
@@ -73,9 +88,17 @@ class GRPO:
         """``steps`` steps of eq. 7. On one machine deterministic in (adapter, optimizer state, seed, round, steps)."""
         meter = Meter()
         probed = None if self.probes is None else self.probes.probe(self.gradient, round, meter)
-        for step in range(steps):
+        self.gradient.optimizer.rate = self.settings.compute_rate(round)
+        proposals: list[Task] = []
+        drafts: list[Scored] = []
+        if self.proposer is not None and steps:
             with meter.skipping():
-                self._step(round, step, meter)
+                proposals, drafts = self.proposer.propose(self.gradient, round, meter)
+        for step in range(steps):
+            mixed_in = proposals[step::steps][: self.settings.prompts // 2]
+            tasks = self.sampler.sample(self.settings.prompts - len(mixed_in), round, step) + mixed_in
+            with meter.skipping():
+                self._step(tasks, drafts if step == 0 else [], round, step, steps, meter)
         return meter.report(steps, probed=probed)
 
     def state(self) -> dict[str, np.ndarray]:
@@ -86,8 +109,10 @@ class GRPO:
         """Take back what `state` gave; raises ValueError where it does not fit."""
         self.gradient.load_state(state)
 
-    def _step(self, round: int, step: int, meter: Meter) -> None:
-        tasks = self.gradient.readable(self.sampler.sample(self.settings.prompts, round, step), meter)
+    def _step(
+        self, tasks: list[Task], drafts: list[Scored], round: int, step: int, steps: int, meter: Meter
+    ) -> None:
+        tasks = self.gradient.readable(tasks, meter)
         if not tasks:
             return
         seeds = np.random.SeedSequence([self.seed, _STREAM, round, step]).generate_state(2)
@@ -95,13 +120,21 @@ class GRPO:
         with meter.clock("generate"):
             rollout = self.gradient.answers(tasks, self.settings.samples, int(seeds[0]))
         with meter.clock("score"):
-            rewards_NG = task_rewards(tasks, rollout.texts)
+            global_step = (round - 1) * steps + step
+            rewards_NG, scores_NG = score_groups(
+                tasks, rollout.texts, rollout.list_completion_ids(), global_step
+            )
             advantages_NG = advantages(tasks, rewards_NG, self.settings.scale_rewards, self.baseline)
         tokens = int(rollout.completion_mask.sum())
         meter.sampled([task.skill for task in tasks], rewards_NG, advantages_NG, tokens)
-        meter.attempted(tasks, rollout.texts, rewards_NG, policy)
+        meter.attempted(tasks, rollout.texts, scores_NG, policy)
         scored = Scored(rollout, policy, advantages_NG.reshape(-1), self.settings.samples)
-        self.gradient.update([scored], int(seeds[1]), meter)
+        losses = None
+        if self.supervision is not None:
+            targets = self.supervision.sampler.sample(self.supervision.rows, round, step)
+            if targets := self.gradient.readable(targets, meter):
+                losses = partial(self.supervision.compute_losses, self.gradient, targets, meter)
+        self.gradient.update([scored, *drafts], int(seeds[1]), meter, extra_losses=losses)
 
 
 def advantages(

@@ -14,7 +14,7 @@ class GRPOSettings:
 
     ``rows_per_pass`` bounds the distinct rows of one forward and backward pass (memory), not the gradient.
     ``ratio`` and ``ratio_cap`` matter where an older policy sampled, or with several inner epochs: see `grpo_loss.py`.
-    ``form`` is how tasks are put to the model.
+    ``form`` is how tasks are put to the model. The learning rate falls linearly over ``decay_rounds``, if above 0.
 
     Raises
     ------
@@ -40,6 +40,13 @@ class GRPOSettings:
     ratio: str = "clipped"
     ratio_cap: float = 2.0
     form: TaskForm = FEW_SHOT
+    decay_rounds: int = 0
+
+    def compute_rate(self, round: int) -> float:
+        """Return the learning rate of a round, counted from 1; later rounds keep the last one."""
+        if not self.decay_rounds:
+            return self.learning_rate
+        return self.learning_rate * max(1, self.decay_rounds - round + 1) / self.decay_rounds
 
     def __post_init__(self) -> None:
         for name in ("prompts", "max_new_tokens", "inner_epochs", "rows_per_pass"):

@@ -9,8 +9,9 @@ step, each with a weight: Adam would undo a weight that had a step of its own. W
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from itertools import chain
 
 import numpy as np
 import torch
@@ -72,13 +73,15 @@ class PolicyGradient:
         prompts = [self.settings.form.prompt(self.policy.base, task) for task in tasks]
         return self.sample(prompts, samples, seed)
 
-    def sample(self, prompts: Sequence[Prompt | str], samples: int, seed: int) -> Rollout:
+    def sample(
+        self, prompts: Sequence[Prompt | str], samples: int, seed: int, max_new_tokens: int | None = None
+    ) -> Rollout:
         """``samples`` completions of every prompt, rows grouped by prompt."""
         return generate(
             self.policy.forward(train=False),
             self.policy.base.tokenizer,
             [prompt for prompt in prompts for _ in range(samples)],
-            max_new_tokens=self.settings.max_new_tokens,
+            max_new_tokens=max_new_tokens or self.settings.max_new_tokens,
             temperature=self.settings.temperature,
             seed=seed,
             end_ids=self.policy.base.end_ids,
@@ -135,12 +138,17 @@ class PolicyGradient:
         meter.add("grad_norm", norm)
 
     def update(
-        self, scored: Sequence[Scored], seed: int, meter: Meter, earlier: Collection[bytes] = ()
+        self,
+        scored: Sequence[Scored],
+        seed: int,
+        meter: Meter,
+        earlier: Collection[bytes] = (),
+        extra_losses: Callable[[], Iterable[torch.Tensor]] | None = None,
     ) -> None:
         """One optimizer step per inner epoch over all rollouts, in passes of ``rows_per_pass`` distinct rows.
 
         Nothing happens where no row has a gradient, nor where one is not finite, which is counted. `earlier` are
-        digests of older adapters that may have sampled.
+        digests of older adapters that may have sampled. `extra_losses` gives further losses of each step.
 
         Raises
         ------
@@ -152,7 +160,7 @@ class PolicyGradient:
             if one.policy != ours and one.policy not in earlier:
                 raise PolicyMismatch(f"adapter {one.policy.hex()} generated, {ours.hex()} is to be trained")
         batches = [(self._batch(one), one.weight) for one in scored]
-        if not any(len(batch.advantages) for batch, _ in batches):
+        if extra_losses is None and not any(len(batch.advantages) for batch, _ in batches):
             return
         with (
             _own_chance(seed, self.policy.parameters()[0].device),  # dropout of the adapter, if it has any
@@ -165,7 +173,7 @@ class PolicyGradient:
                     for batch, weight in batches
                     for part in batch.parts(self.settings.rows_per_pass)
                 )
-                self.step(losses, meter)
+                self.step(chain(losses, extra_losses() if extra_losses else ()), meter)
                 if epoch == 0:
                     for name, total, count in figures:
                         meter.add(name, total, count)

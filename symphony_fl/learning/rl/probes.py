@@ -20,7 +20,7 @@ import numpy as np
 from symphony_fl.learning.prompts.prompt import proposal_prompt
 from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
-from symphony_fl.learning.rl.rewards import task_rewards
+from symphony_fl.learning.rl.rewards import score_groups
 from symphony_fl.learning.skills import ProposalError, Task, get_skill
 from symphony_fl.learning.skills.base import ProposingSkill, Skill
 from symphony_fl.learning.tasks.task_sampler import draw_training_task, is_reserved
@@ -72,7 +72,7 @@ class Probes:
         if not tasks:
             return {}
         tried = gradient.answers(tasks, 1, int(seeds[1]))
-        rewards = task_rewards(tasks, tried.texts).flatten().tolist()
+        rewards = score_groups(tasks, tried.texts, tried.list_completion_ids())[1].flatten().tolist()
         earned: dict[str, list[float]] = {}
         for task, reward in zip(tasks, rewards, strict=True):
             earned.setdefault(task.skill, []).append(reward)

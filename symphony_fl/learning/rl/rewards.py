@@ -1,28 +1,73 @@
-"""What completions earn: every one is verified by its task's own skill."""
+"""Rewards and scores of completions.
+
+A reward is any finite number and gives the advantages. A score lies in [0, 1] and gives the accuracy, the memory and
+the shared reward. They differ only for reward functions and for plug-in skills that leave [0, 1].
+"""
 
 from __future__ import annotations
 
 import math
 from collections.abc import Sequence
 
+import numpy as np
 import torch
 
 from symphony_fl.learning.skills import Task, get_skill
+from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.skipped import NotFinite
 
 
-def task_rewards(tasks: Sequence[Task], texts: Sequence[str]) -> torch.Tensor:
-    """Rewards float32 [N, G] in [0, 1] of texts grouped by task.
+def score_completions(
+    tasks: Sequence[Task], texts: Sequence[str], ids: Sequence[list[int]] | None = None, step: int = 0
+) -> tuple[np.ndarray, np.ndarray]:
+    """Return (rewards, scores), float64 [B], of one text per task. Reward functions get one call per skill."""
+    rewards, scores = np.zeros((2, len(tasks)))
+    for name in dict.fromkeys(task.skill for task in tasks):
+        skill = get_skill(name)
+        rows = [row for row, task in enumerate(tasks) if task.skill == name]
+        own_tasks, own_texts = [tasks[row] for row in rows], [texts[row] for row in rows]
+        if isinstance(skill, PromptAnswer):
+            own_ids = None if ids is None else [ids[row] for row in rows]
+            rewards[rows], scores[rows] = skill.score(own_tasks, own_texts, own_ids, step)
+        else:
+            rewards[rows] = list(map(skill.verify, own_tasks, own_texts))
+            scores[rows] = np.where(np.isfinite(rewards[rows]), rewards[rows].clip(0.0, 1.0), math.nan)
+    return rewards, scores
+
+
+def score_groups(
+    tasks: Sequence[Task], texts: Sequence[str], ids: Sequence[list[int]] | None = None, step: int = 0
+) -> tuple[torch.Tensor, torch.Tensor]:
+    """Return (rewards, scores), float32 [N, G], of texts grouped by task.
+
+    A completion that no reward function applies to gets the mean of its group, and so no advantage.
 
     Raises
     ------
     NotFinite
-        A skill's verdict is no number.
+        A skill returned a reward that is not finite.
     """
-    samples = len(texts) // len(tasks)
-    repeated = [task for task in tasks for _ in range(samples)]
-    rewards = [get_skill(t.skill).verify(t, text) for t, text in zip(repeated, texts, strict=True)]
-    wrong = [task.skill for task, reward in zip(repeated, rewards, strict=True) if not math.isfinite(reward)]
-    if wrong:
-        raise NotFinite(f"skill {wrong[0]!r} gave a reward that is no number")
-    return torch.tensor(rewards, dtype=torch.float32).reshape(len(tasks), samples)
+    repeated = [task for task in tasks for _ in range(len(texts) // len(tasks))]
+    rewards, scores = score_completions(repeated, texts, ids, step)
+    if np.isnan(scores).any():
+        raise NotFinite(
+            f"skill {repeated[np.isnan(scores).argmax()].skill!r} gave a reward that is no number"
+        )
+    rewards_NG = torch.tensor(rewards, dtype=torch.float32).reshape(len(tasks), -1)
+    means_N1 = rewards_NG.nanmean(dim=1, keepdim=True).nan_to_num()
+    scores_NG = torch.tensor(scores, dtype=torch.float32).reshape(len(tasks), -1)
+    return torch.where(rewards_NG.isnan(), means_N1, rewards_NG), scores_NG
+
+
+def take_reward_metrics(skills: Sequence[str]) -> dict[str, float]:
+    """Return and reset the metrics that the skills' reward functions have logged."""
+    metrics: dict[str, float] = {}
+    for skill in map(get_skill, skills):
+        if isinstance(skill, PromptAnswer) and skill.rewards is not None:
+            metrics |= skill.rewards.take_metrics()
+    return metrics
+
+
+def task_rewards(tasks: Sequence[Task], texts: Sequence[str]) -> torch.Tensor:
+    """Return the rewards of `score_groups`."""
+    return score_groups(tasks, texts)[0]

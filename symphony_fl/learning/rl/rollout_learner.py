@@ -18,7 +18,7 @@ from symphony_fl.learning.rl.batches import Scored
 from symphony_fl.learning.rl.grpo_loss import group_advantages
 from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
-from symphony_fl.learning.rl.rewards import task_rewards
+from symphony_fl.learning.rl.rewards import score_groups
 from symphony_fl.learning.rl.sampling import Rollout
 from symphony_fl.learning.skills import Task
 
@@ -66,7 +66,9 @@ class RolloutLearner:
         by_tokens = self.settings.normalization == "token"  # a part's loss is then a mean over its tokens
         for part in parts:
             with meter.clock("score"):
-                rewards_NG = task_rewards(part.tasks, part.rollout.texts)
+                rewards_NG, _ = score_groups(
+                    part.tasks, part.rollout.texts, part.rollout.list_completion_ids()
+                )
                 advantages_NG = group_advantages(rewards_NG, self.settings.scale_rewards)
             tokens = int(part.rollout.completion_mask.sum())
             meter.sampled([task.skill for task in part.tasks], rewards_NG, advantages_NG, tokens)

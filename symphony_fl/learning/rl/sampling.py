@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
 import torch
@@ -26,10 +26,13 @@ from symphony_fl.learning.model.tokenizer import Tokenizer, left_padded
 from symphony_fl.learning.prompts.context import prompt_tokens, readable
 from symphony_fl.learning.prompts.prompt import Prompt, as_prompt, task_prompt
 from symphony_fl.learning.prompts.stop_strings import StopStrings, completion_texts
-from symphony_fl.learning.skills import Task, get_skill
+from symphony_fl.learning.rl.rewards import score_completions
+from symphony_fl.learning.skills import Task
 from symphony_fl.learning.skipped import LogitsNotFinite, TooLong
 
 logger = logging.getLogger(__name__)
+
+TOKENS_PER_BATCH = 16384  # of greedy decoding; bounds the key-value cache
 
 
 @dataclass
@@ -53,6 +56,11 @@ class Rollout:
     completion_mask: torch.Tensor
     logprobs: torch.Tensor
     texts: list[str]
+
+    def list_completion_ids(self) -> list[list[int]]:
+        """Return the token ids of each completion, without padding."""
+        lengths = self.completion_mask.sum(dim=1).tolist()
+        return [ids[:length] for ids, length in zip(self.completion_ids.tolist(), lengths, strict=True)]
 
     def confidences(self) -> list[float]:
         """How sure the policy was of each completion: the geometric mean probability of its tokens."""
@@ -131,6 +139,60 @@ def encode_prompts(
     return ids.to(device), mask.to(device), source_B
 
 
+@dataclass(frozen=True)
+class GreedyAnswer:
+    """A greedy completion with its reward, its score in [0, 1] and the model's confidence."""
+
+    text: str
+    reward: float
+    score: float
+    confidence: float
+
+
+def answer_greedily(
+    forward: Forward,
+    tokenizer: Tokenizer,
+    tasks: Sequence[Task],
+    prompts: Sequence[Prompt],
+    *,
+    max_new_tokens: int,
+    skips: Counter[str],
+    batch_size: int = 256,
+    end_ids: Sequence[int] = (),
+) -> Iterator[tuple[int, GreedyAnswer]]:
+    """Yield (index, answer) for the tasks, shortest prompts first.
+
+    Tasks whose prompt is too long or whose logits are not finite are left out and counted in ``skips``.
+    """
+    indices = readable(prompts, tokenizer, forward.context, max_new_tokens)
+    skips[TooLong.name] += len(tasks) - len(indices)
+    indices.sort(key=lambda index: len(tasks[index].prompt))  # little padding
+    while indices:
+        texts = [(prompts[index].text, prompts[index].whole) for index in indices[:batch_size]]
+        width = max(map(len, prompt_tokens(tokenizer, texts))) + max_new_tokens
+        size = max(1, min(batch_size, TOKENS_PER_BATCH // width))
+        batch, indices = indices[:size], indices[size:]
+        try:
+            rollout = generate(
+                forward,
+                tokenizer,
+                [prompts[index] for index in batch],
+                max_new_tokens=max_new_tokens,
+                temperature=0.0,
+                seed=None,
+                end_ids=end_ids,
+            )
+        except LogitsNotFinite as error:
+            logger.warning("%d tasks have no answer: %s", len(batch), error)
+            skips[error.name] += len(batch)
+            continue
+        rewards, scores = score_completions(
+            [tasks[i] for i in batch], rollout.texts, rollout.list_completion_ids()
+        )
+        answers = map(GreedyAnswer, rollout.texts, rewards.tolist(), scores.tolist(), rollout.confidences())
+        yield from zip(batch, answers, strict=True)
+
+
 def greedy_rewards(
     model: torch.nn.Module | Forward,
     tokenizer: Tokenizer,
@@ -153,30 +215,19 @@ def greedy_rewards(
     rewards = [0.0] * len(tasks)
     if isinstance(model, torch.nn.Module):
         model.eval()
-    forward = forward_of(model)
-    places = readable(prompts, tokenizer, forward.context, max_new_tokens)
-    skips[TooLong.name] += len(tasks) - len(places)
-    places.sort(key=lambda place: len(tasks[place].prompt))  # little padding
-    for start in range(0, len(places), batch_size):
-        batch = places[start : start + batch_size]
-        try:
-            rollout = generate(
-                forward,
-                tokenizer,
-                [prompts[place] for place in batch],
-                max_new_tokens=max_new_tokens,
-                temperature=0.0,
-                seed=None,
-                end_ids=end_ids,
-            )
-        except LogitsNotFinite as error:
-            logger.warning("%d tasks have no answer: %s", len(batch), error)
-            skips[error.name] += len(batch)
-            continue
-        for place, text in zip(batch, rollout.texts, strict=True):
-            rewards[place] = get_skill(tasks[place].skill).verify(tasks[place], text)
+    for index, answer in answer_greedily(
+        forward_of(model),
+        tokenizer,
+        tasks,
+        prompts,
+        max_new_tokens=max_new_tokens,
+        skips=skips,
+        batch_size=batch_size,
+        end_ids=end_ids,
+    ):
+        rewards[index] = answer.score
         if confidences is not None:
-            confidences.update(zip(batch, rollout.confidences(), strict=True))
+            confidences[index] = answer.confidence
     return rewards
 
 

@@ -38,8 +38,9 @@ from symphony_fl.learning.report import LearnReport, Meter
 from symphony_fl.learning.rl.adamw import load_optimizer_arrays, optimizer_arrays
 from symphony_fl.learning.rl.grpo_loss import SAME, group_advantages
 from symphony_fl.learning.rl.grpo_settings import GRPOSettings
+from symphony_fl.learning.rl.rewards import score_groups
 from symphony_fl.learning.rl.sampling import generate
-from symphony_fl.learning.skills import Task, get_skill
+from symphony_fl.learning.skills import Task
 from symphony_fl.learning.skipped import NotFinite, TooLong
 from symphony_fl.learning.tasks.task_sampler import Sampler
 
@@ -86,6 +87,7 @@ class TRLGRPO:
         )
         self.optimizer.register_step_pre_hook(self._only_finite)
         self._tasks: list[Task] = []
+        self._first_step = 0
         self._seeds: Iterator[int] = iter(())
         self._texts: list[str] = []  # of the newest completions, up to their stop strings
         self._meter = Meter()
@@ -129,6 +131,7 @@ class TRLGRPO:
 
     def _improve(self, round: int, steps: int) -> None:
         if steps > 0:
+            self._first_step = (round - 1) * steps
             batches = [self._readable(round, step) for step in range(steps)]
             self._tasks = [task for batch in batches for task in batch]
             columns = {"prompt": [task.prompt for task in self._tasks], "task": list(range(len(self._tasks)))}
@@ -210,17 +213,18 @@ class TRLGRPO:
         **_: object,
     ) -> list[float]:
         """Rewards of B = N G rows grouped by prompt; TRL also passes its own state, which is not needed."""
-        rewards = [
-            get_skill(self._tasks[index].skill).verify(self._tasks[index], text)
-            for index, text in zip(task, self._texts, strict=True)
-        ]
-        rewards_NG = torch.tensor(rewards, dtype=torch.float32).reshape(-1, self.settings.samples)
-        skills = [self._tasks[index].skill for index in task[:: self.settings.samples]]
-        advantages_NG = group_advantages(rewards_NG, self.settings.scale_rewards)
         asked = [self._tasks[index] for index in task[:: self.settings.samples]]
-        self._meter.attempted(asked, self._texts, rewards_NG, digest(self.policy.get()))
+        step = self._first_step + task[0] // self.settings.prompts
+        try:
+            rewards_NG, scores_NG = score_groups(asked, self._texts, completion_ids, step)
+        except NotFinite:  # equal rewards leave this step without advantages, and the round continues
+            self._meter.skips[NotFinite.name] += 1
+            return [0.0] * len(task)
+        skills = [one.skill for one in asked]
+        advantages_NG = group_advantages(rewards_NG, self.settings.scale_rewards)
+        self._meter.attempted(asked, self._texts, scores_NG, digest(self.policy.get()))
         self._meter.sampled(skills, rewards_NG, advantages_NG, sum(len(ids) for ids in completion_ids))
-        return rewards
+        return rewards_NG.flatten().tolist()
 
     def _record(self, seconds: float) -> None:
         """The figures that TRL logged: one entry per optimizer step."""

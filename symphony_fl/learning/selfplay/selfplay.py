@@ -37,7 +37,7 @@ from symphony_fl.learning.rl.grpo import Baseline, advantages
 from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.rl.probes import Probes
-from symphony_fl.learning.rl.rewards import task_rewards
+from symphony_fl.learning.rl.rewards import score_groups
 from symphony_fl.learning.rl.sampling import Rollout
 from symphony_fl.learning.selfplay.proposal_stats import ProposalStats
 from symphony_fl.learning.selfplay.proposers import CellProposer, FreeProposer, Proposer
@@ -146,6 +146,7 @@ class SelfPlay:
         meter, stats = Meter(), ProposalStats(len(self.skills))
         probed = None if self.probes is None else self.probes.probe(self.gradient, round, meter)
         self.received = self.gradient.readable(self.received, meter)
+        self.gradient.optimizer.rate = self.settings.compute_rate(round)
         played: list[Proposal] = []
         proposer = self._proposer()
         for step in range(steps):
@@ -207,12 +208,12 @@ class SelfPlay:
         with meter.clock("generate"):
             solved = self.gradient.answers(tasks, self.settings.samples, int(seeds[1]))
         with meter.clock("score"):
-            rewards_NG = task_rewards(tasks, solved.texts)
+            rewards_NG, scores_NG = score_groups(tasks, solved.texts)
             advantages_NG = advantages(tasks, rewards_NG, self.settings.scale_rewards, self.baseline)
         tokens = int(solved.completion_mask.sum() + sum(d.rollout.completion_mask.sum() for d in drafts))
         meter.sampled([task.skill for task in tasks], rewards_NG, advantages_NG, tokens)
-        meter.attempted(tasks, solved.texts, rewards_NG, policy)
-        rates = list(zip(own, rewards_NG[: len(own)].mean(dim=1).tolist(), strict=True))
+        meter.attempted(tasks, solved.texts, scores_NG, policy)
+        rates = list(zip(own, scores_NG[: len(own)].mean(dim=1).tolist(), strict=True))
         scored = [Scored(solved, policy, advantages_NG.flatten(), self.settings.samples)]
         if self.play.weight > 0:
             success = {task.prompt: self._with_shared(task.skill, rate) for task, rate in rates}

@@ -10,6 +10,8 @@ questions.py      questions in plain lines; proposals.py: tasks that a model wri
 requested.py      the task of a question that a person asks
 expressions.py    arithmetic evaluated exactly; metrics.py: how answers are compared; numbers.py: the number in one
 text.py           where the answer is in what a model wrote; requested.py: a person's question as a task
+answers.py        answer extraction and metrics of rows
+reward_functions.py   TRL reward functions; reward_source.py: saving a callable as a file
 
 A new family is a file with a tuple of skills, listed in ``_FAMILIES``.
 """
@@ -83,18 +85,17 @@ def install_registered() -> None:
 
 
 def install_prompts(skills: Sequence[PromptAnswer]) -> None:
-    """From here on, in this process, ``get_skill`` gives these skills of rows; the same call again does nothing.
+    """From here on, in this process, ``get_skill`` gives these skills of rows, in place of earlier rows.
 
     Raises
     ------
     SkillError
-        A name is taken, by another skill or by other rows.
+        A name is taken by a built-in or plug-in skill.
     """
     for skill in skills:
-        if SKILLS.setdefault(skill.name, skill) != skill:
-            raise SkillError(
-                f"skill {skill.name!r}: the name is taken, or this process has read other rows for it"
-            )
+        if not isinstance(SKILLS.get(skill.name, skill), PromptAnswer):
+            raise SkillError(f"skill {skill.name!r}: the name is taken; choose another")
+        SKILLS[skill.name] = skill
 
 
 def install_rows(entries: Sequence[str], skills: Sequence[str]) -> None:

@@ -2,13 +2,24 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Sequence
-from dataclasses import dataclass
-from typing import Literal, Protocol, runtime_checkable
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Literal, Protocol, runtime_checkable
 
 import numpy as np
 
 from symphony_fl.learning.executors.allowance import Allowance
+
+if TYPE_CHECKING:
+    from symphony_fl.data.examples import Example
+
+RESERVED_ONE_IN = 10
+
+
+def is_reserved(prompt: str) -> bool:
+    """Return whether a prompt is in the tenth that is held out from skills without test data."""
+    return int.from_bytes(hashlib.sha256(prompt.encode()).digest()[:8], "big") % RESERVED_ONE_IN == 0
 
 
 class SkillError(ValueError):
@@ -43,6 +54,7 @@ class Task:
 
     ``prompt`` is the exact text the model is fed (few-shot examples included), so two tasks are the same task
     if and only if their prompts are equal. ``origin`` is one of generated, proposed, received, requested.
+    ``example`` is the dataset row behind the task, with its messages, accepted answers and columns.
     """
 
     skill: str
@@ -50,6 +62,7 @@ class Task:
     answer: str
     difficulty: int = 1
     origin: str = "generated"
+    example: Example | None = field(default=None, compare=False, repr=False)
 
 
 @dataclass(frozen=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from symphony_fl.learning.skills.base import ComputingSkill, ProposalError, Skill, Task
+from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.skills.questions import QuestionSkill
 
 
@@ -12,6 +13,8 @@ def requested_task(skill: Skill, question: str) -> Task | None:
     A skill that computes answers reads the question in its own form, and the task has the answer. Others take any
     question, put in their form, and the answer is not known: it is "".
     """
+    if isinstance(skill, PromptAnswer):
+        return skill.request(question)
     if isinstance(skill, ComputingSkill) and skill.computes_answer:
         for difficulty in skill.difficulties:
             try:

@@ -37,6 +37,9 @@ what it no longer practised (README); its batches were of few cells.
 
 A level is mastered while (solved + 1) / (attempts + 2), over the discounted counts, is at least ``mastery``. Old
 evidence wears off, so mastery must be shown anew from time to time, and an agent that lost it goes back down.
+
+The levels of a user's rows (labels, or length classes) have no order, so all are open. Their weight is also
+proportional to `weigh_rows` and to the network's need of them.
 """
 
 from __future__ import annotations
@@ -49,6 +52,7 @@ import numpy as np
 from symphony_fl.learning.memory.episodes import Cell, Counts
 from symphony_fl.learning.skills import SkillError, Task, get_skill
 from symphony_fl.learning.skills.base import Skill
+from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.tasks.task_sampler import draw_training_task
 
 _TAG = 0x43555252  # separates this stream from others drawn from the same seed
@@ -71,6 +75,7 @@ class Curriculum:
     samples : G, attempts per group; 0 where freshness is not to count
     emphasis : the parts of the skills in the tasks, relative to each other (see `emphasis`); even where there is none
     exclude : prompts that are never drawn, besides the reserved ones
+    needs : factors on the weights of cells of rows, from the shared reward; 1 where absent
 
     Raises
     ------
@@ -92,6 +97,7 @@ class Curriculum:
         samples: int = 0,
         emphasis: Mapping[str, float] | None = None,
         exclude: frozenset[str] = frozenset(),
+        needs: Mapping[Cell, float] | None = None,
     ) -> None:
         if not skills or len(set(skills)) != len(skills):
             raise SkillError(f"skills = {', '.join(skills) or 'none'}: must be at least one, none twice")
@@ -100,7 +106,16 @@ class Curriculum:
         if not 0 < mastery < 1:
             raise ValueError(f"mastery = {mastery}: must be above 0 and below 1")
         self.skills = {name: get_skill(name) for name in skills}
-        self.cells = [(name, level) for name, skill in self.skills.items() for level in skill.difficulties]
+        rows = {
+            name: weigh_rows(skill)
+            for name, skill in self.skills.items()
+            if isinstance(skill, PromptAnswer) and skill.has_levels
+        }
+        self.cells = [
+            (name, level)
+            for name, skill in self.skills.items()
+            for level in rows.get(name, skill.difficulties)
+        ]
         self.seed = seed
         self.floor = floor
         self.exclude = exclude
@@ -108,10 +123,14 @@ class Curriculum:
         self.emphasis = emphasis or dict.fromkeys(self.skills, 1.0)
         opened = opened_by_evidence if by == "skill" else opened_by_mastery
         self.open = {name: opened(skill, counts, mastery) for name, skill in self.skills.items()}
+        self.open |= {name: set(levels) for name, levels in rows.items()}
         open_C = np.array([level in self.open[name] for name, level in self.cells])
         worth_C = np.array([learnability(counts.get(cell, _NOTHING)) for cell in self.cells]) ** _POWER
         if by == "skill" and samples:
             worth_C *= np.square([freshness(counts.get(cell, _NOTHING), samples) for cell in self.cells])
+        for index, (name, level) in enumerate(self.cells):
+            if name in rows:
+                worth_C[index] *= rows[name][level] * (needs or {}).get((name, level), 1.0)
         self.weights_C = np.where(open_C, worth_C, 0.0)
         self.weights_C /= self.weights_C.sum()  # a skill's lowest level is never closed
 
@@ -157,6 +176,19 @@ class Curriculum:
             1 - self.floor
         ) * weights_C / weights_C.sum() + self.floor * own_C / own_C.sum()
         return chances
+
+
+def weigh_rows(skill: PromptAnswer) -> dict[int, float]:
+    """Return the prior probability of each level of an agent's rows.
+
+    A label counts with the square root of its row count, which lessens label skew without repeating a few rows all the
+    time. A length class counts with its row count.
+    """
+    sizes = {
+        level: len(rows) ** (0.5 if skill.labels else 1.0) for level, rows in skill.rows_by_level.items()
+    }
+    total = sum(sizes.values())
+    return {level: size / total for level, size in sizes.items()}
 
 
 def emphasis(

@@ -21,9 +21,10 @@ import numpy as np
 
 from symphony_fl.learning.memory.episodes import Cell, Counts
 from symphony_fl.learning.memory.memory import Memory
-from symphony_fl.learning.skills import Task
+from symphony_fl.learning.skills import Task, get_skill
+from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.tasks.curriculum import Curriculum
-from symphony_fl.learning.tasks.task_sampler import Sampler, is_reserved
+from symphony_fl.learning.tasks.task_sampler import Sampler, is_held_out
 
 _TAG = 0x52504C59  # separates this stream from others drawn from the same seed
 
@@ -82,5 +83,9 @@ class ReplaySampler:
         rng = np.random.default_rng([self.seed, _TAG, round, step])
         wanted = min(n, int(self.share * n + rng.random()))
         tasks = self.recall(rng, wanted, round, step)
-        old = [task for task in tasks if not is_reserved(task.prompt) and task.prompt not in self.exclude]
+        old = []
+        for task in tasks:
+            skill = get_skill(task.skill)
+            if not is_held_out(skill, task.prompt) and task.prompt not in self.exclude:
+                old.append(skill.restore_example(task) if isinstance(skill, PromptAnswer) else task)
         return self.fresh.sample(n - len(old), round, step) + old

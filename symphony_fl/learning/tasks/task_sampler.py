@@ -3,11 +3,11 @@
 A fixed tenth of all prompts is reserved: the prompts whose SHA-256 is 0 modulo 10. Held-out tasks are drawn from that
 tenth only; everything that trains (the warm start of the embedded model, every agent's learner) draws from the
 rest only. So training and evaluation are disjoint as texts for every pair of seeds, and anyone can check it by hashing.
+A skill with test data of its own holds out exactly that data instead.
 """
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Sequence
 from functools import lru_cache
 from typing import Protocol
@@ -15,18 +15,20 @@ from typing import Protocol
 import numpy as np
 
 from symphony_fl.learning.skills import SkillError, Task, get_skill
+from symphony_fl.learning.skills.base import RESERVED_ONE_IN as RESERVED_ONE_IN
 from symphony_fl.learning.skills.base import Skill
+from symphony_fl.learning.skills.base import is_reserved as is_reserved
+from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.skills.symbolic import SymbolicSkill
 
-RESERVED_ONE_IN = 10
 _DRAWS_PER_TASK = 1000  # draws before a request is called impossible; a training draw fails 1 in 10
 _HELD_OUT_TAG = 0x48454C44  # keeps the two streams apart when both are given the same seed
 _TRAIN_TAG = 0x54524149
 
 
-def is_reserved(prompt: str) -> bool:
-    """Whether this prompt belongs to the tenth that never trains anything."""
-    return int.from_bytes(hashlib.sha256(prompt.encode()).digest()[:8], "big") % RESERVED_ONE_IN == 0
+def is_held_out(skill: Skill, prompt: str) -> bool:
+    """Return whether a prompt must never be trained on: it is in the skill's test data, or else reserved."""
+    return skill.is_held_out(prompt) if isinstance(skill, PromptAnswer) else is_reserved(prompt)
 
 
 def held_out(skills: Sequence[str], per_skill: int, seed: int) -> list[Task]:
@@ -76,6 +78,8 @@ def _draw_once(skill: SymbolicSkill, count: int, seed: int, difficulty: int | No
 def _draw(skill: Skill, count: int, seed: int, difficulty: int | None) -> Sequence[Task]:
     level = [] if difficulty is None else [difficulty]
     rng = np.random.default_rng([seed, _HELD_OUT_TAG, *level, *skill.name.encode()])
+    if isinstance(skill, PromptAnswer) and difficulty is None:
+        return skill.draw_held_out(rng, count)
     found: dict[str, Task] = {}
     for _ in range(_DRAWS_PER_TASK * count):
         if len(found) == count:
@@ -159,7 +163,7 @@ def draw_training_task(
     """
     for _ in range(_DRAWS_PER_TASK):
         task = skill.generate(rng, difficulty)
-        if not is_reserved(task.prompt) and task.prompt not in exclude:
+        if not is_held_out(skill, task.prompt) and task.prompt not in exclude:
             return task
     level = "" if difficulty is None else f" of difficulty {difficulty}"
     raise SkillError(

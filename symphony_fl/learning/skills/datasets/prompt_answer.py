@@ -1,53 +1,54 @@
-"""A skill over any rows with a prompt and an answer: no code, only a metric to choose.
+"""A skill defined by a user's rows and a metric or reward functions.
 
     {"prompt": "What is the capital of France?", "answer": "Paris"}
 
-The rows obey the same split as all tasks: a tenth of the prompts, chosen by their hash, is only ever asked.
-
-Metrics, each in [0, 1]:
-
-    exact     the completion's first line equals the answer, spaces at the ends aside
-    numeric   the last number of the first line equals the answer's, to a relative 1e-6
-    f1        words in common (SQuAD's, after its normalisation)
-    contains  the answer stands somewhere in the completion
-    math      the two are equal expressions (math-verify)
-    python    the completion is a Python function; the answer is JSON, [[arguments, value], ...]: the share that it gets
-              right, run in the confined executor
+With test data, all of it is evaluated and none of its prompts is trained on. Without, the tenth of the prompts that
+`is_reserved` selects is held out. Rows are grouped into levels (labels, or length classes), so that the curriculum and
+the shared reward have a choice to make within a single skill.
 """
 
 from __future__ import annotations
 
-import json
 import math
-import re
-from collections import Counter
-from collections.abc import Callable
-from dataclasses import dataclass
-from functools import cached_property
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
+from functools import cached_property, partial
+from itertools import zip_longest
+from typing import Any
 
 import numpy as np
 
-from symphony_fl.learning.executors.python import Call, run_calls
-from symphony_fl.learning.executors.python_syntax import same_value
-from symphony_fl.learning.skills.base import SkillError, Task, check_difficulty
-from symphony_fl.learning.skills.datasets.text_rows import read_rows
-from symphony_fl.learning.skills.metrics import f1, first_line, math_equal
+from symphony_fl.data.examples import Example
+from symphony_fl.data.tables import DataError
+from symphony_fl.data.templates import split_template
+from symphony_fl.learning.skills.answers import score_answer
+from symphony_fl.learning.skills.base import RESERVED_ONE_IN, SkillError, Task, check_difficulty, is_reserved
+from symphony_fl.learning.skills.datasets.row_sets import (
+    LENGTH_LEVELS,
+    Partition,
+    RowSet,
+    RowSource,
+    assign_levels,
+    load_row_set,
+    split_rows,
+)
 from symphony_fl.learning.skills.questions import ONE_LINE
+from symphony_fl.learning.skills.reward_functions import RewardFunctions
 
-_NUMBER = re.compile(r"[-+]?\d[\d,]*\.?\d*(?:[eE][-+]?\d+)?")
-TOLERANCE = 1e-6
-MAX_CASES = 32  # of a python check
+Progress = Callable[[str], None]
 
 
 @dataclass(frozen=True)
 class PromptAnswer:
-    """A skill whose tasks are rows.
+    """A skill whose tasks are rows. Files are read on first use; `RowsOptions` describes the settings.
 
     Attributes
     ----------
-    source : a .json, .jsonl or .parquet file, a folder or a hub dataset.
-    prompt, answer : the names of the fields.
-    stop : strings that end an answer.
+    stop, chat_stop : strings that end a completion of a plain prompt, and of a chat prompt.
+    has_levels : whether rows are grouped into levels.
+    max_steps : training steps of the run, for reward functions.
+    agent : the agent whose file or partition `generate` draws from.
     """
 
     name: str
@@ -58,101 +59,208 @@ class PromptAnswer:
     answer: str
     max_new_tokens: int
     stop: tuple[str, ...] = ONE_LINE
+    chat_stop: tuple[str, ...] = ()
+    files: tuple[str, ...] = ()
+    config: str = ""
+    test: str = ""
+    test_split: str = "test"
+    template: str = ""
+    labels: tuple[str, ...] = ()
+    has_levels: bool = False
+    partition: Partition = field(default_factory=Partition)
+    rewards: RewardFunctions | None = None
+    reward_range: tuple[float, ...] = (0.0, 1.0)
+    max_steps: int = 0
+    agent: int = 0
 
-    difficulties = range(1, 2)
+    @property
+    def difficulties(self) -> range:
+        """All levels of the network; an agent may have rows of only some."""
+        return range(1, 1 + ((len(self.labels) or len(LENGTH_LEVELS) + 1) if self.has_levels else 1))
+
+    @property
+    def path(self) -> str:
+        """The source of this agent's training rows."""
+        return self.files[self.agent % len(self.files)] if self.files else self.source
+
+    @cached_property
+    def frame(self) -> tuple[str, str]:
+        """The template's fixed text before and after a row's input."""
+        return split_template(self.template) if self.template else ("", "")
+
+    def load_rows(self, progress: Progress | None = None) -> RowSet:
+        """Read the training source. Raises SkillError."""
+        if not self.path:
+            raise SkillError(
+                f"rows of {self.name!r}: no data; set tasks.rows.source, or start the device with "
+                f"symphony up --data {self.name}=PATH"
+            )
+        return self._load(self.path, self.split, progress, deduplicate=True)
+
+    def load_test(self, progress: Progress | None = None) -> RowSet | None:
+        """Read the test source, if there is one. Raises SkillError."""
+        return self._load(self.test, self.test_split, progress, deduplicate=False) if self.test else None
+
+    @cached_property
+    def _rows(self) -> RowSet:
+        return self.load_rows()
+
+    @cached_property
+    def _test(self) -> RowSet | None:
+        return self.load_test()
+
+    @cached_property
+    def own_rows(self) -> np.ndarray:
+        """Indices of the rows that this agent trains on."""
+        with self._naming_errors(f"{self.path}: "):
+            shares = split_rows(self._rows, self._test, self.partition)
+        return shares[self.agent % len(shares)]
+
+    @cached_property
+    def _levels(self) -> np.ndarray:
+        if not self.has_levels:
+            return np.ones(len(self._rows.examples), dtype=np.int64)
+        with self._naming_errors(f"{self.path}: "):
+            return assign_levels(self._rows, self.labels, sum(map(len, self.frame)))
+
+    @cached_property
+    def rows_by_level(self) -> dict[int, np.ndarray]:
+        """Indices of this agent's training rows, for each level that has any."""
+        levels = self._levels[self.own_rows]
+        return {int(level): self.own_rows[levels == level] for level in np.unique(levels)}
 
     @cached_property
     def tasks(self) -> tuple[Task, ...]:
-        """All rows as tasks, read at the first draw.
+        """All rows of the training source as tasks, held-out ones included."""
+        return tuple(map(self.get_task, range(len(self._rows.examples))))
 
-        Raises
-        ------
-        SkillError
-            The rows cannot be read, there are none, a prompt is there twice, or an answer does not suit the metric.
-        """
-        try:
-            rows = read_rows(self.source, self.split, (self.prompt, self.answer))
-        except (OSError, ValueError) as error:
-            raise SkillError(f"rows of {self.name!r}: {error}") from None
-        if not rows:
-            raise SkillError(f"rows of {self.name!r}: {self.source} has none; must be at least one")
-        prompt, times = Counter(row[self.prompt] for row in rows).most_common(1)[0]
-        if times > 1:
-            raise SkillError(
-                f"rows of {self.name!r}: prompt {prompt[:60]!r}: must be there once, not {times} times"
-            )
-        for row in rows:
-            _check_answer(self.metric, row[self.answer], self.name)
-        return tuple(Task(self.name, row[self.prompt], row[self.answer]) for row in rows)
+    def get_task(self, index: int) -> Task:
+        """Return the task of a row of the training source."""
+        return self._make_task(self._rows.examples[index], int(self._levels[index]))
+
+    def test_tasks(self) -> list[Task]:
+        """Return every row of the test data as a task; none without test data."""
+        return [] if self._test is None else [self._make_task(example) for example in self._test.examples]
+
+    def draw_held_out(self, rng: np.random.Generator, count: int) -> list[Task]:
+        """Return the test data, or else up to `count` reserved rows. Agents of a simulation all get the same."""
+        if self.test:
+            return self.test_tasks()
+        if self.files:
+            parts = [replace(self, files=(), source=file) for file in self.files]
+            drawn = [part._draw_reserved(rng, count) for part in parts]  # noqa: SLF001
+            tasks = [task for turn in zip_longest(*drawn) for task in turn if task is not None][:count]
+        else:
+            tasks = self._draw_reserved(rng, count)
+        if not tasks:
+            raise SkillError(f"rows of {self.name!r}: too few to hold any out; add rows, or name test data")
+        return tasks
+
+    def _draw_reserved(self, rng: np.random.Generator, count: int) -> list[Task]:
+        reserved = self._rows.examples.hashes % RESERVED_ONE_IN == 0
+        count = min(count, int(reserved.sum()))
+        chosen: dict[int, None] = {}
+        while len(chosen) < count:  # rejection sampling: stored runs were evaluated on these draws
+            index = int(rng.integers(len(reserved)))
+            if reserved[index]:
+                chosen[index] = None
+        return list(map(self.get_task, chosen))
+
+    def is_held_out(self, prompt: str) -> bool:
+        """Return whether a prompt must never be trained on."""
+        return is_reserved(prompt) if self._test is None else self._test.find(prompt) is not None
 
     def generate(self, rng: np.random.Generator, difficulty: int | None = None) -> Task:
+        """Draw one of this agent's rows, of the given level if it has any."""
         if difficulty is not None:
             check_difficulty(self.difficulties, difficulty, self.name)
-        return self.tasks[int(rng.integers(len(self.tasks)))]
+        if not self.has_levels and self.partition.method == "none":
+            return self.get_task(int(rng.integers(len(self._rows.examples))))
+        rows = self.rows_by_level.get(difficulty or 0, self.own_rows)
+        return self.get_task(int(rows[rng.integers(len(rows))]))
+
+    def request(self, text: str) -> Task:
+        """Return the task of a user's input, rendered by the template like a row."""
+        before, after = self.frame
+        return Task(self.name, before + self.extract_input(text) + after, "", origin="requested")
+
+    def extract_input(self, prompt: str) -> str:
+        """Return a prompt without the template's fixed text."""
+        before, after = self.frame
+        framed = prompt.startswith(before) and prompt.endswith(after)
+        return prompt.removeprefix(before).removesuffix(after) if framed else prompt
+
+    def restore_example(self, task: Task) -> Task:
+        """Attach the row to a task from the episodic memory, which stores only prompt and answer."""
+        return replace(task, example=self._rows.find(task.prompt))
 
     def chat(self, task: Task) -> list[dict[str, str]]:
-        """The prompt as a message."""
+        """Return the row's messages, or the prompt as one user message."""
+        if task.example is not None and task.example.messages:
+            return [dict(message) for message in task.example.messages]
         return [{"role": "user", "content": task.prompt}]
 
     def verify(self, task: Task, completion: str) -> float:
-        return METRICS[self.metric](task.answer, completion)
+        """Return the score of a completion, in [0, 1]."""
+        if self.metric == "reward":
+            return self.score([task], [completion])[1][0]
+        answers = (task.answer,) if task.example is None else task.example.answers
+        return score_answer(self.metric, answers, completion)
+
+    def score(
+        self,
+        tasks: Sequence[Task],
+        texts: Sequence[str],
+        completion_ids: Sequence[list[int]] | None = None,
+        step: int = 0,
+    ) -> tuple[list[float], list[float]]:
+        """Return the training rewards (NaN where every function gave None) and the scores in [0, 1]."""
+        if self.rewards is None:
+            scores = list(map(self.verify, tasks, texts))
+            return scores, scores
+        prompts: list[Any] = [task.prompt for task in tasks]
+        if any(task.example is not None and task.example.messages for task in tasks):
+            prompts = list(map(self.chat, tasks))
+        rows = [{} if task.example is None else task.example.columns for task in tasks]
+        names = dict.fromkeys(name for row in rows for name in row)
+        columns = {name: [row.get(name) for row in rows] for name in names}
+        ids = [[] for _ in texts] if completion_ids is None else list(completion_ids)
+        rewards = self.rewards(prompts, texts, ids, columns, step=step, max_steps=self.max_steps)
+        if self.metric != "reward":
+            return rewards, list(map(self.verify, tasks, texts))
+        low, high = self.reward_range
+        scaled = [0.0 if math.isnan(reward) else (reward - low) / (high - low) for reward in rewards]
+        return rewards, np.clip(scaled, 0.0, 1.0).tolist()
+
+    def _make_task(self, example: Example, level: int = 1) -> Task:
+        return Task(self.name, example.prompt, next(iter(example.answers), ""), level, example=example)
+
+    def _load(self, path: str, split: str, progress: Progress | None, *, deduplicate: bool) -> RowSet:
+        mapping = self.prompt, self.answer, self.template
+        with self._naming_errors():
+            return load_row_set(
+                RowSource(path, split, self.config, *mapping, self.metric, deduplicate), progress
+            )
+
+    @contextmanager
+    def _naming_errors(self, where: str = "") -> Iterator[None]:
+        try:
+            yield
+        except (OSError, DataError) as error:
+            raise SkillError(f"rows of {self.name!r}: {where}{error}") from None
 
 
 def stop_of(metric: str) -> tuple[str, ...]:
-    """What ends an answer that this metric reads: its line, or nothing but the end of sequence."""
-    return () if metric in ("contains", "python") else ONE_LINE
+    """Return a metric's default stop strings for plain prompts."""
+    return () if metric in ("contains", "python", "reward") else ONE_LINE
 
 
-def _numbers(text: str) -> list[float]:
-    return [float(found.replace(",", "")) for found in _NUMBER.findall(text)]
-
-
-def _exact(answer: str, completion: str) -> float:
-    return float(first_line(completion) == answer.strip())
-
-
-def _numeric(answer: str, completion: str) -> float:
-    said, meant = _numbers(first_line(completion)), _numbers(answer)
-    return float(bool(said) and math.isclose(said[-1], meant[-1], rel_tol=TOLERANCE))
-
-
-def _python(answer: str, completion: str) -> float:
-    cases = json.loads(answer)
-    calls = [Call(completion, tuple(arguments)) for arguments, _ in cases]
-    outcomes = run_calls(calls)
-    right = [
-        not found.error and same_value(found.value, value)
-        for found, (_, value) in zip(outcomes, cases, strict=True)
-    ]
-    return sum(right) / len(right)
+def _score_one(metric: str, answer: str, completion: str) -> float:
+    return score_answer(metric, [answer], completion)
 
 
 METRICS: dict[str, Callable[[str, str], float]] = {
-    "exact": _exact,
-    "numeric": _numeric,
-    "f1": lambda answer, completion: f1(first_line(completion), [answer]),
-    "contains": lambda answer, completion: float(answer.strip() in completion),
-    "math": lambda answer, completion: float(math_equal(answer, first_line(completion))),
-    "python": _python,
+    name: partial(_score_one, name)
+    for name in ("exact", "match", "numeric", "f1", "contains", "math", "python")
 }
-"""(answer, completion) -> reward, by the metric's name."""
-
-
-def _check_answer(metric: str, answer: str, name: str) -> None:
-    if not answer.strip():
-        raise SkillError(f"rows of {name!r}: an answer is empty")
-    if metric == "exact" and "\n" in answer.strip():
-        raise SkillError(f"rows of {name!r}: answer {answer[:60]!r} must be one line (metric 'exact')")
-    if metric == "numeric" and not _numbers(answer):
-        raise SkillError(f"rows of {name!r}: answer {answer[:60]!r} holds no number (metric 'numeric')")
-    if metric == "python":
-        try:
-            cases = json.loads(answer)
-            fits = 1 <= len(cases) <= MAX_CASES and all(isinstance(args, list) for args, _ in cases)
-        except (ValueError, TypeError):
-            fits = False
-        if not fits:
-            raise SkillError(
-                f"rows of {name!r}: answer {answer[:60]!r} must be 1 to {MAX_CASES} pairs "
-                "[[arguments, value], ...] as JSON (metric 'python')"
-            )
+"""(answer, completion) -> score, by the metric's name."""

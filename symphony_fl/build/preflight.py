@@ -1,0 +1,146 @@
+"""Checks and warnings before training that need the data or the tokenizer. Loads no model weights."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import numpy as np
+
+from symphony_fl.build.components import build_row_skill, install_sources
+from symphony_fl.config.learning import LearnerOptions, SelfPlayOptions
+from symphony_fl.config.options import Recipe
+from symphony_fl.config.recipe import LocalRecipeError
+from symphony_fl.learning.memory.episodes import SOLVED
+from symphony_fl.learning.skills import SkillError, Task
+from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
+from symphony_fl.learning.tasks.task_sampler import held_out
+
+if TYPE_CHECKING:
+    from symphony_fl.learning.model.text_model import TextModel
+
+Report = Callable[[str], None]
+SAMPLE_ROWS = 2000
+"""Rows of a source, evenly spaced, that are scored and tokenized before training."""
+
+
+def preflight(recipe: Recipe, report: Report, *, local: bool) -> None:
+    """Report doubtful settings of a checked recipe and, if `local`, check its rows on this machine.
+
+    Raises
+    ------
+    RecipeError
+        Most gold answers cannot score full marks, or most prompts exceed the model's context.
+    """
+    _warn_about_settings(recipe, report)
+    if not local or not recipe.tasks.rows:
+        return
+    from symphony_fl.learning.model.text_model import load_text_model  # loads torch
+
+    install_sources(recipe)
+    model = load_text_model(recipe.model.name, recipe.model.revision)
+    try:
+        for options in recipe.tasks.rows:
+            skill = build_row_skill(recipe, options)
+            _report_rows(recipe, skill, report)
+            for agent in range(len(skill.files) or 1):
+                _check_rows(recipe, replace(skill, agent=agent), model, report)
+    except SkillError as error:
+        raise LocalRecipeError(
+            str(error), "tasks.rows: this device's data cannot be used; see its log"
+        ) from None
+
+
+def sample_indices(count: int) -> list[int]:
+    """Return up to `SAMPLE_ROWS` evenly spaced indices below `count`."""
+    return [int(index) for index in np.linspace(0, count - 1, min(count, SAMPLE_ROWS)).round()]
+
+
+def _warn_about_settings(recipe: Recipe, report: Report) -> None:
+    rate = recipe.learner.learning_rate
+    if recipe.model.name != "tiny" and rate >= LearnerOptions.model_fields["learning_rate"].default:
+        report(
+            f"warning: learner.learning_rate = {rate} suits the bundled toy model and can ruin {recipe.model.name}; "
+            "try learner.learning_rate=5e-4"
+        )
+    if recipe.tasks.rows and isinstance(recipe.selfplay, SelfPlayOptions) and recipe.selfplay.bootstrap:
+        report(
+            "warning: selfplay.bootstrap is skipped for tasks.rows, whose proposer is prompted with examples"
+        )
+
+
+def _report_rows(recipe: Recipe, skill: PromptAnswer, report: Report) -> None:
+    parts = [replace(skill, agent=agent) for agent in range(len(skill.files) or skill.partition.agents)]
+    sources = {part.path: part.load_rows() for part in parts}
+    test = skill.load_test()
+    for path, rows in [*sources.items(), *([] if test is None else [(skill.test, test)])]:
+        for line in rows.examples.report():
+            report(f"{Path(path).name}: {line}")
+    sizes = [len(part.own_rows) for part in parts]
+    evaluated = len(held_out([skill.name], recipe.tasks.held_out, recipe.tasks.held_out_seed))
+    spread = f" ({min(sizes):,} to {max(sizes):,} per agent)" if len(sizes) > 1 else ""
+    report(f"{skill.name}: {sum(sizes):,} training rows{spread}, {evaluated:,} evaluation rows")
+    excluded = sum(len(rows.examples) for rows in sources.values()) - sum(sizes)
+    if test is not None and excluded:
+        report(f"{skill.name}: {excluded:,} rows also occur in the test data and are not trained on")
+    if test is None and evaluated < recipe.tasks.held_out:
+        report(
+            f"warning: tasks.held_out = {recipe.tasks.held_out}, but {skill.name} holds out only {evaluated} rows"
+        )
+
+
+def _check_rows(recipe: Recipe, skill: PromptAnswer, model: TextModel, report: Report) -> None:
+    from symphony_fl.build.learners import task_form
+    from symphony_fl.learning.prompts.context import readable
+    from symphony_fl.learning.prompts.stop_strings import before_stop
+    from symphony_fl.learning.rl.supervised import format_target
+
+    tasks = [skill.get_task(index) for index in sample_indices(len(skill.load_rows().examples))]
+    form, limit = task_form(recipe), recipe.learner.max_new_tokens
+    prompts = [form.prompt(model, task) for task in tasks]
+
+    def flag(failed: Sequence[bool], problem: str, *, fatal: bool) -> None:
+        if any(failed):
+            numbers = _list_rows([task for task, fails in zip(tasks, failed, strict=True) if fails])
+            message = f"{skill.path}: {sum(failed):,} of {len(tasks):,} checked rows ({numbers}) {problem}"
+            if fatal and sum(failed) > len(tasks) / 2:
+                raise SkillError(message)
+            report(f"warning: {message}")
+
+    fitting = set(readable(prompts, model.tokenizer, model.context, limit))
+    flag(
+        [index not in fitting for index in range(len(tasks))],
+        f"exceed the model's context of {model.context} tokens; shorten them or lower learner.max_new_tokens",
+        fatal=True,
+    )
+    targets = [format_target(model.tokenizer, p, task.answer) for p, task in zip(prompts, tasks, strict=True)]
+    if skill.rewards is not None:  # a missing column fails here instead of in round 1
+        texts = [target or task.prompt for target, task in zip(targets[:2], tasks, strict=False)]
+        skill.score(tasks[:2], texts, model.tokenizer(texts, add_special_tokens=False)["input_ids"])
+    if skill.metric in ("python", "reward"):  # their answers are not completions
+        return
+    flag(
+        [skill.verify(task, task.answer) < SOLVED for task in tasks],
+        f"have an answer that does not score 1 with metric {skill.metric!r}; choose another metric",
+        fatal=True,
+    )
+    # With the other metrics, a completion shorter than the gold answer can still be rewarded.
+    verbatim = skill.metric in ("exact", "match", "contains") or getattr(recipe.learner, "supervised", 0) > 0
+    flag(
+        [before_stop(target, p.stop) != target for target, p in zip(targets, prompts, strict=True)],
+        "have an answer that a stop string cuts off; set multiline: true, or change stop",
+        fatal=verbatim,
+    )
+    lengths = list(map(len, model.tokenizer(targets, add_special_tokens=False)["input_ids"]))
+    flag(
+        [length > limit for length in lengths],
+        f"have an answer longer than {limit} tokens; set learner.max_new_tokens={max(lengths) + 1}",
+        fatal=verbatim,
+    )
+
+
+def _list_rows(tasks: Sequence[Task]) -> str:
+    numbers = [str(task.example.number) for task in tasks[:5] if task.example is not None]
+    return f"row {', '.join(numbers)}{', ...' if len(tasks) > 5 else ''}"

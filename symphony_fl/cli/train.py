@@ -1,0 +1,106 @@
+"""`symphony train`: a run from a dataset and a model name."""
+
+from __future__ import annotations
+
+import os
+import re
+from functools import partial
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from symphony_fl.cli.runs import _check_place, _run_one
+from symphony_fl.cli.words import InProcess, OnNetwork, ResultFile, check_folder
+
+
+def train(
+    words: Annotated[
+        list[str],
+        typer.Argument(
+            metavar="DATA... [key=value]...",
+            help="A data file, folder or hub dataset, or one file per agent; then recipe changes, such as rounds=10.",
+        ),
+    ],
+    model: Annotated[
+        str, typer.Option(metavar="NAME", help="Hub name or folder of a causal language model.")
+    ],
+    test: Annotated[
+        str, typer.Option(metavar="FILE", help="Test data. Default: hold out a tenth of DATA.")
+    ] = "",
+    agents: Annotated[
+        int | None, typer.Option(min=1, metavar="N", help="Number of agents. Default: 4, or one per file.")
+    ] = None,
+    partition: Annotated[
+        str | None,
+        typer.Option(metavar="METHOD", help="iid (default), dirichlet:ALPHA, column:NAME or none."),
+    ] = None,
+    prompt: Annotated[str, typer.Option(metavar="COLUMN", help="Prompt column. Default: inferred.")] = "",
+    answer: Annotated[str, typer.Option(metavar="COLUMN", help="Answer column. Default: inferred.")] = "",
+    template: Annotated[
+        str, typer.Option(metavar="TEXT", help="Prompt template over columns, such as 'Summarize: {text}'.")
+    ] = "",
+    metric: Annotated[
+        str,
+        typer.Option(
+            metavar="NAME",
+            help="exact, match, numeric, f1, contains, math, python or reward. Default: inferred.",
+        ),
+    ] = "",
+    reward: Annotated[
+        list[str] | None,
+        typer.Option(metavar="FILE:FUNCTION", help="TRL reward function. Repeat for several."),
+    ] = None,
+    split: Annotated[
+        str, typer.Option(metavar="NAME", help="Split of a folder or hub dataset. Default: train.")
+    ] = "",
+    config: Annotated[
+        str, typer.Option(metavar="NAME", help="Hub dataset configuration, or workbook sheet.")
+    ] = "",
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Check the data and save the recipe only.")
+    ] = False,
+    network: OnNetwork = None,
+    in_process: InProcess = False,
+    run_dir: Annotated[
+        str | None,
+        typer.Option(
+            metavar="DIR",
+            help="Run folder. Default: a new one under ~/.symphony-fl/runs.",
+            callback=check_folder,
+        ),
+    ] = None,
+    json_file: ResultFile = None,
+) -> int:
+    """Train a model on your data with gossiping agents."""
+    if dry_run and json_file:
+        raise typer.BadParameter("a dry run has no result", param_hint="--json")
+    _check_place(network, in_process)
+    from symphony_fl.build.preflight import preflight
+    from symphony_fl.launch.flower import new_run_folder
+    from symphony_fl.training.plan import TrainRequest, check_new_folder, plan_training, save_recipe
+
+    folder = None if run_dir is None else Path(run_dir).expanduser().resolve()
+    if folder is not None:
+        check_new_folder(folder)
+    overrides = [word for word in words if re.match(r"[\w.]+=", word) and not os.path.exists(word)]
+    data = [word for word in words if word not in overrides]
+    rows = {
+        "test": test,
+        "prompt": prompt,
+        "answer": answer,
+        "template": template,
+        "metric": metric,
+        "rewards": reward,
+        "split": split,
+        "config": config,
+    }
+    report = partial(print, flush=True)
+    recipe = plan_training(
+        TrainRequest(data, model, agents, partition, rows, overrides, network is not None), report
+    )
+    folder = folder or new_run_folder(recipe)
+    if dry_run:
+        preflight(recipe, report, local=network is None)
+    report(f"recipe saved to {save_recipe(recipe, folder)}")
+    return 0 if dry_run else _run_one(recipe, folder, network, in_process, json_file)

@@ -1,0 +1,39 @@
+"""A model's tokenizer and context length, without its weights: enough to render and measure prompts."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import lru_cache
+from typing import TYPE_CHECKING
+
+from symphony_fl.learning.model.base_model import _source, load_tokenizer
+from symphony_fl.learning.model.model_check import ModelError, check_model
+
+if TYPE_CHECKING:
+    from transformers import PreTrainedTokenizerBase
+
+
+@dataclass(frozen=True)
+class TextModel:
+    """The part of `Base` that prompts need. `context` is None if the model has no limit."""
+
+    name: str
+    tokenizer: PreTrainedTokenizerBase
+    context: int | None
+
+    def transformers_tokenizer(self) -> PreTrainedTokenizerBase:
+        return self.tokenizer
+
+
+@lru_cache(maxsize=2)
+def load_text_model(name: str, revision: str = "") -> TextModel:
+    """Load the tokenizer and configuration of a model. Raises ModelError."""
+    from transformers import AutoConfig
+
+    check_model(name, "none")
+    source = _source(name)
+    try:
+        config = AutoConfig.from_pretrained(source, trust_remote_code=False).get_text_config()
+        return TextModel(name, load_tokenizer(source), getattr(config, "max_position_embeddings", None))
+    except (OSError, ValueError) as error:
+        raise ModelError(f"model.name = {name!r}: cannot be loaded: {error}") from error

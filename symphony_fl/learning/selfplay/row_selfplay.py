@@ -1,0 +1,165 @@
+"""Self-play seeded by a user's rows (eq. 5 and 6).
+
+At the start of a round:
+
+ 1. The curriculum draws seed rows. The proposer sees inputs of the seed's level with their answers, and writes new
+    inputs for the seed's answer. The label therefore comes from the user's data, never from the model.
+ 2. The solver answers each new input without seeing the label. A proposal is accepted if enough samples score full
+    marks; with the `python` metric the executor decides that.
+ 3. The proposer is rewarded for the learnability of accepted proposals, in the round's first optimizer step.
+ 4. Accepted proposals replace up to half of the real rows of the round's GRPO batches.
+
+Proposals derive from private rows, so they are never shared with neighbours.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+
+import numpy as np
+
+from symphony_fl.learning.memory.episodes import SOLVED
+from symphony_fl.learning.prompts.context import readable
+from symphony_fl.learning.prompts.prompt import Prompt
+from symphony_fl.learning.report import Meter
+from symphony_fl.learning.rl.batches import Anchor, Scored
+from symphony_fl.learning.rl.grpo_loss import group_advantages
+from symphony_fl.learning.rl.policy_gradient import PolicyGradient
+from symphony_fl.learning.rl.rewards import score_groups
+from symphony_fl.learning.selfplay.proposal_stats import ProposalStats
+from symphony_fl.learning.selfplay.proposers import proposal_rewards
+from symphony_fl.learning.skills import Task, get_skill
+from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
+from symphony_fl.learning.skipped import TooLong
+from symphony_fl.learning.tasks.task_sampler import Sampler, draw_training_task
+
+DEFAULT_EXAMPLES = 4
+MAX_PROPOSAL_TOKENS = 256
+_STREAM = 0x524F5753  # separates this random stream from others of the same seed
+
+
+@dataclass(frozen=True)
+class RowProposer:
+    """Writes and checks new inputs for the answers of an agent's rows.
+
+    Attributes
+    ----------
+    sampler : draws the seed rows.
+    seeds, group : seed rows per round, and proposals per seed row.
+    examples : rows shown to the proposer, the seed included.
+    agreement : share of the solver's samples that must give the target answer.
+    weight, anchor : of the proposer's loss, and its KL term.
+    shared, shared_weight : the shared reward by skill, and its weight in a proposal's success rate.
+    """
+
+    sampler: Sampler
+    seeds: int
+    group: int
+    examples: int
+    agreement: float
+    weight: float
+    anchor: Anchor | None
+    shared: Mapping[str, float]
+    shared_weight: float
+    seed: int
+
+    def propose(self, gradient: PolicyGradient, round: int, meter: Meter) -> tuple[list[Task], list[Scored]]:
+        """Return the accepted proposals, and the proposer's rollout if it is trained."""
+        sequence = np.random.SeedSequence([self.seed, _STREAM, round])
+        rng, (write_seed, solve_seed) = np.random.default_rng(sequence), sequence.generate_state(2).tolist()
+        base = gradient.policy.base
+        shots = [self._draw_examples(seed, rng) for seed in self.sampler.sample(self.seeds, round, 0)]
+        inputs = base.tokenizer([extract_input(task) for shown in shots for task in shown])["input_ids"]
+        limit = min(MAX_PROPOSAL_TOKENS, max(map(len, inputs)) + 4)
+        prompts = list(map(build_proposal_prompt, shots))
+        fitting = readable(prompts, base.tokenizer, base.context, limit)
+        if not fitting:
+            raise TooLong("the proposer's examples exceed the model's context; lower selfplay.examples")
+        with meter.clock("generate"):
+            rollout = gradient.sample([prompts[index] for index in fitting], self.group, write_seed, limit)
+        seeds = [shots[index][-1] for index in fitting for _ in range(self.group)]
+        lengths = rollout.completion_mask.sum(dim=1).tolist()
+        written = [
+            parse_proposal(seed, text) if length < limit else None
+            for seed, text, length in zip(seeds, rollout.texts, lengths, strict=True)
+        ]
+        candidates = gradient.readable(list({task.prompt: task for task in written if task}.values()), meter)
+        rates = self.check_labels(gradient, candidates, solve_seed, meter)
+        stats = ProposalStats(len({seed.skill for seed in seeds}))
+        stats.proposed(written)
+        meter.metrics |= stats.figures() | {"proposals/accepted": len(rates) / len(written)}
+        meter.tokens += sum(lengths)
+        if not self.weight:
+            return list(rates), []
+        times = Counter(task.prompt for task in written if task)
+        success = dict.fromkeys(times, 0.0)
+        for task, rate in rates.items():
+            success[task.prompt] = rate + self.shared_weight * (self.shared.get(task.skill, rate) - rate)
+        advantages = group_advantages(
+            proposal_rewards(written, success, times).view(-1, self.group)
+        ).flatten()
+        return list(rates), [
+            Scored(rollout, gradient.digest(), advantages, self.group, self.weight, self.anchor)
+        ]
+
+    def check_labels(
+        self, gradient: PolicyGradient, tasks: Sequence[Task], seed: int, meter: Meter
+    ) -> dict[Task, float]:
+        """Return the tasks whose label the solver agrees with, and its success rate on each."""
+        if not tasks:
+            return {}
+        with meter.clock("generate"):
+            rollout = gradient.answers(tasks, gradient.settings.samples, seed)
+        meter.tokens += int(rollout.completion_mask.sum())
+        rates = (score_groups(tasks, rollout.texts)[1] >= SOLVED).double().mean(dim=1).tolist()
+        return {task: rate for task, rate in zip(tasks, rates, strict=True) if rate >= self.agreement}
+
+    def _draw_examples(self, seed: Task, rng: np.random.Generator) -> list[Task]:
+        """Return distinct rows of the seed's level, with the seed last."""
+        skill = get_skill(seed.skill)
+        others = [
+            draw_training_task(skill, rng, difficulty=seed.difficulty) for _ in range(self.examples - 1)
+        ]
+        return list(dict.fromkeys([seed, *others]))[::-1]
+
+
+def extract_input(task: Task) -> str:
+    """Return the part of a task that the proposer rewrites: its last message, without the template's text."""
+    skill = _get_row_skill(task)
+    return skill.extract_input(skill.chat(task)[-1]["content"])
+
+
+def build_proposal_prompt(examples: Sequence[Task]) -> Prompt:
+    """Return a list of inputs under their answers that ends where one more input of the last answer belongs."""
+    inputs, text, answer = list(map(extract_input, examples)), "", None
+    for task, shown in zip(examples, inputs, strict=True):
+        if task.answer != answer:
+            answer = task.answer
+            text += f"\nAnswer: {answer}\n"
+        text += f"Input: {shown}\n"
+    multiline = any("\n" in shown for shown in inputs)
+    return Prompt(f"{text.lstrip()}Input:", ("\nInput:", "\nAnswer:") if multiline else ("\n",))
+
+
+def parse_proposal(seed: Task, text: str) -> Task | None:
+    """Return the seed's task with a new input; None for an empty or held-out input, a copy, or the answer itself."""
+    skill, text = _get_row_skill(seed), text.strip()
+    if not text or text.casefold() in (seed.answer.casefold(), extract_input(seed).casefold()):
+        return None
+    prompt, example = skill.request(text).prompt, seed.example
+    if example is not None and example.messages:
+        messages = (*example.messages[:-1], {"role": "user", "content": prompt})
+        prompt = prompt if len(messages) == 1 else json.dumps(messages, ensure_ascii=False)
+        example = replace(example, messages=messages)
+    task = replace(seed, prompt=prompt, origin="proposed", example=example)
+    is_row = skill.restore_example(task).example is not None
+    return None if is_row or skill.is_held_out(prompt) else task
+
+
+def _get_row_skill(task: Task) -> PromptAnswer:
+    skill = get_skill(task.skill)
+    assert isinstance(skill, PromptAnswer)  # checked with the recipe
+    return skill

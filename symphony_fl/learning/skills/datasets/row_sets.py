@@ -1,0 +1,141 @@
+"""Training, test and per-agent subsets of a user's rows, cached per process.
+
+One process serves many agents and rounds, so files are read and partitioned once. A changed file is read again.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import cached_property, lru_cache, partial
+from pathlib import Path
+
+import numpy as np
+
+from symphony_fl.data.examples import Example, Examples, load_examples
+from symphony_fl.data.partitions import partition_rows
+from symphony_fl.data.tables import DataError
+from symphony_fl.learning.skills.answers import check_answer
+from symphony_fl.learning.skills.base import RESERVED_ONE_IN
+
+LENGTH_LEVELS = (32, 64, 128, 256, 512, 1024, 2048)
+"""Input lengths, in characters, that separate the levels of rows without labels."""
+
+_CACHED = 16
+_loaded: dict[tuple[RowSource, tuple[tuple[int, int], ...]], RowSet] = {}
+
+
+@dataclass(frozen=True)
+class RowSource:
+    """A dataset and the settings that turn its rows into examples."""
+
+    path: str
+    split: str
+    config: str
+    prompt: str
+    answer: str
+    template: str
+    metric: str
+    deduplicate: bool
+
+
+@dataclass(frozen=True)
+class Partition:
+    """A division of rows among `agents`. `column` is empty for the answer."""
+
+    method: str = "none"
+    column: str = ""
+    concentration: float = 0.5
+    agents: int = 1
+    seed: int = 0
+
+
+class RowSet:
+    """Examples that can be looked up by prompt."""
+
+    def __init__(self, examples: Examples) -> None:
+        self.examples = examples
+
+    @cached_property
+    def _order(self) -> np.ndarray:
+        return np.argsort(self.examples.hashes, kind="stable")
+
+    def find(self, prompt: str) -> Example | None:
+        """Return the first example with this prompt, or None."""
+        key = np.uint64(int.from_bytes(hashlib.sha256(prompt.encode()).digest()[:8], "big"))
+        index = int(np.searchsorted(self.examples.hashes, key, sorter=self._order))
+        example = self.examples[int(self._order[min(index, len(self.examples) - 1)])]
+        return example if example.prompt == prompt else None
+
+    def list_values(self, column: str) -> list[str]:
+        """Return a column as text, or the answers if `column` is empty."""
+        if column:
+            return [str(value) for value in self.examples.column(column)]
+        if not self.examples.answer_column:
+            return [""] * len(self.examples)
+        return [answer.strip() for answer in self.examples.first_answers()]
+
+
+def load_row_set(source: RowSource, progress: Callable[[str], None] | None = None) -> RowSet:
+    """Read a source, unless this process has read it since its last change. Raises DataError."""
+    path = Path(source.path).expanduser()
+    files = sorted(path.iterdir()) if path.is_dir() else [path]
+    key = source, tuple((file.stat().st_mtime_ns, file.stat().st_size) for file in files if file.exists())
+    if key not in _loaded:
+        needs_answers = source.metric != "reward"
+        examples = load_examples(
+            source.path,
+            split=source.split,
+            config=source.config,
+            prompt=source.prompt,
+            answer=source.answer,
+            template=source.template,
+            require_answer=needs_answers,
+            deduplicate=source.deduplicate,
+            check_answer=partial(check_answer, source.metric) if needs_answers else None,
+            progress=progress,
+        )
+        if len(_loaded) == _CACHED:
+            del _loaded[next(iter(_loaded))]
+        _loaded[key] = RowSet(examples)
+    return _loaded[key]
+
+
+@lru_cache(maxsize=_CACHED)
+def split_rows(rows: RowSet, test: RowSet | None, partition: Partition) -> list[np.ndarray]:
+    """Return the indices of the trainable rows: one array per agent, or a single one without a partition.
+
+    A row is not trainable if its prompt is in `test` or, without test data, in the reserved tenth.
+    """
+    hashes = rows.examples.hashes
+    held_out = hashes % RESERVED_ONE_IN == 0 if test is None else np.isin(hashes, test.examples.hashes)
+    trainable = np.flatnonzero(~held_out)
+    if not len(trainable):
+        raise DataError("every row is held out for evaluation; add rows that are not in the test data")
+    if partition.method == "none":
+        return [trainable]
+    if partition.method != "iid" and not (partition.column or rows.examples.answer_column):
+        raise DataError(f"a {partition.method} partition of rows without answers needs partition_by")
+    values = rows.list_values(partition.column)
+    shares = partition_rows(
+        [values[index] for index in trainable],
+        partition.agents,
+        partition.method,  # type: ignore[arg-type]
+        concentration=partition.concentration,
+        seed=partition.seed,
+    )
+    return [trainable[share] for share in shares]
+
+
+@lru_cache(maxsize=_CACHED)
+def assign_levels(rows: RowSet, labels: tuple[str, ...], template_length: int) -> np.ndarray:
+    """Return the level of every row, from 1: the position of its label, or else its length class."""
+    if not labels:
+        return np.searchsorted(LENGTH_LEVELS, rows.examples.lengths - template_length) + 1
+    positions = {label.casefold(): level for level, label in enumerate(labels, start=1)}
+    levels = np.array([positions.get(answer.casefold(), 0) for answer in rows.list_values("")])
+    if not levels.all():
+        example = rows.examples[int(levels.argmin())]
+        raise DataError(f"row {example.number}: add its answer {list(example.answers)!r:.80} to labels")
+    return levels

@@ -1,0 +1,6 @@
+"""`symphony train` and `symphony_fl.train`: from a dataset and a model name to a recipe.
+
+api.py          the Python entry point
+plan.py         the recipe for a dataset, with defaults for pretrained models
+inference.py    settings inferred from the rows and the tokenizer
+"""

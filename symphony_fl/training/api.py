@@ -1,0 +1,115 @@
+"""`symphony_fl.train`: the `symphony train` command as a function."""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import os
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from symphony_fl.api import Overrides, Progress, Result, _silent, _texts, run
+from symphony_fl.config.recipe import RecipeError
+from symphony_fl.launch.flower import new_run_folder
+from symphony_fl.learning.skills.reward_functions import save_reward
+from symphony_fl.storage.folders import closed_folder, symphony_folder, write_atomically
+from symphony_fl.training.plan import TrainRequest, check_new_folder, plan_training, save_recipe
+
+if TYPE_CHECKING:
+    from datasets import Dataset
+
+Reward = str | Callable[..., Any]
+
+
+def train(
+    data: str | Path | Dataset | Sequence[str | Path | Dataset],
+    model: str | Path,
+    overrides: Overrides = (),
+    *,
+    test: str | Path | Dataset | None = None,
+    agents: int | None = None,
+    partition: str | None = None,
+    prompt: str = "",
+    answer: str = "",
+    template: str = "",
+    metric: str = "",
+    reward: Reward | Sequence[Reward] = (),
+    reward_weights: Sequence[float] = (),
+    rounds: int | None = None,
+    seed: int | None = None,
+    in_process: bool = False,
+    folder: str | Path | None = None,
+    progress: Progress | None = print,
+) -> Result:
+    """Train LoRA adapters on a dataset with gossiping agents.
+
+    Agents run in other processes, so datasets in memory and callable rewards are saved under `inputs` in the Symphony
+    folder.
+
+    Parameters
+    ----------
+    data : a file, folder, hub dataset name, `datasets.Dataset` or `pandas.DataFrame`; or a list of one per agent.
+    model : a hub name or a folder.
+    overrides : recipe changes, as for `load_recipe`. `tasks.rows.OPTION` sets an option of the data.
+    test : data that is evaluated whole and never trained on. By default a tenth of `data` is held out.
+    agents : number of agents; by default 4, or one per item of `data`.
+    partition : "iid" (default), "dirichlet[:ALPHA[:COLUMN]]", "column:NAME" or "none".
+    prompt, answer, template, metric : options of `tasks.rows`; inferred by default.
+    reward, reward_weights : TRL reward functions, as callables or "file.py:function", and their weights.
+    rounds, seed, in_process, folder, progress : as for `run`.
+
+    Raises
+    ------
+    RecipeError
+        The arguments or the data cannot be used.
+    ModelError
+        The model cannot be loaded.
+    LaunchError
+        The run did not complete.
+    """
+    report = progress or _silent
+    directory = None if folder is None else Path(folder).expanduser().resolve()
+    if directory is not None:
+        check_new_folder(directory)
+    rewards = [reward] if isinstance(reward, str) or callable(reward) else reward
+    rows = {
+        "test": "" if test is None else _save_data(test),
+        "prompt": prompt,
+        "answer": answer,
+        "template": template,
+        "metric": metric,
+        "rewards": [
+            one if isinstance(one, str) else save_reward(one, _make_inputs_folder()) for one in rewards
+        ],
+        "reward_weights": list(map(float, reward_weights)),
+    }
+    sources = list(map(_save_data, data if isinstance(data, list | tuple) else [data]))
+    shorthands = {key: value for key, value in (("rounds", rounds), ("seed", seed)) if value is not None}
+    changes = [*_texts(overrides), *_texts(shorthands)]
+    recipe = plan_training(TrainRequest(sources, str(model), agents, partition, rows, changes), report)
+    directory = directory or new_run_folder(recipe)
+    report(f"recipe saved to {save_recipe(recipe, directory)}")
+    return run(recipe, in_process=in_process, folder=directory, progress=progress)
+
+
+def _make_inputs_folder() -> Path:
+    return closed_folder(closed_folder(symphony_folder()) / "inputs")
+
+
+def _save_data(data: Any) -> str:
+    """Return the source of a path or name, or save a table as Parquet under the hash of its content."""
+    if isinstance(data, str | os.PathLike):
+        return str(data)
+    if not hasattr(data, "to_parquet"):
+        fix = (
+            "pass one split, or Dataset.from_list(rows)"
+            if isinstance(data, Mapping)
+            else "pass a path or a Dataset"
+        )
+        raise RecipeError(f"data of type {type(data).__name__} cannot be read; {fix}")
+    buffer = io.BytesIO()
+    data.to_parquet(buffer)
+    folder = closed_folder(_make_inputs_folder() / hashlib.sha256(buffer.getbuffer()).hexdigest()[:16])
+    write_atomically(folder / "dataset.parquet", buffer.getvalue())
+    return str(folder / "dataset.parquet")

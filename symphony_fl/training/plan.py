@@ -1,0 +1,267 @@
+"""The recipe that `symphony train` runs: defaults for pretrained models, inferred settings, the user's overrides."""
+
+from __future__ import annotations
+
+import re
+import tempfile
+import textwrap
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from symphony_fl.build.checks import check_recipe
+from symphony_fl.build.components import build_row_skill
+from symphony_fl.build.learners import task_form
+from symphony_fl.config.option import ComponentOptions, Options
+from symphony_fl.config.options import Recipe
+from symphony_fl.config.paths import resolve_row_paths
+from symphony_fl.config.recipe import LocalRecipeError, dump_yaml, load_recipe
+from symphony_fl.data.tables import DataError
+from symphony_fl.learning.skills import SKILLS, Task
+from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
+from symphony_fl.storage.folders import closed_run_folder, write_atomically
+
+if TYPE_CHECKING:
+    from symphony_fl.learning.model.text_model import TextModel
+    from symphony_fl.training.inference import DataProfile
+
+Report = Callable[[str], None]
+RECIPE_FILE = "recipe.yaml"
+AGENTS = 4
+ROUNDS = 16
+HELD_OUT = 200
+SHORT_ANSWER_TOKENS = 32
+THINKING_TOKENS = 512
+_ROW_KEY = "tasks.rows."
+
+
+@dataclass(frozen=True)
+class TrainRequest:
+    """The arguments of `train`.
+
+    Attributes
+    ----------
+    data : one source, or one file per agent.
+    rows : options of `tasks.rows` that the user set; empty values are unset.
+    on_devices : `data` is only a sample to infer settings from; each device names its own data.
+    """
+
+    data: Sequence[str]
+    model: str
+    agents: int | None = None
+    partition: str | None = None
+    rows: Mapping[str, Any] = field(default_factory=dict)
+    overrides: Sequence[str] = ()
+    on_devices: bool = False
+
+
+def plan_training(request: TrainRequest, report: Report) -> Recipe:
+    """Return the checked recipe, after reporting its settings and one rendered example.
+
+    Raises
+    ------
+    RecipeError, ModelError
+        The arguments, the data or the model cannot be used.
+    """
+    given = _collect_row_options(request)
+    overrides = [item for item in request.overrides if not item.startswith(_ROW_KEY)]
+    values = _build_defaults(request, given)
+    draft = _load(values, overrides)
+    rows = draft.tasks.rows[0]
+    from symphony_fl.learning.model.text_model import load_text_model  # loads torch
+    from symphony_fl.training.inference import infer_row_options, profile_data
+
+    try:
+        profile = profile_data(rows, report)
+    except DataError as error:
+        raise LocalRecipeError(str(error)) from None
+    report(f"loading {draft.model.name} ...")
+    model = load_text_model(draft.model.name, draft.model.revision)
+    keys = {item.partition("=")[0] for item in overrides}
+    chat = (
+        draft.tasks.prompt == "chat" if "tasks.prompt" in keys else model.tokenizer.chat_template is not None
+    )
+    if profile.first.conversational and not chat:
+        raise LocalRecipeError("the rows are lists of messages, which need a model with a chat template")
+    options = infer_row_options(profile, rows.model_dump(include=set(given)), model.tokenizer, chat=chat)
+    if "learner.max_new_tokens" in keys:
+        options["max_new_tokens"] = min(options["max_new_tokens"], draft.learner.max_new_tokens)
+    values["tasks"] |= {"prompt": "chat" if chat else "few_shot", "system": profile.system, "rows": [options]}
+    _adapt_defaults(values, draft, profile, keys, request.on_devices)
+    recipe = check_recipe(_load(values, overrides))
+    example = build_row_skill(recipe, recipe.tasks.rows[0]).get_task(0)
+    for line in _describe(recipe, profile, model, example):
+        report(line)
+    if request.on_devices:
+        report(
+            f"the recipe's template and labels are sent to the devices; each needs --data {rows.name}=PATH"
+        )
+        options |= {"source": ""}
+        recipe = check_recipe(_load(values, overrides), local=False)
+    return recipe
+
+
+def check_new_folder(folder: Path) -> None:
+    """Raise RecipeError if `train` would overwrite a run or a recipe in this folder."""
+    if (folder / "recipe.json").exists():
+        raise LocalRecipeError(f"{folder}: already holds a run; continue it with: symphony resume {folder}")
+    if (folder / RECIPE_FILE).exists():
+        raise LocalRecipeError(
+            f"{folder / RECIPE_FILE}: already exists; run it with symphony run, or remove it"
+        )
+
+
+def save_recipe(recipe: Recipe, folder: Path) -> Path:
+    """Write the settings that differ from the defaults as an editable recipe, and return its path."""
+    values = {"name": recipe.name} | _dump_changes(recipe)
+    for key in ("version", *recipe.strategy.unread):
+        values.pop(key, None)
+    path = closed_run_folder(folder) / RECIPE_FILE
+    write_atomically(path, f"# symphony run {RECIPE_FILE}\n{dump_yaml(values)}".encode())
+    return path
+
+
+def parse_partition(text: str) -> dict[str, str]:
+    """Return the row options of `iid`, `none`, `dirichlet[:ALPHA[:COLUMN]]` or `column:NAME`."""
+    method, _, rest = text.partition(":")
+    if method == "dirichlet":
+        alpha, _, column = rest.partition(":")
+        return {"partition": method, "partition_by": column} | ({"concentration": alpha} if alpha else {})
+    if text in ("iid", "none") or (method == "column" and rest):
+        return {"partition": method, "partition_by": rest}
+    raise LocalRecipeError(
+        f"partition {text!r}: must be iid, none, dirichlet[:ALPHA[:COLUMN]] or column:NAME"
+    )
+
+
+def _collect_row_options(request: TrainRequest) -> dict[str, Any]:
+    if not request.data:
+        raise LocalRecipeError("train: name a data file, a folder or a hub dataset")
+    several = len(request.data) > 1
+    if request.on_devices and (several or request.partition or request.rows.get("test")):
+        raise LocalRecipeError(
+            "--network takes one sample file, and no --partition or --test: devices name their own"
+        )
+    options: dict[str, Any] = {"name": _name_skill(request.data[0])}
+    options |= {"files": list(request.data)} if several else {"source": request.data[0]}
+    options |= parse_partition(request.partition or ("none" if several or request.on_devices else "iid"))
+    options |= {key: value for key, value in request.rows.items() if value}
+    for item in request.overrides:
+        key, _, value = item.partition("=")
+        if key in ("tasks.rows", "tasks.skills"):
+            raise LocalRecipeError(f"{key}: train defines it; change one option with {_ROW_KEY}OPTION=VALUE")
+        if key.startswith(_ROW_KEY):
+            options[key.removeprefix(_ROW_KEY)] = value
+    if options.get("prompt") and options.get("template"):
+        raise LocalRecipeError("give either a prompt column or a template, not both")
+    resolve_row_paths({"tasks": {"rows": [options]}}, Path.cwd())
+    return options
+
+
+def _name_skill(source: str) -> str:
+    name = re.sub(r"[^a-z0-9]+", "_", Path(source).name.partition(".")[0].lower()).strip("_")[:24]
+    taken = name in ("mean", "own", "min", "local") or not isinstance(SKILLS.get(name), PromptAnswer | None)
+    return name if name.isidentifier() and not taken else f"data_{name}".rstrip("_")
+
+
+def _build_defaults(request: TrainRequest, rows: dict[str, Any]) -> dict[str, Any]:
+    folder = Path(request.model).expanduser()
+    agents = len(request.data) if len(request.data) > 1 else AGENTS
+    return {
+        "name": rows["name"],
+        "agents": agents if request.agents is None else request.agents,
+        "rounds": ROUNDS,
+        "model": {"name": str(folder.resolve()) if folder.is_dir() else request.model, "device": "auto"},
+        "learner": {},
+        "tasks": {"skills": [rows["name"]], "rows": [rows]},
+        "memory": {"name": "episodic"},
+        "curriculum": {"name": "learnability"},
+        "selfplay": {"name": "cells", "bootstrap": 0, "most": 2.0},
+        "reward": {"name": "shared", "use": "curriculum", "weight": 0.3},
+        "topology": "full",
+        "exchange": {
+            "rule": {"name": "epidemic", "eta": 1.5},
+            "selection": {"name": "topk", "density": 0.05},
+            "codec": "sign",
+        },
+    }
+
+
+def _adapt_defaults(
+    values: dict[str, Any], draft: Recipe, profile: DataProfile, keys: set[str], on_devices: bool
+) -> None:
+    """Size the steps by the answers' length, and drop the defaults that the user's choices rule out."""
+    rows = values["tasks"]["rows"][0]
+    tokens = rows["max_new_tokens"] + THINKING_TOKENS * draft.tasks.thinking
+    short, own_loop = tokens <= SHORT_ANSWER_TOKENS, draft.learner.name == "grpo"
+    has_targets = not rows.get("rewards") and rows["metric"] not in ("python", "reward")
+    values["learner"] = {
+        "name": draft.learner.name,
+        "steps": 2,
+        "prompts": 2 if not short or (own_loop and has_targets and not draft.tasks.thinking) else 8,
+        "samples": 4,
+        "learning_rate": 1e-3 if short and has_targets else 3e-4,
+        "max_new_tokens": tokens,
+    }
+    if own_loop and has_targets and not draft.tasks.thinking:
+        values["learner"] |= {"supervised": 12 if short else 4, "schedule": "linear"}
+    values["tasks"]["evaluate_every"] = draft.rounds
+    if not rows.get("test"):
+        reserved = HELD_OUT if on_devices else profile.reserved
+        values["tasks"]["held_out"] = max(1, min(HELD_OUT, reserved))
+    chosen = {key.partition(".")[0] for key in keys}
+    unused = {
+        "selfplay": not (own_loop and rows.get("labels") and has_targets),
+        "reward": not (own_loop and draft.gossips and draft.curriculum.name == "learnability"),
+    }
+    for section in (*draft.strategy.unread, *(name for name, drop in unused.items() if drop)):
+        if section not in chosen:
+            values.pop(section, None)
+
+
+def _load(values: Mapping[str, Any], overrides: Sequence[str]) -> Recipe:
+    with tempfile.TemporaryDirectory(prefix="symphony-train-") as folder:
+        path = Path(folder) / RECIPE_FILE
+        path.write_text(dump_yaml(values), encoding="utf-8")
+        try:
+            return load_recipe(str(path), overrides)
+        except LocalRecipeError as error:
+            raise LocalRecipeError(str(error).removeprefix(f"recipe {str(path)!r}: ")) from None
+
+
+def _dump_changes(value: Any) -> Any:
+    if isinstance(value, list):
+        return list(map(_dump_changes, value))
+    if not isinstance(value, Options):
+        return value
+    changes = {"name": value.name} if isinstance(value, ComponentOptions) else {}
+    for name, option in type(value).model_fields.items():
+        if getattr(value, name) != option.get_default(call_default_factory=True):
+            changes[name] = _dump_changes(getattr(value, name))
+    return changes
+
+
+def _describe(recipe: Recipe, profile: DataProfile, model: TextModel, example: Task) -> list[str]:
+    rows, learner = recipe.tasks.rows[0], recipe.learner
+    settings = {
+        "columns": f"prompt: {profile.first.prompt_column or 'template'}, answer: {profile.first.answer_column or '-'}",
+        "metric": rows.metric + (f", {len(rows.labels)} labels" if rows.labels else ""),
+        "reward": ", ".join(rows.rewards) or "the metric",
+        "format": "chat template" if recipe.tasks.prompt == "chat" else "plain text",
+        "limit": f"{learner.max_new_tokens} new tokens",
+        "partition": "one file per agent" if rows.files else rows.partition,
+        "step": f"{learner.prompts} prompts x {learner.samples} samples, {getattr(learner, 'supervised', 0)} "
+        f"supervised rows, learning rate {learner.learning_rate:g}",
+        "self-play": "off" if recipe.selfplay.name == "none" else "on",
+    }
+    lines = [f"{name:<10} {value}" for name, value in settings.items()]
+    lines += ["example prompt:", _quote(task_form(recipe).prompt(model, example).text)]
+    return [*lines, "example answer:", _quote(example.answer)] if example.answer else lines
+
+
+def _quote(text: str) -> str:
+    """Indent a user's text for the terminal, shortened and without control characters."""
+    short = text if len(text) <= 1200 else f"{text[:600]} [...] {text[-600:]}"
+    plain = "".join(char if char.isprintable() or char in "\n\t" else "?" for char in short.rstrip("\n"))
+    return textwrap.indent(plain, "  | ", lambda line: True)
