@@ -29,7 +29,22 @@ _GSM8K = re.compile(r"####\s*(?:\$\s*)?(-?[0-9][0-9.,]*)")
 
 LONGEST_EXPRESSION = 100  # characters
 _COMMANDS = frozenset(
-    {"frac", "dfrac", "tfrac", "sqrt", "pi", "cdot", "times", "div", "left", "right", "text"}
+    {
+        "frac",
+        "dfrac",
+        "tfrac",
+        "sqrt",
+        "pi",
+        "cdot",
+        "times",
+        "div",
+        "left",
+        "right",
+        "text",
+        "infty",
+        "circ",
+        "cup",
+    }
 )
 _COMMAND = re.compile(r"\\([A-Za-z]+)")
 _INTEGER = re.compile(r"-?[0-9]+")
@@ -50,6 +65,8 @@ def normalise_answer(text: str) -> str:
 
 def _without_punctuation(text: str) -> str:
     plain = unicodedata.normalize("NFD", text).lower().translate(_WITHOUT_PUNCTUATION)
+    if not plain.isascii():  # typographic quotes and dashes count as their ASCII forms do
+        plain = "".join(sign for sign in plain if not unicodedata.category(sign).startswith("P"))
     return " ".join(plain.split())
 
 
@@ -96,7 +113,7 @@ def math_equal(gold: str, answer: str) -> bool:
     Its timeouts are signals, which work in a main thread only, while agents may run in others. So they are off, and
     what could run for long (high powers, factorials, sums, long texts) is refused beforehand: not equal.
     """
-    if gold.strip() == answer.strip():
+    if gold.split() == answer.split():
         return True
     if not (_is_harmless(gold) and _is_harmless(answer)):
         return False
@@ -121,8 +138,9 @@ def _is_harmless(text: str) -> bool:
 
 
 def _as_latex(text: str) -> str:
-    """math-verify reads LaTeX only between dollar signs."""
-    return text if "$" in text or not re.search(r"[\\^{}]", text) else f"${text}$"
+    """Wrap an expression in dollar signs. Without them, math-verify reads only a number: 3 for ``3x``."""
+    bare = re.sub(r"\\?\$|\\[()\[\]]", "", text).strip()
+    return "$" + re.sub(r"(?:\*\*|\^)\s*(\d+|\(\s*-?\d+\s*\))", r"^{\1}", bare) + "$"
 
 
 def first_line(completion: str) -> str:

@@ -13,12 +13,13 @@ GSM8K's published pattern takes the digits behind ``####`` and drops the rest: `
     5 (or 3 + 2)                                     5: what stands in brackets behind it is a remark
     5 or 6   5 + 6   5:30   5²   5**2   5 1/2        nothing: more than one number
 
-Values are exact fractions; all work is linear in at most `LONGEST` characters.
+Values are exact fractions; a number has at most `LONGEST` characters.
 """
 
 from __future__ import annotations
 
 import re
+import sys
 from fractions import Fraction
 
 LONGEST = 200  # characters of a line that is read
@@ -35,6 +36,9 @@ _NUMBER = re.compile(
 )
 _FACTORS = {"k": 10**3, "thousand": 10**3, "m": 10**6, "million": 10**6, "b": 10**9, "billion": 10**9}
 _MORE = re.compile(r"(?<![A-Za-z])[0-9]")  # m2 and CO2 are units
+_UNIT_END = re.compile(r"(?<=[A-Za-z])")
+_HYPHEN = re.compile(r"(?<=[0-9A-Za-z)])(?<![0-9][eE])-|- |(?<=[A-Za-z.])\.")  # or a full stop
+_CURRENCIES = re.compile(r"[$€£¥₹]+")
 
 
 def read_number(text: str) -> Fraction | None:
@@ -49,12 +53,29 @@ def read_lone_number(text: str) -> Fraction | None:
     return None if found is None or found[1].strip(" .%$") else found[0]
 
 
+def read_last_number(text: str) -> Fraction | None:
+    """Return the last number in a text of any length, or None. A hyphen or a subtraction is not a sign."""
+    line = next((line for line in reversed(text.split("\n")) if _MORE.search(line)), "")
+    plain = _HYPHEN.sub(";", " ".join(_strip_markup(line).split()))
+    plain = _CURRENCIES.sub("$", plain)
+    numbers = [
+        number for number in _NUMBER.finditer(plain) if not _UNIT_END.match(plain, number.start("digits"))
+    ]
+    if not numbers or len(numbers[-1][0]) > LONGEST:
+        return None
+    return _value(numbers[-1], sys.float_info.max_10_exp)
+
+
+def _strip_markup(text: str) -> str:
+    plain = text.replace("{,}", ",").replace("\\,", "").replace("−", "-")
+    return _MARKUP.sub(" ", _FRACTION.sub(r"\1/\2", plain))
+
+
 def _read(text: str) -> tuple[Fraction, str] | None:
     """The number and what follows it."""
     if len(text) > LONGEST:
         return None
-    plain = text.replace("{,}", ",").replace("\\,", "").replace("−", "-")
-    plain = _MARKUP.sub(" ", _FRACTION.sub(r"\1/\2", plain)).lstrip(" =:([")
+    plain = _strip_markup(text).lstrip(" =:([")
     found = _NUMBER.match(plain)
     if found is None or (found["sign"] and found["inner"]):
         return None
@@ -65,7 +86,7 @@ def _read(text: str) -> tuple[Fraction, str] | None:
     return None if value is None else (value, rest)
 
 
-def _value(found: re.Match[str]) -> Fraction | None:
+def _value(found: re.Match[str], largest_power: int = _LARGEST_POWER) -> Fraction | None:
     value = _fraction(found["digits"])
     if found["below"] is not None:
         below = _fraction(found["below"])
@@ -73,7 +94,7 @@ def _value(found: re.Match[str]) -> Fraction | None:
             return None
         value /= below
     if found["power"] is not None:
-        if abs(int(found["power"])) > _LARGEST_POWER:
+        if abs(int(found["power"])) > largest_power:
             return None
         value *= Fraction(10) ** int(found["power"])
     value *= _FACTORS.get((found["short"] or found["word"] or "").lower(), 1)

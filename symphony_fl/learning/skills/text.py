@@ -8,13 +8,46 @@ BLANK = "\n\n"
 _FENCE = "```"
 _OPENED = re.compile(r"<(?:think|thinking|thought|reasoning)>")
 _CLOSED = re.compile(r"</(?:think|thinking|thought|reasoning)>")
+_HASH_MARK = re.compile(r"(?<!#)#{4,}+\s*+([^\n]+)(?=(\s*\S)?)")
+_HEADING = re.compile(r"[*_ ]*(?:\d+[.):][*_ ]+)?[^\W\d_]{3}")
+_BRACE = re.compile(r"\\.|[{}]")
 
 
 def without_thoughts(completion: str) -> str:
     """What follows a reasoning model's ``<think>...</think>``, whose first tag may stand in the prompt; nothing if the
     thoughts did not end."""
     answer = _CLOSED.split(completion)[-1].lstrip()
-    return "" if _OPENED.match(answer) else answer
+    return "" if _OPENED.search(answer) else answer
+
+
+def unwrap_answer(text: str) -> str:
+    """Return the content of the last ``<answer>`` element, or `text` if it has none."""
+    _, tag, rest = text.rpartition("<answer>")
+    return (tag and rest.partition("</answer>")[0].strip()) or text
+
+
+def find_marked_answer(text: str) -> str | None:
+    r"""Return the result that `text` marks as final, or None.
+
+    The marks are the first ``####`` that is not a Markdown heading, the last ``\boxed{}`` and a one-line
+    ``<answer>`` element, in that order.
+    """
+    answer = unwrap_answer(text)
+    for mark in _HASH_MARK.finditer(answer):
+        line, more_text = mark.groups()
+        if not (more_text and _HEADING.match(line)):
+            return _find_boxed(line) or line.strip()
+    return _find_boxed(answer) or (answer if answer != text and "\n" not in answer else None)
+
+
+def _find_boxed(text: str) -> str | None:
+    _, box, rest = text.rpartition("\\boxed{")
+    depth = 1
+    for brace in _BRACE.finditer(rest if box else ""):
+        depth += {"{": 1, "}": -1}.get(brace[0], 0)
+        if depth == 0:
+            return rest[: brace.start()].strip()
+    return None
 
 
 def question_of(prompt: str) -> str:

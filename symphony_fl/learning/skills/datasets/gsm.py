@@ -18,12 +18,13 @@ from collections.abc import Sequence
 
 import numpy as np
 
+from symphony_fl.learning.skills.answers import extract_number
 from symphony_fl.learning.skills.base import After, ProposalError, SkillError
 from symphony_fl.learning.skills.datasets.loaders import Row
 from symphony_fl.learning.skills.datasets.rows import shipped
 from symphony_fl.learning.skills.expressions import evaluate
-from symphony_fl.learning.skills.metrics import first_line, gsm8k_answer
-from symphony_fl.learning.skills.numbers import read_lone_number, read_number
+from symphony_fl.learning.skills.metrics import gsm8k_answer
+from symphony_fl.learning.skills.numbers import read_number
 from symphony_fl.learning.skills.proposals import check_question, read_fields
 from symphony_fl.learning.skills.questions import Form, QuestionSkill
 from symphony_fl.learning.skills.text import without_thoughts
@@ -31,7 +32,6 @@ from symphony_fl.learning.skills.text import without_thoughts
 HARDEST = 3
 _DRAWS = 1000  # a draw is of a given difficulty about once in three
 _INTEGER = re.compile(r"-?[0-9]+")
-_BOXED = re.compile(r"\\boxed\{((?:[^{}\n]|\{[^{}\n]*\})*)\}")
 _NUMBER = re.compile(r"[0-9]+(?:,[0-9]{3})*(?:\.[0-9]+)?")
 _BEHIND_QUESTION = " Give the result as your final answer. Do not include units."
 _LARGEST = 10**9
@@ -65,14 +65,7 @@ def score(completion: str, answers: Sequence[str]) -> float:
     ``\boxed{}``, as chat models write it, or on a first line that holds nothing else.
     """
     answer = without_thoughts(completion).split("\nQ:", 1)[0]
-    _, marked, behind = answer.partition("####")
-    boxed = _BOXED.findall(answer)
-    if marked:
-        number = read_number(behind.lstrip().partition("\n")[0])
-    elif boxed:
-        number = read_number(boxed[-1])
-    else:
-        number = read_lone_number(first_line(answer))
+    number = extract_number(answer, strict=True)
     return float(number is not None and number == read_number(answers[0]))
 
 

@@ -18,6 +18,7 @@ from collections.abc import Sequence
 
 import numpy as np
 
+from symphony_fl.learning.skills.answers import score_answer
 from symphony_fl.learning.skills.base import ProposalError
 from symphony_fl.learning.skills.datasets.loaders import Row
 from symphony_fl.learning.skills.datasets.rows import shipped
@@ -32,7 +33,6 @@ from symphony_fl.learning.skills.datasets.world import (
     resolve,
     tell,
 )
-from symphony_fl.learning.skills.metrics import exact_match, first_line
 from symphony_fl.learning.skills.proposals import ReadingProposals, read_fields
 from symphony_fl.learning.skills.questions import Form, QuestionSkill
 
@@ -76,7 +76,7 @@ HOTPOT_FORM = Form(
 
 def score(completion: str, answers: Sequence[str]) -> float:
     """Exact match of the first line."""
-    return exact_match(first_line(completion), answers)
+    return score_answer("match", answers, completion)
 
 
 def draw_world(rng: np.random.Generator, hops: int) -> tuple[str, str]:

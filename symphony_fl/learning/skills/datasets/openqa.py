@@ -15,10 +15,10 @@ from collections.abc import Sequence
 
 import numpy as np
 
+from symphony_fl.learning.skills.answers import score_answer
 from symphony_fl.learning.skills.datasets.loaders import Row
 from symphony_fl.learning.skills.datasets.rows import shipped
 from symphony_fl.learning.skills.datasets.world import Names, draw_chain, follow, tell
-from symphony_fl.learning.skills.metrics import exact_match, first_line
 from symphony_fl.learning.skills.proposals import SENTENCES_PER_LEVEL, ReadingProposals
 from symphony_fl.learning.skills.questions import Form, QuestionSkill
 
@@ -51,7 +51,7 @@ NQ_FORM = Form(
 
 def score(completion: str, answers: Sequence[str]) -> float:
     """Exact match of the first line with one of the accepted answers."""
-    return exact_match(first_line(completion), answers)
+    return score_answer("match", answers, completion)
 
 
 def draw_passage(rng: np.random.Generator, difficulty: int) -> tuple[str, str]:
