@@ -11,6 +11,8 @@ import os
 from collections.abc import Mapping
 from pathlib import Path
 
+from symphony_fl.config.options import Recipe
+from symphony_fl.config.received import NotPlainError, read_plain
 from symphony_fl.errors import LocalError
 from symphony_fl.storage.folders import read_file, write_atomically
 
@@ -24,7 +26,7 @@ class HomeError(LocalError, RuntimeError):
 
 
 def found(folder: Path, run: str, recipe_json: str, *, has_state: bool) -> None:
-    """Bind a home to a run and its recipe.
+    """Bind a home to a run and its recipe, or update the recipe if `Recipe.can_resume` allows it.
 
     Raises
     ------
@@ -36,15 +38,22 @@ def found(folder: Path, run: str, recipe_json: str, *, has_state: bool) -> None:
     if not os.path.lexists(path):
         if has_state:
             raise HomeError(f"{path}: missing, though there is a state; {AGAIN}")
-        write_atomically(path, json.dumps(founding | {"sha256": _checksum(founding)}, indent=1).encode())
+    elif (ours := read_founding(folder)) == founding:
         return
-    ours = read_founding(folder)
-    if ours != founding:
+    elif ours["run"] != run or not _can_resume(recipe_json, ours["recipe_json"]):
         what = "another recipe" if ours["run"] == run else f"run {ours['run']!r}"
         raise HomeError(
             f"{path}: this home belongs to {what}, not to {run!r} with the recipe received",
             "run: the agent's home of that name belongs to another run or recipe",
         )
+    write_atomically(path, json.dumps(founding | {"sha256": _checksum(founding)}, indent=1).encode())
+
+
+def _can_resume(received: str, stored: str) -> bool:
+    try:
+        return read_plain(received, Recipe).can_resume(read_plain(stored, Recipe))
+    except NotPlainError:
+        return False
 
 
 def read_founding(folder: Path) -> dict[str, str]:

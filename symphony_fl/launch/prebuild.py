@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -21,7 +22,7 @@ from symphony_fl.learning.model.model_check import chosen_device
 
 CODE = (
     "import sys; from symphony_fl.launch.watchdog import die_with_launcher; die_with_launcher(); "
-    "from symphony_fl.launch.prebuild import build; build(sys.argv[1])"
+    "from symphony_fl.launch.prebuild import build; build(sys.stdin.read())"
 )
 
 
@@ -72,15 +73,18 @@ def built_meanwhile(recipe: Recipe, environment: dict[str, str], progress: Progr
         yield
         return
     progress(f"preparing {' and '.join(parts)} meanwhile, once; the agents wait for it")
-    process = subprocess.Popen(
-        [sys.executable, "-c", CODE, recipe.to_json()],
-        env={**os.environ, **environment},
-        cwd=APP_FOLDER,
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.DEVNULL,
-        stderr=subprocess.DEVNULL,
-        start_new_session=True,
-    )
+    with tempfile.TemporaryFile() as file:  # a recipe with long prompts does not fit on a command line
+        file.write(recipe.to_json().encode())
+        file.seek(0)
+        process = subprocess.Popen(
+            [sys.executable, "-c", CODE],
+            env={**os.environ, **environment},
+            cwd=APP_FOLDER,
+            stdin=file,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            start_new_session=True,
+        )
     try:
         yield
     finally:

@@ -8,6 +8,7 @@ from typing import Any
 
 from symphony_fl.config.explain import did_you_mean
 from symphony_fl.config.recipe import RecipeError
+from symphony_fl.config.versions import ADDED
 from symphony_fl.tracking.mlflow_runs import StoredRun, find_runs
 from symphony_fl.tracking.tracker import RESULTS
 
@@ -106,7 +107,13 @@ def _has(run: StoredRun, setting: str) -> bool:
 
 def _settings(run: StoredRun) -> frozenset[tuple[str, str]]:
     """All that the run's recipe says, but for what may differ."""
-    return frozenset(item for item in run.params.items() if not item[0].startswith(BESIDE))
+    # Runs of earlier releases lack the options added since, and belong to the same experiment.
+    implied = {(name, str(value)) for options in ADDED.values() for name, value in options.items()}
+    return frozenset(
+        (key, value)
+        for key, value in run.params.items()
+        if not key.startswith(BESIDE) and (key.rpartition(".")[2], value) not in implied
+    )
 
 
 def _labels(settings: Mapping[str, tuple[str, frozenset[tuple[str, str]]]]) -> dict[str, str]:
@@ -121,8 +128,10 @@ def _labels(settings: Mapping[str, tuple[str, frozenset[tuple[str, str]]]]) -> d
         words = [
             f"{key}={value if len(value) <= LONGEST else value[:LONGEST] + '…'}" for key, value in differing
         ]
+        mark = hashlib.sha256(repr(differing).encode()).hexdigest()[:4]
         if len(words) > DIFFERENCES:  # the mark keeps lines apart that begin alike
-            mark = hashlib.sha256(repr(differing).encode()).hexdigest()[:4]
             words[DIFFERENCES:] = [f"and {len(words) - DIFFERENCES} more (#{mark})"]
+        elif any(len(value) > LONGEST for _, value in differing):
+            words.append(f"(#{mark})")
         labels[run] = " ".join([recipe, *words])
     return labels

@@ -85,6 +85,7 @@ value, step and time once. Setting tags, parameters, files and status twice chan
 
 from __future__ import annotations
 
+import hashlib
 import json
 import logging
 import secrets
@@ -236,7 +237,7 @@ class Tracker:
 
     def _create(self, recipe: Recipe, run: str) -> None:
         key, at = secrets.token_hex(8), _now()
-        params = {name: str(value)[:MAX_PARAM] for name, value in flat_items(recipe.model_dump()).items()}
+        params = {name: _format_param(value) for name, value in flat_items(recipe.model_dump()).items()}
         # One entry, and so one line: a kill leaves all of it or nothing.
         entry = {
             "do": "create",
@@ -272,6 +273,15 @@ def ended_run(recipe: Recipe, folder: Path) -> Iterator[Tracker]:
         tracker = Tracker(recipe.tracking.uri or default_tracking_uri(), recipe, folder.name, folder)
         yield tracker
         tracker.finish("FINISHED")
+
+
+def _format_param(value: object) -> str:
+    """Return a parameter's text. A truncated one ends with a hash, so that comparisons still tell runs apart."""
+    text = str(value)
+    if len(text) <= MAX_PARAM:
+        return text
+    suffix = f"... #{hashlib.sha256(text.encode()).hexdigest()[:16]}"
+    return text[: MAX_PARAM - len(suffix)] + suffix
 
 
 def run_tags(recipe: Recipe) -> dict[str, str]:

@@ -83,6 +83,15 @@ def test_the_table_is_compares_own_to_the_last_character(made: tuple[str, list[d
     assert "1 (1 failed)" in comparison_table(rows) and "±" in comparison_table(rows)
 
 
+def test_runs_that_differ_at_the_end_of_a_long_prompt_stay_apart(tmp_path: Path) -> None:
+    uri = empty_store(tmp_path)
+    for ending in "ab":
+        recipe = load_recipe("smoke", [f"tasks.system={'x' * 600}{ending}", "tracking.agents=false"])
+        (tmp_path / ending).mkdir()
+        Tracker(uri, recipe, ending, tmp_path / ending).finish("FINISHED")
+    assert len({row["recipe"] for row in stored_rows(uri, "symphony-fl")}) == 2
+
+
 def test_runs_are_chosen_by_recipe_setting_tag_and_seed(made: tuple[str, list[dict[str, Any]]]) -> None:
     uri, _ = made
 
