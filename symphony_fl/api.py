@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
-from symphony_fl.build.checks import check_recipe
+from symphony_fl.build.checks import check_recipe, run_preflight
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError, check_common
 from symphony_fl.config.recipe import load_recipe as _load_recipe
@@ -135,7 +135,7 @@ def run(
     place = new_run_folder(checked) if folder is None else Path(folder).expanduser().resolve()
     if (place / "recipe.json").exists():
         raise RecipeError(f"folder = {str(place)!r}: holds a run already; go on with it by resume()")
-    check_feasible(checked, in_process)
+    _check_launch(checked, in_process, progress)
     return _run(checked, place, in_process, progress)
 
 
@@ -153,7 +153,7 @@ def resume(folder: str | Path, *, in_process: bool = False, progress: Progress |
     if not (place / "recipe.json").is_file():
         raise RecipeError(f"folder = {str(place)!r}: holds no run (no recipe.json)")
     recipe = load_recipe(place / "recipe.json")
-    check_feasible(recipe, in_process)
+    _check_launch(recipe, in_process, progress, resuming=True)
     return _run(recipe, place, in_process, progress)
 
 
@@ -182,8 +182,15 @@ def compare(
     ]
     check_common(todo, texts)
     for recipe in todo:
-        check_feasible(recipe, in_process)
+        _check_launch(recipe, in_process, progress)
     return [_run(recipe, new_run_folder(recipe), in_process, progress) for recipe in todo]
+
+
+def _check_launch(
+    recipe: Recipe, in_process: bool, progress: Progress | None, resuming: bool = False
+) -> None:
+    check_feasible(recipe, in_process)
+    run_preflight(recipe, progress or _silent, local=True, resuming=resuming)
 
 
 def _run(recipe: Recipe, folder: Path, in_process: bool, progress: Progress | None) -> Result:

@@ -3,6 +3,7 @@
     python -m clients.service.agent_process --device FOLDER --number N
 
     FOLDER/key, peers.json    the agent's identity and its owner's demands on every run
+    FOLDER/bindings.json      the owner's data and reward functions, written by `symphony up`
     FOLDER/homes/<run>/       a home per run it takes part in (`homes.py`, `home.py`)
     FOLDER/agent.sock         where the ClientApp delivers messages (`frames.py`)
 
@@ -42,7 +43,9 @@ from clients.service.service import Service
 from clients.transport.endpoint import Endpoint
 from clients.transport.request_service import RequestService, RequestServiceError
 from symphony_fl import __version__
+from symphony_fl.build.local_data import set_bindings
 from symphony_fl.config.allowed import Allowed
+from symphony_fl.edge.bindings import read_bindings
 from symphony_fl.edge.frames import ERROR as REFUSED
 from symphony_fl.edge.frames import (
     HEALTH,
@@ -72,13 +75,20 @@ IDLE_SECONDS = 0.5  # how often an idle agent looks whether there is something t
 
 @dataclass
 class Request:
-    """A message on its way to the working thread, and the answer on its way back: (word, body). `gone`: the requester
-    has disconnected."""
+    """A message on its way to the working thread, and the answer on its way back: (word, body)."""
 
     kind: str
     body: bytes
-    gone: bool = False
+    connection: socket.socket
     answer: queue.Queue[tuple[str, bytes]] = field(default_factory=lambda: queue.Queue(1))
+
+    @property
+    def gone(self) -> bool:
+        """Whether the requester has disconnected. It sends one frame, so a readable connection has ended."""
+        try:
+            return bool(select.select([self.connection], [], [], 0)[0])
+        except (OSError, ValueError):  # the connection's thread has closed it
+            return self.connection.fileno() < 0
 
 
 class AgentProcess:
@@ -254,9 +264,9 @@ class AgentProcess:
                     send_frame(connection, *self._asked(kind, receive_body(connection, size)))
                     return
                 with self._places:
-                    request = Request(kind, receive_body(connection, size))
+                    request = Request(kind, receive_body(connection, size), connection)
                     self._requests.put(request)
-                    send_frame(connection, *_awaited(request, connection))
+                    send_frame(connection, *_awaited(request))
         except (
             FrameError,
             OSError,
@@ -266,7 +276,7 @@ class AgentProcess:
             self._open.release()
 
 
-def _awaited(request: Request, connection: socket.socket) -> tuple[str, bytes]:
+def _awaited(request: Request) -> tuple[str, bytes]:
     """The answer, as long as the requester is connected: a lost one must not hold a place that a health check needs.
 
     Raises
@@ -278,9 +288,8 @@ def _awaited(request: Request, connection: socket.socket) -> tuple[str, bytes]:
         try:
             return request.answer.get(timeout=LOOK_SECONDS)
         except queue.Empty:
-            readable = bool(select.select([connection], [], [], 0)[0])
-            if readable:  # one frame was in, so this is the end of the connection
-                request.gone, request.body = True, b""
+            if request.gone:
+                request.body = b""
                 raise FrameError(f"the node that asked to {request.kind} is gone") from None
 
 
@@ -305,7 +314,9 @@ def main() -> None:
     signal.signal(signal.SIGTERM, _stop)
     options.device.mkdir(parents=True, exist_ok=True, mode=0o700)
     endpoint = partial(Endpoint, bind=options.direct, announce=options.announce)
-    allowed = Allowed(frozenset(options.model), frozenset(options.source))
+    bindings = read_bindings(options.device)
+    set_bindings(bindings)
+    allowed = Allowed(frozenset(options.model), frozenset(options.source), bindings)
     AgentProcess(options.device.resolve(), options.number, endpoint, allowed).serve()
 
 

@@ -13,7 +13,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
-from logging import WARNING
+from functools import partial
+from logging import INFO, WARNING
 from pathlib import Path
 
 from flwr.app import ConfigRecord, RecordDict
@@ -46,7 +47,9 @@ from clients.service.residents import Resident, introduction_of, mail_of, newest
 from clients.transport.endpoint import Endpoint
 from clients.transport.peer_to_peer import PeerToPeer, together
 from symphony_fl.build.asynchrony import last_round, rounds_ahead
+from symphony_fl.build.checks import run_preflight
 from symphony_fl.config.allowed import Allowed
+from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError, recipe_from_json
 from symphony_fl.exchange.flat import digest
 from symphony_fl.society.actions import Work
@@ -160,16 +163,28 @@ class Service:
             )
         home = self.home_of(greeting.run)
         home.check(greeting.recipe)
+        if self.agent is not None and self.run == greeting.run:
+            if recipe != self.agent.recipe and recipe.can_resume(self.agent.recipe):
+                self.close()  # reopened below with the operator's new settings
         made = home.make()
         try:
             if self.agent is None or self.run != greeting.run:
                 with home.locked():
                     home.found(greeting.run, recipe.to_json())
+                if self.allowed is not None:  # in a simulation, the launcher has checked the data
+                    self._check_data(recipe, self.allowed, resuming=not made)
             return self._introduced(greeting, content)
         except Exception:
             if made:  # a greeting that failed takes up no place
                 home.discard()
             raise
+
+    def _check_data(self, recipe: Recipe, allowed: Allowed, *, resuming: bool) -> None:
+        """Check the device's data. The report may quote rows, so it goes only to the device's log."""
+        report = partial(log, INFO, "agent %d: %s", self.number)
+        for name in sorted(allowed.bindings.names - {rows.name for rows in recipe.tasks.rows}):
+            report(f"warning: this run has no skill {name!r}; the files bound to it are not used")
+        run_preflight(recipe, report, local=True, resuming=resuming)
 
     def _introduced(self, greeting: Greeting, content: RecordDict) -> RecordDict:
         """Who this agent is, and what a stopped server may have lost."""

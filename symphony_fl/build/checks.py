@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from pathlib import Path
 
 from symphony_fl.build.asynchrony import check_asynchronous
@@ -18,6 +19,7 @@ from symphony_fl.build.feedback_checks import check_feedback
 from symphony_fl.build.generalization import check_generalization
 from symphony_fl.build.learning_checks import check_memory, check_reward, check_selfplay
 from symphony_fl.build.local_data import localize_recipe
+from symphony_fl.build.preflight import preflight
 from symphony_fl.build.task_checks import check_rows, check_tasks
 from symphony_fl.config.exchange import (
     AverageOptions,
@@ -50,6 +52,7 @@ from symphony_fl.learning.skills.base import ProposingSkill
 from symphony_fl.registry import RegistryError
 
 _ANY_LAYOUT = Layout(names=("any",), shapes=((1 << 20,),))  # to check what does not depend on the model
+_DATA_PROBLEM = "tasks: cannot be used with this device's data or reward functions; see its logs/agent.log"
 
 
 def check_recipe(recipe: Recipe, *, local: bool = True) -> Recipe:
@@ -102,7 +105,7 @@ def check_recipe(recipe: Recipe, *, local: bool = True) -> Recipe:
         recipe_selection(recipe, _ANY_LAYOUT, recipe_density(recipe, _ANY_LAYOUT.size))
         if local:
             check_model(recipe.model.name, recipe.model.quantization)
-            check_tasks(recipe)
+            _check_data(recipe)
             check_generalization(recipe)
     except (TopologyError, MergeError, DensityError, SelectionError) as error:
         raise RecipeError(str(error)) from None
@@ -111,8 +114,28 @@ def check_recipe(recipe: Recipe, *, local: bool = True) -> Recipe:
     except ModelError as error:
         raise LocalRecipeError(str(error), "model: cannot be used here") from None
     except SkillError as error:
-        raise LocalRecipeError(str(error), "tasks: cannot be asked here") from None
+        raise LocalRecipeError(str(error), _DATA_PROBLEM) from None
     return recipe
+
+
+def run_preflight(recipe: Recipe, report: Callable[[str], None], *, local: bool, resuming: bool) -> None:
+    """Run `preflight` on a checked recipe. When `resuming`, report its RecipeError as a warning."""
+    try:
+        preflight(recipe, report, local=local)
+    except RecipeError as error:
+        if not resuming:
+            raise LocalRecipeError(str(error), _DATA_PROBLEM) from None
+        report(f"warning: {error}")
+
+
+def _check_data(recipe: Recipe) -> None:
+    """Run `check_tasks`, and keep its errors off the network where they could quote a row."""
+    try:
+        check_tasks(recipe)
+    except RecipeError as error:
+        if recipe.tasks.rows or recipe.tasks.sources:
+            raise LocalRecipeError(str(error), _DATA_PROBLEM) from None
+        raise
 
 
 def _check_graph(recipe: Recipe, topology: Topology) -> None:
@@ -191,7 +214,9 @@ def _check_learner(recipe: Recipe) -> None:
             "or right answers to these skills would not fit"
         )
     if isinstance(recipe.selfplay, SelfPlayOptions):
-        longest = max(skill.proposal_tokens for skill in skills if isinstance(skill, ProposingSkill))
+        longest = max(
+            (skill.proposal_tokens for skill in skills if isinstance(skill, ProposingSkill)), default=0
+        )
         if learner.max_new_tokens < longest:
             raise RecipeError(
                 f"learner.max_new_tokens = {learner.max_new_tokens}: must be at least {longest}, "

@@ -74,7 +74,8 @@ def up(
         typer.Option(
             "--model",
             metavar="NAME",
-            help="a model.name that runs may ask this device to load, beside tiny and smollm2; repeatable",
+            help="a model.name that runs may ask this device to load, beside tiny and smollm2; "
+            "NAME@REVISION for a model.revision; repeatable",
         ),
     ] = None,
     source: Annotated[
@@ -85,12 +86,34 @@ def up(
             help="an entry of tasks.sources that runs may ask it to read, word for word; repeatable",
         ),
     ] = None,
+    data: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--data",
+            metavar="NAME=PATH",
+            help="private training file or folder for the skill NAME; repeatable",
+        ),
+    ] = None,
+    test: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--test", metavar="NAME=PATH", help="private test file or folder for the skill NAME; repeatable"
+        ),
+    ] = None,
+    reward: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--reward", metavar="NAME=FILE.py:FUNCTION", help="reward function for the skill NAME; repeatable"
+        ),
+    ] = None,
 ) -> int:
     """Take part with this device: agent and SuperNode, kept running until stopped."""
+    from symphony_fl.edge.bindings import parse_bindings
     from symphony_fl.edge.device import Device, Needs
     from symphony_fl.edge.device import up as device_up
     from symphony_fl.storage.folders import symphony_folder
 
+    bindings = parse_bindings(data or [], test or [], reward or [])
     folder = Path(device) if device else symphony_folder() / "device"
     root = Path(root_certificates).expanduser().resolve() if root_certificates else None
     if join:
@@ -100,7 +123,7 @@ def up(
         number, superlink, root = _joined(folder, join)
     if not superlink or number is None:
         raise typer.BadParameter("or --superlink and --number are needed", param_hint="--join")
-    options = (threads, longest, direct, announce, model or [], source or [])
+    options = (threads, longest, direct, announce, model or [], source or [], bindings)
     joined = Device(folder, number, superlink, root, insecure, *options)
     return 128 + device_up(joined, Needs(memory, disk, accelerator), _say)
 

@@ -310,4 +310,4 @@ def _checked(
         check_simulated(recipe, in_process)
     from symphony_fl.build.checks import check_recipe
 
-    return check_recipe(recipe)
+    return check_recipe(recipe, local=alone)

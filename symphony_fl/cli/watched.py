@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator, Sequence
+from functools import cache
 from pathlib import Path
 from typing import Any
 
+from symphony_fl.build.checks import run_preflight
 from symphony_fl.config.options import Recipe
 from symphony_fl.launch.display import Display, display
 from symphony_fl.launch.feasible import check_feasible
@@ -25,6 +27,7 @@ def run_one(recipe: Recipe, folder: Path, network: str | None, runtime: str) -> 
     """On this machine alone, or on the devices of a network; its result."""
     if network is None:
         check_feasible(recipe, runtime == IN_PROCESS)
+    run_preflight(recipe, print, local=network is None, resuming=(folder / "recipe.json").exists())
     prepare_folder(recipe, folder)  # refused before anything starts where it cannot be made
     what = "Flower" if runtime == FLOWER else "agents in-process"
     size = f"{counted(recipe.agents, 'agent')}, {counted(recipe.rounds, 'round')}"
@@ -56,8 +59,10 @@ def run_each(todo: Sequence[tuple[str, Recipe]], runtime: str) -> Iterator[tuple
     """(name, its result) of one run after the other; Flower is not started where there is nothing to do."""
     if not todo:
         return
+    report = cache(print)  # recipes that share their data report the same lines
     for _, recipe in todo:
         check_feasible(recipe, runtime == IN_PROCESS)
+        run_preflight(recipe, report, local=True, resuming=False)
     with display() as shown, runner(runtime, shown.step) as run_it:
         for number, (name, recipe) in enumerate(todo, start=1):
             shown.heading(f"[{number}/{len(todo)}] {name}, seed {recipe.seed}")

@@ -7,22 +7,34 @@ and learn from the errors which files exist.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import re
+from dataclasses import dataclass, field
 
 from symphony_fl import registry
+from symphony_fl.config.bindings import Bindings
 from symphony_fl.config.feedback import FileOptions, RunSourceOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
+from symphony_fl.config.rows import RowsOptions
 
 SHIPPED_MODELS = ("tiny", "smollm2")
+_PATH_SYNTAX = re.compile(r"[/\\*?]|\.\.")
 
 
 @dataclass(frozen=True)
 class Allowed:
-    """models: further values of `model.name`. sources: entries of `tasks.sources`, word for word."""
+    """Everything that a device's owner has named.
+
+    Attributes
+    ----------
+    models : further values of `model.name`; `NAME@REVISION` for a recipe with `model.revision`
+    sources : entries of `tasks.sources` and other data that a recipe may name, word for word
+    bindings : the owner's data and reward functions, which replace those of the recipe
+    """
 
     models: frozenset[str] = frozenset()
     sources: frozenset[str] = frozenset()
+    bindings: Bindings = field(default_factory=Bindings)
 
     def check(self, recipe: Recipe) -> None:
         """Looks at the recipe alone.
@@ -35,17 +47,81 @@ class Allowed:
         installed = registry.items(
             "models"
         )  # on a device files are never loaded: what is here, its owner installed
-        if recipe.model.name not in {*SHIPPED_MODELS, *self.models, *installed}:
+        if recipe.model.revision:  # anyone can add a revision to a hub repository by a pull request
+            model = f"{recipe.model.name}@{recipe.model.revision}"
+            if model not in self.models:
+                raise RecipeError(
+                    f"model.revision = {recipe.model.revision!r}: must be one that the device's owner allows "
+                    f"(symphony up --model {model})"
+                )
+        elif recipe.model.name not in {*SHIPPED_MODELS, *self.models, *installed}:
             raise RecipeError(
                 f"model.name = {recipe.model.name!r}: must be {' or '.join(SHIPPED_MODELS)} on a device whose owner "
                 "allows no other (symphony up --model NAME)"
             )
-        rows = [f"{rows.name}={rows.source}:{rows.split}" for rows in recipe.tasks.rows]
+        for rows in recipe.tasks.rows:
+            self._check_data(rows)
+            self._check_rewards(rows)
+        # A skill of an earlier run is still installed in the agent's process, so its name alone would select it.
+        tasks = recipe.tasks
+        used = {*tasks.skills, *tasks.unseen, *(level.rpartition(":")[0] for level in tasks.harder)}
+        if missing := (used & self.bindings.names) - {rows.name for rows in tasks.rows}:
+            raise RecipeError(
+                f"tasks.rows: needs an entry for {min(missing)!r}, which this device binds to files"
+            )
+        if not used.isdisjoint(self.bindings.data):
+            _check_rows_stay_local(recipe)
         feedback = getattr(recipe.feedback, "source", None)
         files = [f"feedback={feedback.path}"] if isinstance(feedback, FileOptions | RunSourceOptions) else []
         files += [f"adapter={recipe.adapter.start}"] if recipe.adapter.start else []
-        for entry in (*recipe.tasks.sources, *rows, *files):
+        for entry in (*recipe.tasks.sources, *files):
             if entry not in self.sources:
                 raise RecipeError(
                     f"tasks.sources: {entry!r}: must be one that the device's owner allows (symphony up --source ENTRY)"
                 )
+
+    def _check_data(self, rows: RowsOptions) -> None:
+        """Reject training and test data that the owner has neither bound nor listed."""
+        for key in ("split", "test_split", "config"):
+            if _PATH_SYNTAX.search(value := getattr(rows, key)):
+                raise RecipeError(f"tasks.rows.{key} = {value!r}: must be a name, not a path or pattern")
+        training = [path for path in (rows.source, *rows.files) if path]
+        if not training and rows.name not in self.bindings.data:
+            raise RecipeError(
+                f"tasks.rows: this device has no data for {rows.name!r} (symphony up --data {rows.name}=PATH)"
+            )
+        for option, bound, paths, split in (
+            ("--data", self.bindings.data, training, rows.split),
+            ("--test", self.bindings.test, [rows.test] if rows.test else [], rows.test_split),
+        ):
+            for path in () if rows.name in bound else paths:
+                if (entry := f"{rows.name}={path}:{split}") not in self.sources:
+                    raise RecipeError(
+                        f"tasks.rows: {entry!r}: must be one that the device's owner allows (symphony up "
+                        f"--source ENTRY) or replaces (symphony up {option} {rows.name}=PATH)"
+                    )
+
+    def _check_rewards(self, rows: RowsOptions) -> None:
+        """Reject a recipe that needs reward functions unless the owner has named some."""
+        own = self.bindings.rewards.get(rows.name, ())
+        option = f"symphony up --reward {rows.name}=FILE.py:FUNCTION"
+        if not own and (rows.rewards or rows.metric == "reward"):
+            raise RecipeError(
+                f"tasks.rows.rewards: a device loads only reward code that its owner names ({option})"
+            )
+        if rows.reward_weights and len(rows.reward_weights) != len(own):
+            raise RecipeError(
+                f"tasks.rows.reward_weights = {rows.reward_weights}: the device's owner must name one function "
+                f"per weight ({option})"
+            )
+
+
+def _check_rows_stay_local(recipe: Recipe) -> None:
+    """Reject settings that would send text derived from private rows to other agents."""
+    where = "on a device with private data (symphony up --data)"
+    if recipe.strategy.name == "centralized":
+        raise RecipeError(
+            f"strategy = 'centralized': sends completions to other agents; use gossip or fedavg {where}"
+        )
+    if share := getattr(recipe.selfplay, "share", 0):
+        raise RecipeError(f"selfplay.share = {share}: sends tasks to other agents; must be 0 {where}")

@@ -2,6 +2,7 @@
 
     FOLDER/ (0700)   key, node.key, node.pub   who the device is (`keys.py`)
                      agent.sock, homes/        the agent process's
+                     bindings.json             the owner's data and reward functions
                      secret                    between SuperNode and executor
                      flwr/, logs/              Flower's files; what each program says
 
@@ -20,10 +21,12 @@ import ssl
 import subprocess
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
+from symphony_fl.config.bindings import Bindings
 from symphony_fl.edge.addresses import check_address
+from symphony_fl.edge.bindings import write_bindings
 from symphony_fl.edge.frames import HEALTH, OK, connect, receive_frame, send_frame
 from symphony_fl.edge.keys import identity, node_key
 from symphony_fl.edge.node_log import Connection, last_words, why_node_ended
@@ -60,6 +63,7 @@ class Device:
     direct : ip:port where neighbours reach the agent where a run has them exchange mail directly; empty for any
     announce : ip:port under which they do, where a router stands between; empty for none
     models, sources : what received recipes may name beside what this project ships (`allowed.py`)
+    bindings : the owner's data, test files and reward functions
     """
 
     folder: Path
@@ -73,6 +77,7 @@ class Device:
     announce: str = ""
     models: Sequence[str] = ()
     sources: Sequence[str] = ()
+    bindings: Bindings = field(default_factory=Bindings)
 
 
 @dataclass(frozen=True)
@@ -103,6 +108,9 @@ def up(device: Device, needs: Needs, say: Callable[[str], None]) -> int:
     check_flower(["clients.flower_patches.internals"], environment(folder, device.threads))
     with locked(folder / "up.lock", 1.0, EdgeError(f"{folder}: this device is up already")):
         logs = _made(folder / "logs")
+        write_bindings(folder, device.bindings)
+        for name, path in device.bindings.data.items():
+            say(f"data for {name}: {path}; skipped rows and errors are reported in {logs / 'agent.log'}")
         supervisor = Supervisor(environment(folder, device.threads), CHECKOUT, logs, say)
         agent = Unit("agent", lambda: [_agent(device, folder)])
         node = Unit("node", lambda: _node(device, folder))

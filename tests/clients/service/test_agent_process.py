@@ -169,7 +169,8 @@ def test_the_dead_take_up_no_place_and_no_time(tmp_path: Path, start: Start) -> 
             assert health(device)["busy"] == "train", "the round was over: the test tested nothing"
         first.settimeout(60.0)
         assert receive_frame(first)[0] == "ok"
-    assert health(device)["messages"] < CONNECTIONS, "of the dead hardly any is answered"
+    call_agent(device / "agent.sock", "hello", greeting(long))  # queued behind the dead
+    assert health(device)["messages"] <= 3, "only the two greetings and the first request are answered"
 
 
 def test_idle_connections_hold_up_no_health_answer(device: Path) -> None:

@@ -45,22 +45,22 @@ class Loopback:
         self.symphony("network", "network", str(self.network), "--port", str(self.port))
         self.wait(lambda: (self.network / "ca.pem").exists() and (self.network / "nodes").exists(), 60)
 
-    def start_device(self, number: int) -> Path:
+    def start_device(self, number: int, *options: str) -> Path:
         """`symphony up`, admitted; returns when its agent process answers."""
         device = self.device(number)
-        self.up(number)
+        self.up(number, *options)
         self.wait(lambda: (device / "node.pub").exists(), 60)
         shutil.copy(device / "node.pub", self.network / "nodes" / f"{number}.pub")
         self.wait(lambda: health(device) is not None, 180)
         return device
 
-    def up(self, number: int) -> None:
+    def up(self, number: int, *options: str) -> None:
         """Start `symphony up`, for the first time or again."""
         chosen = (
             f"--superlink 127.0.0.1:{self.door(number)} --number {number} --memory 0.1 --disk 0.01".split()
         )
         folders = ("--root-certificates", str(self.network / "ca.pem"), "--device", str(self.device(number)))
-        self.symphony(f"d{number}", "up", *chosen, *folders, extra=self.surroundings(number))
+        self.symphony(f"d{number}", "up", *chosen, *folders, *options, extra=self.surroundings(number))
 
     def device(self, number: int) -> Path:
         return self.folder / f"dev{number}"
