@@ -7,7 +7,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from logging import INFO
+from logging import INFO, WARNING
 from pathlib import Path
 
 from flwr.app import ArrayRecord, ConfigRecord, Context, Message, MessageType, RecordDict
@@ -68,7 +68,9 @@ def main(grid: Grid, context: Context) -> None:
 
     keep_private()
     config = context.run_config
-    recipe = check_recipe(load_recipe(str(config["recipe"]), shlex.split(str(config["overrides"]))))
+    on_devices = isinstance(grid, HttpGrid)
+    recipe = load_recipe(str(config["recipe"]), shlex.split(str(config["overrides"])))
+    check_recipe(recipe, local=not on_devices)
     folder = run_folder(str(config["run-dir"]), context.run_id)
     closed_run_folder(folder)
     die_with_launcher()
@@ -139,6 +141,8 @@ def _rounds(grid: Grid, run: Run, roster: Roster, history: History, tracker: Tra
         log(INFO, "symphony: resuming after round %d", finished)
     elif 0 not in history.rounds("evaluate"):  # a run killed in its first round has it already
         _evaluate_before(grid, roster, recorder, config, recipe)
+        if recorder.first_failure and not history.rounds("evaluate"):
+            raise NoEvaluationError(f"every evaluation before round 1 failed; {recorder.first_failure}")
     if finished >= recipe.rounds and _evaluated(history, recipe):
         log(INFO, "symphony: all %d rounds are already done", recipe.rounds)
         return
@@ -155,9 +159,18 @@ def _rounds(grid: Grid, run: Run, roster: Roster, history: History, tracker: Tra
         evaluate_config=config,
     )
     last = 1 if recipe.asynchronous else recipe.rounds
+    why = recorder.first_failure or "no answer came"
     if max(history.rounds("train"), default=0) < last:
-        why = recorder.first_failure or "no answer came"
         raise NoRoundError(f"no agent finished round {last}; the first failure: {why}")
+    evaluated = max(history.rounds("evaluate"), default=0)
+    if not evaluated:
+        raise NoEvaluationError(f"every evaluation after training failed; the first failure: {why}")
+    if evaluated < last:
+        log(WARNING, "symphony: warning: the last evaluation failed; accuracy is that of round %d", evaluated)
+
+
+class NoEvaluationError(RuntimeError):
+    """A run whose evaluations all failed or were rejected."""
 
 
 class NoRoundError(RuntimeError):
