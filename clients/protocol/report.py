@@ -7,6 +7,8 @@ from typing import Any
 
 from symphony_fl.errors import PublicError
 
+MAX_SOLVED = 900_000  # more per-task outcomes would exceed `messages.MAX_DETAILS`; accuracies are still sent
+
 
 class AgentError(PublicError, RuntimeError):
     """An agent was asked for something it cannot do; the message says what."""
@@ -27,4 +29,5 @@ class Report:
     solved: str = ""
 
     def details(self) -> dict[str, Any]:
-        return {"metrics": self.metrics, "adapter": self.adapter, "solved": self.solved}
+        solved = self.solved if len(self.solved) <= MAX_SOLVED else ""
+        return {"metrics": self.metrics, "adapter": self.adapter, "solved": solved}

@@ -22,7 +22,7 @@ Metric names (the paper, section 6.4, in the field's words):
     diversity                                       parent run: diversity of expertise, 0 (all agents have one profile)
                                                     to 1 (their skills are disjoint); chance adds to it, `capabilities`
                                                     says how much
-    reward/local, reward/<skill>                    mean reward of the round's rollouts, 0 to 1
+    reward/local, reward/<skill>                    mean reward of the round's rollouts, any finite number
     reward_shared/<skill>                           the network's windowed, delayed, trimmed mean as this agent heard it
     difficulty                                      mean over the round's attempts (agents with a memory)
     proposals/{valid,duplicate,difficulty}          of self-play: shares of tasks among what was written, mean level
@@ -187,7 +187,8 @@ class Tracker:
 
     def result(self, result: Mapping[str, Any]) -> None:
         """The run's result, as metrics of the parent run; and the way it went, as its tag."""
-        values = {f"result/{name}": float(result[name]) for name in RESULTS if result.get(name) is not None}
+        names = (*RESULTS, "reward_before", "reward_after")  # the last two only with reward functions
+        values = {f"result/{name}": float(result[name]) for name in names if result.get(name) is not None}
         self._metrics(PARENT, int(result["rounds"]), values)
         self._spool.append({"do": "tags", "run": PARENT, "tags": {"runtime": result["runtime"]}})
 

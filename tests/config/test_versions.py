@@ -68,7 +68,8 @@ def test_unknown_versions_are_rejected(version: object, tmp_path: Path) -> None:
 
 def test_the_digest_covers_every_setting_and_the_identity_only_shared_ones() -> None:
     base = load_recipe("smoke")
-    shared = "model.name=smollm2 model.revision=v2 adapter.rank=2 exchange.codec=sign seed=1 tasks.skills=[sort]".split()
+    shared = "model.name=smollm2 model.revision=v2 adapter.rank=2 exchange.codec=sign".split()
+    shared += ["seed=1", "tasks.skills=[sort]"]
     other = "rounds=9 tracking.plots=false limits.at_once=2 model.device=cuda learner.supervised=1".split()
     for override in (*shared, *other):
         recipe = load_recipe("smoke", [override])

@@ -154,7 +154,7 @@ def test_two_devices_on_a_network(tmp_path: Path, owners: list[Owner]) -> None:
         for owner in owners:
             (owner.folder / "crash").touch()
         assert loopback.symphony("run", *command, str(tmp_path / "failed")).wait(600) != 0
-        export = ("export", "--device", str(devices[0]), "--out", str(tmp_path / "exported"))
+        export = ("export", "--device", str(devices[0]), "--to", str(tmp_path / "exported"))
         assert loopback.symphony("export", *export).wait(600) == 0, loopback.said()
     finally:
         loopback.close()
