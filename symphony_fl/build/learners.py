@@ -64,6 +64,7 @@ def recipe_policy(recipe: Recipe, agent: int = 0) -> Policy:
         agent_rank(recipe, agent),
         adapter.alpha,
         adapter.targets[0] if adapter.targets == ["all-linear"] else tuple(adapter.targets),
+        revision=model.revision,
     )
 
 

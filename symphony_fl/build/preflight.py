@@ -16,6 +16,7 @@ from symphony_fl.config.recipe import LocalRecipeError
 from symphony_fl.learning.memory.episodes import SOLVED
 from symphony_fl.learning.skills import SkillError, Task
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
+from symphony_fl.learning.skills.datasets.sources import describe_test_splits
 from symphony_fl.learning.tasks.task_sampler import held_out
 
 if TYPE_CHECKING:
@@ -59,6 +60,8 @@ def sample_indices(count: int) -> list[int]:
 
 
 def _warn_about_settings(recipe: Recipe, report: Report) -> None:
+    for line in describe_test_splits(recipe.tasks.sources):
+        report(line)
     rate = recipe.learner.learning_rate
     if recipe.model.name != "tiny" and rate >= LearnerOptions.model_fields["learning_rate"].default:
         report(

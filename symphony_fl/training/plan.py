@@ -161,7 +161,9 @@ def _collect_row_options(request: TrainRequest) -> dict[str, Any]:
 
 def _name_skill(source: str) -> str:
     name = re.sub(r"[^a-z0-9]+", "_", Path(source).name.partition(".")[0].lower()).strip("_")[:24]
-    taken = name in ("mean", "own", "min", "local") or not isinstance(SKILLS.get(name), PromptAnswer | None)
+    taken = name in ("mean", "own", "min", "local", "held_out", "clipped") or not isinstance(
+        SKILLS.get(name), PromptAnswer | None
+    )
     return name if name.isidentifier() and not taken else f"data_{name}".rstrip("_")
 
 

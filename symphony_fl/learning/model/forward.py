@@ -12,7 +12,14 @@ from typing import Protocol
 
 import torch
 
-from symphony_fl.learning.model.llama_forward import KeyValues, Llama, Projection, llama_logits, llama_states
+from symphony_fl.learning.model.llama_forward import (
+    GrowingKeyValues,
+    KeyValues,
+    Llama,
+    Projection,
+    llama_logits,
+    llama_states,
+)
 
 
 class Cache(Protocol):
@@ -25,6 +32,8 @@ class Forward(Protocol):
     """A model as it is now, ready to read tokens.
 
     Do not keep it over a change of the adapter: folded weights would be those of before.
+
+    An optional attribute ``allows_gaps`` is true if masked tokens in the middle of a row have no effect.
     """
 
     device: torch.device
@@ -62,9 +71,10 @@ class LlamaForward:
         self.llama = llama
         self.device = llama.embedding.device
         self.context = llama.context
+        self.allows_gaps = True
 
     def new_cache(self) -> KeyValues:
-        return KeyValues()
+        return GrowingKeyValues() if self.llama.is_wide and not torch.is_grad_enabled() else KeyValues()
 
     def logits(
         self,

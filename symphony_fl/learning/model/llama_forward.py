@@ -4,11 +4,14 @@ It computes what transformers' `LlamaForCausalLM` computes, up to rounding, in f
 most of a step in the modules' Python. `forward.py` decides which models come here; `symphony bench learn` measures
 both ways.
 
+In a narrow model, the number of operations sets the cost:
+
 - The adapter is folded into the weights: W' = W + s B A, computed once per reading, not once per token.
 - Linear layers with the same input (q, k, v; gate, up) are one matrix product.
-- Padding is left out of the linear layers, where these are large enough to pay for the copying. So are repeats
-  of a prefix that several prompts share, such as a system prompt.
 - The gradient goes to the factors alone, and that of W' is never formed (`_FoldedLinear`).
+
+In a wide one (`PACKED_FROM`), arithmetic and memory do. Its weights are never copied, padding is left out of the linear
+layers, attention is fused, and the key-value cache grows in place.
 
 Touvron et al., "LLaMA", arXiv 2302.13971; rotary positions: Su et al., arXiv 2104.09864; grouped queries: Ainslie et
 al., arXiv 2305.13245.
@@ -24,10 +27,12 @@ from dataclasses import dataclass
 from typing import Any
 
 import torch
-from torch.nn.functional import embedding, linear, pad, silu
+from torch.nn.functional import embedding, linear, scaled_dot_product_attention, silu
 
 PACKED_FROM = 256
-"""Entries of a hidden state from which padding is dropped: SmolLM2 has 576, the embedded model 96."""
+"""Entries of a hidden state from which a model is wide: SmolLM2 has 576, the toy model 96."""
+
+CACHE_BLOCK = 32  # tokens by which a cache grows at a time
 
 
 @dataclass(frozen=True)
@@ -63,6 +68,23 @@ class Projection:
 
 
 @dataclass(frozen=True)
+class UnfoldedProjection(Projection):
+    """A projection on the base model's own tensors: ``weight`` is W of its first layer, ``others`` of the rest."""
+
+    others: tuple[torch.Tensor, ...] = ()
+
+    def __call__(self, x: torch.Tensor) -> torch.Tensor:
+        y = linear(x, self.weight)
+        if self.others:
+            y = torch.cat([y, *(linear(x, weight) for weight in self.others)], dim=-1)
+        if self.a is None or self.b is None:
+            return y
+        if self.a.dim() == x.dim() == 2:
+            return y.addmm_(linear(x, self.a), self.b.mT)
+        return y + (x.reshape(*self.a.shape[:-2], -1, x.shape[-1]) @ self.a.mT @ self.b.mT).view_as(y)
+
+
+@dataclass(frozen=True)
 class Layer:
     """The weights of one decoder layer, adapters folded in."""
 
@@ -91,6 +113,10 @@ class Llama:
     context: int | None  # tokens it was made for
     packs: bool = True  # padding may be left out
 
+    @property
+    def is_wide(self) -> bool:
+        return self.embedding.shape[1] >= PACKED_FROM
+
 
 class KeyValues:
     """Keys and values [B, K, L, D] of every layer."""
@@ -100,7 +126,8 @@ class KeyValues:
 
     def batch_select_indices(self, rows: torch.Tensor) -> None:
         """Keep these rows, in this order; a row may occur several times."""
-        self.layers = [(k.index_select(0, rows), v.index_select(0, rows)) for k, v in self.layers]
+        for index, (keys, values) in enumerate(self.layers):  # one layer at a time, to bound the peak
+            self.layers[index] = keys.index_select(0, rows), values.index_select(0, rows)
 
     def append(
         self, layer: int, keys: torch.Tensor, values: torch.Tensor
@@ -114,6 +141,27 @@ class KeyValues:
         return self.layers[layer]
 
 
+class GrowingKeyValues(KeyValues):
+    """A cache with spare capacity, so that a new token does not copy the earlier ones. It carries no gradient."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._lengths: dict[int, int] = {}
+
+    def append(
+        self, layer: int, keys: torch.Tensor, values: torch.Tensor
+    ) -> tuple[torch.Tensor, torch.Tensor]:
+        start = self._lengths.get(layer, 0)
+        end = self._lengths[layer] = start + keys.shape[2]
+        capacity = self.layers[layer][0].shape[2] if start else 0
+        if end > capacity:
+            shape = (*keys.shape[:2], end - capacity + -end % CACHE_BLOCK, keys.shape[3])
+            super().append(layer, keys.new_empty(shape), values.new_empty(shape))
+        all_keys, all_values = self.layers[layer]
+        all_keys[:, :, start:end], all_values[:, :, start:end] = keys, values
+        return all_keys[:, :, :end], all_values[:, :, :end]
+
+
 class Packing:
     """The R of B n new tokens that are no padding: only these pass through the linear layers.
 
@@ -121,15 +169,11 @@ class Packing:
     ----------
     mask : int64 [B, n], 0 on padding.
     drop : whether padding is left out; if not, R = B n.
-    tokens : int64 [B, n, 2], ids and positions of rows that begin here. Rows then share the tokens of equal prefixes.
     """
 
-    def __init__(self, mask: torch.Tensor, *, drop: bool, tokens: torch.Tensor | None = None) -> None:
+    def __init__(self, mask: torch.Tensor, *, drop: bool) -> None:
         self._shape = mask.shape
-        self._sources: torch.Tensor | None = None
         places = mask.reshape(-1).nonzero().squeeze(1) if drop else None
-        if drop and tokens is not None:
-            places, self._sources = _share_prefixes(tokens, mask)
         self._places = None if places is None or len(places) == mask.numel() else places
 
     def packed(self, x: torch.Tensor) -> torch.Tensor:
@@ -139,42 +183,28 @@ class Packing:
 
     def padded(self, x: torch.Tensor) -> torch.Tensor:
         """[B, n, C] from [R, C], 0 on padding."""
-        if self._places is not None and self._sources is not None:
-            x = pad(x, (0, 0, 1, 0)).index_select(0, self._sources)
-        elif self._places is not None:
+        if self._places is not None:
             x = x.new_zeros(self._shape.numel(), x.shape[-1]).index_copy(0, self._places, x)
         return x.view(*self._shape, x.shape[-1])
-
-
-def _share_prefixes(tokens: torch.Tensor, mask: torch.Tensor) -> tuple[torch.Tensor, torch.Tensor]:
-    """Return the first occurrence of each distinct prefix [R], and each token's prefix from 1, 0 on padding [B n]."""
-    prefixes: dict[tuple[int, ...], int] = {}
-    firsts: list[int] = []
-    sources: list[int] = []
-    for row, row_mask in zip(tokens.tolist(), mask.tolist(), strict=True):
-        prefix = 0
-        for token, is_real in zip(row, row_mask, strict=True):
-            if is_real:
-                prefix = prefixes.setdefault((prefix, *token), len(prefixes) + 1)
-                if prefix > len(firsts):
-                    firsts.append(len(sources))
-            sources.append(prefix if is_real else 0)
-    return mask.new_tensor(firsts, dtype=torch.int64), mask.new_tensor(sources, dtype=torch.int64)
 
 
 def side_by_side(parts: Sequence[tuple[torch.Tensor, Factors | None]]) -> Projection:
     """The projection of layers with the same input, each given by its weight and its adapter, if it has one."""
     weights = [weight.detach() for weight, _ in parts]
-    weight = weights[0] if len(parts) == 1 else torch.cat(weights)
     adapters = [adapter for _, adapter in parts if adapter is not None]
-    if not adapters:
+    a = b = None
+    if adapters:
+        a = torch.cat([adapter.a for adapter in adapters])
+        blocks = [
+            part.new_zeros(len(part), 0) if adapter is None else adapter.b * adapter.scale
+            for part, adapter in parts
+        ]
+        b = torch.block_diag(*blocks)  # type: ignore[no-untyped-call]
+    if min(weights[0].shape) >= PACKED_FROM:
+        return UnfoldedProjection(weights[0], a, b, tuple(weights[1:]))
+    weight = weights[0] if len(parts) == 1 else torch.cat(weights)
+    if a is None or b is None:
         return Projection(weight)
-    a = torch.cat([adapter.a for adapter in adapters])
-    blocks = [
-        part.new_zeros(len(part), 0) if adapter is None else adapter.b * adapter.scale
-        for part, adapter in parts
-    ]
-    b = torch.block_diag(*blocks)  # type: ignore[no-untyped-call]
     return Projection(torch.addmm(weight, b.detach(), a.detach()), a, b)
 
 
@@ -216,11 +246,7 @@ def _layers(
     """The new tokens and their states [R, hidden] after the last layer."""
     bias = _attention_bias(mask, ids.shape[1])
     rotation = _rotation(llama, positions)
-    tokens = Packing(
-        mask[:, -ids.shape[1] :],
-        drop=llama.packs and llama.embedding.shape[1] >= PACKED_FROM,
-        tokens=None if cache.layers else torch.stack([ids, positions.expand_as(ids)], dim=2),
-    )
+    tokens = Packing(mask[:, -ids.shape[1] :], drop=llama.packs and llama.is_wide)
     x = tokens.packed(embedding(ids, llama.embedding))  # [R, hidden], as everywhere but in attention
     for number, layer in enumerate(llama.layers):
         qkv = tokens.padded(layer.qkv(_normalized(x, layer.attention_norm, llama.eps)))
@@ -273,10 +299,15 @@ def _attention(
     turned = _rotated(split[:, :, : heads + kv_heads], rotation).transpose(1, 2)  # [B, H + K, n, D]
     queries = turned[:, :heads].reshape(rows, kv_heads, -1, size)  # [B, K, H / K n, D]
     keys, values = cache.append(number, turned[:, heads:], split[:, :, heads + kv_heads :].transpose(1, 2))
-    scores = torch.matmul(queries, keys.transpose(2, 3)).view(rows, kv_heads, -1, new, keys.shape[2])
-    weights = torch.add(bias, scores, alpha=size**-0.5).softmax(dim=-1)
-    mixed = torch.matmul(weights.view(rows, kv_heads, -1, keys.shape[2]), values)
-    return mixed.view(rows, heads, new, size).transpose(1, 2).reshape(rows, new, heads * size)
+    if llama.is_wide and new == 1:
+        mixed = scaled_dot_product_attention(queries, keys, values, bias[:, 0])
+    elif llama.is_wide:
+        mixed = scaled_dot_product_attention(turned[:, :heads], keys, values, bias[:, 0], enable_gqa=True)
+    else:
+        scores = torch.matmul(queries, keys.transpose(2, 3)).view(rows, kv_heads, -1, new, keys.shape[2])
+        weights = torch.add(bias, scores, alpha=size**-0.5).softmax(dim=-1)
+        mixed = torch.matmul(weights.view(rows, kv_heads, -1, keys.shape[2]), values)
+    return mixed.reshape(rows, heads, new, size).transpose(1, 2).reshape(rows, new, heads * size)
 
 
 class _FoldedLinear(torch.autograd.Function):

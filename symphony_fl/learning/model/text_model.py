@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from symphony_fl.learning.model.base_model import _source, load_tokenizer
 from symphony_fl.learning.model.model_check import ModelError, check_model
+from symphony_fl.learning.model.modules.hub import check_hub_model
 
 if TYPE_CHECKING:
     from transformers import PreTrainedTokenizerBase
@@ -30,10 +31,15 @@ def load_text_model(name: str, revision: str = "") -> TextModel:
     """Load the tokenizer and configuration of a model. Raises ModelError."""
     from transformers import AutoConfig
 
-    check_model(name, "none")
+    check_model(name, "none", revision)
+    check_hub_model(name, revision)
     source = _source(name)
     try:
-        config = AutoConfig.from_pretrained(source, trust_remote_code=False).get_text_config()
-        return TextModel(name, load_tokenizer(source), getattr(config, "max_position_embeddings", None))
+        config = AutoConfig.from_pretrained(
+            source, revision=revision or "main", trust_remote_code=False
+        ).get_text_config()
+        return TextModel(
+            name, load_tokenizer(source, revision), getattr(config, "max_position_embeddings", None)
+        )
     except (OSError, ValueError) as error:
         raise ModelError(f"model.name = {name!r}: cannot be loaded: {error}") from error

@@ -27,12 +27,14 @@ from symphony_fl.learning.prompts.context import prompt_tokens, readable
 from symphony_fl.learning.prompts.prompt import Prompt, as_prompt, task_prompt
 from symphony_fl.learning.prompts.stop_strings import StopStrings, completion_texts
 from symphony_fl.learning.rl.rewards import score_completions
+from symphony_fl.learning.rl.shared_prompts import read_prompts
 from symphony_fl.learning.skills import Task
+from symphony_fl.learning.skills.text import reopen_thoughts
 from symphony_fl.learning.skipped import LogitsNotFinite, TooLong
 
 logger = logging.getLogger(__name__)
 
-TOKENS_PER_BATCH = 16384  # of greedy decoding; bounds the key-value cache
+TOKENS_PER_BATCH = 8192  # of greedy decoding; bounds the key-value cache
 
 
 @dataclass
@@ -119,6 +121,7 @@ def generate(
     if not logprobs.isfinite().all():
         raise LogitsNotFinite("the model's logits are not finite")
     texts = completion_texts(tokenizer, ids.tolist(), stops_B)
+    texts = [reopen_thoughts(prompt.text, text) for prompt, text in zip(asked, texts, strict=True)]
     return Rollout(prompt_ids[source_B], prompt_mask[source_B], ids, mask, logprobs, texts)
 
 
@@ -256,9 +259,8 @@ def _decode(
     ids = torch.full(uniforms_BT.shape, padding, dtype=torch.int64, device=prompt_ids.device)
     mask = torch.zeros_like(ids)
     logprobs = torch.zeros(uniforms_BT.shape, dtype=torch.float32, device=prompt_ids.device)
-    cache = forward.new_cache()
-    seen = prompt_mask  # [S, P + t]: what attention may look at
-    logits = _next(forward, prompt_ids, seen, _positions(seen), cache)  # [S, V]
+    first, cache, seen = read_prompts(forward, prompt_ids, prompt_mask)  # seen: the attention mask [S, P + t]
+    logits = first[:, -1]  # [S, V]
     rows = torch.arange(len(source_B), device=ids.device)  # those that still write
     state = source_B  # of each of them
     for t in range(ids.shape[1]):
@@ -312,11 +314,6 @@ def _choose(
             max=logits.shape[1] - 1
         )  # beyond all are those of no number, which `generate` refuses
     return token, logprobs.gather(1, token.unsqueeze(1)).squeeze(1)
-
-
-def _positions(mask: torch.Tensor) -> torch.Tensor:
-    """Position ids [B, n] that count from each row's first real token."""
-    return (mask.cumsum(dim=1) - 1).clamp(min=0)
 
 
 def uniforms(rows: int, length: int, temperature: float, seed: int | None) -> torch.Tensor:

@@ -15,10 +15,46 @@ Shapes: B rows, D distinct rows, U distinct prompts, P prompt tokens, T completi
 
 from __future__ import annotations
 
+from os.path import commonprefix
+
 import torch
 
-from symphony_fl.learning.model.forward import Forward
+from symphony_fl.learning.model.forward import Cache, Forward
 from symphony_fl.learning.model.forward_choice import forward_of
+
+MIN_SHARED_PREFIX = 24  # tokens; a shorter prefix does not pay for a forward pass of its own
+
+
+def read_prompts(
+    forward: Forward, ids: torch.Tensor, mask: torch.Tensor
+) -> tuple[torch.Tensor, Cache, torch.Tensor]:
+    """Read left-padded prompts [U, P]. Return the next token's logits [U, 1, V], the cache, and the cache's mask.
+
+    A prefix of all prompts, such as a system prompt, is read once. The padding then follows the prefix in the cache.
+    """
+    cache = forward.new_cache()
+    shared = _count_shared_tokens(ids, mask) if getattr(forward, "allows_gaps", False) else 0
+    if shared < MIN_SHARED_PREFIX:
+        return forward.logits(ids, mask, _positions(mask), cache, last_only=True), cache, mask
+    ones = torch.ones_like(mask[:, :shared])
+    forward.logits(
+        ids[0, mask[0].bool()][None, :shared], ones[:1], _positions(ones[:1]), cache, last_only=True
+    )
+    cache.batch_select_indices(torch.zeros_like(mask[:, 0]))
+    mask = torch.cat([ones, mask[:, :-shared]], dim=1)
+    return (
+        forward.logits(ids[:, shared:], mask, _positions(mask)[:, shared:], cache, last_only=True),
+        cache,
+        mask,
+    )
+
+
+def _count_shared_tokens(ids: torch.Tensor, mask: torch.Tensor) -> int:
+    """Return the length of the common prefix of several prompts, leaving each its last token."""
+    if len(ids) < 2 or ids.shape[1] <= MIN_SHARED_PREFIX:
+        return 0
+    lengths = mask.sum(dim=1).tolist()
+    return len(commonprefix([row[-length:-1] for row, length in zip(ids.tolist(), lengths, strict=True)]))
 
 
 def completion_logprobs(
@@ -71,14 +107,12 @@ def _logits(
     """[D, T, V]: every prompt is read once, every completion in full."""
     width = prompt_ids.shape[1]
     forward = forward_of(model)
-    cache = forward.new_cache()
     prompts_U, source_D = distinct_rows(prompt_ids, prompt_mask)
-    asked, asked_mask = prompt_ids[prompts_U], prompt_mask[prompts_U]
-    first = forward.logits(asked, asked_mask, _positions(asked_mask), cache, last_only=True)
+    first, cache, cache_mask = read_prompts(forward, prompt_ids[prompts_U], prompt_mask[prompts_U])
     logits = first[source_D]  # [D, 1, V]: predicts the first completion token
     if completion_ids.shape[1] > 1:
         cache.batch_select_indices(source_D)
-        mask = torch.cat([prompt_mask, completion_mask], dim=1)[:, :-1]
+        mask = torch.cat([cache_mask[source_D], completion_mask], dim=1)[:, :-1]
         positions = _positions(mask)[:, width:]
         rest = forward.logits(completion_ids[:, :-1], mask, positions, cache, last_only=False)
         logits = torch.cat([logits, rest], dim=1)

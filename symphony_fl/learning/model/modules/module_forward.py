@@ -10,7 +10,7 @@ from typing import Any
 import torch
 from peft import PeftModel
 from peft.tuners.lora import Linear as LoraLinear
-from transformers import DynamicCache, LlamaForCausalLM
+from transformers import DynamicCache, DynamicLayer, LlamaForCausalLM
 
 from symphony_fl.learning.model.core_adapter import CoredB
 from symphony_fl.learning.model.forward import Cache, Forward, LlamaForward
@@ -29,6 +29,7 @@ class ModuleForward:
         self._model = model
         self.device = next(model.parameters()).device
         self.context = context_of(model)
+        self.allows_gaps = _allows_gaps(model)
 
     def new_cache(self) -> DynamicCache:
         return DynamicCache(config=self._model.config)
@@ -65,6 +66,15 @@ class ModuleForward:
             output_hidden_states=True,
         ).hidden_states[-1]
         return found.float()
+
+
+def _allows_gaps(model: Any) -> bool:
+    """Return whether every layer is full attention with rotary positions; windows and recurrences count padding."""
+    config = model.config.get_text_config()
+    is_rotary = bool(getattr(config, "rope_parameters", None)) and not getattr(config, "alibi", False)
+    return is_rotary and all(
+        type(layer) is DynamicLayer for layer in DynamicCache(config=model.config).layers
+    )
 
 
 def context_of(model: Any) -> int | None:
