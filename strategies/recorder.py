@@ -28,6 +28,8 @@ MAX_METRICS = 1000  # per reply
 SHOWN = {"reward": "reward/local", "accuracy": "accuracy/mean", "sent": "bytes/sent"}  # beside the bar
 DIRECT, FALLBACK = "direct/", "fallback/"  # `clients/transport/peer_to_peer.py`
 MAX_DIRECT = 1 << 40  # bytes an agent may say it got from another at once
+MAX_HELD_OUT = 10**9  # rows of one skill
+REWARD_PREFIXES = ("reward_function/", "reward_metric/")  # `symphony_fl/learning/skills/reward_functions.py`
 
 
 @dataclass(frozen=True)
@@ -68,6 +70,7 @@ class Recorder:
         self._skills = tuple(skills)
         self._direct = direct
         self.first_failure = ""  # of an agent in a round, and why
+        self._warned: set[str] = set()
         self._started = time.monotonic()
         self._bytes: dict[int, dict[str, float]] = defaultdict(lambda: defaultdict(float))
 
@@ -146,6 +149,7 @@ class Recorder:
     def refused(self, round: int, agent: int, error: MessageError) -> None:
         """Log and count something unreadable that an agent sent; the run goes on."""
         log(WARNING, "agent %d, round %d: refused: %s", agent, round, error)
+        self.first_failure = self.first_failure or f"agent {agent}: report rejected: {printable(str(error))}"
         self._bytes[agent]["refused/message"] += 1
 
     def round_finished(self, round: int) -> None:
@@ -180,13 +184,57 @@ class Recorder:
         log(INFO, "%s", self._progress(round, figures))
         shown = {short: figures[name] for short, name in SHOWN.items() if name in figures}
         tell(Step("figures", round=round, rounds=self._rounds, figures=shown))
+        self._warn_about_rewards(round, figures)
+
+    def _warn_about_rewards(self, round: int, figures: Mapping[str, float]) -> None:
+        """Report rewards that are out of range or give no gradient, each once."""
+        if figures.get("reward/clipped"):
+            self._warn_once(
+                "clipped",
+                f"warning: {figures['reward/clipped']:.1%} of the held-out rewards lie outside [0, 1], or outside "
+                "tasks.rows.reward_range if it is set; accuracy clips them, training does not",
+            )
+        if figures.get("zero_advantage", 0.0) < 1:
+            return
+        finding = f"no group had a learning signal in round {round}"
+        cause = "all samples of each prompt got the same reward"
+        if figures.get("reward/local") == 1 and not any(name.startswith(REWARD_PREFIXES) for name in figures):
+            self._warn_once("solved", f"note: {finding}: every sample was already correct")
+        elif "supervised/loss" in figures:
+            self._warn_once(
+                "signal", f"note: {finding}: {cause}, so only the supervised targets were trained on"
+            )
+        else:
+            self._warn_once(
+                "signal",
+                f"warning: {finding}: {cause}. If this persists, check the metric or reward function and "
+                "learner.max_new_tokens, raise learner.samples, or set learner.supervised for rows with answers",
+            )
+
+    def _warn_once(self, topic: str, text: str) -> None:
+        if topic not in self._warned:
+            self._warned.add(topic)
+            log(WARNING, "symphony: %s", text)
+
+    def _average_reward_metrics(self, round: int) -> dict[str, float]:
+        """Return the means over agents of the metrics that reward functions logged in a round."""
+        values: dict[str, list[float]] = defaultdict(list)
+        for event in self.history.events("train"):
+            if event.round == round:
+                for name, value in event.metrics.items():
+                    if name.startswith(REWARD_PREFIXES):
+                        values[name].append(value)
+        return {name: sum(values[name]) / len(values[name]) for name in sorted(values)[:MAX_METRICS]}
 
     def _figures(self, round: int) -> dict[str, float]:
         """Means over agents; gains per kilobyte as in section 6.4 of the paper."""
-        figures: dict[str, float] = {}
+        figures = self._average_reward_metrics(round)
         for kind, names in (
-            ("train", ("reward/local", "drift", "similarity", "staleness")),
-            ("evaluate", ("accuracy/mean", "drift")),
+            (
+                "train",
+                ("reward/local", "drift", "similarity", "staleness", "zero_advantage", "supervised/loss"),
+            ),
+            ("evaluate", ("accuracy/mean", "drift", "reward/held_out", "reward/clipped")),
         ):
             for name in names:
                 value = self.history.mean(kind, name).get(round)
@@ -215,6 +263,8 @@ class Recorder:
             parts.append(
                 f"accuracy {figures['accuracy/mean']:.3f} (lowest agent {figures['accuracy/min']:.3f})"
             )
+        if "reward/held_out" in figures:
+            parts.append(f"held-out reward {figures['reward/held_out']:.3f}")
         parts.append(f"sent {figures['bytes/sent'] / 1000:.1f} kB per agent")
         parts.append(f"{time.monotonic() - self._started:.0f} s")
         return "symphony: " + ", ".join(parts)
@@ -253,6 +303,9 @@ def _check_accuracies(metrics: Mapping[str, float], skills: Sequence[str]) -> No
         value = metrics.get(name)
         if value is None or not 0 <= value <= 1:
             raise MessageError(f"metrics: {name} = {value}: must be there and in [0, 1]")
+    for name, count in metrics.items():
+        if name.startswith("held_out/") and not (count.is_integer() and 1 <= count <= MAX_HELD_OUT):
+            raise MessageError(f"metrics: {name} = {count}: must be an integer from 1 to {MAX_HELD_OUT}")
 
 
 def _check_solved(solved: object) -> None:

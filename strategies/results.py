@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+from logging import WARNING
 from pathlib import Path
 from typing import Any
 
 import numpy as np
+from flwr.common import log
 
 from strategies.grids.progress import tell
 from strategies.roster import Roster
 from symphony_fl.build.centralized import TRAINER, is_centralized
+from symphony_fl.build.components import count_partitions
 from symphony_fl.config.learning import EpisodicOptions, SelfPlayOptions, SharedRewardOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.launch.progress import Step
+from symphony_fl.learning.skills import SkillError
 from symphony_fl.metrics.capabilities import by_did, capability_vectors, network_figures, skill_scores
 from symphony_fl.metrics.history import History
 from symphony_fl.storage.folders import home_folder, write_json
@@ -68,6 +72,7 @@ def publish(
             for picture in plot_run(history, folder / "plots", recipe):
                 for file in (picture, picture.with_suffix(".svg")):
                     tracker.artifact(file, "plots")
+            _publish_partitions(recipe, folder, tracker)
         _publish_capabilities(recipe, folder, roster, history, tracker)
     _publish_adapters(recipe, folder, roster, history, tracker)
     tracker.finish("FINISHED" if status == "completed" else "FAILED")
@@ -117,6 +122,8 @@ def parts(recipe: Recipe, history: History) -> dict[str, dict[str, float | str]]
     if isinstance(recipe.selfplay, SelfPlayOptions):
         written = ("valid", "duplicate", "distinct", "difficulty")
         found["self-play"] = {name: last(f"proposals/{name}") for name in written}
+        if history.mean("train", "proposals/accepted"):
+            found["label check"] = {"accepted": last("proposals/accepted")}
     if isinstance(recipe.memory, EpisodicOptions):
         found["memory"] = {name: last(f"memory/{name}") for name in ("episodes", "tasks")}
     if isinstance(recipe.reward, SharedRewardOptions):
@@ -152,6 +159,22 @@ def _expertise(recipe: Recipe, history: History) -> dict[str, dict[str, float | 
         return {}
     own, others = (float(scores_NS[which_NS].mean()) for which_NS in (own_NS, ~own_NS))
     return {"expertise": {"own": own, "others": others, "diversity": network_figures(scores_NS)["diversity"]}}
+
+
+def _publish_partitions(recipe: Recipe, folder: Path, tracker: Tracker) -> None:
+    """Plot how a simulation divides its rows among the agents. A server of devices has no rows."""
+    if not recipe.tasks.rows or not home_folder(folder, 0).is_dir():
+        return
+    from symphony_fl.reports.partition import plot_partition  # loads matplotlib
+
+    try:
+        partitions = count_partitions(recipe)
+    except SkillError as error:  # a file that was moved during the run must not cost its results
+        log(WARNING, "symphony: warning: no partition plot: %s", error)
+        return
+    for index, (skill, counts) in enumerate(partitions.items()):
+        file = folder / "plots" / (f"partition_{skill}.png" if index else "partition.png")
+        tracker.artifact(plot_partition(counts, f"Training rows of {skill}", file), "plots")
 
 
 def _publish_adapters(

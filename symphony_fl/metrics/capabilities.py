@@ -1,7 +1,7 @@
 """Who can do what in a run, from the accuracies its agents report on evaluation rounds (section 6.4, appendix A).
 
-The formulas are those of `metrics/affinity.py`, applied here to a run's history. All agents answer the same held-out
-tasks, ``held_out`` of each skill, so agents with the same adapter differ in nothing. Agents that are equally good but
+The formulas are those of `metrics/affinity.py`, applied here to a run's history. Simulated agents answer the same
+held-out tasks, so those with the same adapter differ in nothing. Agents that are equally good but
 err on different tasks do differ. By chance alone, 4 agents have a diversity of about 0.01 over 10 skills of 30 tasks
 that they solve half the time. It is 0.03 where they solve a fifth, and 0.08 with 4 tasks of each skill.
 
@@ -64,7 +64,9 @@ def agent_figures(scores_NS: np.ndarray, skills: Sequence[str]) -> list[dict[str
 def capability_vectors(
     history: History, round: int, skills: Sequence[str], held_out: int
 ) -> dict[int, dict[str, Capability]]:
-    """Agent -> skill -> capability in a round, with the 95 % interval of ``held_out`` attempts.
+    """Agent -> skill -> capability in a round, with its 95 % interval.
+
+    The attempts are the rows that the agent reported, or else ``held_out``.
 
     Where a skill gives part of a reward for part of an answer the interval is wider than it need be: no score in
     [0, 1] varies more than one that is always 0 or 1.
@@ -75,9 +77,14 @@ def capability_vectors(
         An agent's report lacks a skill, or holds an accuracy outside [0, 1].
     """
     agents, scores_NS = skill_scores(history, round, skills)
+    counts = {
+        event.agent: dict.fromkeys(skills, held_out) | event.held_out
+        for event in history.events("evaluate")
+        if event.round == round
+    }
     return {
         agent: {
-            skill: wilson(Counts(held_out, score * held_out))
+            skill: wilson(Counts(counts[agent][skill], score * counts[agent][skill]))
             for skill, score in zip(skills, row, strict=True)
         }
         for agent, row in zip(agents, scores_NS.tolist(), strict=True)

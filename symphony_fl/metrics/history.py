@@ -37,6 +37,15 @@ class Event:
     solved: str = ""
     own: int = 0
 
+    @property
+    def held_out(self) -> dict[str, int]:
+        """The number of evaluated rows of each skill that reports one."""
+        return {
+            name.partition("/")[2]: int(count)
+            for name, count in self.metrics.items()
+            if name.startswith("held_out/")
+        }
+
 
 class History:
     """Events by (kind, round, agent, own round); a repeated one replaces the first, as after a resume.
@@ -148,19 +157,32 @@ class History:
             if own
             else {}
         )
-        return {
-            "accuracy_before": accuracy.get(0),
-            "accuracy_after": None if last is None else accuracy[last],
-            "accuracy_min_agent": min((event.metrics["accuracy/mean"] for event in final), default=None),
-            "bytes_sent_per_agent": sum(self.total("bytes/sent").values()) / agents,
-            "bytes_received_per_agent": sum(self.total("bytes/received").values()) / agents,
-            "rounds": trained[-1] if trained else 0,
-            "bytes_superlink_per_agent": sum(self.total("bytes/superlink").values()) / agents,
-            "refused": self.refused(),
-            "fallback": self.fallback(),
-            "adapter_digests": {str(event.agent): event.adapter for event in final},
-            "paired": self._paired(final),
-        } | pace
+        return (
+            {
+                "accuracy_before": accuracy.get(0),
+                "accuracy_after": None if last is None else accuracy[last],
+                "accuracy_min_agent": min((event.metrics["accuracy/mean"] for event in final), default=None),
+                "bytes_sent_per_agent": sum(self.total("bytes/sent").values()) / agents,
+                "bytes_received_per_agent": sum(self.total("bytes/received").values()) / agents,
+                "rounds": trained[-1] if trained else 0,
+                "bytes_superlink_per_agent": sum(self.total("bytes/superlink").values()) / agents,
+                "refused": self.refused(),
+                "fallback": self.fallback(),
+                "adapter_digests": {str(event.agent): event.adapter for event in final},
+                "paired": self._paired(final),
+            }
+            | pace
+            | self._summarize_held_out(final)
+        )
+
+    def _summarize_held_out(self, final: Sequence[Event]) -> dict[str, Any]:
+        """Return the raw held-out reward and each agent's row counts, where agents reported them."""
+        summary: dict[str, Any] = {}
+        if rewards := self.mean("evaluate", "reward/held_out"):
+            summary |= {"reward_before": rewards.get(0), "reward_after": rewards.get(final[0].round)}
+        if counts := {str(event.agent): event.held_out for event in final if event.held_out}:
+            summary["held_out"] = counts
+        return summary
 
     def _paired(self, final: Sequence[Event]) -> dict[str, dict[str, float]]:
         """Agent -> held-out tasks it gained and lost since before the first round, and how likely by chance."""
@@ -192,5 +214,13 @@ def mcnemar(before: str, after: str) -> dict[str, float]:
     pairs = list(zip(before, after, strict=True))
     gained, lost = pairs.count(("0", "1")), pairs.count(("1", "0"))
     changed = gained + lost
+    if changed > 1000:  # the sum of integers below would take minutes for a large test file
+        from scipy.special import bdtr
+
+        return {
+            "gained": gained,
+            "lost": lost,
+            "p_value": min(1.0, 2 * float(bdtr(min(gained, lost), changed, 0.5))),
+        }
     tail = sum(math.comb(changed, k) for k in range(min(gained, lost) + 1))
     return {"gained": gained, "lost": lost, "p_value": min(1.0, 2 * tail / 2**changed)}

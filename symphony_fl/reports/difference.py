@@ -75,6 +75,9 @@ def _figures(one: Compared, other: Compared) -> Table:
     rows = []
     for key, (name, form) in FIGURES.items():
         rows.append(_row(name, one.figures[key], other.figures[key], form))
+    rewards = one.figures.get("reward_after"), other.figures.get("reward_after")
+    if rewards != (None, None):
+        rows.append(_row("held-out reward", *rewards, ".3f"))
     skills = [run.recipe.tasks.skills for run in (one, other)]
     for skill in [skill for skill in skills[0] if skill in skills[1]]:
         first, second = (_last(run.history, f"accuracy/{skill}") for run in (one, other))
@@ -101,6 +104,10 @@ def _only_one_solves(one: Compared, other: Compared) -> str:
     both = sorted(solved[0].keys() & solved[1].keys())
     if _asked(one.recipe) != _asked(other.recipe) or not both:
         return ""
+    if any(len(solved[0][agent]) != len(solved[1][agent]) for agent in both):
+        return ""
+    if any(not (rows.source or rows.files) for rows in one.recipe.tasks.rows):
+        return ""  # devices chose the rows, which may differ between the runs
     found = mcnemar(*("".join(answers[agent] for agent in both) for answers in solved))
     return (
         f"Of the same {sum(len(solved[0][agent]) for agent in both)} held-out answers, {found['gained']:.0f} are right "
@@ -111,7 +118,14 @@ def _only_one_solves(one: Compared, other: Compared) -> str:
 def _asked(recipe: Recipe) -> tuple[object, ...]:
     """What the held-out tasks follow from."""
     tasks = recipe.tasks
-    return tasks.skills, tasks.held_out, tasks.held_out_seed, tasks.sources
+    data = [
+        (rows.test, rows.test_split, rows.config)
+        if rows.test
+        else (rows.source, rows.files, rows.split, rows.config, rows.prompt, rows.template)
+        for rows in tasks.rows
+    ]
+    whole = set(tasks.skills) == {rows.name for rows in tasks.rows if rows.test}
+    return tasks.skills, tasks.sources, data, None if whole else (tasks.held_out, tasks.held_out_seed)
 
 
 def _solved(history: History) -> dict[int, str]:

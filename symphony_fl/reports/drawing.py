@@ -124,7 +124,7 @@ def _svg(figure: Figure) -> str:
 
 
 def zoom(axes: Axes, values: Iterable[float], low: float = 0.0, high: float = 1.0) -> None:
-    """Limits of the y axis that show the differences between the values, all of which lie between `low` and `high`.
+    """Limits of the y axis that show the differences between the values, whose usual range is `low` to `high`.
 
     At least a tenth of that range is shown, so that noise does not look like a result.
     """
@@ -133,6 +133,7 @@ def zoom(axes: Axes, values: Iterable[float], low: float = 0.0, high: float = 1.
         axes.set_ylim(low, high)
         return
     bottom, top = min(found), max(found)
+    low, high = min(low, bottom), max(high, top)
     missing = max(0.0, (high - low) / 10 - (top - bottom))
     margin = 0.06 * (top - bottom + missing)
     edge = 0.01 * (high - low)  # a line along the limit is not cut in half

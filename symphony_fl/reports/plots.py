@@ -170,7 +170,11 @@ def _accuracy_by_bytes(history: History, axes: Axes) -> None:
 def _reward(history: History, axes: Axes) -> None:
     _lines(history, axes, "train", "reward/local")
     axes.set(ylabel="mean reward of the round's rollouts")
-    zoom(axes, _values(history, "train", "reward/local"))
+    held_out = history.mean("evaluate", "reward/held_out")
+    if held_out:
+        axes.plot(list(held_out), list(held_out.values()), "o--", color=INK, label="held-out, greedy")
+        axes.set(ylabel="mean reward")
+    zoom(axes, [*_values(history, "train", "reward/local"), *held_out.values()])
 
 
 def _drift(history: History, axes: Axes) -> None:
@@ -198,13 +202,14 @@ def _expertise(history: History, axes: Axes, recipe: Recipe) -> None:
     last = history.rounds("evaluate")[-1]
     agents, scores_NS = skill_scores(history, last, skills)
     affinity_NS = affinity(scores_NS)
+    vectors = capability_vectors(history, last, skills, held_out)
+    fewest = min(capability.attempts for vector in vectors.values() for capability in vector.values())
     # Where all agents are alike, differences below one task must not be painted as large ones.
-    limit = max(float(np.abs(affinity_NS).max()), 1 / held_out)
+    limit = max(float(np.abs(affinity_NS).max()), 1 / fewest)
     image = signed_map(axes, affinity_NS, limit, "+.2f", size=9)
     axes.figure.colorbar(image, ax=axes, label="accuracy - mean over agents")
     cell_labels(axes, [f"agent {agent}" for agent in agents], skills)
     frame_cells(axes, _own_cells(recipe, agents))
-    vectors = capability_vectors(history, last, skills, held_out)
     mean_S = scores_NS.mean(axis=0)
     certain = {
         (row, column)

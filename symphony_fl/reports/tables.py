@@ -63,6 +63,7 @@ class Table:
 _PARTS = {
     "self-play": "{valid:.0%} of the proposals valid, {duplicate:.0%} of these duplicates; {distinct:,.0f} distinct "
     "tasks, mean difficulty {difficulty:.1f}  (last round)",
+    "label check": "{accepted:.0%} of the proposals accepted  (last round)",
     "memory": "{episodes:,.0f} attempts at {tasks:,.0f} tasks per agent",
     "shared reward": "{mean:.2f}, mean over skills in the last round; weight {weight:g} ({use})",
     "exchange": "{rule} over {topology}, {density:.1%} of the entries as {codec}; {envelope_bytes:,.0f} bytes an "
@@ -87,6 +88,7 @@ def summary(result: Mapping[str, Any]) -> list[tuple[str, str]]:
             f"{_number(result['accuracy_after'], '.3f')}  (all skills, mean of {_evaluated(result)} agents)",
         ),
         ("lowest agent", _number(result["accuracy_min_agent"], ".3f")),
+        *_describe_held_out(result),
         ("bytes sent", f"{result['bytes_sent_per_agent']:,.0f} per agent"),
         ("bytes received", f"{result['bytes_received_per_agent']:,.0f} per agent"),
         *((part, _PARTS[part].format(**figures)) for part, figures in result.get("parts", {}).items()),
@@ -98,6 +100,17 @@ def summary(result: Mapping[str, Any]) -> list[tuple[str, str]]:
         *([("plots", f"{result['folder']}/plots")] if Path(result["folder"], "plots").is_dir() else []),
         tracked_at(result),
     ]
+
+
+def _describe_held_out(result: Mapping[str, Any]) -> list[tuple[str, str]]:
+    lines = []
+    if "reward_after" in result:
+        before, after = (_number(result[key], ".3f") for key in ("reward_before", "reward_after"))
+        lines.append(("held-out reward", f"{before} before, {after} after"))
+    if counts := [sum(skills.values()) for skills in result.get("held_out", {}).values()]:
+        span = " to ".join(f"{count:,}" for count in sorted({min(counts), max(counts)}))
+        lines.append(("held-out rows", f"{span} per agent"))
+    return lines
 
 
 def tracked_at(result: Mapping[str, Any]) -> tuple[str, str]:

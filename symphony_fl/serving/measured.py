@@ -10,6 +10,7 @@ from pathlib import Path
 from statistics import fmean
 from typing import Any
 
+from symphony_fl.metrics.history import History
 from symphony_fl.serving.run_folder import ENDED, check_begun
 from symphony_fl.storage.folders import FolderError
 
@@ -77,6 +78,12 @@ def _evaluations(folder: Path) -> list[Measured]:
     return [
         Measured(agents, number) for number, agents in sorted(by_round.items()) if len(agents) == len(known)
     ]
+
+
+def read_held_out(folder: Path) -> dict[str, int]:
+    """Return the number of evaluated rows that was last reported for each skill of a user's rows."""
+    events = History(folder / HISTORY).events("evaluate")
+    return {skill: count for event in events for skill, count in event.held_out.items()}
 
 
 def bytes_sent(folder: Path) -> dict[int, float]:

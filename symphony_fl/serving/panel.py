@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from itertools import islice
+from random import Random
 
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.learning.judges.collab_eval import CollabEval
@@ -14,6 +15,7 @@ from symphony_fl.learning.skills import get_skill
 from symphony_fl.learning.skills.base import ComputingSkill
 from symphony_fl.learning.tasks.task_sampler import held_out
 from symphony_fl.serving.local_network import LocalNetwork
+from symphony_fl.serving.measured import read_held_out
 
 JUDGES = 2  # and a third one, who decides where they do not agree
 LEAST = JUDGES + 3  # agents of a run: two have answered
@@ -36,11 +38,17 @@ class Panels:
             raise RecipeError(
                 "--panel: a program checks every answer of this run; there is nothing to compare"
             )
-        known = network.run.recipe.tasks.held_out
-        if known < FEWEST:
-            raise RecipeError(
-                f"--panel: the run has tasks.held_out = {known}, must have {FEWEST} at least, to examine its agents"
-            )
+        options = network.run.recipe.tasks
+        reported = read_held_out(network.run.folder)
+        self._counts = {name: reported.get(name, options.held_out) for name in network.run.skills}
+        for name, known in self._counts.items():
+            if known < FEWEST:
+                count = (
+                    f"{known} held-out rows of {name!r}" if name in reported else f"tasks.held_out = {known}"
+                )
+                raise RecipeError(
+                    f"--panel: the run has {count}, must have {FEWEST} at least, to examine its agents"
+                )
         self._network = network
         self._passed: dict[tuple[str, str], bool] = {}  # agent, skill
         self._judges: dict[str, SwappedJudge] = {}  # by agent; each knows which place it likes
@@ -59,7 +67,9 @@ class Panels:
     def _can_judge(self, did: str, skill: str) -> bool:
         if (did, skill) not in self._passed:
             options = self._network.run.recipe.tasks
-            tasks = held_out([skill], min(options.held_out, QUESTIONS), options.held_out_seed)
+            tasks = held_out([skill], min(self._counts[skill], QUESTIONS), options.held_out_seed)
+            if len(tasks) > QUESTIONS:  # a test file comes whole, and may be sorted by label
+                tasks = Random(options.held_out_seed).sample(tasks, QUESTIONS)
             self._passed[did, skill] = passes(self._judge(did), get_skill(skill), tasks)
         return self._passed[did, skill]
 

@@ -15,7 +15,9 @@ from mlflow import MlflowClient
 from clients.protocol.messages import pack_report
 from strategies.recorder import Recorder
 from symphony_fl.config.recipe import load_recipe
+from symphony_fl.metrics.capabilities import capability_vectors
 from symphony_fl.metrics.history import History
+from symphony_fl.reports.plots import run_figures
 from symphony_fl.tracking.tracker import Tracker
 
 GOOD = {"accuracy/mean": 0.6, "accuracy/sort": 1.0, "accuracy/add": 0.2}
@@ -132,3 +134,49 @@ def test_direct_mail_is_booked_on_its_edge_by_the_receivers_word(tmp_path: Path,
     assert books.recorder.report("train", 2, 0, _reply({"direct/1": 700.0}))
     books.recorder.round_finished(2)
     assert "bytes/direct" not in books.history.metrics("bytes", 2, 0), "a run whose mail the server sees"
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [("accuracy/pass@1", 1), ("accuracy/mean", 2), ("held_out/add", 0), ("held_out/add", 1.5)],
+)
+def test_a_rejected_report_is_the_first_failure(books: Books, name: str, value: float) -> None:
+    assert not books.recorder.report("evaluate", 0, 1, _reply(GOOD | {name: value}))
+    assert name in books.recorder.first_failure
+
+
+@pytest.mark.parametrize(
+    ("metrics", "wording"),
+    [
+        ({"reward/local": 0.0}, "check the metric"),
+        ({"reward/local": 1.0}, "already correct"),
+        ({"reward/local": 1.0, "reward_function/f": 1.0}, "check the metric"),
+        ({"reward/local": 0.0, "supervised/loss": 2.0}, "only the supervised targets"),
+    ],
+)
+def test_a_missing_learning_signal_is_reported_once(
+    books: Books, caplog: pytest.LogCaptureFixture, metrics: dict[str, float], wording: str
+) -> None:
+    for round, shares in enumerate([(1.0, 0.5), (1.0, 1.0), (1.0, 1.0)], 1):
+        for agent, share in enumerate(shares):
+            books.recorder.report("train", round, agent, _reply(metrics | {"zero_advantage": share}))
+        books.recorder.round_finished(round)
+    (line,) = [line for line in caplog.messages if "learning signal" in line]
+    assert "round 2" in line and wording in line
+
+
+def test_raw_rewards_and_row_counts_reach_the_results(books: Books, caplog: pytest.LogCaptureFixture) -> None:
+    for round, reward, outcomes in ((0, -3.0, "01"), (5, 7.0, "10")):
+        for agent, rows in enumerate((100_000, 10)):
+            metrics = GOOD | {"reward/held_out": reward, "reward/clipped": 1.0, "held_out/add": rows}
+            assert books.recorder.report("evaluate", round, agent, _reply(metrics, outcomes * (rows // 2)))
+        books.recorder.round_finished(round)
+    summary = books.history.summary(2)
+    assert (summary["reward_before"], summary["reward_after"]) == (-3, 7)
+    assert summary["paired"]["0"] == {"gained": 50_000, "lost": 50_000, "p_value": 1.0}
+    assert books.logged(None)["reward/held_out"] == 7
+    assert caplog.text.count("reward_range") == 1
+    vectors = capability_vectors(books.history, 5, ["sort", "add"], 30)
+    assert [one.attempts for vector in vectors.values() for one in vector.values()] == [30, 100_000, 30, 10]
+    low, high = run_figures(books.history, load_recipe("smoke"))["reward"]().axes[0].get_ylim()
+    assert low < -3 and high > 7

@@ -14,6 +14,7 @@ its articles, or as it stands.
 
 from __future__ import annotations
 
+import logging
 import re
 import string
 import unicodedata
@@ -121,6 +122,7 @@ def math_equal(gold: str, answer: str) -> bool:
         return int(gold) == int(answer)
     from math_verify import parse, verify  # imports sympy
 
+    logging.getLogger("math_verify").setLevel(logging.ERROR)  # it warns that its timeouts are off
     left, right = (parse(_as_latex(text), parsing_timeout=None) for text in (gold, answer))
     return bool(left and right and verify(left, right, timeout_seconds=None))
 

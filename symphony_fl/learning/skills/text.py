@@ -20,6 +20,12 @@ def without_thoughts(completion: str) -> str:
     return "" if _OPENED.search(answer) else answer
 
 
+def reopen_thoughts(prompt: str, completion: str) -> str:
+    """Prefix `completion` with the reasoning tag that ends `prompt`, if the completion never closes it."""
+    tag = prompt[prompt.rfind("<") :].rstrip()
+    return tag + completion if _OPENED.fullmatch(tag) and not _CLOSED.search(completion) else completion
+
+
 def unwrap_answer(text: str) -> str:
     """Return the content of the last ``<answer>`` element, or `text` if it has none."""
     _, tag, rest = text.rpartition("<answer>")

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from symphony_fl.learning.skills import SkillError, Task, get_skill
 from symphony_fl.learning.skills.answers import METRIC_NAMES, check_answer, infer_metric, score_answer
+from symphony_fl.learning.skills.text import reopen_thoughts
 
 WORKED = [f"It starts with {n}.\nThen {n} + 2 = {n + 2}.\n#### {n + 2}" for n in range(1, 41)]
 TEXT_METRICS = [metric for metric in METRIC_NAMES if metric != "python"]
@@ -70,6 +71,11 @@ def test_only_finished_reasoning_scores(metric: str) -> None:
     assert score_answer(metric, ["6", "7"], "<think>8?</think>\n7") == 1
     for completion in ("<think>7", "Well <think>\n#### 7", "<think>a</think><think>7", "<think>7</think>"):
         assert score_answer(metric, ["7"], completion) == 0
+
+
+def test_reasoning_that_the_prompt_opens_must_end() -> None:
+    cases = [("<think>\n", "7"), ("<think>\n", "8</think>7"), ("<think></think>", "7"), ("", "7")]
+    assert [score_answer("numeric", ["7"], reopen_thoughts(*case)) for case in cases] == [0, 1, 1, 1]
 
 
 PIECES = ["####", "\\boxed{", "<answer>", "</answer>", "<think>", "</think>", "answer:", *"}\n\r 10/.-$ae"]
