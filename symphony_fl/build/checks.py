@@ -21,6 +21,7 @@ from symphony_fl.build.learning_checks import check_memory, check_reward, check_
 from symphony_fl.build.local_data import localize_recipe
 from symphony_fl.build.preflight import preflight
 from symphony_fl.build.task_checks import check_rows, check_tasks
+from symphony_fl.config.adapter_start import check_start
 from symphony_fl.config.exchange import (
     AverageOptions,
     ClipOptions,
@@ -50,6 +51,7 @@ from symphony_fl.learning.saved_adapter import adapters_in
 from symphony_fl.learning.skills import SKILLS, SkillError
 from symphony_fl.learning.skills.base import ProposingSkill
 from symphony_fl.registry import RegistryError
+from symphony_fl.storage.adapter_files import AdapterFileError
 
 _ANY_LAYOUT = Layout(names=("any",), shapes=((1 << 20,),))  # to check what does not depend on the model
 _DATA_PROBLEM = "tasks: cannot be used with this device's data or reward functions; see its logs/agent.log"
@@ -104,7 +106,7 @@ def check_recipe(recipe: Recipe, *, local: bool = True) -> Recipe:
         recipe_rule(recipe, size=1, agent=0)
         recipe_selection(recipe, _ANY_LAYOUT, recipe_density(recipe, _ANY_LAYOUT.size))
         if local:
-            check_model(recipe.model.name, recipe.model.quantization)
+            check_model(recipe.model.name, recipe.model.quantization, recipe.model.revision)
             _check_data(recipe)
             check_generalization(recipe)
     except (TopologyError, MergeError, DensityError, SelectionError) as error:
@@ -250,6 +252,12 @@ def _check_adapter(recipe: Recipe, local: bool) -> None:
             f"adapter.start = {options.start!r}: must be a path from / or ~ on to an adapter or a finished run",
             "adapter.start: cannot be used here",
         )
+    if local:
+        try:
+            check_start(recipe)
+        except AdapterFileError as error:
+            public = "adapter.start: unsupported here, or it differs from adapter.rank, alpha or targets"
+            raise LocalRecipeError(str(error), public) from None
 
 
 def _check_defence(recipe: Recipe) -> None:

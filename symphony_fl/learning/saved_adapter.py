@@ -9,8 +9,11 @@ import numpy as np
 
 from symphony_fl.exchange.flat import Layout
 from symphony_fl.learning.model.model_check import ModelError
+from symphony_fl.storage.adapter_files import CONFIG, WEIGHTS, adapters_in
 
-WEIGHTS, CONFIG = "adapter_model.safetensors", "adapter_config.json"
+__all__ = ["CONFIG", "WEIGHTS", "adapters_in", "load_adapter", "saved_settings"]
+
+_DTYPES = {"F16": "<f2", "F32": "<f4", "F64": "<f8"}
 
 
 def saved_settings(folder: Path) -> tuple[int, float, tuple[str, ...]]:
@@ -27,9 +30,7 @@ def load_adapter(folder: Path, layout: Layout) -> np.ndarray:
     ModelError
         It has other parameters than the layout, or values that are not finite.
     """
-    from safetensors.numpy import load_file
-
-    tensors = load_file(folder / WEIGHTS)
+    tensors = _read_tensors(folder / WEIGHTS)
     found = {name: tensor.shape for name, tensor in tensors.items()}
     wanted = dict(zip(layout.names, layout.shapes, strict=True))
     if found != wanted:
@@ -38,7 +39,7 @@ def load_adapter(folder: Path, layout: Layout) -> np.ndarray:
         )
         raise ModelError(
             f"{folder}: {odd} is {list(found.get(odd, ()))}, the recipe's model and adapter have "
-            f"{list(wanted.get(odd, ()))}"
+            f"{list(wanted.get(odd, ()))}; check that model.name and adapter.targets are those it was trained with"
         )
     vector = np.concatenate([np.ravel(tensors[name]).astype(np.float32) for name in layout.names])
     if not np.isfinite(vector).all():
@@ -46,8 +47,20 @@ def load_adapter(folder: Path, layout: Layout) -> np.ndarray:
     return vector
 
 
-def adapters_in(folder: Path) -> list[Path]:
-    """The folders of adapters that a path names: itself, or those of all agents of a run."""
-    if (folder / WEIGHTS).is_file():
-        return [folder]
-    return sorted(file.parent for file in folder.glob(f"agents/*/adapter/{WEIGHTS}"))
+def _read_tensors(file: Path) -> dict[str, np.ndarray]:
+    from safetensors import SafetensorError, deserialize
+
+    try:
+        entries = deserialize(file.read_bytes())
+    except SafetensorError as error:
+        raise ModelError(f"{file}: unreadable: {error}") from None
+    tensors = {}
+    for name, entry in entries:
+        if entry["dtype"] == "BF16":  # the upper half of a float32; NumPy has no such type
+            values = (np.frombuffer(entry["data"], "<u2").astype(np.uint32) << 16).view(np.float32)
+        elif entry["dtype"] in _DTYPES:
+            values = np.frombuffer(entry["data"], _DTYPES[entry["dtype"]])
+        else:
+            raise ModelError(f"{file}: {name} is {entry['dtype']}; save it as float32, bfloat16 or float16")
+        tensors[name] = values.reshape(entry["shape"])
+    return tensors

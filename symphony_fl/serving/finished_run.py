@@ -127,7 +127,15 @@ class FinishedRun:
         model, folder = self.recipe.model, agent.home / ADAPTER
         rank, alpha, targets = saved_settings(folder)
         policy = get_policy(
-            model.name, model.quantization, model.dtype, model.device, "lora", rank, alpha, targets
+            model.name,
+            model.quantization,
+            model.dtype,
+            model.device,
+            "lora",
+            rank,
+            alpha,
+            targets,
+            revision=model.revision,
         )
         policy.set(load_adapter(folder, policy.layout))
         return policy

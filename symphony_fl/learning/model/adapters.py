@@ -167,6 +167,7 @@ class Policy:
     def save(self, folder: Path) -> None:
         """Write the adapter as peft loads it."""
         if self._adapters is None:
+            self.model.active_peft_config.revision = self.base.revision or None
             self.model.save_pretrained(folder)
         else:
             save_adapters(self._adapters, self._settings, self.base.source, folder)
@@ -292,11 +293,13 @@ def get_policy(
     alpha: float,
     targets: str | Sequence[str],
     dropout: float = 0.0,
+    *,
+    revision: str = "",
 ) -> Policy:
     """The policy of these settings, built once per process; agents swap their adapters in and out of it."""
     targets = targets if isinstance(targets, str) else tuple(targets)
-    key = (name, quantization, dtype, device, kind, rank, alpha, targets, dropout)
+    key = (name, quantization, dtype, device, kind, rank, alpha, targets, dropout, revision)
     if key not in _policies:
-        base = load_base(name, quantization=quantization, dtype=dtype, device=device)
+        base = load_base(name, quantization=quantization, dtype=dtype, device=device, revision=revision)
         _policies[key] = Policy(base, kind=kind, rank=rank, alpha=alpha, targets=targets, dropout=dropout)
     return _policies[key]

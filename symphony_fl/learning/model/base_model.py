@@ -18,7 +18,14 @@ from safetensors import SafetensorError
 
 from symphony_fl import registry
 from symphony_fl.learning.model.llama_weights import LlamaWeights, read_llama
-from symphony_fl.learning.model.model_check import DTYPES, ModelError, check_model, chosen_device
+from symphony_fl.learning.model.model_check import (
+    DTYPES,
+    ModelError,
+    check_model,
+    chosen_device,
+    get_plugin_folder,
+)
+from symphony_fl.learning.model.modules.hub import check_hub_model, explain_hub_error
 from symphony_fl.learning.model.tokenizer import FastTokenizer, Tokenizer, check_tokens, read_tokenizer
 
 if TYPE_CHECKING:
@@ -37,7 +44,8 @@ class Base:
     the same type and quantization.
 
     ``loaded`` is transformers' model, or the weights alone where the plain forward pass knows them; then `model` loads
-    transformers' around the same tensors when somebody asks. ``source`` is the folder or hub name of both.
+    transformers' around the same tensors when somebody asks. ``source`` is the folder or hub name of both,
+    and ``revision`` the branch, tag or commit of a hub name.
     """
 
     name: str
@@ -46,6 +54,7 @@ class Base:
     digest: bytes
     source: str = ""
     end_ids: tuple[int, ...] = ()
+    revision: str = ""
     _modules: PreTrainedModel | None = field(default=None, init=False, repr=False)
     _tokenizer: PreTrainedTokenizerBase | None = field(default=None, init=False, repr=False)
 
@@ -100,10 +109,12 @@ class Base:
         return self._tokenizer
 
 
-_bases: dict[tuple[str, str, str, str], Base] = {}
+_bases: dict[tuple[str, ...], Base] = {}
 
 
-def load_base(name: str, *, quantization: str = "none", dtype: str = "float32", device: str = "cpu") -> Base:
+def load_base(
+    name: str, *, quantization: str = "none", dtype: str = "float32", device: str = "cpu", revision: str = ""
+) -> Base:
     """The base model `name`: tiny, smollm2, a Hugging Face causal LM, or a folder; loaded once per process.
 
     Raises
@@ -111,12 +122,14 @@ def load_base(name: str, *, quantization: str = "none", dtype: str = "float32", 
     ModelError
         When it cannot be loaded; one line with the field, the value and what is allowed.
     """
-    key = (name, quantization, dtype, device)
+    key = (name, quantization, dtype, device, revision)
     if key not in _bases:
-        check_model(name, quantization)
+        check_model(name, quantization, revision)
         if dtype not in DTYPES:
             raise ModelError(f"model.dtype = {dtype!r}: unknown; known: {', '.join(DTYPES)}")
-        _bases[key] = _load(name, quantization, getattr(torch, dtype), _device(chosen_device(device)))
+        _bases[key] = _load(
+            name, quantization, getattr(torch, dtype), _device(chosen_device(device)), revision
+        )
     return _bases[key]
 
 
@@ -135,21 +148,25 @@ def weights_digest(state: Mapping[str, torch.Tensor]) -> bytes:
     return digest.digest()[:16]
 
 
-def _load(name: str, quantization: str, dtype: torch.dtype, device: torch.device) -> Base:
+def _load(name: str, quantization: str, dtype: torch.dtype, device: torch.device, revision: str = "") -> Base:
+    check_hub_model(name, revision)
     source = _source(name)
     plain = quantization == "none" and dtype == torch.float32 and device.type == "cpu"
     try:
-        tokenizer = read_tokenizer(Path(source)) or load_tokenizer(source)
+        tokenizer = read_tokenizer(Path(source)) or load_tokenizer(source, revision)
         weights = read_llama(Path(source)) if plain else None
-        model = weights or _load_on(source, quantization, dtype, device)
+        model = weights or _load_on(source, quantization, dtype, device, revision)
         state = model.tensors if isinstance(model, LlamaWeights) else model.state_dict()
         _check_weights(state)
         check_tokens(tokenizer, len(_embeddings(model)))
     except ModelError:
         raise
     except (OSError, ValueError, KeyError, ImportError, RuntimeError, SafetensorError) as error:
-        raise ModelError(f"model.name = {name!r}: cannot be loaded: {_first_line(error)}") from error
-    return Base(name, model, tokenizer, weights_digest(state), source, _end_ids(model, tokenizer, source))
+        reason = explain_hub_error(error, source, revision) or _first_line(error)
+        raise ModelError(f"model.name = {name!r}: cannot be loaded: {reason}") from error
+    return Base(
+        name, model, tokenizer, weights_digest(state), source, _end_ids(model, tokenizer, source), revision
+    )
 
 
 def _end_ids(model: PreTrainedModel | LlamaWeights, tokenizer: Tokenizer, source: str) -> tuple[int, ...]:
@@ -178,14 +195,20 @@ def _embeddings(model: PreTrainedModel | LlamaWeights) -> torch.Tensor:
     return found
 
 
-def _load_on(source: str, quantization: str, dtype: torch.dtype, device: torch.device) -> PreTrainedModel:
+def _load_on(
+    source: str, quantization: str, dtype: torch.dtype, device: torch.device, revision: str
+) -> PreTrainedModel:
     if quantization != "nf4":
-        return frozen(load_modules(source, dtype=dtype).to(device))
+        return frozen(load_modules(source, revision=revision or "main", dtype=dtype).to(device))
     from symphony_fl.learning.model.modules import quantization as fourbit
 
     fourbit.probe(device)
     model = load_modules(
-        source, dtype=dtype, quantization_config=fourbit.nf4_config(dtype), device_map={"": device}
+        source,
+        revision=revision or "main",
+        dtype=dtype,
+        quantization_config=fourbit.nf4_config(dtype),
+        device_map={"": device},
     )
     fourbit.make_trainable(model)
     return frozen(model)
@@ -220,11 +243,13 @@ def load_modules(source: str, **options: Any) -> PreTrainedModel:
     return model
 
 
-def load_tokenizer(source: str) -> PreTrainedTokenizerBase:
+def load_tokenizer(source: str, revision: str = "") -> PreTrainedTokenizerBase:
     """transformers' tokenizer in a folder or of a name; it pads on the left, by its end of sequence if it must."""
     from transformers import AutoTokenizer
 
-    tokenizer: PreTrainedTokenizerBase = AutoTokenizer.from_pretrained(source, trust_remote_code=False)
+    tokenizer: PreTrainedTokenizerBase = AutoTokenizer.from_pretrained(
+        source, revision=revision or "main", trust_remote_code=False
+    )
     tokenizer.padding_side = "left"
     tokenizer.split_special_tokens = True  # those in a text are text, see `tokenizer.py`
     if tokenizer.pad_token_id is None:
@@ -249,9 +274,8 @@ def _source(name: str) -> str:
         from symphony_fl.learning.model.smollm2 import smollm2_folder
 
         return str(smollm2_folder())
-    registered = registry.items("models").get(name)
-    if registered is not None:
-        return str(registered[0]())
+    if name in registry.items("models"):
+        return get_plugin_folder(name)
     folder = Path(name).expanduser()
     return str(folder) if folder.is_dir() else name
 

@@ -19,6 +19,7 @@ ALL_LINEAR = "all-linear"
 _SCALES = (1e-4, 1e4)  # of alpha / r; far beyond them nothing is learnt, or float32 overflows
 
 _TOKENIZERS = ("tokenizer.json", "*.model", "vocab*", "*.tiktoken", "tekken.json")
+_REVISION = re.compile(r"\w[\w./+-]{0,199}")
 _HUB_NAME = re.compile(r"[A-Za-z0-9][\w.-]*(/[\w.-]+)?")
 
 
@@ -26,7 +27,7 @@ class ModelError(ValueError):
     """A model that cannot be used; the message names the field, its value and what is allowed."""
 
 
-def check_model(name: str, quantization: str = "none") -> None:
+def check_model(name: str, quantization: str = "none", revision: str = "") -> None:
     """Refuse what cannot work: an unknown quantization, a missing folder, a missing package.
 
     Whether a name exists on the Hugging Face hub is not asked here.
@@ -37,6 +38,13 @@ def check_model(name: str, quantization: str = "none") -> None:
         One line with the field, the value and what is allowed.
     """
     check_quantization(quantization)
+    if revision and not is_hub_model(name):
+        raise ModelError(
+            f"model.revision = {revision!r}: applies only to a Hugging Face name (owner/model), "
+            f"not to model.name = {name!r}; remove it"
+        )
+    if revision and (not _REVISION.fullmatch(revision) or ".." in revision):
+        raise ModelError(f"model.revision = {revision!r}: must be a branch, a tag or a commit hash")
     if name in ("tiny", "smollm2") or name in registry.items("models"):
         return
     if looks_like_folder(name):
@@ -45,6 +53,25 @@ def check_model(name: str, quantization: str = "none") -> None:
         raise ModelError(
             f"model.name = {name!r}: must be tiny, smollm2, a Hugging Face name (owner/model) or a folder"
         )
+
+
+def is_hub_model(name: str) -> bool:
+    """Tell a Hugging Face name from a built-in model, a plug-in's model and a folder."""
+    return name not in ("tiny", "smollm2", *registry.items("models")) and not looks_like_folder(name)
+
+
+def get_plugin_folder(name: str) -> str:
+    """Call the function that a plug-in registered for a model. Raises `ModelError` if it fails."""
+    locate, provider = registry.items("models")[name]
+    try:
+        source = os.path.expanduser(locate())
+        if looks_like_folder(source):
+            _check_folder(source)
+    except Exception as error:  # the plug-in's own code
+        raise ModelError(
+            f"model.name = {name!r}: its plug-in ({provider}) gave no model folder: {type(error).__name__}: {error}"
+        ) from error
+    return str(source)
 
 
 def chosen_device(device: str) -> str:

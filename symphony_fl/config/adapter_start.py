@@ -1,0 +1,95 @@
+"""Rank, alpha and targets of a recipe that starts from a saved adapter (`adapter.start`)."""
+
+from __future__ import annotations
+
+import json
+import math
+import os
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from symphony_fl.config.learning import AdapterOptions
+from symphony_fl.config.options import Recipe
+from symphony_fl.storage.adapter_files import CONFIG, AdapterFileError, adapters_in, read_adapter
+
+_ALL_LINEAR = ["all-linear"]
+
+
+def resolve_start(recipe: Recipe, layers: Sequence[Mapping[str, Any]]) -> Recipe:
+    """Return the recipe with the settings of the adapter that it starts from.
+
+    `layers` are the user's own files and overrides. Their values must agree with the adapter, whereas those of
+    bundled and stored recipes give way. A stored recipe's own `adapter.start` is not read again.
+
+    Raises
+    ------
+    AdapterFileError
+        The adapter is unreadable, unsupported or in conflict with `layers`.
+    """
+    explicit = {key for layer in layers for key in layer.get("adapter") or ()}
+    if "start" not in explicit:
+        return recipe
+    adapter = recipe.adapter.model_copy(update=_find_changes(recipe.adapter, explicit))
+    return recipe.model_copy(update={"adapter": adapter})
+
+
+def check_start(recipe: Recipe) -> None:
+    """Raise `AdapterFileError` unless the adapter on this machine has the recipe's settings.
+
+    The server of a network may not have had the adapter. Version 1 runs resume with the settings they ran with.
+    """
+    if recipe.version > 1:
+        _find_changes(recipe.adapter, ("rank", "alpha", "targets"))
+
+
+def _find_changes(options: AdapterOptions, explicit: Collection[str]) -> dict[str, Any]:
+    if not options.start.startswith(("/", "~")):
+        return {}
+    try:
+        changes = _compare(options, Path(os.path.expanduser(options.start)), explicit)
+    except (AdapterFileError, OSError) as error:
+        raise AdapterFileError(f"adapter.start = {options.start!r}: {error}") from None
+    for key, value in changes.items():
+        if key in explicit:
+            raise AdapterFileError(
+                f"adapter.{key} = {getattr(options, key)}: the adapter in {options.start} has {value!s:.200}; "
+                f"set adapter.{key} to that value or leave it out"
+            )
+    return changes
+
+
+def _compare(options: AdapterOptions, start: Path, explicit: Collection[str]) -> dict[str, Any]:
+    folders = adapters_in(start)
+    if not folders:
+        if (start / "adapter_model.bin").is_file():
+            raise AdapterFileError("adapter_model.bin is a pickle; save the adapter again as safetensors")
+        return {}  # it may be on the devices; `check_recipe` rejects it otherwise
+    if not (folders[0] / CONFIG).is_file():
+        if "alpha" not in explicit:
+            raise AdapterFileError(f"no {CONFIG}; restore it, or set adapter.rank, alpha and targets")
+        return {}
+    saved, *others = set(map(read_adapter, folders))
+    if others:
+        raise AdapterFileError(f"its agents' adapters differ in shape; name one, such as {folders[0]}")
+    changes: dict[str, Any] = {}
+    if saved.rank != options.rank:
+        changes["rank"] = saved.rank
+    if not math.isclose(saved.alpha, options.alpha):
+        changes["alpha"] = saved.alpha
+    if options.targets == _ALL_LINEAR:  # only the model can tell; `load_adapter` checks the shapes
+        fits = "targets" in explicit or _read_run_targets(folders[0]) == _ALL_LINEAR
+    else:
+        fits = saved.matches_targets(options.targets)
+    if saved.targets and not fits:
+        changes["targets"] = list(saved.targets)
+    return changes
+
+
+def _read_run_targets(adapter: Path) -> object:
+    """Return `adapter.targets` of the run that holds this adapter, if any."""
+    with suppress(OSError, ValueError, LookupError, TypeError):
+        if adapter.match("agents/*/adapter"):
+            return json.loads((adapter.parents[2] / "recipe.json").read_bytes())["adapter"]["targets"]
+    return None
