@@ -9,16 +9,17 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
+from functools import partial
 
 from clients.agents.agent import Agent
 from symphony_fl.exchange.flat import digest
 from symphony_fl.identity.capabilities import Capabilities
 from symphony_fl.learning.feedback.store import FILE
-from symphony_fl.learning.policy_generation import PolicyGeneration
 from symphony_fl.learning.prompts.guidance import Experts
 from symphony_fl.refusals import Refusal
-from symphony_fl.requests.payload import solve
-from symphony_fl.serving.confidence import CorrectedConfidence, read_curve
+from symphony_fl.requests.payload import answer_question
+from symphony_fl.serving.confidence import read_curve
+from symphony_fl.serving.replies import answer_task
 from symphony_fl.society.beacons.contract import Terms
 from symphony_fl.society.discovery.lease import seal_lease
 from symphony_fl.society.offers.settlements import price
@@ -86,8 +87,8 @@ class RequestAnswering:
         skills = [] if self.capabilities is None else [one.skill for one in self.capabilities.skills]
         agent.policy.set(agent.state.adapter)
         try:
-            generate = CorrectedConfidence(PolicyGeneration(agent.policy), self._curve)
-            answer = solve(payload, skills, generate, Experts(agent.home.identity / FILE))
+            generate = partial(answer_task, agent.policy, agent.recipe, self._curve)
+            answer = answer_question(payload, skills, generate, Experts(agent.home.identity / FILE))
         except Refusal as error:
             agent.count({f"refused/{error.name}": 1.0})
             answer = None

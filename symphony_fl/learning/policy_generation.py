@@ -50,7 +50,7 @@ class PolicyGeneration:
                 found += self._choose(batch, choices)
             else:
                 asked = [Prompt(prompt, tuple(stop)) for prompt in batch]
-                found += self._write(asked, max_new_tokens, seed + start)
+                found += self.complete(asked, max_new_tokens, seed + start)
         return found
 
     def _choose(self, prompts: Sequence[str], choices: Sequence[str]) -> list[Generated]:
@@ -86,7 +86,8 @@ class PolicyGeneration:
             )
         ]
 
-    def _write(self, prompts: Sequence[Prompt], max_new_tokens: int, seed: int) -> list[Generated]:
+    def complete(self, prompts: Sequence[Prompt], max_new_tokens: int, seed: int = 0) -> list[Generated]:
+        """Complete one batch of rendered prompts, each with its own stop strings."""
         rollout = generate(
             self.policy.forward(train=False),
             self.policy.base.tokenizer,

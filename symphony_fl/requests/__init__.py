@@ -5,7 +5,8 @@ request.py        a request and its bounds
 skill_cards.py    skills as people know them; words.py: the words of a text
 interpretation.py  what is made of a request: clauses, which become a graph of subtasks (task_graph.py)
 readers.py        who makes it: parsing/, a pretrained encoder with a small decoder, or phrases/, without torch
+whole_text.py     requests for skills that take free text, which are not parsed
 clarification.py  the question to ask where a request can be understood in several ways, or in none
 execution.py      the steps are solved, those that can at the same time; aggregation.py: several answers become one
-society_network.py  steps are solved by the society; payload.py: what travels, and how an agent answers it (`solve`)
+society_network.py  steps are solved by the society; payload.py: what travels, and how an agent answers it
 """

@@ -43,7 +43,7 @@ class Interpreter(Protocol):
 
     @property
     def name(self) -> str:
-        """What it goes by: "phrases" or "model"."""
+        """What it goes by: "phrases", "model" or "text"."""
         ...
 
     def clauses(self, text: str) -> list[Clause]:

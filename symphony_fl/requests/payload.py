@@ -9,18 +9,22 @@ answers makes it from the question by its own code, so a stranger's words stand 
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import logging
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
 from symphony_fl import refusals
 from symphony_fl.identity.canonical import pack, unpack
-from symphony_fl.learning.generation import Generate
+from symphony_fl.learning.generation import Generate, Generated
 from symphony_fl.learning.judges.quoting import quoted
 from symphony_fl.learning.prompts.guidance import RULE, Experts, guidance
-from symphony_fl.learning.skills import get_skill
+from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.learning.skills.base import ComputingSkill
 from symphony_fl.learning.skills.requested import requested_task
+from symphony_fl.learning.skipped import Unusable
 from symphony_fl.requests.request import MAX_CONSTRAINTS, MAX_DOCUMENT, MAX_TEXT
+
+logger = logging.getLogger(__name__)
 
 _VERSION = 1
 
@@ -87,6 +91,18 @@ def read_answer(data: bytes) -> tuple[str, float]:
 def solve(
     payload: bytes, skills: Sequence[str], generate: Generate, experts: Experts | None = None
 ) -> bytes | None:
+    """Answer a question with any `Generate`, by the skill's plain prompt. See `answer_question`."""
+
+    def answer(task: Task) -> Generated:
+        skill = get_skill(task.skill)
+        return generate([task.prompt], max_new_tokens=skill.max_new_tokens, stop=skill.stop)[0]
+
+    return answer_question(payload, skills, answer, experts)
+
+
+def answer_question(
+    payload: bytes, skills: Sequence[str], answer: Callable[[Task], Generated], experts: Experts | None = None
+) -> bytes | None:
     """The answer of an agent with these skills, as a payload; None where it does not take the question.
 
     ``experts``: say how open questions are to be answered. Where a question alone decides its answer, they do not.
@@ -105,7 +121,11 @@ def solve(
     task = requested_task(skill, asked.words(guidance(guides)))
     if task is None:
         return None
-    (written,) = generate([task.prompt], max_new_tokens=skill.max_new_tokens, stop=skill.stop)
+    try:
+        written = answer(task)
+    except Unusable as error:
+        logger.warning("a request for %s is declined: %s", skill.name, error)
+        return None
     if experts is not None and guides:
         experts.check(guides, written.text)
     return pack([_VERSION, written.text, float(written.confidence)])

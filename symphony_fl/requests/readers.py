@@ -9,11 +9,15 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Literal, get_args
 
+from symphony_fl.learning.skills import SKILLS as SKILLS_BY_NAME
+from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
+from symphony_fl.learning.skills.questions import QuestionSkill
 from symphony_fl.requests.interpretation import Clause, Interpreter
 from symphony_fl.requests.parsing.programs import SKILLS
 from symphony_fl.requests.phrases.decomposition import Decomposer
 from symphony_fl.requests.phrases.reading import Reader
-from symphony_fl.requests.skill_cards import Takes, cards_of
+from symphony_fl.requests.skill_cards import SkillCard, Takes, cards_of
+from symphony_fl.requests.whole_text import WholeTextInterpreter
 from symphony_fl.society.matching import HashedNgrams
 
 READING_SIZE = 8192  # of vectors that only this process compares
@@ -40,6 +44,19 @@ def interpreter_of(skills: Sequence[str], reader: ReaderName) -> Interpreter:
         `model`: the encoder is not on this machine, and the hub does not give it.
     """
     cards = cards_of(skills)
+    whole = [card for card in cards if _takes_whole_text(card, alone=len(cards) == 1)]
+    if not whole:
+        return _build_parser(cards, reader)
+    others = [card for card in cards if card not in whole]
+    return WholeTextInterpreter(whole, _build_parser(others, reader) if others else None)
+
+
+def _takes_whole_text(card: SkillCard, *, alone: bool) -> bool:
+    skill = SKILLS_BY_NAME.get(card.skill)
+    return isinstance(skill, PromptAnswer) or (alone and isinstance(skill, QuestionSkill))
+
+
+def _build_parser(cards: Sequence[SkillCard], reader: ReaderName) -> Interpreter:
     phrases = Decomposer(Reader(cards, HashedNgrams(READING_SIZE)))
     if reader == "phrases" or (reader == "auto" and not any(card.meaning in SKILLS for card in cards)):
         return phrases

@@ -1,41 +1,226 @@
-"""One agent's model on tasks of a file."""
+"""Evaluation of one adapter on a dataset or on the run's held-out tasks, as the run itself evaluates."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import math
+from collections import Counter
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Any
 
+from symphony_fl.build.components import install_sources
+from symphony_fl.build.learners import task_form
 from symphony_fl.config.options import Recipe
+from symphony_fl.data.tables import DataError, read_table
+from symphony_fl.data.templates import escape, parse_template
 from symphony_fl.learning.model.adapters import Policy
-from symphony_fl.learning.policy_generation import PolicyGeneration
-from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer, stop_of
+from symphony_fl.learning.prompts.prompt import Prompt
+from symphony_fl.learning.rl.sampling import answer_greedily
+from symphony_fl.learning.skills import SkillError, Task, get_skill, install_prompts
+from symphony_fl.learning.skills.datasets.prompt_answer import Progress, PromptAnswer, stop_of
+from symphony_fl.learning.skills.questions import QuestionSkill
+from symphony_fl.learning.skills.reward_functions import RewardFunctions
+from symphony_fl.learning.skills.text import find_marked_answer
+from symphony_fl.learning.tasks.task_sampler import held_out
+from symphony_fl.serving.replies import TextSkill, render_input, select_skill
 
 
 @dataclass(frozen=True)
 class Answered:
-    """A task and what came of it."""
+    """A task with its completion, raw reward and score in [0, 1]. The reward is None where there is none."""
 
     prompt: str
     answer: str
     completion: str
-    reward: float
+    reward: float | None
+    score: float = 0.0
+    skill: str = ""
 
 
-def evaluated(policy: Policy, file: Path, metric: str, most: int, recipe: Recipe) -> list[Answered]:
-    """The file's first tasks, answered greedily.
+def evaluate_adapter(
+    policy: Policy,
+    recipe: Recipe,
+    source: str = "",
+    changes: Mapping[str, Any] | None = None,
+    *,
+    skill_name: str = "",
+    limit: int | None = None,
+    max_new_tokens: int | None = None,
+    report: Progress = lambda line: None,
+    progress: Callable[[int, int], None] = lambda done, total: None,
+) -> list[Answered]:
+    """Answer tasks greedily and return them in their order. Tasks that the model cannot answer score 0.
+
+    Parameters
+    ----------
+    source : a file, folder or hub dataset; empty for the run's held-out tasks.
+    changes : options of `tasks.rows` that replace the run's.
+    limit : the number of leading tasks to evaluate; None for all.
+    report : receives lines about the data, such as skipped rows.
 
     Raises
     ------
     SkillError
-        The file has no such rows.
-    ValueError
-        The model cannot read a prompt.
+        The data, the options or a reward function cannot be used.
     """
-    longest, stop = recipe.learner.max_new_tokens, stop_of(metric)
-    skill = PromptAnswer("file", str(file), "test", metric, "prompt", "answer", longest, stop)
-    tasks = skill.tasks[:most]
-    found = PolicyGeneration(policy)([task.prompt for task in tasks], max_new_tokens=longest, stop=stop)
-    return [
-        Answered(task.prompt, task.answer, one.text, skill.verify(task, one.text))
-        for task, one in zip(tasks, found, strict=True)
-    ]
+    try:
+        if source:
+            skill = select_skill(recipe, skill_name)
+            tasks, prompts = _prepare_dataset(policy, recipe, skill, source, changes or {}, limit, report)
+        else:
+            tasks = _draw_held_out(recipe, skill_name, changes or {})[:limit]
+            prompts = [task_form(recipe).prompt(policy.base, task) for task in tasks]
+        rows = [Answered(task.prompt, task.answer, "", None, skill=task.skill) for task in tasks]
+        skips: Counter[str] = Counter()
+        answers = answer_greedily(
+            policy.forward(train=False),
+            policy.base.tokenizer,
+            tasks,
+            prompts,
+            max_new_tokens=max_new_tokens or recipe.learner.max_new_tokens,
+            skips=skips,
+            end_ids=policy.base.end_ids,
+        )
+        progress(0, len(tasks))
+        for done, (index, answer) in enumerate(answers, 1):
+            reward = answer.reward if math.isfinite(answer.reward) else None
+            rows[index] = replace(rows[index], completion=answer.text, reward=reward, score=answer.score)
+            progress(done + skips.total(), len(tasks))
+    finally:
+        install_sources(recipe)  # restores the run's own skills
+    for reason, count in (+skips).items():
+        cause = (
+            f"exceed the context of {policy.base.context} tokens"
+            if reason == "too_long"
+            else "gave non-finite logits"
+        )
+        report(f"warning: {count} tasks {cause} and count as wrong")
+    return rows
+
+
+def evaluated(policy: Policy, file: Path, metric: str, most: int, recipe: Recipe) -> list[Answered]:
+    """Evaluate the first `most` rows of a file by `metric`. See `evaluate_adapter`."""
+    return evaluate_adapter(policy, recipe, str(file), {"metric": metric}, limit=most)
+
+
+def _draw_held_out(recipe: Recipe, skill_name: str, changes: Mapping[str, Any]) -> list[Task]:
+    if skill_name:
+        select_skill(recipe, skill_name)
+    names = [skill_name] if skill_name else recipe.tasks.skills
+    if changes.keys() & {"prompt", "template", "test_split", "config"}:  # these would select other rows
+        raise SkillError("--prompt, --template, --split and --config need DATA")
+    for skill in map(get_skill, names if changes else ()):
+        if not isinstance(skill, PromptAnswer):
+            raise SkillError(
+                f"skill {skill.name!r} scores its own tasks; name DATA to change {', '.join(changes)}"
+            )
+        install_prompts([_apply_changes(skill, changes)])
+    return held_out(names, recipe.tasks.held_out, recipe.tasks.held_out_seed)
+
+
+def _prepare_dataset(
+    policy: Policy,
+    recipe: Recipe,
+    skill: TextSkill | None,
+    source: str,
+    changes: Mapping[str, Any],
+    limit: int | None,
+    report: Progress,
+) -> tuple[list[Task], list[Prompt]]:
+    """Install the skill that scores a dataset, and return its tasks and their prompts."""
+    if isinstance(skill, PromptAnswer):
+        rows = skill if source in (skill.source, skill.test) else replace(skill, config="", test_split="test")
+    else:
+        stop = stop_of(changes.get("metric", "exact"))
+        rows = PromptAnswer("file", "", "", "exact", "", "", recipe.learner.max_new_tokens, stop)
+    rows = _load_dataset(_apply_changes(replace(rows, test=source), changes), changes, report)
+    tasks = rows.test_tasks()[:limit]
+    form = task_form(recipe)
+    if not form.chat and any(task.example and task.example.messages for task in tasks):
+        raise SkillError(f"{source}: the rows are lists of messages, but the run used no chat template")
+    if skill is None and "stop" not in changes and any("\n" in task.answer.strip() for task in tasks):
+        rows = replace(rows, stop=())
+    install_prompts([rows])
+    if not isinstance(skill, QuestionSkill):
+        report(
+            f"metric {rows.metric}; "
+            + (f"prompts of skill {skill.name}" if skill else "rows are complete prompts")
+        )
+        return tasks, [form.prompt(policy.base, task) for task in tasks]
+    prompts = [render_input(policy, recipe, skill, task.prompt) for task in tasks]
+    if "stop" in changes:
+        prompts = [replace(prompt, stop=rows.stop) for prompt in prompts]
+    if not changes.keys() & {"metric", "rewards"}:
+        tasks = [Task(skill.name, task.prompt, _join_answers(task)) for task in tasks]
+    return tasks, prompts
+
+
+def _join_answers(task: Task) -> str:
+    """Return a row's answers as a built-in skill stores them: final results, one per line."""
+    assert task.example is not None
+    return "\n".join(find_marked_answer(answer) or answer for answer in task.example.answers)
+
+
+def _apply_changes(skill: PromptAnswer, changes: Mapping[str, Any]) -> PromptAnswer:
+    values: dict[str, Any] = {
+        key: tuple(value) if isinstance(value, list) else value for key, value in changes.items()
+    }
+    weights = values.pop("reward_weights", ())
+    if "rewards" in values or weights:
+        entries = values.get("rewards", skill.rewards.entries if skill.rewards else ())
+        values["rewards"] = RewardFunctions(entries, weights)
+    elif values.get("metric", "reward") != "reward":
+        values["rewards"] = None
+    if values.get("metric") == "reward":
+        values.setdefault("answer", "")  # the data may have no answer column
+    if "stop" in values:
+        if "" in values["stop"]:
+            raise SkillError("--stop: must not be empty")
+        values["chat_stop"] = values["stop"]
+    if "template" in values:
+        if "prompt" in values:
+            raise SkillError("give either --prompt or --template, not both")
+        values["prompt"] = ""
+    elif "prompt" in values and skill.template:
+        before, after = map(escape, skill.frame)
+        values |= {"prompt": "", "template": f"{before}{{{values['prompt']}}}{after}"}
+    changed = replace(skill, **values)
+    low, high = changed.reward_range
+    if "reward_range" in values and not (changed.metric == "reward" and -math.inf < low < high < math.inf):
+        raise SkillError("--reward-range: needs --metric reward and two finite numbers, the lower one first")
+    if changed.rewards is not None:
+        changed.rewards.load()
+    elif changed.metric == "reward":
+        raise SkillError("--metric reward: needs --reward FILE:FUNCTION")
+    return changed
+
+
+def _load_dataset(skill: PromptAnswer, changes: Mapping[str, Any], report: Progress) -> PromptAnswer:
+    """Read the test data. Columns named `prompt` and `answer` stand in for missing columns of the run."""
+    try:
+        data = skill.load_test(report)
+    except SkillError as error:
+        try:
+            table = read_table(skill.test, split=skill.test_split, config=skill.config)
+            fields = parse_template(skill.template).fields if skill.template else (skill.prompt,)
+        except (DataError, OSError):
+            raise error from None
+        columns = {name.casefold() for name in table.column_names}
+        expected = {"answer": skill.answer}
+        if len(fields) == 1 and "template" not in changes:
+            expected["prompt"] = fields[0]
+        fallback = {
+            key: key
+            for key, name in expected.items()
+            if key in columns and key not in changes and name.casefold() not in columns
+        }
+        if not fallback:
+            raise
+        report(f"using the columns {' and '.join(fallback)} instead of the run's")
+        skill = _apply_changes(skill, fallback)
+        data = skill.load_test(report)
+    assert data is not None
+    for line in data.examples.report():
+        report(line)
+    return skill

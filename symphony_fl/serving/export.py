@@ -8,7 +8,10 @@ from pathlib import Path
 
 from symphony_fl import __version__
 from symphony_fl.config.recipe import RecipeError
+from symphony_fl.data.templates import parse_template
 from symphony_fl.learning.saved_adapter import CONFIG
+from symphony_fl.serving.card_code import build_card_code
+from symphony_fl.serving.device_run import DeviceRun
 from symphony_fl.serving.finished_run import ADAPTER, FinishedRun, RunAgent
 
 BASE = "base"  # folder of the base model beside the adapter
@@ -41,19 +44,46 @@ def export(run: FinishedRun, agent: RunAgent, folder: Path) -> Path:
 def _card(run: FinishedRun, agent: RunAgent, base: str) -> str:
     """A model card as the hub reads it: where the adapter is from, what it can do, how to load it."""
     recipe = run.recipe
-    result = json.loads((run.folder / "result.json").read_text(encoding="utf-8"))
-    rows = "\n".join(f"| {skill} | {100 * score:.0f} % |" for skill, score in agent.skills.items())
+    code = build_card_code(recipe, base, "" if base == BASE else recipe.model.revision)
+    on_device = isinstance(run, DeviceRun)
+    title = "A device's adapter from" if on_device else f"Agent {agent.number} of"
+    origin = (
+        f"Made by Symphony-FL {__version__}, recipe `{recipe.digest}`."
+        if on_device
+        else _describe_results(run, agent)
+    )
+    templates = "".join(
+        f"\nThe template of `{rows.name}` is `{rows.template!r}`: fill in the text from its first field to its last.\n"
+        for rows in recipe.tasks.rows
+        if rows.template and len(parse_template(rows.template).fields) > 1
+    )
     header = "" if base == BASE else f"base_model: {base}\n"
     return f"""---
 library_name: peft
 {header}tags: [symphony-fl, lora, federated-learning, reinforcement-learning]
 ---
 
-# Agent {agent.number} of a run of `{recipe.name}`
+# {title} a run of `{recipe.name}`
 
 {recipe.description}
 
-| agents | rounds | bytes sent per agent | seed | recipe's digest |
+{origin}
+
+## Usage
+
+Run this code in the adapter's folder and call `answer("your input")`. It uses the run's prompts and stop strings.
+{templates}
+```python
+{code}
+```
+"""
+
+
+def _describe_results(run: FinishedRun, agent: RunAgent) -> str:
+    recipe = run.recipe
+    result = json.loads((run.folder / "result.json").read_text(encoding="utf-8"))
+    rows = "\n".join(f"| {skill} | {100 * score:.0f} % |" for skill, score in agent.skills.items())
+    return f"""| agents | rounds | bytes sent per agent | seed | recipe's digest |
 |---|---|---|---|---|
 | {recipe.agents} | {recipe.rounds} | {result["bytes_sent_per_agent"]:,.0f} | {recipe.seed} | `{recipe.digest}` |
 
@@ -61,15 +91,4 @@ Made by Symphony-FL {__version__}, signed as `{agent.did}`.
 
 | skill | held-out tasks solved |
 |---|---|
-{rows}
-
-```python
-from peft import PeftModel
-from transformers import AutoModelForCausalLM, AutoTokenizer
-
-base = "{base}"{"  # in this folder" if base == BASE else ""}
-model = AutoModelForCausalLM.from_pretrained(base, dtype="{recipe.model.dtype}")  # as in the run
-model = PeftModel.from_pretrained(model, ".")
-tokenizer = AutoTokenizer.from_pretrained(base)
-```
-"""
+{rows}"""

@@ -11,6 +11,7 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 
 import numpy as np
@@ -23,9 +24,10 @@ from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.policy_generation import PolicyGeneration
 from symphony_fl.learning.prompts.guidance import Experts
 from symphony_fl.learning.skills.base import Stop
-from symphony_fl.requests.payload import solve
-from symphony_fl.serving.confidence import CorrectedConfidence, read_curve
+from symphony_fl.requests.payload import answer_question
+from symphony_fl.serving.confidence import read_curve
 from symphony_fl.serving.finished_run import FinishedRun
+from symphony_fl.serving.replies import answer_task
 from symphony_fl.society.actions import Watch, Work
 from symphony_fl.society.beacons.contract import Result, Terms, digest_of
 from symphony_fl.society.in_memory import InMemoryNetwork, Solved
@@ -155,8 +157,10 @@ class LocalNetwork:
         agent = self._agents[did]
         policy, digest = self._model(did)
         began = time.perf_counter()  # what is loaded once is no part of what an answer takes
-        generate = CorrectedConfidence(PolicyGeneration(policy), read_curve(agent.home))
-        answer = solve(work.award.payload, tuple(agent.skills), generate, Experts(agent.home / FILE))
+        generate = partial(answer_task, policy, self.run.recipe, read_curve(agent.home))
+        answer = answer_question(
+            work.award.payload, tuple(agent.skills), generate, Experts(agent.home / FILE)
+        )
         took = time.perf_counter() - began
         self._seconds = 0.9 * self._seconds + 0.1 * took
         self.seconds_worked += took

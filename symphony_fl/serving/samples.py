@@ -10,8 +10,9 @@ from symphony_fl.build.learners import task_form
 from symphony_fl.config.options import Recipe
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.prompts.context import readable_tasks
+from symphony_fl.learning.rl.rewards import score_completions
 from symphony_fl.learning.rl.sampling import generate
-from symphony_fl.learning.skills import Task, get_skill
+from symphony_fl.learning.skills import Task
 from symphony_fl.serving.finished_run import FinishedRun, RunAgent
 
 
@@ -59,7 +60,5 @@ def _completions(policy: Policy, recipe: Recipe, tasks: list[Task]) -> list[Comp
         seed=None,
         end_ids=policy.base.end_ids,
     )
-    return [
-        Completion(text, get_skill(task.skill).verify(task, text))
-        for task, text in zip(tasks, rollout.texts, strict=True)
-    ]
+    _, scores = score_completions(tasks, rollout.texts, rollout.list_completion_ids())
+    return list(map(Completion, rollout.texts, scores.tolist()))

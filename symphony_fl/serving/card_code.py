@@ -1,0 +1,132 @@
+"""The code of a model card. It reproduces a run's answers with transformers and PEFT alone."""
+
+from __future__ import annotations
+
+from pprint import pformat
+from typing import Any
+
+import numpy as np
+from jinja2 import Environment, TemplateError
+
+from symphony_fl.config.options import Recipe
+from symphony_fl.learning.model.text_model import load_text_model
+from symphony_fl.learning.skills import get_skill
+from symphony_fl.learning.skills.base import After, ChatSkill, ComputingSkill
+from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
+from symphony_fl.learning.skills.requested import requested_task
+from symphony_fl.serving.replies import TextSkill
+
+_PLACEHOLDER = "\ue000"  # a private-use character that stands for the input
+
+_CODE = r'''import torch
+from peft import PeftModel
+from transformers import AutoModelForCausalLM, AutoTokenizer, {{ "BitsAndBytesConfig, " if quantized }}GenerationConfig
+
+base = {{ base | repr }}
+{% if quantized %}
+nf4 = BitsAndBytesConfig(
+    load_in_4bit=True, bnb_4bit_quant_type="nf4", bnb_4bit_use_double_quant=True, bnb_4bit_compute_dtype="{{ dtype }}"
+)
+{% endif %}
+tokenizer = AutoTokenizer.from_pretrained(base{{ revision }})
+model = AutoModelForCausalLM.from_pretrained(
+    base{{ revision }}, dtype="{{ dtype }}"{{ ", quantization_config=nf4" if quantized }}
+)
+
+# Greedy decoding, without the base model's sampling settings and penalties.
+ends = model.generation_config.eos_token_id
+ends = [end for end in [tokenizer.eos_token_id, *(ends if isinstance(ends, list) else [ends])] if end is not None]
+model.generation_config = GenerationConfig(max_new_tokens={{ limit }}, eos_token_id=ends, pad_token_id=ends[0])
+model = PeftModel.from_pretrained(model, ".")
+
+SKILLS = {{ skills }}
+
+
+def answer(text, skill={{ tasks.skills[0] | repr }}):
+    """Return the model's answer to a text{{ " or a list of messages" if chat }}."""
+    form = SKILLS[skill]
+{% if chat %}
+    if isinstance(text, str):
+        text = [{"role": "user", "content": form["before"] + text + form["after"]}]
+    messages = [dict(message) for message in text]
+    if form["system"] and messages[0]["role"] != "system":
+        messages.insert(0, {"role": "system", "content": form["system"]})
+    elif form["system"] not in ("", messages[0]["content"]):
+        messages[0]["content"] = form["system"] + "\n\n" + messages[0]["content"]
+{% if not system_role %}
+    if messages[0]["role"] == "system":  # the chat template has no system role
+        system = messages.pop(0)
+        messages[0]["content"] = system["content"] + "\n\n" + messages[0]["content"]
+{% endif %}
+    for token in (token.content for token in tokenizer.added_tokens_decoder.values() if token.special):
+        for message in messages:  # only the template may write special tokens
+            message["content"] = message["content"].replace(token, f"{token[0]} {token[1:]}")
+    prompt = tokenizer.apply_chat_template(
+        messages, tokenize=False, add_generation_prompt=True, enable_thinking={{ tasks.thinking }}
+    )
+{% else %}
+    prompt = form["before"] + text + form["after"]
+{% endif %}
+    inputs = tokenizer(prompt, add_special_tokens={{ not chat }}, split_special_tokens={{ not chat }})
+    ids = torch.tensor([inputs["input_ids"]], device=model.device)
+    output = model.generate(input_ids=ids, attention_mask=torch.ones_like(ids))
+    reply = tokenizer.decode(output[0, ids.shape[1] :], skip_special_tokens=True)
+    cuts = [reply.find(stop) for stop in form["stop"]]
+{% if has_marks %}
+    for mark, stop in form.get("stop_after", []):
+        cuts.append(reply.find(stop, len(reply) - len(reply.partition(mark)[2].lstrip())))
+{% endif %}
+    return reply[: min((cut for cut in cuts if cut >= 0), default=None)]
+'''
+
+
+def build_card_code(recipe: Recipe, base: str, revision: str = "") -> str:
+    """Return a program that defines ``answer(text, skill)``. It holds no rows and no data paths."""
+    chat = recipe.tasks.prompt == "chat"
+    skills = {name: _describe_skill(recipe, name) for name in recipe.tasks.skills}
+    environment = Environment(trim_blocks=True)
+    environment.filters["repr"] = repr
+    return environment.from_string(_CODE).render(
+        base=base,
+        revision=f", revision={revision!r}" if revision else "",
+        dtype=recipe.model.dtype,
+        quantized=recipe.model.quantization != "none",
+        limit=recipe.learner.max_new_tokens,
+        tasks=recipe.tasks,
+        skills=pformat(skills, width=110, sort_dicts=False).replace("\n", "\n" + " " * len("SKILLS = ")),
+        has_marks=any("stop_after" in form for form in skills.values()),
+        chat=chat,
+        system_role=chat and _has_system_role(recipe),
+    )
+
+
+def _describe_skill(recipe: Recipe, name: str) -> dict[str, Any]:
+    """Return a skill's fixed text and stop strings. A skill without free input takes complete prompts."""
+    skill = get_skill(name)
+    task = requested_task(skill, _PLACEHOLDER) if isinstance(skill, TextSkill) else None
+    task = task or skill.generate(np.random.default_rng(0))
+    form: dict[str, Any] = {}
+    text, stops = task.prompt, skill.stop
+    if recipe.tasks.prompt == "chat":
+        assert isinstance(skill, ChatSkill)
+        messages = skill.chat(task)
+        systems = [recipe.tasks.system, *(one["content"] for one in messages if one["role"] == "system")]
+        form["system"] = "\n\n".join(dict.fromkeys(filter(None, systems)))
+        text, stops = messages[-1]["content"], skill.chat_stop if isinstance(skill, PromptAnswer) else ()
+    before, has_input, after = text.partition(_PLACEHOLDER)
+    form |= {"before": before if has_input else "", "after": after}
+    if isinstance(skill, ComputingSkill) and skill.computes_answer:  # generated, so not private
+        form["example"] = text
+    form["stop"] = [stop for stop in stops if isinstance(stop, str)]
+    if marks := [(stop.mark, stop.end) for stop in stops if isinstance(stop, After)]:
+        form["stop_after"] = marks
+    return form
+
+
+def _has_system_role(recipe: Recipe) -> bool:
+    tokenizer = load_text_model(recipe.model.name, recipe.model.revision).tokenizer
+    messages = [{"role": "system", "content": _PLACEHOLDER}, {"role": "user", "content": "?"}]
+    try:
+        return _PLACEHOLDER in str(tokenizer.apply_chat_template(messages, tokenize=False))
+    except TemplateError:
+        return False

@@ -1,0 +1,60 @@
+"""A run as one device stores it: the recipe and this device's adapter."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+from symphony_fl.build.components import install_sources
+from symphony_fl.build.local_data import set_bindings
+from symphony_fl.config.options import Recipe
+from symphony_fl.config.recipe import recipe_from_json
+from symphony_fl.edge.bindings import read_bindings
+from symphony_fl.learning.saved_adapter import CONFIG
+from symphony_fl.serving.finished_run import ADAPTER, FinishedRun, RunAgent
+from symphony_fl.storage.folders import FolderError
+
+
+class DeviceRun(FinishedRun):
+    """A run whose only agent is this device, as of its last evaluation. The device need not be up.
+
+    The agent has no number, identity or scores here: the server records those.
+
+    Parameters
+    ----------
+    device : the device's folder.
+    name : the run's name; empty for the run that was evaluated last.
+
+    Raises
+    ------
+    FolderError
+        The device has no adapter of such a run.
+    """
+
+    def __init__(self, device: Path, name: str = "") -> None:
+        configs = sorted(
+            device.glob(f"homes/[!.]*/{ADAPTER}/{CONFIG}"), key=lambda file: file.stat().st_mtime
+        )
+        names = [file.parents[1].name for file in configs]
+        if not names:
+            raise FolderError(
+                f"--device {device}: holds no adapter; take part in a run with `symphony up` first"
+            )
+        if name and name not in names:
+            raise FolderError(f"--run {name}: this device has adapters of {', '.join(names)}")
+        self.folder = device / "homes" / (name or names[-1])
+        self.recipe = read_device_recipe(device, self.folder.name)
+        self.rounds = None
+        self.agents = (RunAgent(0, "", self.folder, {}),)
+        set_bindings(read_bindings(device))
+        install_sources(self.recipe)
+
+
+def read_device_recipe(device: Path, run: str) -> Recipe:
+    """Return the recipe that a device accepted for a run. Raises FolderError if its file is corrupt."""
+    file = device / "homes" / run / "founding.json"
+    try:
+        text = json.loads(file.read_text(encoding="utf-8"))["recipe_json"]
+    except (ValueError, KeyError, TypeError):
+        raise FolderError(f"{file}: holds no recipe; restore it from a backup") from None
+    return recipe_from_json(text)

@@ -1,0 +1,61 @@
+"""Greedy replies to users' inputs, with the prompts, stop strings and token limit of the run."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import numpy as np
+
+from symphony_fl.build.learners import task_form
+from symphony_fl.config.options import Recipe
+from symphony_fl.learning.generation import Generated
+from symphony_fl.learning.model.adapters import Policy
+from symphony_fl.learning.policy_generation import PolicyGeneration
+from symphony_fl.learning.prompts.prompt import Prompt
+from symphony_fl.learning.skills import SkillError, Task, get_skill
+from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
+from symphony_fl.learning.skills.questions import QuestionSkill
+from symphony_fl.learning.skills.requested import requested_task
+from symphony_fl.society.calibration import calibrated
+
+TextSkill = PromptAnswer | QuestionSkill
+"""A skill that makes a prompt of any text."""
+
+
+def select_skill(recipe: Recipe, name: str = "") -> TextSkill | None:
+    """Return the skill that renders a user's inputs: the named one, or the only candidate.
+
+    None means that inputs are complete prompts.
+
+    Raises
+    ------
+    SkillError
+        The run has no such skill, or the choice among several would change the prompt.
+    """
+    tasks = recipe.tasks
+    if name and name not in tasks.skills:
+        raise SkillError(f"--skill {name}: must be one of {', '.join(tasks.skills)}")
+    names = [name] if name else [rows.name for rows in tasks.rows] or tasks.skills
+    if len(names) == 1:
+        skill = get_skill(names[0])
+        return skill if isinstance(skill, TextSkill) else None
+    if any(rows.template or rows.rewards for rows in tasks.rows):
+        raise SkillError(f"the run has several skills; choose one with --skill: {', '.join(names)}")
+    return None
+
+
+def render_input(policy: Policy, recipe: Recipe, skill: TextSkill | None, text: str) -> Prompt:
+    """Return the prompt for a user's input. A text that is a complete few-shot prompt is not wrapped again."""
+    form = task_form(recipe)
+    if isinstance(skill, QuestionSkill) and text.endswith("\nA:") and not form.chat:
+        return Prompt(text, skill.stop)
+    task = None if skill is None else requested_task(skill, text)
+    return form.question(policy.base, text) if task is None else form.prompt(policy.base, task)
+
+
+def answer_task(policy: Policy, recipe: Recipe, curve: np.ndarray, task: Task) -> Generated:
+    """Answer a task as the run's evaluation does, and calibrate the confidence by the agent's `curve`."""
+    prompt = task_form(recipe).prompt(policy.base, task)
+    limit = max(recipe.learner.max_new_tokens, get_skill(task.skill).max_new_tokens)
+    (reply,) = PolicyGeneration(policy).complete([prompt], limit)
+    return replace(reply, confidence=float(calibrated(np.array([reply.confidence]), curve)[0]))
