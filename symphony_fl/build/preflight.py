@@ -90,7 +90,7 @@ def _report_rows(recipe: Recipe, skill: PromptAnswer, report: Report) -> None:
         report(f"{skill.name}: {excluded:,} rows also occur in the test data and are not trained on")
     if test is None and evaluated < recipe.tasks.held_out:
         report(
-            f"warning: tasks.held_out = {recipe.tasks.held_out}, but {skill.name} holds out only {evaluated} rows"
+            f"{skill.name}: the held-out tenth has fewer rows than tasks.held_out; name test data for more"
         )
 
 

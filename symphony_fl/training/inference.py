@@ -14,7 +14,6 @@ from symphony_fl.data.examples import Example, Examples, load_examples
 from symphony_fl.data.templates import escape
 from symphony_fl.learning.model.tokenizer import Tokenizer
 from symphony_fl.learning.skills.answers import infer_metric
-from symphony_fl.learning.skills.base import RESERVED_ONE_IN
 
 ROWS_PER_LABEL = 4  # on average, at least
 MAX_LABEL_LENGTH = 64
@@ -31,13 +30,11 @@ class DataProfile:
     first : the rows of the first file.
     sample : evenly spaced rows of all files.
     labels : the distinct answers if they look like class labels, else empty.
-    reserved : rows that are held out if there is no test data.
     """
 
     first: Examples
     sample: list[Example]
     labels: list[str]
-    reserved: int
 
     @property
     def system(self) -> str:
@@ -63,11 +60,10 @@ def profile_data(rows: RowsOptions, progress: Callable[[str], None]) -> DataProf
         for source in rows.files or [rows.source]
     ]
     sample = [source[index] for source in sources for index in sample_indices(len(source))]
-    reserved = sum(int((source.hashes % RESERVED_ONE_IN == 0).sum()) for source in sources)
     if any(len(example.answers) != 1 for example in sample):
-        return DataProfile(sources[0], sample, [], reserved)
+        return DataProfile(sources[0], sample, [])
     answers = [answer.strip() for source in sources for answer in source.first_answers()]
-    return DataProfile(sources[0], sample, _find_labels(answers), reserved)
+    return DataProfile(sources[0], sample, _find_labels(answers))
 
 
 def _find_labels(answers: Sequence[str]) -> list[str]:

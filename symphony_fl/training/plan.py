@@ -68,6 +68,9 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
     overrides = [item for item in request.overrides if not item.startswith(_ROW_KEY)]
     values = _build_defaults(request, given)
     draft = _load(values, overrides)
+    if draft.agents == 1 and draft.gossips:  # a single agent has no neighbours
+        overrides.insert(0, "strategy=isolated")
+        draft = _load(values, overrides)
     rows = draft.tasks.rows[0]
     from symphony_fl.learning.model.text_model import load_text_model  # loads torch
     from symphony_fl.training.inference import infer_row_options, profile_data
@@ -88,7 +91,7 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
     if "learner.max_new_tokens" in keys:
         options["max_new_tokens"] = min(options["max_new_tokens"], draft.learner.max_new_tokens)
     values["tasks"] |= {"prompt": "chat" if chat else "few_shot", "system": profile.system, "rows": [options]}
-    _adapt_defaults(values, draft, profile, keys, request.on_devices)
+    _adapt_defaults(values, draft, keys)
     recipe = check_recipe(_load(values, overrides))
     example = build_row_skill(recipe, recipe.tasks.rows[0]).get_task(0)
     for line in _describe(recipe, profile, model, example):
@@ -190,9 +193,7 @@ def _build_defaults(request: TrainRequest, rows: dict[str, Any]) -> dict[str, An
     }
 
 
-def _adapt_defaults(
-    values: dict[str, Any], draft: Recipe, profile: DataProfile, keys: set[str], on_devices: bool
-) -> None:
+def _adapt_defaults(values: dict[str, Any], draft: Recipe, keys: set[str]) -> None:
     """Size the steps by the answers' length, and drop the defaults that the user's choices rule out."""
     rows = values["tasks"]["rows"][0]
     tokens = rows["max_new_tokens"] + THINKING_TOKENS * draft.tasks.thinking
@@ -210,8 +211,7 @@ def _adapt_defaults(
         values["learner"] |= {"supervised": 12 if short else 4, "schedule": "linear"}
     values["tasks"]["evaluate_every"] = draft.rounds
     if not rows.get("test"):
-        reserved = HELD_OUT if on_devices else profile.reserved
-        values["tasks"]["held_out"] = max(1, min(HELD_OUT, reserved))
+        values["tasks"]["held_out"] = HELD_OUT
     chosen = {key.partition(".")[0] for key in keys}
     unused = {
         "selfplay": not (own_loop and rows.get("labels") and has_targets),

@@ -18,8 +18,8 @@ import torch
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.model.base_model import Base
 from symphony_fl.learning.prompts.prompt import Prompt
-from symphony_fl.learning.prompts.stop_strings import completion_texts, is_stopped
-from symphony_fl.learning.rl.sampling import Rollout, encode_prompts, uniforms
+from symphony_fl.learning.prompts.stop_strings import is_stopped
+from symphony_fl.learning.rl.sampling import Rollout, decode_completions, encode_prompts, uniforms
 from symphony_fl.learning.rl.shared_prompts import completion_logits
 
 
@@ -48,7 +48,7 @@ def rebuilt(
         completion_ids.to(device),
         mask.long().to(device),
         recorded.to(device),
-        completion_texts(tokenizer, completion_ids.tolist(), [prompt.stop for prompt in prompts]),
+        decode_completions(tokenizer, prompts, completion_ids),
     )
 
 

@@ -120,9 +120,14 @@ def generate(
         )
     if not logprobs.isfinite().all():
         raise LogitsNotFinite("the model's logits are not finite")
-    texts = completion_texts(tokenizer, ids.tolist(), stops_B)
-    texts = [reopen_thoughts(prompt.text, text) for prompt, text in zip(asked, texts, strict=True)]
+    texts = decode_completions(tokenizer, asked, ids)
     return Rollout(prompt_ids[source_B], prompt_mask[source_B], ids, mask, logprobs, texts)
+
+
+def decode_completions(tokenizer: Tokenizer, prompts: Sequence[Prompt], ids: torch.Tensor) -> list[str]:
+    """Return the texts of completions [B, T] up to their stop strings, with a thinking tag that the prompt opened."""
+    texts = completion_texts(tokenizer, ids.tolist(), [prompt.stop for prompt in prompts])
+    return [reopen_thoughts(prompt.text, text) for prompt, text in zip(prompts, texts, strict=True)]
 
 
 def _check_length(prompt: int, new: int, context: int | None) -> None:

@@ -86,7 +86,7 @@ class RowProposer:
             parse_proposal(seed, text) if length < limit else None
             for seed, text, length in zip(seeds, rollout.texts, lengths, strict=True)
         ]
-        candidates = gradient.readable(list({task.prompt: task for task in written if task}.values()), meter)
+        candidates = gradient.readable(list(dict.fromkeys(task for task in written if task)), meter)
         rates = self.check_labels(gradient, candidates, solve_seed, meter)
         stats = ProposalStats(len({seed.skill for seed in seeds}))
         stats.proposed(written)

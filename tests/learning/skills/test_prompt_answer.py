@@ -76,19 +76,16 @@ def test_lines_are_read_as_people_and_programs_write_them(
     file.write_text(f"\ufeff{lines}\n  \n", encoding="utf-8")
     assert [task.prompt for task in _skill(Path("~/rows.jsonl")).tasks] == [row["prompt"] for row in rows]
     file.write_text(f"{lines}\n{{oops\n", encoding="utf-8")
-    with pytest.raises(SkillError, match="row 3: not readable as JSON"):
-        _skill(file).tasks  # noqa: B018
+    assert len(_skill(file).tasks) == 2
+    assert [number for number, _ in _skill(file).load_rows().examples.skipped] == [3]
 
 
 @pytest.mark.parametrize(
     ("rows", "metric", "said"),
     [
-        ([], "exact", "at least one"),
-        ([{"prompt": "a", "answer": "1"}] * 2, "exact", "prompt 'a': must be there once, not 2 times"),
-        ([{"prompt": "a"}], "exact", "'answer' must be text"),
-        ([{"prompt": "a", "answer": 3}], "exact", "'answer' must be text"),
-        ([{"prompt": "a", "answer": " "}], "exact", "an answer is empty"),
-        ([{"prompt": "a", "answer": "x\ny"}], "exact", "must be one line (metric 'exact')"),
+        ([], "exact", "no usable rows"),
+        ([{"prompt": "a"}], "exact", "no column 'answer'"),
+        ([{"prompt": "a", "answer": " "}], "exact", "row 1: no answer"),
         ([{"prompt": "a", "answer": "x"}], "numeric", "holds no number"),
         ([{"prompt": "a", "answer": "x"}], "python", "as JSON"),
         ([{"prompt": "a", "answer": "[[1, 2]]"}], "python", "as JSON"),
@@ -108,7 +105,7 @@ def test_rows_that_are_none_are_named(tmp_path: Path, rows: list[object], metric
             "{name: other, source: /tmp/x.jsonl}",
             "tasks.rows.name = 'other': must be a word that tasks.skills",
         ),
-        ("{name: mine, source: x.jsonl}", "tasks.rows.source = 'x.jsonl': must be a hub dataset"),
+        ("{name: mine, source: x.jsonl}", "/x.jsonl: no such file"),
         ("{name: mine, source: /no/such.jsonl}", "rows of 'mine'"),
         (
             "{name: mine, source: /tmp/x.jsonl, metric: bleu}",

@@ -1,0 +1,153 @@
+"""Inferred settings, checks before training, and the two entry points."""
+
+import json
+
+import pytest
+
+import symphony_fl as sf
+from symphony_fl.build.preflight import preflight
+from symphony_fl.cli.main import main
+from symphony_fl.training.plan import TrainRequest, plan_training, save_recipe
+
+
+def write_rows(folder, make):
+    file = folder / "rows.jsonl"
+    file.write_text("\n".join(json.dumps(make(n)) for n in range(60)))
+    return file
+
+
+def test_a_labelled_csv_needs_no_options(plan, write_tickets):
+    lines = []
+    recipe = plan(write_tickets(), report=lines.append)
+    (rows,) = recipe.tasks.rows
+    assert (rows.answer, rows.labels, rows.partition) == ("label", ["account", "late", "money"], "iid")
+    assert recipe.learner.max_new_tokens == len("account") + 1
+    assert "  | u:Classify the text as one of: account, late, money.\n  | Text: 0 parcel\n  | a:" in lines
+    preflight(recipe, lines.append, local=True)
+    assert not [line for line in lines if line.startswith("warning")]
+
+
+@pytest.mark.parametrize(
+    "override",
+    [
+        "rounds=3",
+        "strategy=fedavg",
+        "strategy=isolated",
+        "strategy=async_gossip",
+        "selfplay=none",
+        "selfplay=cells",
+        "learner=trl",
+        "agents=1",
+        "tasks.prompt=few_shot",
+        "tasks.rows.stop=[END]",
+        "tasks.rows.template=Price: ${text}",
+    ],
+)
+def test_the_saved_recipe_is_the_one_that_runs(plan, write_tickets, tmp_path, override):
+    recipe = plan(write_tickets(), override)
+    assert sf.load_recipe(save_recipe(recipe, tmp_path / "run")) == recipe
+
+
+def test_worked_solutions_fit_and_are_not_cut_at_the_first_line(plan, tmp_path):
+    file = write_rows(tmp_path, lambda n: {"question": f"{n} + 2?", "answer": f"Add 2.\n#### {n + 2}"})
+    recipe = plan(file, "tasks.prompt=few_shot")
+    assert recipe.tasks.rows[0].metric == "numeric"
+    assert recipe.learner.max_new_tokens == len(" Add 2.\n#### 61") + 1
+    preflight(recipe, print, local=True)
+    with pytest.raises(sf.RecipeError, match="set multiline: true"):
+        preflight(plan(file, "tasks.prompt=few_shot", "tasks.rows.multiline=false"), print, local=True)
+    with pytest.raises(sf.RecipeError, match=r"row 1, 2.*set learner.max_new_tokens=15"):
+        preflight(plan(file, "learner.max_new_tokens=4"), print, local=True)
+
+
+def test_prompts_beyond_the_context_are_reported_by_row(plan, tmp_path):
+    lines = []
+    file = write_rows(tmp_path, lambda n: {"prompt": f"q{n}" * (400 if n == 6 else 1), "answer": n})
+    preflight(plan(file), lines.append, local=True)
+    assert any("(row 7) exceed the model's context of 512" in line for line in lines)
+
+
+def test_a_common_system_message_is_used_once_and_for_requests_too(plan, tmp_path):
+    system = {"role": "system", "content": "Be brief."}
+    file = write_rows(
+        tmp_path, lambda n: {"prompt": [system, {"role": "user", "content": f"q{n}"}], "answer": n}
+    )
+    lines = []
+    assert plan(file, report=lines.append).tasks.system == "Be brief."
+    assert "  | s:Be brief.\n  | u:q0\n  | a:" in lines
+
+
+def test_the_main_recipe_takes_rows_and_warns_of_its_learning_rate(chat_model, write_tickets):
+    rows = [{"name": "tickets", "source": write_tickets()}]
+    recipe = sf.load_recipe(
+        "default", {"model.name": chat_model, "tasks.skills": ["tickets"], "tasks.rows": rows}
+    )
+    lines = []
+    preflight(recipe, lines.append, local=True)
+    assert any("learner.learning_rate = 0.003 suits the bundled toy model" in line for line in lines)
+
+
+def test_a_recipe_for_devices_names_no_file(chat_model, write_tickets):
+    recipe = plan_training(TrainRequest([write_tickets()], chat_model, on_devices=True), print)
+    assert "tickets.csv" not in recipe.to_json()
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        (["--partition", "random"], "must be iid, none, dirichlet"),
+        (["--partition", "column:town"], "shop"),
+        (["--answer", "kind"], "label"),
+        (["--metric", "bleu"], "metric = 'bleu'"),
+        (["tasks.rows.labels=[late,money]"], "row 4: add its answer ['account'] to labels"),
+        (["tasks.rows.concentration=3"], "needs partition dirichlet"),
+        (["tasks.rows.name=pass@1"], "must consist of ASCII letters"),
+    ],
+)
+def test_bad_arguments_name_the_fix(chat_model, write_tickets, tmp_path, capsys, arguments, message):
+    folder = tmp_path / "run"
+    assert main(["train", write_tickets(), "--model", chat_model, "--run-dir", str(folder), *arguments]) == 2
+    assert message in capsys.readouterr().err
+    assert not folder.exists()
+
+
+def test_a_dry_run_saves_the_recipe_and_never_overwrites_one(chat_model, write_tickets, tmp_path):
+    command = [
+        "train",
+        write_tickets(),
+        "--model",
+        chat_model,
+        "--run-dir",
+        str(tmp_path / "run"),
+        "--dry-run",
+    ]
+    assert main([*command, "rounds=3"]) == 0
+    assert main([*command, "rounds=4"]) == 2
+    assert sf.load_recipe(tmp_path / "run" / "recipe.yaml").rounds == 3
+
+
+def test_a_dataset_without_answers_trains_on_a_callable_reward(chat_model, tmp_path):
+    from datasets import Dataset
+
+    def count_letter(completions, letter, **kwargs):
+        return [3.0 * text.count(one) - 5 for text, one in zip(completions, letter, strict=True)]
+
+    data = Dataset.from_list([{"prompt": f"q{n}", "letter": "e"} for n in range(80)])
+    changes = {
+        "learner.max_new_tokens": 6,
+        "learner.learning_rate": 0.02,
+        "learner.steps": 8,
+        "tracking.plots": False,
+    }
+    result = sf.train(
+        data,
+        chat_model,
+        changes,
+        reward=count_letter,
+        agents=2,
+        rounds=4,
+        in_process=True,
+        folder=tmp_path / "run",
+    )
+    assert result.figures["reward_before"] < -4
+    assert result.figures["reward_after"] > result.figures["reward_before"] + 3

@@ -1,0 +1,158 @@
+"""Partitions, supervised targets, self-play and the shared reward on a user's rows."""
+
+from collections import Counter
+from dataclasses import replace
+
+import pytest
+from in_this_process import play
+
+from symphony_fl.build.components import count_partitions, held_out_tasks, install_sources
+from symphony_fl.build.learners import recipe_learner, recipe_memory, recipe_policy
+from symphony_fl.build.samplers import build_row_sampler
+from symphony_fl.learning.memory.episodes import Counts
+from symphony_fl.learning.report import Meter
+from symphony_fl.learning.rl.rewards import score_groups
+from symphony_fl.learning.selfplay.row_selfplay import build_proposal_prompt, parse_proposal
+from symphony_fl.learning.skills import get_skill
+from symphony_fl.learning.tasks.curriculum import Curriculum
+from symphony_fl.metrics.history import History
+
+
+def draw_numbers(recipe, agent):
+    install_sources(recipe, agent)
+    held_out_tasks(recipe)  # an evaluation in between must not change the agent's rows
+    tasks = build_row_sampler(recipe, agent, 0, {}).sample(1200, 1, 0)
+    return {int(task.example.columns["text"].split()[0]) for task in tasks}
+
+
+@pytest.fixture
+def make_learner(tmp_path):
+    memories = []
+
+    def make(recipe):
+        policy = recipe_policy(recipe)
+        policy.set(policy.initial(0))
+        memories.append(recipe_memory(recipe, tmp_path / f"memory{len(memories)}"))
+        return recipe_learner(recipe, policy, 0, memories[-1], {})
+
+    yield make
+    for memory in memories:
+        memory.close()
+
+
+@pytest.mark.parametrize("partition", ["iid", "dirichlet:0.5", "column:shop"])
+def test_agents_divide_all_rows_except_the_test_rows(plan, write_tickets, partition):
+    recipe = plan(
+        write_tickets(), partition=partition, test=write_tickets("test.csv", [*range(100, 130), 129])
+    )
+    shares = [draw_numbers(recipe, agent) for agent in range(4)]
+    assert sorted(number for share in shares for number in share) == list(range(100))
+    assert [sum(counts.values()) for counts in count_partitions(recipe)["tickets"]] == list(map(len, shares))
+    assert len(held_out_tasks(recipe)) == 31
+
+
+def test_each_agent_trains_on_its_own_file(plan, write_tickets):
+    recipe = plan([write_tickets("a.csv", range(40)), write_tickets("b.csv", range(40, 120))])
+    held_out = {int(task.example.columns["text"].split()[0]) for task in held_out_tasks(recipe)}
+    assert draw_numbers(recipe, 0) == set(range(40)) - held_out
+    assert draw_numbers(recipe, 1) == set(range(40, 120)) - held_out
+
+
+def test_a_changed_file_is_read_again(plan, write_tickets):
+    plan(write_tickets())
+    assert min(draw_numbers(plan(write_tickets(numbers=range(200, 300))), 0)) >= 200
+
+
+@pytest.mark.parametrize(("supervised", "learns"), [(0, False), (12, True)])
+def test_supervised_targets_teach_labels_that_are_never_sampled(
+    plan, write_tickets, make_learner, supervised, learns
+):
+    recipe = plan(
+        write_tickets(), "selfplay=none", f"learner.supervised={supervised}", "learner.learning_rate=0.01"
+    )
+    learner = make_learner(recipe)
+    learner.improve(1, 60 if learns else 20)
+    solved = {attempt.task.answer for attempt in learner.improve(2, 12).attempts if attempt.reward == 1}
+    assert solved == ({"late", "money", "account"} if learns else set())
+
+
+def test_the_curriculum_and_the_shared_reward_choose_among_labels(plan, write_tickets):
+    recipe = plan(write_tickets(), "reward.weight=0.9", partition="none")
+    shared = {"0.1": 1.0, "0.2": 0.0, "0.3": 1.0}
+    assert (
+        Counter(task.answer for task in build_row_sampler(recipe, 0, 0, shared).sample(300, 1, 0))["late"]
+        > 230
+    )
+    counts = {("tickets", level): Counts(80, 40, 20, mixed) for level, mixed in ((1, 0), (2, 0), (3, 20))}
+    assert (
+        Counter(task.answer for task in Curriculum(["tickets"], counts, 0).sample(300, 1, 0))["money"] > 230
+    )
+
+
+def test_proposals_take_the_label_of_their_seed_and_must_be_new(plan, write_tickets):
+    plan(write_tickets(), test=write_tickets("test.csv", [300]))
+    skill = get_skill("tickets")
+    seed = skill.get_task(0)
+    assert (
+        build_proposal_prompt([skill.get_task(3), seed]).text
+        == "Answer: late\nInput: 3 parcel\nInput: 0 parcel\nInput:"
+    )
+    task = parse_proposal(seed, " 999 parcel")
+    assert (task.prompt, task.answer, task.origin) == (seed.prompt.replace("0", "999"), "late", "proposed")
+    assert [parse_proposal(seed, text) for text in (" ", "Late", "6 parcel", "300 parcel")] == [None] * 4
+
+
+def test_only_proposals_that_the_solver_agrees_with_are_trained_on(plan, write_tickets, make_learner):
+    recipe = plan(
+        write_tickets(),
+        "selfplay=cells",
+        "tasks.rows.template={text}",
+        "selfplay.most=8",
+        "selfplay.examples=1",
+        "learner.learning_rate=0.01",
+    )
+    learner, skill = make_learner(recipe), get_skill("tickets")
+    tasks = skill.tasks[:30]
+    right = parse_proposal(tasks[0], "7 parcel")
+    pairs = [
+        (learner.settings.form.prompt(learner.gradient.policy.base, t), t.answer) for t in (*tasks, right)
+    ]
+    pairs += [(build_proposal_prompt([task]), " 7 parcel") for task in tasks]  # whatever label was asked for
+    for _ in range(120):
+        learner.gradient.imitate(pairs)
+    assert list(
+        learner.proposer.check_labels(
+            learner.gradient, [right, parse_proposal(tasks[1], "7 parcel")], 0, Meter()
+        )
+    ) == [right]
+    learner.settings = replace(learner.settings, learning_rate=1e-6)
+    attempts = [attempt.task for round in range(1, 5) for attempt in learner.improve(round, 2).attempts]
+    proposed = [task for task in attempts if task.origin == "proposed"]
+    assert 0 < len(proposed) <= len(attempts) / 2
+    assert {task.answer for task in proposed if task.prompt == right.prompt} == {"late"}
+
+
+def test_reward_functions_give_the_advantage_and_the_metric_gives_the_score(plan, write_tickets, tmp_path):
+    (tmp_path / "reward.py").write_text(
+        "def pay(completions, label, **kwargs):\n"
+        "    return [None if not c else 8.0 if c == a else -2.0 for c, a in zip(completions, label)]\n"
+    )
+    plan(write_tickets(), rewards=[f"{tmp_path}/reward.py:pay"])
+    rewards, scores = score_groups(get_skill("tickets").tasks[:2], ["late", "no", "", "", "", ""])
+    assert rewards.tolist() == [[8, -2, 3], [0, 0, 0]]
+    assert scores.tolist() == [[1, 0, 0], [0, 0, 0]]
+
+
+def test_the_main_job_on_rows_shares_rewards_by_label_and_is_reproducible(plan, write_tickets, tmp_path):
+    recipe = plan(
+        write_tickets(), "selfplay=cells", "agents=2", "rounds=3", "memory.replay=0.3", "tracking.plots=false"
+    )
+    runs = []
+    for name in "ab":
+        assert play(recipe, tmp_path / name)["status"] == "completed"
+        events = list(History(tmp_path / name / "history.jsonl").events("train"))
+        runs.append({(event.round, event.agent): event.adapter for event in events})
+    assert runs[0] == runs[1] and len(set(runs[0].values())) == 6
+    assert {"reward_shared/0.1", "proposals/accepted", "supervised/loss", "memory/tasks"} <= events[
+        -1
+    ].metrics.keys()
