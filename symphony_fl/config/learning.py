@@ -40,8 +40,8 @@ class AdapterOptions(Options):
     targets: list[str] = option(["all-linear"], "names of the adapted modules, or all-linear")
     start: str = option(
         "",
-        "what all agents begin with: folder of an adapter as peft saves it, or of a finished run, whose agents' mean "
-        "is taken; from / or ~ on; empty: a fresh one",
+        "initial adapter: absolute path of a PEFT adapter, or of a finished run whose adapters are averaged; rank, "
+        "alpha and targets are read from it; empty: a new adapter",
     )
 
 

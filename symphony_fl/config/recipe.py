@@ -23,6 +23,7 @@ from omegaconf import OmegaConf
 from omegaconf.errors import GrammarParseError, InterpolationKeyError, OmegaConfBaseException
 from pydantic import ValidationError
 
+from symphony_fl.config.adapter_start import resolve_start
 from symphony_fl.config.explain import did_you_mean, explain, idle_option
 from symphony_fl.config.layers import ValueTypeError, merged, typed
 from symphony_fl.config.options import Recipe
@@ -31,6 +32,7 @@ from symphony_fl.config.plugins import PluginError, activate, needed, resolve
 from symphony_fl.config.received import NotPlainError, check_text, plugins_of, read_plain
 from symphony_fl.config.versions import VERSION, fill_added_options, read_version
 from symphony_fl.errors import PublicError
+from symphony_fl.storage.adapter_files import AdapterFileError
 
 RECIPES_FOLDER = Path(__file__).resolve().parents[2] / "recipes"
 # Every stored recipe has these keys. They tell one of version 1 from a recipe that a user wrote in JSON.
@@ -156,6 +158,7 @@ class Layer(NamedTuple):
     values: Mapping[str, Any]
     folder: Path
     version: int | None = None  # of a stored recipe
+    bundled: bool = False
 
 
 def _layers(name_or_path: str, seen: tuple[Path, ...]) -> list[Layer]:
@@ -169,7 +172,7 @@ def _layers(name_or_path: str, seen: tuple[Path, ...]) -> list[Layer]:
     values.setdefault("name", path.stem)
     resolve_row_paths(values, path.parent)
     below = [] if parent is None else _layers(str(parent), (*seen, path))
-    return [*below, Layer(values, path.parent)]
+    return [*below, Layer(values, path.parent, bundled=path.parent == RECIPES_FOLDER)]
 
 
 def _read_stored(path: Path) -> Layer | None:
@@ -291,7 +294,7 @@ def _parse_overrides(overrides: Iterable[str]) -> Mapping[str, Any]:
 def _activated(layers: Sequence[Layer]) -> list[str]:
     """The plug-ins of all layers, resolved and loaded."""
     found: list[str] = []
-    for values, folder, _ in layers:
+    for values, folder, *_ in layers:
         entries = values.get("plugins", [])
         entries = yaml.load(entries, yaml.BaseLoader) if isinstance(entries, str) else entries
         if not isinstance(entries, list) or not all(isinstance(entry, str) for entry in entries):
@@ -331,10 +334,15 @@ def _build(layers: Sequence[Layer], source: str, plugins: Sequence[str]) -> Reci
         # A stored recipe that is extended or overridden describes a new run.
         values["version"] = next(layer.version for layer in reversed(layers) if layer.values) or VERSION
         values = typed(Recipe, values)
-        recipe = Recipe.model_validate(values)
+        own = [
+            layer.values
+            for layer in layers
+            if layer.version is None and (not layer.bundled or "start" in (layer.values.get("adapter") or ()))
+        ]
+        recipe = resolve_start(Recipe.model_validate(values), own)
     except ValidationError as error:
         raise LocalRecipeError(f"recipe {source!r}: {explain(error, Recipe, values)}") from None
-    except (ValueTypeError, NotPlainError, yaml.YAMLError) as error:
+    except (ValueTypeError, NotPlainError, AdapterFileError, yaml.YAMLError) as error:
         raise LocalRecipeError(f"recipe {source!r}: {_one_line(error)}") from None
     return _plain(recipe.to_json(), source)  # what will travel is what receivers read
 

@@ -8,15 +8,14 @@ from symphony_fl.config.feedback import FileOptions, HomeSourceOptions
 from symphony_fl.config.options import LimitOptions, Recipe
 from symphony_fl.config.recipe import LocalRecipeError, RecipeError
 from symphony_fl.learning.model import smollm2
-from symphony_fl.learning.model.model_check import chosen_device, looks_like_folder
+from symphony_fl.learning.model.model_check import ModelError, chosen_device
+from symphony_fl.learning.model.modules.hub import check_hub_model
 from symphony_fl.storage.event_files import event_files
 from symphony_fl.storage.folders import SQLITE, sqlite_file
 
 MAX_NODES = 1000
 """SuperNodes of one simulation. Flower's own time per round grows with their square: 100 took 0.3 to 0.4 s, 1000 took 6
 to 10 s."""
-HUB_SECONDS = 4.0
-CONFIG = "config.json"  # every model of transformers has one
 
 
 def check_feasible(recipe: Recipe, in_process: bool) -> None:
@@ -28,7 +27,7 @@ def check_feasible(recipe: Recipe, in_process: bool) -> None:
         Names the field, its value and what is allowed.
     """
     check_simulated(recipe, in_process)
-    check_model_exists(recipe.model.name)
+    check_model_exists(recipe.model.name, recipe.model.revision)
 
 
 def check_simulated(recipe: Recipe, in_process: bool) -> None:
@@ -78,7 +77,7 @@ def _check_address(uri: str) -> None:
         )
 
 
-def check_model_exists(name: str) -> None:
+def check_model_exists(name: str, revision: str = "") -> None:
     """Refuse a name of the Hugging Face hub that is neither in the local cache nor on a hub that answers.
 
     Raises
@@ -86,25 +85,9 @@ def check_model_exists(name: str) -> None:
     RecipeError
         It names the model, and why it cannot be had.
     """
-    if name == "tiny" or looks_like_folder(name):
-        return
-    repository, revision = (smollm2.REPOSITORY, smollm2.REVISION) if name == "smollm2" else (name, None)
-    from huggingface_hub import get_hf_file_metadata, hf_hub_url, try_to_load_from_cache
-    from huggingface_hub.errors import HfHubHTTPError, HFValidationError
-    from huggingface_hub.utils import httpx  # type: ignore[attr-defined]  # its client: httpx, or httpx2 since 2.0
-
+    if name == "smollm2":
+        name, revision = smollm2.REPOSITORY, smollm2.REVISION
     try:
-        if isinstance(try_to_load_from_cache(repository, CONFIG, revision=revision), str):
-            return
-        get_hf_file_metadata(hf_hub_url(repository, CONFIG, revision=revision), timeout=HUB_SECONDS)
-    except (HfHubHTTPError, HFValidationError):
-        why = "the hub has none of that name for us (if it is private or asks for consent: hf auth login)"
-    except (httpx.HTTPError, OSError) as error:  # OSError: HF_HUB_OFFLINE is set
-        why = f"the hub does not answer ({type(error).__name__})"
-    else:
-        return
-    raise LocalRecipeError(
-        f"model.name = {name!r}: must be tiny, smollm2, a folder with a model, or a model of the Hugging Face hub; it "
-        f"is not in the local cache, and {why}",
-        "model: cannot be used here",
-    )
+        check_hub_model(name, revision)
+    except ModelError as error:
+        raise LocalRecipeError(str(error), "model: cannot be used here") from None
