@@ -1,6 +1,7 @@
 """Write `constraints.txt` and `constraints-cuda.txt`: the exact versions and hashes that `pip --require-hashes` takes.
 
     python scripts/constraints.py    needs `uv` on PATH and a package index; run it after changing dependencies
+    python scripts/constraints.py --keep    changes only the versions that must change
 
 `constraints.txt` holds everything but CUDA, for Linux, macOS and Windows and for Python 3.11 to 3.13. The CPU build of
 torch has its hash there, too. `constraints-cuda.txt` holds what torch from PyPI needs beside it on Linux.
@@ -37,7 +38,12 @@ def main() -> int:
         ]
         command += ["--universal", "--python-version", "3.11", "--generate-hashes", "--no-emit-index-url"]
         command += ["--no-header", "--no-annotate", "--constraint", str(pins), "--quiet"]
-        text = subprocess.run(command, check=True, capture_output=True, text=True).stdout
+        output = Path(folder) / "output.txt"
+        if "--keep" in sys.argv[1:]:  # uv prefers the versions in its output file
+            current = "".join(file.read_text() for file in ROOT.glob("constraints*.txt"))
+            output.write_text(current.replace(f"    --hash={CPU_BUILD} \\\n", ""))
+        subprocess.run([*command, "--output-file", str(output)], check=True)
+        text = output.read_text()
     blocks = re.split(r"(?m)^(?=\S)", text)
     cuda = [block for block in blocks if CUDA.match(block)]
     others = [_with_cpu_build(block) for block in blocks if not CUDA.match(block)]

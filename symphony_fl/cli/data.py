@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import sys
 import tempfile
 from pathlib import Path
 from typing import Annotated
@@ -34,6 +35,7 @@ def data(
     from symphony_fl.learning.skills.base import SkillError
     from symphony_fl.learning.skills.datasets import published
     from symphony_fl.learning.skills.datasets.prepared import write_splits
+    from symphony_fl.learning.skills.datasets.sources import is_evaluation_split
     from symphony_fl.learning.skills.sql import published as published_sql
 
     if name not in SKILLS:
@@ -58,4 +60,10 @@ def data(
         left_out = ", ".join(f"{count:,} {reason}" for reason, count in found.left_out.items())
         print(f"{split}: {found.rows:,} rows" + (f"; left out: {left_out}" if left_out else ""))
         print(f"  tasks.sources=[{SKILLS[name]}={folder}:{split}@{found.digest}]")
+    if evaluation := [split for split in splits if is_evaluation_split(split)]:
+        print(
+            f"warning: a run trains on the split in tasks.sources. Keep {' and '.join(evaluation)} out of it "
+            "if you report scores on those rows.",
+            file=sys.stderr,
+        )
     return 0

@@ -66,7 +66,9 @@ class Columns:
     def read_answers(self, row: Mapping[str, Any]) -> tuple[str, ...]:
         """Return a row's accepted answers, if any."""
         value = row.get(self.answer) if self.answer else None
-        return () if self.answer == self.prompt and not is_conversation(value) else to_answers(value)
+        if self.conversational and self.answer == self.prompt and not is_conversation(value):
+            return ()
+        return to_answers(value)
 
 
 def normalize_name(name: str) -> str:
@@ -117,8 +119,8 @@ def choose_columns(
         if listed := [name for name in parsed.fields if name in chats]:
             raise DataError(f"column {listed[0]!r} holds chat messages, which take no `template`; remove it")
     used = parsed.fields if parsed else (prompt,)
-    if answer in used and answer not in chats:
-        raise DataError(f"the prompt contains the answer column {answer!r}; change `prompt` or `template`")
+    if parsed and answer in used:
+        raise DataError(f"`template` contains the answer column {answer!r}; remove that field")
     if not answer:
         others = [name for name in names if name not in used]
         if prompt in chats and not _select(others, "answer") and _has_replies(sample, prompt):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import sys
+import unicodedata
 from array import array
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -20,6 +21,7 @@ from symphony_fl.data.values import Messages
 from symphony_fl.errors import printable
 
 _SAMPLE = 200  # rows that decide whether a column holds messages
+_LABELS = 1000  # distinct short answers up to which they are compared as labels
 _LISTED = 5  # reasons in a report, and rows per reason
 
 
@@ -62,7 +64,9 @@ class Examples(Sequence[Example]):
         hashes: NDArray[np.uint64],
         lengths: NDArray[np.int64],
         skipped: list[tuple[int, str]],
+        notes: list[str],
     ) -> None:
+        self._notes = notes
         self._table, self._columns, self._indices = table, columns, indices
         self.hashes, self.lengths, self.skipped = hashes, lengths, skipped
         self.prompt_column, self.answer_column = columns.prompt, columns.answer
@@ -101,7 +105,7 @@ class Examples(Sequence[Example]):
 
     def report(self) -> list[str]:
         """Describe the reader's guesses, the skipped rows and the unused columns in a few lines."""
-        lines = [*self._table.notes, *_describe_skipped(self._table, self.skipped)]
+        lines = [*self._notes, *_describe_skipped(self._table, self.skipped)]
         if self.unused_columns:
             lines.append(f"Columns not in the prompt or answer: {list_names(self.unused_columns)}")
         return [printable(line) for line in lines]
@@ -158,6 +162,7 @@ def load_examples(
         raise DataError(f"{table.source}: {error}") from None
 
     usable, lengths, digests = array("q"), array("q"), bytearray()
+    labels: dict[str, int] = {}
     for index, row in enumerate(table):
         try:
             text, _ = columns.read_prompt(row)
@@ -169,6 +174,8 @@ def load_examples(
         except RowError as error:
             skipped.append((table.numbers[index], sys.intern(str(error))))
         else:
+            if len(labels) <= _LABELS and len(answers) == 1 and len(answers[0]) <= 100:
+                labels.setdefault(answers[0], table.numbers[index])
             usable.append(index)
             lengths.append(len(text))
             digests += hashlib.sha256(text.encode()).digest()[:8]
@@ -187,10 +194,29 @@ def load_examples(
             same = columns.read_answers(table[index]) == columns.read_answers(table[original])
             reason = "duplicate prompt" if same else "duplicate prompt with a different answer"
             skipped.append((table.numbers[index], reason))
-    return Examples(table, columns, indices[keep], hashes[keep], np.asarray(lengths)[keep], sorted(skipped))
+    notes = table.notes + (_describe_spellings(table, labels) if len(labels) <= _LABELS else [])
+    return Examples(
+        table, columns, indices[keep], hashes[keep], np.asarray(lengths)[keep], sorted(skipped), notes
+    )
+
+
+def _describe_spellings(table: Table, labels: dict[str, int]) -> list[str]:
+    """Point out labels that are probably one class. Merging them would corrupt case-sensitive answers."""
+    first: dict[str, str] = {}
+    lines = []
+    for label, number in labels.items():
+        other = first.setdefault(unicodedata.normalize("NFKC", label).casefold().rstrip("."), label)
+        if other != label:
+            lines.append(
+                f"Answers {other!r} ({table.locate(labels[other])}) and {label!r} ({table.locate(number)}) "
+                "are kept as written; use one spelling if they mean the same"
+            )
+    return lines[:_LISTED]
 
 
 def _no_rows(table: Table, skipped: list[tuple[int, str]]) -> DataError:
+    if not skipped:
+        return DataError(f"{table.source}: no usable rows; it is empty or has only a header")
     return DataError(". ".join([f"{table.source}: no usable rows", *_describe_skipped(table, skipped)]))
 
 
@@ -204,5 +230,6 @@ def _describe_skipped(table: Table, skipped: list[tuple[int, str]]) -> list[str]
     lines = []
     for reason, numbers in groups:
         more = f" and {len(numbers) - _LISTED:,} more" if len(numbers) > _LISTED else ""
-        lines.append(f"Skipped {', '.join(map(table.locate, numbers[:_LISTED]))}{more}: {reason}")
+        separator = "; " if table.files else ", "
+        lines.append(f"Skipped {separator.join(map(table.locate, numbers[:_LISTED]))}{more}: {reason}")
     return lines

@@ -40,7 +40,7 @@ BATCH_ROWS = 4096
 _NON_SPACE = re.compile(r"\S")
 _PARSER_ERRORS = (
     *(OSError, EOFError, ValueError, KeyError, SyntaxError, RecursionError, NotImplementedError),
-    *(csv.Error, zlib.error, zipfile.BadZipFile),
+    *(TypeError, OverflowError, csv.Error, zlib.error, zipfile.BadZipFile),
 )
 
 
@@ -71,6 +71,12 @@ def read_records(file: Path, notes: list[str], *, split: str = "train", sheet: s
             yield from _read_json(file, kind == "JSONL", split, notes)
     except DataError:
         raise
+    except json.JSONDecodeError as error:
+        near = error.doc[max(0, error.pos - 20) : error.pos + 20]
+        raise DataError(
+            f"{file}: not readable as JSON: {error}, near {near!r}; "
+            "check for comments, code fences, trailing commas or a truncated file"
+        ) from None
     except _PARSER_ERRORS as error:
         raise DataError(f"{file}: not readable as {kind}: {error}") from None
 
@@ -108,7 +114,7 @@ def _find_rows(document: Any, file: Path, split: str) -> Iterable[Any]:
     """Return the rows of a JSON document: a list, a list under a key, columns, or a single row."""
     if isinstance(document, list):
         return document
-    if not isinstance(document, dict):
+    if not isinstance(document, dict) or not document:
         raise DataError(f"{file}: must be a list of rows, is {str(document)[:40]!r}")
     tables = [
         key
@@ -120,11 +126,11 @@ def _find_rows(document: Any, file: Path, split: str) -> Iterable[Any]:
     if tables:
         raise DataError(f"{file}: holds several lists of rows; set `split` to one of {list_names(tables)}")
     values = list(document.values())
-    if values and all(isinstance(value, dict) for value in values):
+    if all(isinstance(value, dict) for value in values):
         if not all(key.isdigit() for key in values[0]):
             return values  # rows by identifier
         return ({name: column.get(key) for name, column in document.items()} for key in values[0])  # pandas
-    if values and all(isinstance(value, list) and not is_conversation(value) for value in values):
+    if all(isinstance(value, list) and not is_conversation(value) for value in values):
         if len(set(map(len, values))) > 1:
             raise DataError(f"{file}: must be a list of rows, or columns of equal length")
         return (dict(zip(document, row, strict=True)) for row in zip(*values, strict=True))

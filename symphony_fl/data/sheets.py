@@ -33,7 +33,7 @@ def read_delimited(file: Path, delimiter: str, notes: list[str]) -> Records:
         sample = list(islice(lines, _SAMPLE))
     if sample and (declared := _DELIMITER_LINE.fullmatch(sample[0])):
         delimiter = declared[1]
-    else:
+    elif sample and normalize_name(sample[0].replace('"', "")) not in PROMPT_NAMES:  # else a single column
         delimiter = max(delimiter + "\t;,|", key=lambda candidate: _score_delimiter(sample, candidate))
     quoted = True
     if delimiter == "\t":  # spreadsheets quote TSV cells; most published corpora do not
@@ -127,9 +127,14 @@ def _format_cell(cell: Any) -> str:
     return to_text(value).replace("_x000D_", "").replace("\r\n", "\n")
 
 
+def _clean_cell(cell: str) -> str:
+    """Remove what a spreadsheet does not show: padding, NULs and no-break spaces."""
+    return cell.replace("\xa0", " ").replace("\0", "").strip()
+
+
 def _name_cells(rows: Iterable[_Cells], file: Path, notes: list[str]) -> Records:
     """Find the header and turn the rows below it into mappings."""
-    stripped = (row if isinstance(row, RowError) else [cell.strip() for cell in row] for row in rows)
+    stripped = (row if isinstance(row, RowError) else list(map(_clean_cell, row)) for row in rows)
     filled = (
         (number, row) for number, row in enumerate(stripped, 1) if isinstance(row, RowError) or any(row)
     )
@@ -166,11 +171,11 @@ def _name_cells(rows: Iterable[_Cells], file: Path, notes: list[str]) -> Records
 
 def _find_header(rows: list[tuple[int, list[str]]]) -> tuple[int, list[str]]:
     """Return the header, skipping titles: rows with fewer cells than the data, and no usual column names."""
-    for number, cells in rows[:20]:
-        if _count_known_names(cells) >= 2:
-            return number, cells
     counts = [sum(map(bool, cells)) for _, cells in rows]
     usual = max(Counter(counts).items(), key=lambda item: item[::-1])[0]
+    for (number, cells), count in zip(rows[:20], counts, strict=False):
+        if _count_known_names(cells) >= (1 if count >= max(usual, 2) and number == rows[0][0] else 2):
+            return number, cells
     return next(
         (number, cells)
         for (number, cells), count in zip(rows, counts, strict=True)

@@ -64,6 +64,11 @@ class Table:
         """Names of all columns, in order of first appearance."""
         return list(self._columns)
 
+    @property
+    def files(self) -> list[str]:
+        """Names of the files that were read, if the source is a folder."""
+        return [name for _, name in self._files if name]
+
     def __len__(self) -> int:
         return len(self.numbers)
 
@@ -147,6 +152,8 @@ def read_table(
         table.extend(read_records(path, table.notes, split=split, sheet=config), progress=progress)
     elif _is_saved_dataset(path):
         table.extend(_read_dataset(path, table.source, split, config), progress=progress)
+    elif _needs_builder(path):
+        table.extend(_read_dataset(str(path.absolute()), table.source, split, config), progress=progress)
     elif os.path.isdir(path):
         folder, sheet = (path / config, "") if os.path.isdir(path / config) else (path, config)
         for file in _find_files(folder, split, table.notes):
@@ -165,6 +172,18 @@ def _is_saved_dataset(folder: Path) -> bool:
     if os.path.isfile(folder / "state.json"):
         return any(folder.glob("*.arrow"))
     return os.path.isfile(folder / "dataset_dict.json")
+
+
+def _needs_builder(folder: Path) -> bool:
+    """Recognize a folder for `datasets.load_dataset`: its card lists the splits, or it holds only archives."""
+    if not os.path.isdir(folder):
+        return False
+    card = folder / "README.md"
+    if os.path.isfile(card) and re.search(rb"(?m)^configs:", card.read_bytes()):
+        return True
+    files = [file for depth in ("*", "*/*") for file in folder.glob(depth)]
+    archives = (".arrow", ".zst", ".bz2", ".xz", ".zip")
+    return any(file.suffix in archives for file in files) and not any(map(get_format, files))
 
 
 def _find_files(folder: Path, split: str, notes: list[str]) -> list[Path]:
@@ -200,7 +219,7 @@ def _find_files(folder: Path, split: str, notes: list[str]) -> list[Path]:
     stems = {Path(str(file).removesuffix(".gz")).with_suffix("") for file in chosen}
     if len(stems) < len(chosen) or (matching and len(set(map(get_format, chosen))) > 1):
         raise DataError(
-            f"folder {folder}: split {split!r} is there twice: {list_names(chosen)}; name one file"
+            f"folder {folder}: split {split!r} is there twice: {', '.join(map(str, chosen[:20]))}; name one file"
         )
     if len(chosen) > 1 or len(matching) > 1:
         notes.append(f"{folder.name}: read {list_names(chosen)}")
@@ -218,7 +237,9 @@ def _read_dataset(source: Any, name: str, split: str, config: str) -> Records:
         elif isinstance(source, Path):
             source = datasets.load_from_disk(str(source))
     except Exception as error:  # the library passes on the errors of its HTTP client and of every parser
-        raise DataError(f"{name}, split {split!r}: {error} (check the name, `config` and `split`)") from error
+        raise DataError(
+            f"{name}, split {split!r}: {error} (check the name or path, `config` and `split`)"
+        ) from error
     if isinstance(source, datasets.DatasetDict):
         if split not in source:
             raise DataError(f"{name}: no split {split!r}; set `split` to one of {list_names(source)}")

@@ -6,21 +6,20 @@
                                                      supporting_facts {title, sent_id}, context {title, sentences}
     nq_open    google-research-datasets/nq_open      question, answer: list of accepted answers
 
-A folder holds ``<split>.jsonl``, ``.json`` (a list) or ``.parquet``, or the hub's ``<split>-00000-of-0000n.parquet``.
-``data/`` beside this file holds some dozens of rows in each format, written for this project: they make every skill
+Files and folders are read by `symphony_fl.data.tables`.
+``data/`` beside this file holds some dozens of model-written rows in each format: they make every skill
 work offline, through the same reading code, and are far too few to compare with published figures.
 """
 
 from __future__ import annotations
 
-import json
 import logging
-import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from symphony_fl.data.tables import HUB_NAME, DataError, Table, read_table
 from symphony_fl.learning.skills.base import SkillError
 from symphony_fl.learning.skills.metrics import gsm8k_answer
 from symphony_fl.learning.skills.numbers import read_number
@@ -34,7 +33,6 @@ SHIPPED = Path(__file__).parent / "data"
 SHIPPED_SPLIT = "train"
 _SPOILT = 0.01  # share of a file's rows that may be left out
 ENDINGS = frozenset({".jsonl", ".json", ".parquet"})
-_HUB_NAME = re.compile(r"[\w.-]+/[\w.-]+")
 
 
 @dataclass(frozen=True)
@@ -58,7 +56,7 @@ class Format:
 def load_rows(format: str, source: str, split: str) -> list[Row]:
     """All rows of one split, checked.
 
-    ``source`` is a folder if there is one of that path, else a hub name ``owner/name``.
+    ``source`` is a folder or file if there is one of that path, else a hub name ``owner/name``.
 
     Raises
     ------
@@ -68,95 +66,48 @@ def load_rows(format: str, source: str, split: str) -> list[Row]:
     """
     if format not in FORMATS:
         raise SkillError(f"unknown dataset format {format!r} (known: {', '.join(FORMATS)})")
-    folder = Path(source).expanduser()
-    if folder.is_dir():
-        files = _files(folder, split)
-        return [row for file in files for row in _checked(read_file(file), str(file), FORMATS[format])]
-    if not _HUB_NAME.fullmatch(source):
+    local = Path(source).expanduser().exists()
+    if not local and not HUB_NAME.fullmatch(source):
         raise SkillError(f"rows of {format}: source {source!r} is neither a folder nor a hub name owner/name")
-    return _read_hub(source, split, FORMATS[format])
-
-
-def _files(folder: Path, split: str) -> list[Path]:
-    names = re.compile(rf"{re.escape(split)}(-\d+-of-\d+)?")
-    files = sorted(
-        file
-        for file in folder.iterdir()
-        if file.suffix in ENDINGS and names.fullmatch(file.stem) and file.is_file()
-    )
-    if not files:
-        raise SkillError(f"folder {folder}: no {split}.jsonl, {split}.json or {split}.parquet in it")
-    if len({file.suffix for file in files}) > 1:
-        raise SkillError(
-            f"folder {folder}: split {split!r} is there twice: {', '.join(f.name for f in files)}"
-        )
-    return files
-
-
-def read_file(file: Path) -> list[Any]:
-    """The rows of a .jsonl, .json or .parquet file, unchecked.
-
-    JSON is read here, not by ``datasets``: its reader loses line numbers and crashes on a line that says null.
-
-    Raises
-    ------
-    SkillError
-        The file cannot be read; names it, and the row.
-    """
-    if file.suffix == ".parquet":
-        return _read_parquet(file)
-    try:
-        return _parse(file.read_text("utf-8-sig"), file.suffix == ".jsonl", str(file))
-    except UnicodeDecodeError as error:
-        raise SkillError(f"{file}: not UTF-8: {error}") from None
-
-
-def _parse(text: str, lines: bool, where: str) -> list[Any]:
-    if not lines:
-        rows = _parse_value(text, where)
-        if not isinstance(rows, list):
-            raise SkillError(f"{where}: must be a list of rows, is {text.strip()[:40]!r}")
-        return rows
-    filled = [line for line in text.split("\n") if line.strip()]
-    return [_parse_value(line, f"{where}, row {number}") for number, line in enumerate(filled, start=1)]
-
-
-def _parse_value(text: str, where: str) -> Any:
-    try:
-        return json.loads(text)
-    except (ValueError, RecursionError) as error:
-        raise SkillError(f"{where}: not readable as JSON: {error}") from None
-
-
-def _read_parquet(file: Path) -> list[Any]:
-    from pyarrow import parquet
-
-    try:
-        rows: list[Any] = parquet.read_table(file).to_pylist()
-    except (ValueError, OSError) as error:
-        raise SkillError(f"{file}: not readable as parquet: {error}") from error
-    return rows
-
-
-def _read_hub(name: str, split: str, format: Format) -> list[Row]:
-    import datasets
-
-    try:
-        rows = datasets.load_dataset(name, format.config, split=split, trust_remote_code=False).to_list()
-    except (datasets.exceptions.DatasetsError, ValueError, OSError) as error:
-        raise SkillError(f"hub dataset {name!r}, split {split!r}: {error}") from error
-    return _checked(rows, f"hub dataset {name!r}, split {split!r}", format)
-
-
-def _checked(rows: list[Any], where: str, format: Format) -> list[Row]:
-    right, wrong = right_rows(rows, where, format)
+    table = read_intact(source, split, "" if local else FORMATS[format].config or "")
+    places = (table.locate(number) for number in table.numbers)
+    if not len(table):
+        raise SkillError(f"{source}: no rows in {', '.join(table.files) or split}")
+    right, wrong = right_rows(list(table), source, FORMATS[format], places)
     if wrong:
-        _LOG.warning("%s: %d of %d rows left out, such as: %s", where, len(wrong), len(rows), wrong[0])
+        _LOG.warning("%s: %d of %d rows left out, such as: %s", source, len(wrong), len(table), wrong[0])
     return right
 
 
-def right_rows(rows: list[Any], where: str, format: Format) -> tuple[list[Row], list[SkillError]]:
+def read_intact(source: str | Path, split: str = "train", config: str = "") -> Table:
+    """Read a published dataset. Raises `SkillError` if more than `_SPOILT` of its rows are unreadable."""
+    try:
+        table = read_table(source, split=split, config=config)
+    except DataError as error:
+        raise SkillError(str(error)) from None
+    for note in table.notes:
+        _LOG.warning("%s", note)
+    if table.skipped:
+        number, reason = table.skipped[0]
+        problem = f"{source}, {table.locate(number)}: {reason}"
+        if len(table.skipped) > _SPOILT * (len(table) + len(table.skipped)):
+            raise SkillError(problem)
+        _LOG.warning("%d unreadable rows left out, such as: %s", len(table.skipped), problem)
+    return table
+
+
+def read_file(file: Path) -> list[Any]:
+    """Return a file's rows without checking their fields. Raises `SkillError` as `read_intact` does."""
+    file.stat()  # a missing file is a FileNotFoundError
+    return list(read_intact(file))
+
+
+def right_rows(
+    rows: list[Any], where: str, format: Format, places: Iterable[str] | None = None
+) -> tuple[list[Row], list[SkillError]]:
     """(the rows of the format, what is wrong with the others): large published sets hold a few.
+
+    `places` names each row in messages; by default rows are counted from 1.
 
     Raises
     ------
@@ -166,9 +117,10 @@ def right_rows(rows: list[Any], where: str, format: Format) -> tuple[list[Row], 
     if not rows:
         raise SkillError(f"{where}: no rows")
     right, wrong = [], []
-    for number, row in enumerate(rows, start=1):
+    places = places or (f"row {number}" for number in range(1, len(rows) + 1))
+    for place, row in zip(places, rows, strict=True):
         try:
-            format.check(row, f"{where}, row {number}")
+            format.check(row, f"{where}, {place}")
         except SkillError as error:
             wrong.append(error)
         else:

@@ -11,6 +11,7 @@ A folder is absolute or begins with ``~``: agents and server run in different fo
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -26,6 +27,9 @@ _ENTRY = re.compile(
     re.ASCII,
 )
 _HUB_NAME = re.compile(r"[\w.-]+/[\w.-]+", re.ASCII)
+_EVALUATION_SPLIT = re.compile(
+    r"(?<![a-z])(test(ing)?|dev|val(id(ation)?)?|eval(uation)?)(?![a-z])", re.IGNORECASE
+)
 
 
 @dataclass(frozen=True)
@@ -73,3 +77,22 @@ def with_source(skill: Skill, source: Source) -> Skill:
     if isinstance(skill, Text2SQL) and isinstance(skill.world, SpiderWorld):
         return with_folder(skill, folder, source.split, prepared)
     raise SkillError(f"skill {skill.name!r} is generated: it takes no rows")
+
+
+def is_evaluation_split(split: str) -> bool:
+    """Recognize the usual names of test and validation splits."""
+    return _EVALUATION_SPLIT.search(split) is not None
+
+
+def describe_test_splits(entries: Iterable[str]) -> list[str]:
+    """Return a warning for each entry of `tasks.sources` that trains on a test or validation split."""
+    warnings = []
+    for source in map(parse_source, entries):
+        if is_evaluation_split(source.split):
+            warnings.append(
+                f"tasks.sources: {source.skill} trains on about 90% of the {source.split!r} split of "
+                f"{source.place}, so scores on that split are not test results. Name the training split "
+                f"({source.skill}={source.place}:train). To evaluate on a whole file that is never trained on, "
+                "use `symphony train DATA --test FILE` or `test` in tasks.rows."
+            )
+    return warnings

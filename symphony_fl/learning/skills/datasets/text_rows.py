@@ -1,4 +1,4 @@
-"""Text fields of a dataset's rows, from a local JSON file, or a folder or hub name that the `datasets` library reads.
+"""Text fields of a dataset's rows.
 
 Formats with nested fields: `loaders.py`.
 """
@@ -7,10 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
 
 from symphony_fl.learning.skills.base import SkillError
-from symphony_fl.learning.skills.datasets.loaders import ENDINGS, read_file
+from symphony_fl.learning.skills.datasets.loaders import ENDINGS, read_intact
 
 
 def read_rows(source: str | Path, split: str, fields: Sequence[str]) -> list[dict[str, str]]:
@@ -18,27 +17,23 @@ def read_rows(source: str | Path, split: str, fields: Sequence[str]) -> list[dic
 
     Parameters
     ----------
-    source : a `.json` (one list), `.jsonl` (one object a line) or `.parquet` file; else what
-        `datasets.load_dataset` takes.
-    split : the split of a `datasets` source; a file is one split.
+    source, split : as `symphony_fl.data.tables.read_table` takes them.
 
     Raises
     ------
     SkillError
         The file is not of its format, or a row lacks a field or holds no text in it.
     FileNotFoundError
-        There is no such file; or what `datasets` raises for its sources.
+        There is no such file.
     """
     path = Path(source).expanduser()
-    rows = read_file(path) if path.suffix in ENDINGS else _read_dataset(str(path), split)
-    for place, row in enumerate(rows, start=1):
+    if path.suffix in ENDINGS:
+        path.stat()
+    table = read_intact(source, split)
+    rows = []
+    for number, row in zip(table.numbers, table, strict=True):
         for field in fields:
-            if not isinstance(row, dict) or not isinstance(row.get(field), str):
-                raise SkillError(f"{source}: row {place}: {field!r} must be text")
-    return [{field: row[field] for field in fields} for row in rows]
-
-
-def _read_dataset(source: str, split: str) -> list[Any]:
-    import datasets  # seconds: only where it is used
-
-    return list(datasets.load_dataset(source, split=split, trust_remote_code=False))
+            if not isinstance(row.get(field), str):
+                raise SkillError(f"{source}: {table.locate(number)}: {field!r} must be text")
+        rows.append({field: row[field] for field in fields})
+    return rows

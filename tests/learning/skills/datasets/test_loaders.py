@@ -141,7 +141,7 @@ def test_a_damaged_line_is_named(tmp_path: Path) -> None:
     _write(tmp_path, [GSM8K])
     with (tmp_path / "train.jsonl").open("a") as file:
         file.write("\n{broken\n")
-    with pytest.raises(SkillError, match="train.jsonl, row 2: not readable as JSON"):
+    with pytest.raises(SkillError, match="train.jsonl, row 3: not readable as JSON"):  # the line number
         load_rows("gsm8k", str(tmp_path), "train")
 
 

@@ -19,7 +19,7 @@ from symphony_fl.build.components import held_out_tasks
 from symphony_fl.config.recipe import RecipeError, load_recipe
 from symphony_fl.learning.skills import SkillError, get_skill, install_rows
 from symphony_fl.learning.skills.datasets.loaders import SHIPPED
-from symphony_fl.learning.skills.datasets.sources import Source, parse_source
+from symphony_fl.learning.skills.datasets.sources import Source, describe_test_splits, parse_source
 from symphony_fl.learning.tasks.task_sampler import is_reserved
 
 
@@ -142,3 +142,9 @@ def test_a_recipe_is_evaluated_on_its_rows(folder: Path) -> None:
     with pytest.raises(RecipeError, match="row 1: no field 'question'"):
         registry._INSTALLED.clear()
         check_recipe(recipe)
+
+
+def test_training_on_an_evaluation_split_is_warned_of() -> None:
+    assert describe_test_splits(["gsm8k=/data/test:train", "nq=/data:latest"]) == []
+    test, dev = describe_test_splits(["gsm8k=openai/gsm8k:test", "spider_sample=/data:dev"])
+    assert "gsm8k=openai/gsm8k:train" in test and "--test FILE" in test and "'dev'" in dev
