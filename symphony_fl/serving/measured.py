@@ -10,7 +10,6 @@ from pathlib import Path
 from statistics import fmean
 from typing import Any
 
-from symphony_fl.metrics.history import History
 from symphony_fl.serving.run_folder import ENDED, check_begun
 from symphony_fl.storage.folders import FolderError
 
@@ -82,8 +81,12 @@ def _evaluations(folder: Path) -> list[Measured]:
 
 def read_held_out(folder: Path) -> dict[str, int]:
     """Return the number of evaluated rows that was last reported for each skill of a user's rows."""
-    events = History(folder / HISTORY).events("evaluate")
-    return {skill: count for event in events for skill, count in event.held_out.items()}
+    return {
+        name.removeprefix("held_out/"): int(count)
+        for event in _events(folder / HISTORY, "evaluate")
+        for name, count in event["metrics"].items()
+        if name.startswith("held_out/")
+    }
 
 
 def bytes_sent(folder: Path) -> dict[int, float]:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import numpy as np
 
 from symphony_fl.build.learners import task_form
@@ -16,7 +14,7 @@ from symphony_fl.learning.skills import SkillError, Task, get_skill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.skills.questions import QuestionSkill
 from symphony_fl.learning.skills.requested import requested_task
-from symphony_fl.society.calibration import calibrated
+from symphony_fl.serving.confidence import calibrate_reply
 
 TextSkill = PromptAnswer | QuestionSkill
 """A skill that makes a prompt of any text."""
@@ -58,4 +56,4 @@ def answer_task(policy: Policy, recipe: Recipe, curve: np.ndarray, task: Task) -
     prompt = task_form(recipe).prompt(policy.base, task)
     limit = max(recipe.learner.max_new_tokens, get_skill(task.skill).max_new_tokens)
     (reply,) = PolicyGeneration(policy).complete([prompt], limit)
-    return replace(reply, confidence=float(calibrated(np.array([reply.confidence]), curve)[0]))
+    return calibrate_reply(reply, curve)

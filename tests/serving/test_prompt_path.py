@@ -6,6 +6,7 @@ import csv
 import io
 import json
 import shutil
+import time
 from collections.abc import Callable, Iterator
 from contextlib import chdir
 from dataclasses import dataclass
@@ -15,7 +16,11 @@ from typing import Any
 
 import pytest
 from answering_run import answering_run
+from device import health
+from devices_on_grid import Devices
+from empty_store import empty_store
 from fastapi.testclient import TestClient
+from in_this_process import run_here
 from pretrained import smollm2_or_skip
 from random_models import character_tokenizer, save_random_model
 
@@ -23,6 +28,7 @@ from clients.home.founding import found
 from symphony_fl.build.local_data import set_bindings
 from symphony_fl.cli.main import main
 from symphony_fl.config.bindings import Bindings
+from symphony_fl.config.recipe import load_recipe
 from symphony_fl.edge.bindings import write_bindings
 from symphony_fl.gateways.app import create_app, parts_of
 from symphony_fl.learning.skills import SKILLS
@@ -99,7 +105,7 @@ def train(folder: Path, model: str, steps: int, learning_rate: float) -> Trained
         "tasks": {"skills": ["intents"], "rows": [rows], "prompt": "chat", "system": "Be\nbrief."},
     }
     (folder / "mine.yaml").write_text(json.dumps(recipe))
-    assert main(["run", str(folder / "mine.yaml"), "--in-process", "--run-dir", str(folder / "run")]) == 0
+    run_here(str(folder / "mine.yaml"), [f"tracking.uri={empty_store(folder)}"], folder / "run")
     source.unlink()
     *_, last = (
         event for event in History(folder / "run/history.jsonl").events("evaluate") if event.agent == 0
@@ -240,6 +246,35 @@ def test_a_device_evaluates_and_exports_its_adapter(run: Trained, tmp_path: Path
     answer = export_answerer(tmp_path / "export", "--device", tmp_path)
     assert [answer(text) for text, _ in TEST] == expected
     assert ".csv" not in (tmp_path / "export/README.md").read_text()
+
+
+@pytest.mark.slow
+def test_devices_answer_each_other_with_the_run_prompts(tmp_path: Path) -> None:
+    pytest.importorskip("iroh")
+    words = ["abc", "hgfe", "cab", "bead"]
+    files = [
+        {"intents": str(write_rows(tmp_path / f"{name}.csv", [(word, word[::-1]) for word in part]))}
+        for name, part in (("train", words[1:]), ("test", words[:1]))
+    ]
+    for number in range(2):
+        (tmp_path / f"dev{number}").mkdir(mode=0o700)
+        write_bindings(tmp_path / f"dev{number}", Bindings(files[0], files[1], {}))
+    options = "agents=2 rounds=1 topology=full exchange.transport=iroh ledger=true requests=true tasks.skills=[intents]"
+    rows = "tasks.rows=[{name: intents, template: '<reverse>{text}=', answer: intent, max_new_tokens: 8}]"
+    devices, result = Devices(tmp_path, 2), tmp_path / "result.json"
+    try:
+        devices.play(load_recipe("smoke", [*options.split(), rows]), empty_store(tmp_path), "run")
+        deadline = time.monotonic() + 120
+        while health(devices.device(0))["society"]["neighbours"] < 1:
+            assert time.monotonic() < deadline
+            time.sleep(0.2)
+        SKILLS.pop("intents", None)
+        assert main(["ask", words[0], "--device", str(devices.device(0)), "--json", str(result)]) == 0
+    finally:
+        devices.close()
+    reply = json.loads(result.read_text())["text"]
+    assert main(["eval", "--device", str(devices.device(1)), "--json", str(result)]) == 0
+    assert [task["completion"] for task in json.loads(result.read_text())["tasks"]] == [reply]
 
 
 @pytest.mark.parametrize("template", ["", CHAT, NO_SYSTEM_ROLE], ids=["plain", "chat", "no-system-role"])
