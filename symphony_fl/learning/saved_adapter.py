@@ -51,7 +51,7 @@ def _read_tensors(file: Path) -> dict[str, np.ndarray]:
     from safetensors import SafetensorError, deserialize
 
     try:
-        entries = deserialize(file.read_bytes())
+        entries = deserialize(file.read_bytes())  # type: ignore[no-untyped-call]
     except SafetensorError as error:
         raise ModelError(f"{file}: unreadable: {error}") from None
     tensors = {}

@@ -49,5 +49,5 @@ def draw_partition(counts: Sequence[Mapping[str, int]], title: str) -> Figure:
     axes.set(title=title, xlabel="rows", ylabel="agent", ylim=(len(counts) - 0.5, -0.5))
     axes.yaxis.set_major_locator(MaxNLocator(integer=True, min_n_ticks=1))
     axes.grid(False)
-    figure.legend(axes.containers, names, loc="outside right upper", fontsize=9)
+    figure.legend([bars[0] for bars in axes.containers], names, loc="outside right upper", fontsize=9)
     return figure

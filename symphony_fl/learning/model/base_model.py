@@ -25,7 +25,7 @@ from symphony_fl.learning.model.model_check import (
     chosen_device,
     get_plugin_folder,
 )
-from symphony_fl.learning.model.modules.hub import check_hub_model, explain_hub_error
+from symphony_fl.learning.model.modules.hub import check_hub_model, explain_hub_error, explain_missing_weights
 from symphony_fl.learning.model.tokenizer import FastTokenizer, Tokenizer, check_tokens, read_tokenizer
 
 if TYPE_CHECKING:
@@ -162,8 +162,12 @@ def _load(name: str, quantization: str, dtype: torch.dtype, device: torch.device
     except ModelError:
         raise
     except (OSError, ValueError, KeyError, ImportError, RuntimeError, SafetensorError) as error:
-        reason = explain_hub_error(error, source, revision) or _first_line(error)
-        raise ModelError(f"model.name = {name!r}: cannot be loaded: {reason}") from error
+        reason = explain_hub_error(error, source, revision)
+        if not reason and isinstance(error, OSError):
+            reason = explain_missing_weights(source, revision)
+        raise ModelError(
+            f"model.name = {name!r}: cannot be loaded: {reason or _first_line(error)}"
+        ) from error
     return Base(
         name, model, tokenizer, weights_digest(state), source, _end_ids(model, tokenizer, source), revision
     )

@@ -55,6 +55,21 @@ def check_hub_model(name: str, revision: str = "") -> None:
         raise NotDownloaded(f"model.name = {name!r}: {reason}") from error
 
 
+def explain_missing_weights(name: str, revision: str = "") -> str | None:
+    """Ask the hub why a download failed: Transformers reports gated and unreachable weights as absent."""
+    from huggingface_hub import errors, get_hf_file_metadata, hf_hub_url
+
+    try:
+        if is_hub_model(name):
+            url = hf_hub_url(name, "model.safetensors", revision=revision or None)
+            get_hf_file_metadata(url, timeout=HUB_SECONDS)
+    except errors.RemoteEntryNotFoundError:  # sharded, or indeed absent
+        return None
+    except Exception as error:
+        return explain_hub_error(error, name, revision)
+    return None
+
+
 def explain_hub_error(error: BaseException | None, repository: str, revision: str = "") -> str | None:
     """Return the cause and the fix of a failed hub request behind an error, or None if there was none."""
     from huggingface_hub import constants, errors
@@ -81,7 +96,7 @@ def explain_hub_error(error: BaseException | None, repository: str, revision: st
                     "must be tiny, smollm2, a folder or a Hugging Face model, and the hub has none of that name; "
                     "check the spelling, or run `hf auth login` if it is private"
                 )
-            return f"the hub denied access (HTTP {status}); check your token (`hf auth whoami`) and any proxy"
+            return f"the hub denied access (HTTP {status}); check the name, and run `hf auth login` if it is private"
         if isinstance(error, errors.OfflineModeIsEnabled):
             return "not in the local cache, and the hub does not answer (OfflineModeIsEnabled); unset HF_HUB_OFFLINE"
         if type(error).__module__.startswith("httpx"):
