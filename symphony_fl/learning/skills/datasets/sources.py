@@ -90,7 +90,7 @@ def describe_test_splits(entries: Iterable[str]) -> list[str]:
     for source in map(parse_source, entries):
         if is_evaluation_split(source.split):
             warnings.append(
-                f"tasks.sources: {source.skill} trains on about 90% of the {source.split!r} split of "
+                f"warning: tasks.sources: {source.skill} trains on about 90% of the {source.split!r} split of "
                 f"{source.place}, so scores on that split are not test results. Name the training split "
                 f"({source.skill}={source.place}:train). To evaluate on a whole file that is never trained on, "
                 "use `symphony train DATA --test FILE` or `test` in tasks.rows."
