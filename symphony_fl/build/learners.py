@@ -193,7 +193,11 @@ def _build_supervision(
     options = recipe.learner
     assert isinstance(options, GRPOOptions)
     sampler = build_row_sampler(recipe, agent, seed, shared) if options.supervised else None
-    return None if sampler is None else Supervision(sampler, options.supervised, options.supervised_weight)
+    return (
+        None
+        if sampler is None
+        else Supervision(sampler, options.supervised, options.supervised_weight, options.adjust_logits)
+    )
 
 
 def _build_row_proposer(

@@ -90,6 +90,10 @@ def _check_supervision(recipe: Recipe) -> None:
             f"learner.supervised = {options.supervised}: needs tasks.rows whose answers are completions (any metric "
             "but python and reward), and tasks.turns=0"
         )
+    if options.adjust_logits and not (options.supervised and all(rows.labels for rows in recipe.tasks.rows)):
+        raise RecipeError(
+            "learner.adjust_logits = true: needs learner.supervised above 0, and tasks.rows.labels"
+        )
     if not options.supervised and options.supervised_weight != GRPOOptions().supervised_weight:
         raise RecipeError(
             f"learner.supervised_weight = {options.supervised_weight}: needs learner.supervised above 0"

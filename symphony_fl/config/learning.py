@@ -83,6 +83,9 @@ class GRPOOptions(LearnerOptions):
         0, "rows per step whose answers are supervised targets (eq. 7); needs tasks.rows with answers", low=0
     )
     supervised_weight: float = option(1.0, "weight of the supervised loss", above=0, high=100)
+    adjust_logits: bool = option(
+        False, "correct the supervised loss for each agent's label frequencies; needs tasks.rows.labels"
+    )
     schedule: Literal["constant", "linear"] = option(
         "constant", "learning rate schedule; linear decays towards 0 over the rounds"
     )

@@ -24,7 +24,7 @@ VERSION = 2
 # Append only: stored digests depend on these values.
 ADDED: dict[type[Options], dict[str, Any]] = {
     ModelOptions: {"revision": ""},
-    GRPOOptions: {"supervised": 0, "supervised_weight": 1.0, "schedule": "constant"},
+    GRPOOptions: {"supervised": 0, "supervised_weight": 1.0, "adjust_logits": False, "schedule": "constant"},
     CellsOptions: {"agreement": 0.5},
     RowsOptions: {
         "files": [],
@@ -34,6 +34,7 @@ ADDED: dict[type[Options], dict[str, Any]] = {
         "template": "",
         "labels": [],
         "levels": "none",
+        "multiline": False,
         "partition": "none",
         "partition_by": "",
         "concentration": 0.5,
@@ -71,7 +72,7 @@ def fill_added_options(schema: type[Options], values: Any) -> None:
         kind = (get_args(field.annotation) or (field.annotation,))[0]
         if component is not None:
             try:
-                kind = component.options_of(value["name"])
+                kind = component.options_of(values[name]["name"])
             except (KeyError, TypeError):
                 continue
         if is_section(kind):

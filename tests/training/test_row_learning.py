@@ -1,5 +1,6 @@
 """Partitions, supervised targets, self-play and the shared reward on a user's rows."""
 
+import math
 from collections import Counter
 from dataclasses import replace
 
@@ -11,6 +12,7 @@ from symphony_fl.build.learners import recipe_learner, recipe_memory, recipe_pol
 from symphony_fl.build.samplers import build_row_sampler
 from symphony_fl.learning.memory.episodes import Counts
 from symphony_fl.learning.report import Meter
+from symphony_fl.learning.rl.label_skew import compute_offsets
 from symphony_fl.learning.rl.rewards import score_groups
 from symphony_fl.learning.selfplay.row_selfplay import build_proposal_prompt, parse_proposal
 from symphony_fl.learning.skills import get_skill
@@ -156,3 +158,10 @@ def test_the_main_job_on_rows_shares_rewards_by_label_and_is_reproducible(plan, 
     assert {"reward_shared/0.1", "proposals/accepted", "supervised/loss", "memory/tasks"} <= events[
         -1
     ].metrics.keys()
+
+
+def test_offsets_along_a_label_sum_to_its_log_prior_ratio():
+    labels = [[1, 2, 9], [1, 3, 9], [4, 9]]
+    offsets = compute_offsets(labels, [6, 0, 3])
+    sums = [sum(offsets[tuple(label[:n])][token] for n, token in enumerate(label)) for label in labels]
+    assert sums == pytest.approx([math.log(1.9), math.log(0.1), 0.0], abs=1e-12)

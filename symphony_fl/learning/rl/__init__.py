@@ -5,6 +5,7 @@ grpo.py              the local learner of eq. 7; grpo_loss.py: its mathematics; 
 policy_gradient.py   the step that learners share; batches.py, shared_prompts.py, adamw.py: its parts
 rollout_learner.py   a step on rollouts that others sampled; rollouts.py: how those are checked
 rewards.py           rewards and scores of completions; supervised.py: supervised targets
+label_skew.py        logit adjustment of supervised targets
 shared_reward.py     the windowed average of all agents' rewards, as one agent heard it; probes.py: what it is made of
 trl_grpo.py          the same learner by TRL
 """

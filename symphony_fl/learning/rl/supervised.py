@@ -6,8 +6,10 @@ the rows' own answers does, in the same optimizer step.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 
 import torch
 
@@ -16,10 +18,14 @@ from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.prompts.stop_strings import ending
 from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl.batches import encoded
+from symphony_fl.learning.rl.label_skew import Offsets, compute_offsets
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
-from symphony_fl.learning.skills import Task
+from symphony_fl.learning.rl.shared_prompts import completion_logits
+from symphony_fl.learning.skills import Task, get_skill
+from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.tasks.task_sampler import Sampler
 
+PRIOR_DRAWS = 512
 TOKENS_PER_PASS = 1600  # bounds the activations that are held at a time
 
 
@@ -30,6 +36,24 @@ class Supervision:
     sampler: Sampler
     rows: int
     weight: float
+    adjust_logits: bool = False
+
+    @cached_property
+    def _counts(self) -> Counter[tuple[str, int]]:
+        """The frequency with which the sampler draws each (skill, level)."""
+        return Counter((task.skill, task.difficulty) for task in self.sampler.sample(PRIOR_DRAWS, 0, 0))
+
+    def _compute_offsets(self, tokenizer: Tokenizer, name: str, prompt: Prompt) -> Offsets:
+        skill = get_skill(name)
+        if not self.adjust_logits or not isinstance(skill, PromptAnswer):
+            return {}
+        pairs = [(prompt, format_target(tokenizer, prompt, label)) for label in skill.labels]
+        rows = encoded(tokenizer, pairs, torch.device("cpu"))
+        tokens = [
+            ids[mask.bool()].tolist()
+            for ids, mask in zip(rows.completion_ids, rows.completion_mask, strict=True)
+        ]
+        return compute_offsets(tokens, [self._counts[name, level] for level in skill.difficulties])
 
     def compute_losses(
         self, gradient: PolicyGradient, tasks: Sequence[Task], meter: Meter
@@ -43,11 +67,32 @@ class Supervision:
         ]
         rows = encoded(base.tokenizer, pairs, base.device)
         rows.completion_mask[:, settings.max_new_tokens :] = 0
+        by_skill = {task.skill: prompt for task, prompt in zip(tasks, prompts, strict=True)}
+        offsets = {
+            name: self._compute_offsets(base.tokenizer, name, prompt) for name, prompt in by_skill.items()
+        }
         total = int(rows.completion_mask.sum())
         size = max(1, TOKENS_PER_PASS // (rows.prompt_ids.shape[1] + rows.completion_ids.shape[1]))
         for start in range(0, len(rows), size):
             part = rows[start : start + size]
-            loss = -part.logprobs(gradient.policy.forward(train=True)).sum()
+            logits = completion_logits(
+                gradient.policy.forward(train=True),
+                part.prompt_ids,
+                part.prompt_mask,
+                part.completion_ids,
+                part.completion_mask,
+            )
+            shift = torch.zeros_like(logits)
+            for row, ids in enumerate(part.completion_ids.tolist()):
+                for column in range(len(ids)):
+                    for token, offset in (
+                        offsets[tasks[start + row].skill].get(tuple(ids[:column]), {}).items()
+                    ):
+                        shift[row, column, token] = offset
+            logprobs = (
+                (logits + shift).log_softmax(dim=2).gather(2, part.completion_ids.unsqueeze(2)).squeeze(2)
+            )
+            loss = -(logprobs * part.completion_mask).sum()
             meter.add("supervised/loss", float(loss.detach()), int(part.completion_mask.sum()))
             yield self.weight * loss / total
 
