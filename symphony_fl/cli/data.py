@@ -24,14 +24,14 @@ def data(
     name: Annotated[
         str, typer.Argument(metavar="DATASET", help=", ".join(SKILLS), autocompletion=lambda: [*SKILLS])
     ],
-    source: Annotated[Path, typer.Argument(metavar="SOURCE", help="the folder with its files, as published")],
-    folder: Annotated[Path, typer.Argument(metavar="FOLDER", help="a new folder for the rows")],
+    source: Annotated[Path, typer.Argument(metavar="SOURCE", help="Directory with the published files.")],
+    folder: Annotated[Path, typer.Argument(metavar="FOLDER", help="New output directory.")],
     most: Annotated[
         int,
-        typer.Option("--most", min=0, metavar="N", help="rows of each split, chosen by their hash (0: all)"),
+        typer.Option("--most", min=0, metavar="N", help="Maximum rows per split, chosen by hash (0: all)."),
     ] = 0,
 ) -> int:
-    """Check a published data set and make a folder of its rows, to be named in a recipe's tasks.sources."""
+    """Validate a published benchmark and convert it for tasks.sources."""
     from symphony_fl.learning.skills.base import SkillError
     from symphony_fl.learning.skills.datasets import published
     from symphony_fl.learning.skills.datasets.prepared import write_splits

@@ -18,47 +18,52 @@ LOCK_SECONDS = 10.0  # an agent process may still be on its way out
 
 def up(
     join: Annotated[
-        str, typer.Option("--join", metavar="TEXT", help="what `symphony invite` printed for this device")
+        str, typer.Option("--join", metavar="TEXT", help="Invitation printed by `symphony invite`.")
     ] = "",
     superlink: Annotated[
-        str, typer.Option("--superlink", metavar="HOST:PORT", help="without --join: the network to join")
+        str, typer.Option("--superlink", metavar="HOST:PORT", help="Network address, if --join is not used.")
     ] = "",
     number: Annotated[
         int | None,
-        typer.Option("--number", min=0, metavar="N", help="without --join: this agent's number: 0, 1, ..."),
+        typer.Option("--number", min=0, metavar="N", help="Agent index from 0, if --join is not used."),
     ] = None,
     root_certificates: Annotated[
         str | None,
         typer.Option(
-            "--root-certificates", metavar="FILE", help="the network's ca.pem (default: the system's)"
+            "--root-certificates", metavar="FILE", help="The network's ca.pem (default: system certificates)."
         ),
     ] = None,
     insecure: Annotated[
-        bool, typer.Option("--insecure", help="no TLS and no authentication; for trials only")
+        bool, typer.Option("--insecure", help="Disable TLS and authentication. For testing only.")
     ] = False,
     device: Annotated[
         str | None,
-        typer.Option("--device", metavar="DIR", help="the device's folder (default: ~/.symphony-fl/device)"),
+        typer.Option("--device", metavar="DIR", help="Device directory (default: ~/.symphony-fl/device)."),
     ] = None,
     memory: Annotated[
-        float, typer.Option("--memory", min=0, metavar="GB", help="free memory it must have")
+        float, typer.Option("--memory", min=0, metavar="GB", help="Required free memory.")
     ] = 1.0,
-    disk: Annotated[float, typer.Option("--disk", min=0, metavar="GB", help="free disk it must have")] = 1.0,
+    disk: Annotated[
+        float, typer.Option("--disk", min=0, metavar="GB", help="Required free disk space.")
+    ] = 1.0,
     accelerator: Annotated[
-        str, typer.Option("--accelerator", metavar="NAME", help="that it must have: cuda, cuda:1, mps")
+        str, typer.Option("--accelerator", metavar="NAME", help="Required accelerator: cuda, cuda:1 or mps.")
     ] = "none",
     longest: Annotated[
         float,
-        typer.Option("--longest", min=1, metavar="S", help="an agent busy longer than that is restarted"),
+        typer.Option(
+            "--longest", min=1, metavar="S", help="Restart an agent that is busy for more than S seconds."
+        ),
     ] = 7200.0,
-    threads: Annotated[int, typer.Option("--threads", min=1, metavar="N", help="threads of torch")] = 1,
+    threads: Annotated[
+        int, typer.Option("--threads", min=1, metavar="N", help="Number of PyTorch threads.")
+    ] = 1,
     direct: Annotated[
         str,
         typer.Option(
             "--direct",
             metavar="IP:PORT",
-            help="UDP, where neighbours reach this agent (exchange.transport=iroh; default: any port of all "
-            "interfaces)",
+            help="UDP listen address for exchange.transport=iroh (default: any port, all interfaces).",
         ),
     ] = "",
     announce: Annotated[
@@ -66,7 +71,7 @@ def up(
         typer.Option(
             "--announce",
             metavar="IP:PORT",
-            help="where they do from outside, if a router forwards a port",
+            help="Public UDP address, if a router forwards the port.",
         ),
     ] = "",
     model: Annotated[
@@ -74,8 +79,7 @@ def up(
         typer.Option(
             "--model",
             metavar="NAME",
-            help="a model.name that runs may ask this device to load, beside tiny and smollm2; "
-            "NAME@REVISION for a model.revision; repeatable",
+            help="Allow a model besides tiny and smollm2, as NAME or NAME@REVISION. Repeatable.",
         ),
     ] = None,
     source: Annotated[
@@ -83,7 +87,7 @@ def up(
         typer.Option(
             "--source",
             metavar="ENTRY",
-            help="an entry of tasks.sources that runs may ask it to read, word for word; repeatable",
+            help="Allow runs to read exactly this data source. Repeatable.",
         ),
     ] = None,
     data: Annotated[
@@ -91,23 +95,25 @@ def up(
         typer.Option(
             "--data",
             metavar="NAME=PATH",
-            help="private training file or folder for the skill NAME; repeatable",
+            help="Private training file or folder for the skill NAME. Repeatable.",
         ),
     ] = None,
     test: Annotated[
         list[str] | None,
         typer.Option(
-            "--test", metavar="NAME=PATH", help="private test file or folder for the skill NAME; repeatable"
+            "--test", metavar="NAME=PATH", help="Private test file or folder for the skill NAME. Repeatable."
         ),
     ] = None,
     reward: Annotated[
         list[str] | None,
         typer.Option(
-            "--reward", metavar="NAME=FILE.py:FUNCTION", help="reward function for the skill NAME; repeatable"
+            "--reward",
+            metavar="NAME=FILE.py:FUNCTION",
+            help="Reward function for the skill NAME. Repeatable.",
         ),
     ] = None,
 ) -> int:
-    """Take part with this device: agent and SuperNode, kept running until stopped."""
+    """Connect this device to a network and run its agent until stopped."""
     from symphony_fl.edge.bindings import parse_bindings
     from symphony_fl.edge.device import Device, Needs
     from symphony_fl.edge.device import up as device_up
@@ -141,19 +147,21 @@ def _joined(folder: Path, text: str) -> tuple[int, str, Path]:
 
 
 def invite(
-    number: Annotated[int, typer.Option("--number", min=0, metavar="N", help="the agent's: 0, 1, ...")],
+    number: Annotated[int, typer.Option("--number", min=0, metavar="N", help="Agent index, from 0.")],
     server: Annotated[
-        str, typer.Option("--server", metavar="HOST:PORT", help="at which devices reach the network")
+        str, typer.Option("--server", metavar="HOST:PORT", help="Address at which devices reach the network.")
     ],
     folder: Annotated[
         str | None,
         typer.Argument(
-            metavar="DIR", help="the network's folder (default: ~/.symphony-fl/network)", show_default=False
+            metavar="DIR", help="Network directory (default: ~/.symphony-fl/network).", show_default=False
         ),
     ] = None,
-    hours: Annotated[float, typer.Option("--hours", min=0.01, max=8760, help="that it holds")] = 24.0,
+    hours: Annotated[
+        float, typer.Option("--hours", min=0.01, max=8760, help="Lifetime of the invitation, in hours.")
+    ] = 24.0,
 ) -> int:
-    """Print the text by which one device joins a network that runs here."""
+    """Print an invitation for one device to join this machine's network."""
     from symphony_fl.edge.invitations import invite as new_invitation
     from symphony_fl.edge.network import check_runs
 
@@ -167,23 +175,29 @@ def network(
     folder: Annotated[
         str | None,
         typer.Argument(
-            metavar="DIR", help="its folder (default: ~/.symphony-fl/network)", show_default=False
+            metavar="DIR", help="Network directory (default: ~/.symphony-fl/network).", show_default=False
         ),
     ] = None,
-    host: Annotated[str, typer.Option("--host", help="address to listen on; 0.0.0.0 for all")] = "127.0.0.1",
-    port: Annotated[int, typer.Option("--port", min=1, max=65535, help="port to listen on")] = DEFAULT_PORT,
+    host: Annotated[
+        str, typer.Option("--host", help="Listen address; 0.0.0.0 for all interfaces.")
+    ] = "127.0.0.1",
+    port: Annotated[int, typer.Option("--port", min=1, max=65535, help="Listen port.")] = DEFAULT_PORT,
     name: Annotated[
         list[str] | None,
-        typer.Option("--name", metavar="NAME", help="host name or address devices use; repeatable"),
+        typer.Option(
+            "--name", metavar="NAME", help="Host name or address that devices connect to. Repeatable."
+        ),
     ] = None,
     certificate: Annotated[
         str | None,
-        typer.Option("--certificate", metavar="FILE", help="server certificate (default: one is made)"),
+        typer.Option("--certificate", metavar="FILE", help="Server certificate (default: generated)."),
     ] = None,
-    key_file: Annotated[str | None, typer.Option("--key", metavar="FILE", help="its private key")] = None,
+    key_file: Annotated[
+        str | None, typer.Option("--key", metavar="FILE", help="Private key of the server certificate.")
+    ] = None,
     authority: Annotated[
         str | None,
-        typer.Option("--authority", metavar="FILE", help="certificate of the authority that signed it"),
+        typer.Option("--authority", metavar="FILE", help="Certificate of the signing authority."),
     ] = None,
 ) -> int:
     """Run a SuperLink with TLS and node authentication for devices to join."""
@@ -198,15 +212,15 @@ def network(
 
 def status(
     device: Annotated[
-        str | None, typer.Option("--device", metavar="DIR", help="only of the device in this folder")
+        str | None, typer.Option("--device", metavar="DIR", help="Show only this device.")
     ] = None,
     run: Annotated[
         str | None,
-        typer.Option("--run", metavar="DIR", help="only of this run, by folder or name, or newest"),
+        typer.Option("--run", metavar="DIR", help="Show only this run: a directory, a name or newest."),
     ] = None,
     json_file: ResultFile = None,
 ) -> int:
-    """How this device is, and how the agents of a run are."""
+    """Show the status of this device and of a run's agents."""
     from symphony_fl.edge.status import device_lines, device_status, newest_run, run_status, run_table
     from symphony_fl.storage.folders import named_run, symphony_folder
     from symphony_fl.storage.private import EdgeError
@@ -230,27 +244,26 @@ def status(
 
 
 def key(
-    home_folder: Annotated[str, typer.Argument(metavar="DIR", help="the agent's home")],
+    home_folder: Annotated[str, typer.Argument(metavar="DIR", help="Agent state directory.")],
     rotate: Annotated[
-        bool, typer.Option("--rotate", help="the old key signs over to a fresh one, and is gone")
+        bool, typer.Option("--rotate", help="Replace the key with a new one, signed by the old key.")
     ] = False,
     accept: Annotated[
         bool,
         typer.Option(
             "--accept",
-            help="key and pins of this home are as its owner wants them, though others were here, or are gone",
+            help="Accept the current key and pins after they were changed or removed.",
         ),
     ] = False,
-    document: Annotated[
-        bool, typer.Option("--document", help="print its DID document (JSON), for other software")
-    ] = False,
+    document: Annotated[bool, typer.Option("--document", help="Print the DID document as JSON.")] = False,
     service: Annotated[
         list[str] | None,
-        typer.Option("--service", metavar="TYPE=URL", help="an endpoint to name in the document; repeatable"),
+        typer.Option(
+            "--service", metavar="TYPE=URL", help="Service endpoint for the DID document. Repeatable."
+        ),
     ] = None,
 ) -> int:
-    """Print the did:key of an agent's home, made if there is none; --rotate changes its key; --accept confirms what
-    is there."""
+    """Print, rotate or accept an agent's did:key. Create it if there is none."""
     from symphony_fl.identity.did_document import did_document
     from symphony_fl.identity.key_file import KEY_FILE, KeyFileError, open_key_file, rotate_key
     from symphony_fl.storage.folders import locked, made

@@ -23,22 +23,20 @@ def ledger(
     action: Annotated[
         Literal["show", "verify", "export"],
         typer.Argument(
-            help="show: every agent's work, skills and standing; verify: are all records as they were signed; "
-            "export: one file, which verify reads anywhere"
+            help="show: contributions, skills and standing; verify: check all signed records; export: write a "
+            "portable file."
         ),
     ],
     paths: Annotated[
         list[Path],
         typer.Argument(
-            metavar="PATH...", help="folders of runs, homes of agents, ledger files, or exported files"
+            metavar="PATH...", help="Run directories, agent state directories, ledger files or exports."
         ),
     ],
-    out: Annotated[
-        Path | None, typer.Option("--out", metavar="FILE", help="export: the file to write")
-    ] = None,
+    out: Annotated[Path | None, typer.Option("--out", metavar="FILE", help="Output file (export).")] = None,
     json_file: ResultFile = None,
 ) -> int:
-    """Read agents' ledgers; exit status 1 if one is damaged or its author signed two histories."""
+    """Inspect ledgers. Exit with status 1 if one is corrupt or forked."""
     from symphony_fl.society.ledger.audit import audit, compare
     from symphony_fl.society.ledger.copies import export_copies, read_copies
     from symphony_fl.storage.folders import write_atomically
@@ -63,12 +61,12 @@ def ledger(
 
 
 def grant(
-    home: Annotated[Path, typer.Argument(metavar="DIR", help="home of the agent that grants")],
-    agent: Annotated[str, typer.Argument(metavar="DID", help="did:key of the agent that gets the role")],
-    role: Annotated[str, typer.Argument(help="core, compute, requester, reward or partner")],
-    withdraw: Annotated[bool, typer.Option("--withdraw", help="take the role back")] = False,
+    home: Annotated[Path, typer.Argument(metavar="DIR", help="State directory of the granting agent.")],
+    agent: Annotated[str, typer.Argument(metavar="DID", help="The recipient's did:key.")],
+    role: Annotated[str, typer.Argument(help="One of core, compute, requester, reward or partner.")],
+    withdraw: Annotated[bool, typer.Option("--withdraw", help="Revoke the role.")] = False,
 ) -> int:
-    """Put on record that an agent has a role; readers go by the grants of agents that they trust."""
+    """Record a role grant. It applies to agents that trust the grantor."""
     from symphony_fl.identity.key_file import KEY_FILE, KeyFileError, open_key_file
     from symphony_fl.society.ledger.copies import LEDGER_FILE
     from symphony_fl.society.ledger.records import RoleRecord, encode

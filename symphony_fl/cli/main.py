@@ -165,7 +165,10 @@ def _common(
     version: Annotated[
         bool,
         typer.Option(
-            "--version", help="Versions of what a run depends on.", is_eager=True, callback=_print_versions
+            "--version",
+            help="Print package and dependency versions.",
+            is_eager=True,
+            callback=_print_versions,
         ),
     ] = False,
 ) -> None:

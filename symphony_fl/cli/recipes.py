@@ -23,12 +23,12 @@ def recipes(
         typer.Option(
             "--show",
             metavar="RECIPE",
-            help="print this recipe as it would run, every key, and its digest",
+            help="Print the resolved recipe and its digest.",
             autocompletion=complete_recipe,
         ),
     ] = None,
 ) -> int:
-    """List the recipes that ship with the project, or show one whole."""
+    """List the bundled recipes, or show one in full."""
     from symphony_fl.config.recipe import load_recipe, recipe_names
 
     if show is not None:
@@ -46,18 +46,18 @@ def options(
         str,
         typer.Argument(
             metavar="PATTERN",
-            help="part of a key, or a pattern such as 'exchange.*.eta' (default: all)",
+            help="Part of a key, or a pattern such as 'exchange.*.eta' (default: all).",
             show_default=False,
             autocompletion=complete_key,
         ),
     ] = "",
-    as_json: Annotated[bool, typer.Option("--json", help="as JSON")] = False,
-    as_markdown: Annotated[bool, typer.Option("--markdown", help="as the page docs/options.md")] = False,
+    as_json: Annotated[bool, typer.Option("--json", help="Print JSON.")] = False,
+    as_markdown: Annotated[bool, typer.Option("--markdown", help="Print Markdown.")] = False,
     schema: Annotated[
-        bool, typer.Option("--schema", help="a JSON schema of recipe files, for editors; takes no PATTERN")
+        bool, typer.Option("--schema", help="Print the JSON Schema of recipe files. Takes no PATTERN.")
     ] = False,
 ) -> int:
-    """Every key of a recipe: what it is for, the values it admits, its default, and all components it can name."""
+    """List recipe options with their types, defaults and descriptions."""
     from symphony_fl.config.options import Recipe
     from symphony_fl.config.recipe import RecipeError
     from symphony_fl.config.reference import json_schema, keys, markdown, matching, plain

@@ -23,17 +23,19 @@ from symphony_fl.cli.words import (
 def report(
     run: RunFolder = None,
     agent: Annotated[
-        int, typer.Option("--agent", min=0, metavar="N", help="whose completions are shown")
+        int, typer.Option("--agent", min=0, metavar="N", help="Agent whose completions are shown.")
     ] = 0,
     samples: Annotated[
-        int, typer.Option("--samples", min=1, max=50, metavar="N", help="completions of each skill")
+        int, typer.Option("--samples", min=1, max=50, metavar="N", help="Completions per skill.")
     ] = 3,
     out: Annotated[
         Path | None,
-        typer.Option("--out", metavar="FILE", help="another file than report.html in the run's folder"),
+        typer.Option(
+            "--out", metavar="FILE", help="Output file (default: report.html in the run directory)."
+        ),
     ] = None,
 ) -> int:
-    """One run as an HTML page: figures, plots, what an agent writes beside its base model; into MLflow, too."""
+    """Write an HTML report of metrics, plots and sample completions, and log it to MLflow."""
     folder = run_of(run)
     page = folder / "report.html" if out is None else out.expanduser()
     check_writable(str(page), "--out")
@@ -66,10 +68,10 @@ def report(
 
 
 def diff(
-    one: Annotated[str, typer.Argument(metavar="RUN", help="folder or name of a run")],
-    other: Annotated[str, typer.Argument(metavar="RUN", help="of another one")],
+    one: Annotated[str, typer.Argument(metavar="RUN", help="Directory or name of the first run.")],
+    other: Annotated[str, typer.Argument(metavar="RUN", help="Directory or name of the second run.")],
 ) -> int:
-    """Two runs side by side: settings that differ, what each came to, and who solves what."""
+    """Compare the settings, metrics and solved tasks of two runs."""
     from symphony_fl.reports.difference import difference, read_run
 
     for table in difference(read_run(one), read_run(other)):
@@ -82,17 +84,17 @@ def dashboard(
         list[str] | None,
         typer.Argument(
             metavar="[key=value]...",
-            help="with --out: only runs with these settings or tags",
+            help="With --out, include only runs with these settings or tags.",
             show_default=False,
         ),
     ] = None,
     uri: StoreUri = None,
     experiment: StoreExperiment = EXPERIMENT,
     out: PageFile = None,
-    host: Annotated[str, typer.Option("--host", help="address of MLflow's page")] = "127.0.0.1",
-    port: Annotated[int, typer.Option("--port", min=1, max=65535, help="its port")] = 5000,
+    host: Annotated[str, typer.Option("--host", help="Listen address.")] = "127.0.0.1",
+    port: Annotated[int, typer.Option("--port", min=1, max=65535, help="Listen port.")] = 5000,
 ) -> int:
-    """MLflow's web page on a tracking store; with --out a file: table and plots of an experiment's runs."""
+    """Serve the MLflow UI, or write a comparison of runs with --out."""
     from symphony_fl.cli.compare import Store, export, serve_page
     from symphony_fl.config.recipe import RecipeError
 
@@ -111,23 +113,23 @@ def _check_speeds(speeds: list[float] | None) -> list[float] | None:
 
 
 def timing(
-    folders: Annotated[list[str], typer.Argument(metavar="DIR...", help="folders of runs")],
+    folders: Annotated[list[str], typer.Argument(metavar="DIR...", help="Run directories.")],
     accuracy: Annotated[
         float,
-        typer.Option("--accuracy", min=0, max=1, help="mean over agents and skills that is to be reached"),
+        typer.Option("--accuracy", min=0, max=1, help="Target accuracy, averaged over agents and skills."),
     ] = 0.8,
     mbit: Annotated[
         list[float] | None,
         typer.Option(
             "--mbit",
             metavar="MBIT...",
-            help="link speeds, e.g. 1 10 100 (default: the recipe's)",
+            help="Link speeds in Mbit/s, such as 1 10 100 (default: the recipe's).",
             callback=_check_speeds,
         ),
     ] = None,
     json_file: ResultFile = None,
 ) -> int:
-    """Simulated time to an accuracy of runs that are done, on their recipes' devices and links of given Mbit/s."""
+    """Compute the simulated time to a target accuracy for finished runs."""
     from symphony_fl.cli.timing import print_timing
 
     return print_timing(folders, accuracy, mbit or (), json_file)
@@ -137,7 +139,7 @@ def replay(
     run: Annotated[
         str,
         typer.Argument(
-            metavar="RUN|all", help="folder or name of a run; all: every run under ~/.symphony-fl/runs"
+            metavar="RUN|all", help="Run directory or name, or all for every run under ~/.symphony-fl/runs."
         ),
     ],
     uri: Annotated[
@@ -145,11 +147,11 @@ def replay(
         typer.Option(
             "--uri",
             metavar="URI",
-            help="the store, where it is another one by now (none of the run must be there yet)",
+            help="Send to another tracking store, which must not contain the run yet.",
         ),
     ] = None,
 ) -> int:
-    """Bring what a tracking store missed there, from the folders of runs."""
+    """Send undelivered tracking data from run directories to the tracking store."""
     from symphony_fl.tracking.replay import replay_runs
 
     return replay_runs(run, uri)

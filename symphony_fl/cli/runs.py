@@ -37,7 +37,7 @@ def run(
         str,
         typer.Argument(
             metavar="RECIPE",
-            help="a name (see: symphony recipes) or a YAML file",
+            help="Recipe name (see `symphony recipes`) or YAML file.",
             autocompletion=complete_recipe,
         ),
     ],
@@ -49,13 +49,13 @@ def run(
         typer.Option(
             "--run-dir",
             metavar="DIR",
-            help="folder of the run (default: a new one under ~/.symphony-fl/runs)",
+            help="Run directory (default: a new one under ~/.symphony-fl/runs).",
             callback=check_folder,
         ),
     ] = None,
     json_file: ResultFile = None,
 ) -> int:
-    """One recipe, start to end."""
+    """Run a recipe."""
     _check_place(network, in_process)
     checked = _checked(recipe, settings or (), alone=network is None, in_process=in_process)
     from symphony_fl.config.recipe import RecipeError
@@ -70,12 +70,12 @@ def run(
 
 
 def resume(
-    run_folder: Annotated[str, typer.Argument(metavar="DIR", help="the folder of the run, or its name")],
+    run_folder: Annotated[str, typer.Argument(metavar="DIR", help="Run directory or name.")],
     network: OnNetwork = None,
     in_process: InProcess = False,
     json_file: ResultFile = None,
 ) -> int:
-    """Go on with a run that was stopped, from its agents' homes."""
+    """Resume an interrupted run."""
     from symphony_fl.storage.folders import FolderError, named_run
 
     folder = named_run(run_folder)
@@ -91,7 +91,7 @@ def compare(
         list[str] | None,
         typer.Argument(
             metavar="[RECIPE|key=value]...",
-            help="recipes; changes hold for each of them",
+            help="Recipes, and overrides that apply to all of them.",
             show_default=False,
             autocompletion=complete_word,
         ),
@@ -101,20 +101,20 @@ def compare(
         typer.Option(
             "--seeds",
             metavar="SEED...",
-            help="default: 0; with --from-mlflow: all there are",
+            help="Seeds (default: 0, or all with --from-mlflow).",
             callback=distinct,
         ),
     ] = None,
     in_process: InProcess = False,
     json_file: ResultFile = None,
     from_mlflow: Annotated[
-        bool, typer.Option("--from-mlflow", help="start nothing: compare runs of the tracking store")
+        bool, typer.Option("--from-mlflow", help="Compare tracked runs instead of starting new ones.")
     ] = False,
     uri: StoreUri = None,
     experiment: StoreExperiment = EXPERIMENT,
     out: PageFile = None,
 ) -> int:
-    """The same work under several recipes and seeds, one after the other; --from-mlflow: of runs that are done."""
+    """Run several recipes and seeds in sequence and compare the results."""
     from symphony_fl.config.recipe import RecipeError, check_common
 
     names = [word for word in words or () if "=" not in word]
@@ -152,12 +152,13 @@ def frontier(
         list[str] | None,
         typer.Argument(
             metavar="[POINT]...",
-            help='e.g. "default exchange.selection.density=0.1" (default: a grid of them)',
+            help='Recipes with overrides, such as "default exchange.selection.density=0.1" (default: a preset '
+            "grid).",
             show_default=False,
         ),
     ] = None,
     seeds: Annotated[
-        list[int], typer.Option("--seeds", metavar="SEED...", help="seeds of every point", callback=distinct)
+        list[int], typer.Option("--seeds", metavar="SEED...", help="Seeds for each point.", callback=distinct)
     ] = list(DEFAULT_SEEDS),  # noqa: B006 typer copies it
     in_process: InProcess = False,
     json_file: Annotated[
@@ -165,13 +166,14 @@ def frontier(
         typer.Option(
             "--json",
             metavar="FILE",
-            help="results, kept from run to run (default: ~/.symphony-fl/frontier.json)",
+            help="Results file, reused between calls (default: ~/.symphony-fl/frontier.json).",
         ),
     ] = None,
 ) -> int:
-    """Accuracy against bytes over many settings of the exchange; rows already in --json FILE are not run again.
+    """Measure accuracy against bytes, skipping points already in the results file.
 
-    Points with hostile agents are also run with these silent, and the difference is what the attack costs."""
+    Points with Byzantine agents are also run with those agents silent, to measure the cost of the attack.
+    """
     from symphony_fl.storage.folders import symphony_folder
 
     file = Path(json_file).expanduser() if json_file else symphony_folder() / "frontier.json"
@@ -205,36 +207,45 @@ def frontier(
 
 
 def experiment(
-    name: Annotated[Literal["paper"], typer.Argument(help="paper: the paper's section 6")],
+    name: Annotated[
+        Literal["paper"], typer.Argument(help="Experiment to run; paper is section 6 of the paper.")
+    ],
     paradigms: Annotated[
         list[str] | None,
-        typer.Option("--paradigms", metavar="RECIPE...", help="only these of the paradigms (default: all)"),
+        typer.Option("--paradigms", metavar="RECIPE...", help="Training paradigms to run (default: all)."),
     ] = None,
     model: Annotated[
         str,
-        typer.Option("--model", metavar="RECIPE", help="tinyllama, mistral7b, phi2, smollm2: on that model"),
+        typer.Option(
+            "--model", metavar="RECIPE", help="Model recipe: tinyllama, mistral7b, phi2 or smollm2."
+        ),
     ] = "tiny",
     seeds: Annotated[
         list[int] | None,
         typer.Option(
-            "--seeds", metavar="SEED...", help="default: 0 1 2; with --quick: 0 1", callback=distinct
+            "--seeds",
+            metavar="SEED...",
+            help="Seeds (default: 0 1 2, or 0 1 with --quick).",
+            callback=distinct,
         ),
     ] = None,
     quick: Annotated[
-        bool, typer.Option("--quick", help="minutes: does everything work? Not who is better")
+        bool, typer.Option("--quick", help="Run a smoke test, too short to rank the paradigms.")
     ] = False,
     folder: Annotated[
         str | None,
         typer.Option(
             "--folder",
             metavar="DIR",
-            help="runs and report (default: under ~/.symphony-fl)",
+            help="Output directory (default: under ~/.symphony-fl).",
             callback=check_folder,
         ),
     ] = None,
     parallel: Annotated[
         int | None,
-        typer.Option("--parallel", min=1, metavar="N", help="runs at once (default: what cores allow)"),
+        typer.Option(
+            "--parallel", min=1, metavar="N", help="Concurrent runs (default: based on the CPU count)."
+        ),
     ] = None,
     in_process: InProcess = False,
     readme: Annotated[
@@ -242,11 +253,11 @@ def experiment(
         typer.Option(
             "--readme",
             metavar="FILE",
-            help="put the main tables between this file's paper-tables marks",
+            help="Insert the main tables between this file's paper tables markers.",
         ),
     ] = None,
 ) -> int:
-    """The paper's experiments: paradigms x seeds, resumable, and a report of them."""
+    """Run or resume the paper's experiments and write a report."""
     from symphony_fl.cli.experiment import Asked, paper
     from symphony_fl.cli.watched import runtime_of
 

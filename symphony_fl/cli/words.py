@@ -81,41 +81,41 @@ Settings = Annotated[
     list[str] | None,
     typer.Argument(
         metavar="[key=value]...",
-        help="changes of the recipe, e.g. rounds=10 topology=full (see: symphony options)",
+        help="Recipe overrides, such as rounds=10 topology=full (see `symphony options`).",
         show_default=False,
         autocompletion=complete_key,
     ),
 ]
 InProcess = Annotated[
     bool,
-    typer.Option(
-        "--in-process", help="without Flower's and Ray's processes: the same agents and adapters, sooner"
-    ),
+    typer.Option("--in-process", help="Run without the SuperLink and Ray. Faster, with identical adapters."),
 ]
 OnNetwork = Annotated[
-    str | None, typer.Option("--network", metavar="DIR", help="run on the devices of this `symphony network`")
+    str | None, typer.Option("--network", metavar="DIR", help="Run on the devices of this network directory.")
 ]
 ResultFile = Annotated[
     str | None,
     typer.Option(
         "--json",
         metavar="FILE",
-        help="write the result to this file, as JSON",
+        help="Write the result to this JSON file.",
         callback=lambda path: check_writable(path),
     ),
 ]
 StoreUri = Annotated[
     str | None,
     typer.Option(
-        "--uri", metavar="URI", help="MLflow tracking URI (default: the store under ~/.symphony-fl)"
+        "--uri", metavar="URI", help="MLflow tracking URI (default: the store under ~/.symphony-fl)."
     ),
 ]
 StoreExperiment = Annotated[
-    str, typer.Option("--experiment", metavar="NAME", help="MLflow experiment", show_default=True)
+    str, typer.Option("--experiment", metavar="NAME", help="MLflow experiment name.", show_default=True)
 ]
 PageFile = Annotated[
     str | None,
-    typer.Option("--out", metavar="FILE", help="write table and plots of the runs to FILE.html or FILE.md"),
+    typer.Option(
+        "--out", metavar="FILE", help="Write the comparison table and plots to an .html or .md file."
+    ),
 ]
 
 

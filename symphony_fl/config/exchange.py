@@ -9,14 +9,14 @@ from symphony_fl.config.option import Chosen, ComponentOptions, Options, option
 
 
 class AverageOptions(ComponentOptions):
-    """Eq. 4 on the values of adapters."""
+    """Average adapter values with neighbours (eq. 4)."""
 
     name: Literal["average"] = "average"
     alpha: float = option(1.0, "mixing factor of eq. 4", above=0, high=1)
 
 
 class DeltaOptions(ComponentOptions):
-    """Eq. 4 on the changes of a round."""
+    """Mix each round's parameter changes (eq. 4)."""
 
     name: Literal["delta"] = "delta"
     alpha: float = option(1.0, "mixing factor of eq. 4", above=0, high=1)
@@ -34,25 +34,25 @@ class ChocoOptions(ComponentOptions):
 
 
 class EpidemicOptions(ComponentOptions):
-    """A state that all agents rebuild from updates passed on along the graph."""
+    """Rebuild a shared state from updates forwarded along the graph."""
 
     name: Literal["epidemic"] = "epidemic"
     combine: Literal["agents", "senders"] = option(
-        "agents", "average over all agents, or over those who sent an entry: senders"
+        "agents", "average each parameter over all agents, or only over its senders"
     )
     eta: float = option(1.0, "outer step size", above=0, high=100)
     keep: float = option(
         0.0,
-        "share of what an agent has learnt and not sent that it begins rounds with, on top of the shared state: above "
-        "0 agents specialise",
+        "fraction of the unsent residual added to the shared state at the start of a round; above 0, "
+        "agents specialise",
         low=0,
         high=1,
     )
-    window: int = option(32, "rounds for which an update may be late", low=1)
-    hops: int = option(32, "rounds for which an update is passed on", low=1)
+    window: int = option(32, "maximum delay of an update, in rounds", low=1)
+    hops: int = option(32, "number of rounds for which an update is forwarded", low=1)
     forwarding: Literal["tree", "flood"] = option(
         "tree",
-        "tree: an agent gets an update once; flood: from every neighbour, which survives lost agents",
+        "tree delivers each update once; flood delivers it from every neighbour and tolerates lost agents",
     )
 
 
@@ -75,54 +75,54 @@ class ConstantOptions(ComponentOptions):
 
 
 class LinearOptions(ComponentOptions):
-    """Falls evenly to the floor in the last round."""
+    """Decay linearly to the floor in the last round."""
 
     name: Literal["linear"] = "linear"
     floor: float = option(0.01, "density of the last round", above=0, high=1)
 
 
 class ExponentialDecayOptions(ComponentOptions):
-    """Falls by a factor every round."""
+    """Decay by a constant factor per round."""
 
     name: Literal["exponential"] = "exponential"
-    floor: float = option(0.01, "least density", above=0, high=1)
+    floor: float = option(0.01, "minimum density", above=0, high=1)
     decay: float = option(0.9, "factor per round", above=0, high=1)
 
 
 class BudgetOptions(ComponentOptions):
-    """As many entries as fit into so many bytes."""
+    """Send as many parameters as fit a byte budget."""
 
     name: Literal["budget"] = "budget"
-    bytes: int = option(8192, "of an envelope, all included", low=1)
+    bytes: int = option(8192, "envelope size in bytes, including header and signature", low=1)
 
 
 class AdaptiveOptions(ComponentOptions):
-    """More where the adapters drift apart."""
+    """Raise the density when adapters drift apart."""
 
     name: Literal["adaptive"] = "adaptive"
-    floor: float = option(0.01, "least density", above=0, high=1)
+    floor: float = option(0.01, "minimum density", above=0, high=1)
     gain: float = option(0.9, "exponent of drift / target", above=0, high=1)
-    target: float = option(0.3, "the drift at which the density stays as it is", above=0)
+    target: float = option(0.3, "drift at which the density is unchanged", above=0)
 
 
 registry.add(
     "schedules", (ConstantOptions, LinearOptions, ExponentialDecayOptions, BudgetOptions, AdaptiveOptions)
 )
 Schedule = Annotated[ComponentOptions, Chosen("schedules")]
-_DENSITY = "share of the entries that travels per round"
+_DENSITY = "fraction of parameters sent per round"
 
 
 class DenseOptions(ComponentOptions):
-    """Every entry, every round."""
+    """Send every parameter in every round."""
 
     name: Literal["dense"] = "dense"
 
 
 class SparseOptions(ComponentOptions):
-    """What selections of a share of the entries have in common."""
+    """Common options of sparse selections."""
 
     density: float = option(1.0, _DENSITY, above=0, high=1)
-    schedule: Schedule = option(ConstantOptions(), "how the density changes over the rounds")
+    schedule: Schedule = option(ConstantOptions(), "density schedule")
 
 
 class RandomOptions(SparseOptions):
@@ -138,19 +138,19 @@ class CyclicOptions(SparseOptions):
 
 
 class TopKOptions(SparseOptions):
-    """The entries of largest magnitude."""
+    """Select the parameters of largest magnitude."""
 
     name: Literal["topk"] = "topk"
-    per_layer: bool = option(False, "rank entries within each layer")
+    per_layer: bool = option(False, "rank parameters within each layer")
 
 
 class ThresholdOptions(SparseOptions):
-    """Entries whose magnitude is out of proportion."""
+    """Select parameters whose magnitude exceeds a threshold."""
 
     name: Literal["threshold"] = "threshold"
-    per_layer: bool = option(False, "measure the proportion within each layer")
+    per_layer: bool = option(False, "compute the threshold per layer")
     factor: float = option(
-        2.0, "multiple of the root mean square from which an entry travels; at most density of them", above=0
+        2.0, "threshold as a multiple of the root mean square; density caps the selection", above=0
     )
 
 
@@ -176,9 +176,9 @@ class Float16Options(ComponentOptions):
 
 
 class ScaledOptions(ComponentOptions):
-    """What codecs with a scale per block have in common."""
+    """Common options of block-scaled codecs."""
 
-    block: int = option(1024, "entries that share one scale", low=1)
+    block: int = option(1024, "number of values that share a scale", low=1)
 
 
 class Int8Options(ScaledOptions):
@@ -212,33 +212,33 @@ registry.add(
 
 
 class NoDefenceOptions(ComponentOptions):
-    """Updates count as they come."""
+    """Accept updates unchanged."""
 
     name: Literal["none"] = "none"
 
 
 class ClipOptions(ComponentOptions):
-    """Norms are bounded; epidemic may also test signs."""
+    """Clip update norms; with epidemic, also test sign agreement."""
 
     name: Literal["clip"] = "clip"
     factor: float = option(
-        1.5, "norms are clipped to this multiple of one's own, or of the round's median", above=0
+        1.5, "maximum norm, as a multiple of the agent's own or of the round's median", above=0
     )
     agreement: float = option(
         0.0,
-        "least agreement of an update's signs with the others', in standard deviations of a fair coin (epidemic); "
-        "three less where agents have skills of their own",
+        "minimum sign agreement with the other updates, as a z-score (epidemic); lowered by 3 when "
+        "agents have different skills",
     )
 
 
 class MedianOptions(ComponentOptions):
-    """The median of each entry."""
+    """Coordinate-wise median."""
 
     name: Literal["median"] = "median"
 
 
 class TrimmedOptions(ComponentOptions):
-    """The mean of each entry without the extremes."""
+    """Coordinate-wise trimmed mean."""
 
     name: Literal["trimmed"] = "trimmed"
     trim: float = option(0.25, "share of the updates dropped at each end", above=0, high=0.5)
@@ -248,24 +248,24 @@ registry.add("defences", (NoDefenceOptions, ClipOptions, MedianOptions, TrimmedO
 
 
 class ExchangeOptions(Options):
-    """What an agent shares after a round, and what it makes of its neighbours' updates."""
+    """Compression, transport and merging of updates."""
 
-    rule: Annotated[ComponentOptions, Chosen("rules")] = option(
-        AverageOptions(), "how received updates change an adapter (eq. 4)"
-    )
+    rule: Annotated[ComponentOptions, Chosen("rules")] = option(AverageOptions(), "merge rule (eq. 4)")
     selection: Annotated[ComponentOptions, Chosen("selections")] = option(
-        CyclicOptions(), "which entries travel (S of eq. 3)"
+        CyclicOptions(), "sparsifier (S in eq. 3)"
     )
-    codec: Annotated[ComponentOptions, Chosen("codecs")] = option(Int8Options(), "how a value travels")
+    codec: Annotated[ComponentOptions, Chosen("codecs")] = option(
+        Int8Options(), "quantization of the selected values"
+    )
     robust: Annotated[ComponentOptions, Chosen("defences")] = option(
-        NoDefenceOptions(), "what limits hostile updates"
+        NoDefenceOptions(), "defence against Byzantine updates"
     )
     encryption: Literal["none", "edge"] = option(
         "none",
-        "edge: mail is encrypted for the neighbour it is for, so that the SuperLink's operator reads nothing",
+        "edge encrypts each message for its recipient, so the SuperLink cannot read it",
     )
     transport: Literal["superlink", "iroh"] = option(
         "superlink",
-        "superlink: envelopes go through the server's mailbox; iroh: agents deliver them to each other over QUIC, and "
-        "the mailbox carries what could not be delivered (devices only)",
+        "superlink relays updates through the server; iroh sends them directly over QUIC and falls back "
+        "to the server (devices only)",
     )

@@ -9,7 +9,7 @@ from symphony_fl.config.option import Chosen, ComponentOptions, option
 
 
 class UnusedOptions(ComponentOptions):
-    """Feedback of this kind is kept and not learnt from."""
+    """Store this kind of feedback without training on it."""
 
     name: Literal["none"] = "none"
 
@@ -18,45 +18,45 @@ class DPOOptions(ComponentOptions):
     """Direct preference optimization: chosen over rejected, relative to a reference policy."""
 
     name: Literal["dpo"] = "dpo"
-    beta: float = option(0.1, "how much the reference policy holds back", above=0, high=10)
+    beta: float = option(0.1, "strength of the regularization towards the reference policy", above=0, high=10)
     loss: Literal["sigmoid", "robust"] = option(
         "sigmoid",
-        "what is made of flipped labels: sigmoid smooths them, robust corrects their mean",
+        "treatment of label noise: sigmoid smooths labels, robust debiases the loss",
     )
-    flipped: float = option(0.0, "share of the labels that is taken for wrong", low=0, high=0.49)
+    flipped: float = option(0.0, "assumed fraction of flipped labels", low=0, high=0.49)
 
 
 class PrivateDPOOptions(ComponentOptions):
-    """DPO with differential privacy of every comparison: clipped gradients, and noise in each step (DP-SGD)."""
+    """DPO with DP-SGD: per-comparison gradient clipping and noise."""
 
     name: Literal["private_dpo"] = "private_dpo"
-    beta: float = option(0.1, "as of dpo", above=0, high=10)
+    beta: float = option(0.1, "strength of the regularization towards the reference policy", above=0, high=10)
     clip: float = option(1.0, "largest norm of one comparison's gradient", above=0, high=1000)
     noise: float = option(
         1.0,
-        "standard deviation of the noise, in units of clip; feedback/epsilon says what it is worth",
+        "noise multiplier, in units of clip; feedback/epsilon reports the privacy loss",
         low=0.3,
         high=1000,
     )
 
 
 class RRHFOptions(ComponentOptions):
-    """Ranking responses: the better a completion was ranked, the more probable it becomes."""
+    """RRHF: make higher-ranked completions more probable."""
 
     name: Literal["rrhf"] = "rrhf"
-    weight: float = option(1.0, "of the likelihood of the best completion", low=0, high=100)
+    weight: float = option(1.0, "weight of the best completion's likelihood", low=0, high=100)
 
 
 class RewardModelOptions(ComponentOptions):
-    """What algorithms have in common that learn from a reward model."""
+    """Common options of algorithms that use a reward model."""
 
-    samples: int = option(8, "answers to each prompt", low=2, high=1024)
-    judge_steps: int = option(40, "optimizer steps of the reward model in each of these rounds", low=1)
-    judge_rate: float = option(3e-3, "its learning rate", above=0, high=1)
+    samples: int = option(8, "completions per prompt", low=2, high=1024)
+    judge_steps: int = option(40, "reward model optimizer steps per feedback round", low=1)
+    judge_rate: float = option(3e-3, "reward model learning rate", above=0, high=1)
 
 
 class PPOOptions(RewardModelOptions):
-    """PPO with a value head, on rewards of a model that was learnt from preferences."""
+    """PPO with a value head and a reward model trained on preferences."""
 
     name: Literal["ppo"] = "ppo"
     clip: float = option(0.2, "the ratio is clipped to 1 - clip and 1 + clip", above=0, high=0.99)
@@ -65,13 +65,13 @@ class PPOOptions(RewardModelOptions):
 
 
 class JudgedGRPOOptions(RewardModelOptions):
-    """GRPO on rewards of a model that was learnt from preferences."""
+    """GRPO with a reward model trained on preferences."""
 
     name: Literal["grpo"] = "grpo"
 
 
 class RLOOOptions(RewardModelOptions):
-    """REINFORCE with a leave-one-out baseline on such rewards."""
+    """REINFORCE with a leave-one-out baseline and a reward model."""
 
     name: Literal["rloo"] = "rloo"
 
@@ -83,10 +83,12 @@ registry.add(
 
 
 class AWROptions(ComponentOptions):
-    """Advantage-weighted regression: imitate completions, the more the higher their reward."""
+    """Advantage-weighted regression: imitate completions, weighted by reward."""
 
     name: Literal["awr"] = "awr"
-    temperature: float = option(1.0, "of the weights exp(advantage / temperature)", above=0, high=100)
+    temperature: float = option(
+        1.0, "temperature in the weights exp(advantage / temperature)", above=0, high=100
+    )
 
 
 registry.add("reward_algorithms", (UnusedOptions, AWROptions))
@@ -102,37 +104,37 @@ class SPINOptions(ComponentOptions):
     """Self-play fine-tuning: ideal answers are preferred to the agent's own."""
 
     name: Literal["spin"] = "spin"
-    beta: float = option(0.1, "as of dpo", above=0, high=10)
+    beta: float = option(0.1, "strength of the regularization towards the reference policy", above=0, high=10)
 
 
 registry.add("demonstration_algorithms", (UnusedOptions, SFTOptions, SPINOptions))
 
 
 class HomeSourceOptions(ComponentOptions):
-    """What the device's owner imported (symphony feedback import)."""
+    """Feedback imported on the device with `symphony feedback import`."""
 
     name: Literal["home"] = "home"
 
 
 class TasteOptions(ComponentOptions):
-    """Synthetic people with a hidden rule of taste; the agents share their records evenly."""
+    """Simulated raters with a hidden preference rule; records are split evenly among agents."""
 
     name: Literal["taste"] = "taste"
-    records: int = option(800, "of each kind that is learnt from, over all agents", low=1, high=100_000)
+    records: int = option(800, "training records of each kind, summed over agents", low=1, high=100_000)
 
 
 class FileOptions(ComponentOptions):
-    """A file as `symphony feedback import` reads it; the agents share its records evenly."""
+    """A file in a `symphony feedback import` format; records are split evenly among agents."""
 
     name: Literal["file"] = "file"
-    path: str = option("", "from / or ~ on")
+    path: str = option("", "feedback file; the path starts with / or ~")
 
 
 class RunSourceOptions(ComponentOptions):
-    """What people and judges said to the agents of a finished run (symphony gateway); agent i learns from agent i's."""
+    """Gateway feedback from a finished run; each agent trains on its own records."""
 
     name: Literal["run"] = "run"
-    path: str = option("", "folder of the run, from / or ~ on")
+    path: str = option("", "run directory; the path starts with / or ~")
 
 
 registry.add("feedback_sources", (HomeSourceOptions, FileOptions, RunSourceOptions, TasteOptions))
@@ -145,39 +147,38 @@ class NoFeedbackOptions(ComponentOptions):
 
 
 class LessonOptions(ComponentOptions):
-    """After the steps on tasks come steps on feedback, on the same adapter."""
+    """Train the same adapter on feedback after the task steps."""
 
     name: Literal["lessons"] = "lessons"
     source: Annotated[ComponentOptions, Chosen("feedback_sources")] = option(
-        HomeSourceOptions(), "where feedback comes from"
+        HomeSourceOptions(), "feedback source"
     )
     preferences: Annotated[ComponentOptions, Chosen("preference_algorithms")] = option(
-        DPOOptions(), "what learns from preferences and rankings"
+        DPOOptions(), "algorithm for preferences and rankings"
     )
     rewards: Annotated[ComponentOptions, Chosen("reward_algorithms")] = option(
-        UnusedOptions(), "what learns from rewards and annotated errors"
+        UnusedOptions(), "algorithm for rewards and annotated errors"
     )
     demonstrations: Annotated[ComponentOptions, Chosen("demonstration_algorithms")] = option(
-        UnusedOptions(), "what learns from ideal answers"
+        UnusedOptions(), "algorithm for demonstrations"
     )
-    documents: bool = option(False, "whether experts' documents are learnt, token by token")
-    first_round: int = option(1, "the first round with steps on feedback", low=1)
-    every: int = option(1, "rounds from one such round to the next", low=1)
-    steps: int = option(8, "optimizer steps of each algorithm in such a round", low=1)
+    documents: bool = option(False, "train on expert documents by next-token prediction")
+    first_round: int = option(1, "first feedback round", low=1)
+    every: int = option(1, "interval between feedback rounds", low=1)
+    steps: int = option(8, "optimizer steps per algorithm and feedback round", low=1)
     batch: int = option(32, "records in each step", low=1, high=65536)
-    learning_rate: float = option(1e-3, "AdamW's learning rate in these steps", above=0, high=1)
-    replay: float = option(
-        0.5, "answers to the run's tasks that are rehearsed in each step, to a record", low=0, high=16
-    )
+    learning_rate: float = option(1e-3, "AdamW learning rate for feedback steps", above=0, high=1)
+    replay: float = option(0.5, "task answers replayed per feedback record", low=0, high=16)
     kl: float = option(
-        5.0, "weight of the KL divergence from the reference policy on these answers", low=0, high=1000
+        5.0, "weight of the KL divergence from the reference policy on replayed answers", low=0, high=1000
     )
     reference: Literal["start", "round"] = option(
-        "round", "the reference policy: the run's first adapter, or that of the beginning of these steps"
+        "round",
+        "reference policy: the run's initial adapter, or the adapter before this round's feedback steps",
     )
     label_epsilon: float = option(
         0.0,
-        "privacy of who preferred what: labels are flipped at random, once each; 0: not at all",
+        "epsilon of randomized response, applied once to each preference label; 0: off",
         low=0,
         high=50,
     )

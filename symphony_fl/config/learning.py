@@ -18,13 +18,11 @@ class ModelOptions(Options):
         "none", "nf4 loads the base model in 4 bit through bitsandbytes"
     )
     dtype: Literal["float32", "bfloat16", "float16"] = option("float32", "type of the frozen weights")
-    device: str = option(
-        "cpu", "torch device of an agent: cpu, cuda, cuda:1, mps; auto: a GPU if there is one"
-    )
+    device: str = option("cpu", "torch device: cpu, cuda, cuda:1 or mps; auto: a GPU if available")
 
 
 class AdapterOptions(Options):
-    """What is trained beside the frozen weights."""
+    """The trainable adapter."""
 
     kind: Literal["lora", "lora_fa", "lora_sb"] = option(
         "lora",
@@ -33,8 +31,8 @@ class AdapterOptions(Options):
     rank: int = option(8, "rank r of the adapter", low=1, high=1024)
     ranks: list[int] = option(
         [],
-        "where devices differ, the rank of agent 0, 1, ..., repeated in turn; adapters of one rank are averaged, "
-        "between others tasks and rewards travel; empty: all have adapter.rank",
+        "per-agent ranks, repeated cyclically; agents of different ranks share only tasks and rewards; "
+        "empty: adapter.rank",
     )
     alpha: float = option(16.0, "LoRA alpha; the adapter is scaled by alpha / r", above=0)
     targets: list[str] = option(["all-linear"], "names of the adapted modules, or all-linear")
@@ -46,7 +44,7 @@ class AdapterOptions(Options):
 
 
 class LearnerOptions(ComponentOptions):
-    """What both learners have in common."""
+    """Common learner options."""
 
     steps: int = option(4, "GRPO steps per round", low=0)
     prompts: int = option(16, "tasks per step", low=1)
@@ -64,21 +62,21 @@ class LearnerOptions(ComponentOptions):
     scale_rewards: Literal["none", "group"] = option(
         "none", "divide advantages by the group's standard deviation, or not"
     )
-    max_grad_norm: float = option(1.0, "gradient norm is clipped to this", above=0)
+    max_grad_norm: float = option(1.0, "maximum gradient norm", above=0)
     max_new_tokens: int = option(16, "longest completion, in tokens", low=1, high=32768)
     temperature: float = option(1.0, "sampling temperature while learning", above=0, high=10)
     inner_epochs: int = option(1, "optimizer steps per batch of rollouts", low=1, high=100)
 
 
 class GRPOOptions(LearnerOptions):
-    """Our loop for many short rounds."""
+    """Built-in GRPO loop, optimized for many short rounds."""
 
     name: Literal["grpo"] = "grpo"
     ratio: Literal["clipped", "truncated", "none"] = option(
         "clipped",
-        "how tokens of older weights count: clipped, as PPO does; truncated at ratio_cap; none, as if they were new",
+        "importance ratio for off-policy tokens: clipped as in PPO, truncated at ratio_cap, or none",
     )
-    ratio_cap: float = option(2.0, "most that a ratio weighs (ratio=truncated)", low=1, high=100)
+    ratio_cap: float = option(2.0, "maximum importance ratio (ratio=truncated)", low=1, high=100)
     supervised: int = option(
         0, "rows per step whose answers are supervised targets (eq. 7); needs tasks.rows with answers", low=0
     )
@@ -101,7 +99,7 @@ registry.add("learners", (GRPOOptions, TRLOptions))
 
 
 class TaskOptions(Options):
-    """What is asked."""
+    """Training and evaluation tasks."""
 
     skills: list[str] = option(
         ["reverse", "sort", "duplicate", "next", "swap", "rotate", "max", "min", "add", "subtract"],
@@ -109,17 +107,19 @@ class TaskOptions(Options):
     )
     sources: list[str] = option(
         [],
-        "real data for skills of rows, as skill=folder-or-hub-name:split; without it they ask a few shipped rows",
+        "datasets for benchmark skills, as skill=folder-or-hub-name:split; empty: bundled model-written "
+        "samples",
     )
-    rows: list[RowsOptions] = option([], "skills made of your own rows of prompts and answers")
+    rows: list[RowsOptions] = option([], "skills defined by your own data")
     prompt: Literal["few_shot", "chat"] = option(
         "few_shot",
         "few_shot: plain lines with worked examples; chat: messages, by the chat template of an instruct model",
     )
-    system: str = option("", "system prompt, before what a skill asks for (prompt=chat)")
+    system: str = option("", "system prompt, placed before the skill's instruction (prompt=chat)")
     thinking: bool = option(
         False,
-        "let a model that can think first do so (prompt=chat); its thoughts count in learner.max_new_tokens",
+        "enable the model's thinking mode (prompt=chat); thinking tokens count towards "
+        "learner.max_new_tokens",
     )
     split: Literal["disjoint", "all"] = option(
         "disjoint",
@@ -127,17 +127,18 @@ class TaskOptions(Options):
     )
     turns: int = option(
         0,
-        "rounds for which an agent practises one of its skills, before the next's turn; 0: all at once",
+        "rounds spent on one skill before switching to the next; 0: all skills at once",
         low=0,
     )
     held_out: int = option(30, "held-out tasks per skill", low=1, high=500)
     held_out_seed: int = option(1234, "seed of the held-out tasks: the same in every recipe compared", low=0)
-    evaluate_every: int = option(5, "rounds between two evaluations (first and last always)", low=1)
-    unseen: list[str] = option(
-        [], "skills that no agent trains on, asked before the first and after the last round (generalization)"
+    evaluate_every: int = option(
+        5, "evaluation interval in rounds; the start and end are always evaluated", low=1
     )
+    unseen: list[str] = option([], "untrained skills, evaluated before the first and after the last round")
     harder: list[str] = option(
-        [], "the same of levels beyond the trained ones, as skill:difficulty, such as reverse_long:9"
+        [],
+        "untrained difficulty levels, evaluated like unseen skills; skill:difficulty, such as reverse_long:9",
     )
 
 
@@ -148,17 +149,17 @@ class NoMemoryOptions(ComponentOptions):
 
 
 class EpisodicOptions(ComponentOptions):
-    """Attempts are kept in SQLite, in the agent's home."""
+    """Store episodes in SQLite in the agent's state directory."""
 
     name: Literal["episodic"] = "episodic"
-    capacity: int = option(20000, "episodes an agent remembers", low=1)
-    window: int = option(20, "rounds the curriculum looks back on", low=1)
-    discount: float = option(0.7, "what a round's counts lose in weight per round of age", above=0, high=1)
-    replay: float = option(0.0, "share of every batch taken out of memory (experience replay)", low=0, high=1)
+    capacity: int = option(20000, "maximum stored episodes per agent", low=1)
+    window: int = option(20, "rounds of history used by the curriculum", low=1)
+    discount: float = option(0.7, "per-round discount factor for episode counts", above=0, high=1)
+    replay: float = option(0.0, "fraction of each batch replayed from memory", low=0, high=1)
     recall: Literal["stored", "similar", "summary"] = option(
         "stored",
-        "what is replayed: stored: tasks solved sometimes; similar: the solved ones most like fresh ones; summary: new "
-        "tasks of the skills and levels that the memory has counted",
+        "tasks to replay; stored: partly solved tasks; similar: solved tasks closest to fresh ones; "
+        "summary: new tasks at the recorded skills and levels",
     )
 
 
@@ -166,21 +167,21 @@ registry.add("memories", (NoMemoryOptions, EpisodicOptions))
 
 
 class UniformOptions(ComponentOptions):
-    """Skills and difficulties evenly."""
+    """Sample skills and difficulties uniformly."""
 
     name: Literal["uniform"] = "uniform"
 
 
 class LearnabilityOptions(ComponentOptions):
-    """What the agent sometimes solves, by its memory."""
+    """Prefer tasks that the agent solves only sometimes."""
 
     name: Literal["learnability"] = "learnability"
-    floor: float = option(0.1, "share of tasks drawn evenly all the same", low=0, high=1)
+    floor: float = option(0.1, "fraction of tasks sampled uniformly", low=0, high=1)
     mastery: float = option(0.8, "success rate that unlocks the next difficulty", above=0, high=0.99)
     by: Literal["skill", "cell"] = option(
         "skill",
-        "skill: every skill as often, and a level opens once one of its tasks was solved, too; "
-        "cell: all open levels of all skills compete",
+        "skill: sample skills equally, and also unlock a level once one of its tasks is solved; cell: "
+        "weight all unlocked levels of all skills jointly",
     )
 
 
@@ -194,26 +195,22 @@ class NoSelfPlayOptions(ComponentOptions):
 
 
 class SelfPlayOptions(ComponentOptions):
-    """What both ways of self-play have in common."""
+    """Common self-play options."""
 
-    bootstrap: int = option(
-        100, "supervised steps that teach the form of a proposal, part of the common start", low=0
-    )
-    bootstrap_batch: int = option(32, "texts per step of it, half of them proposals", low=2, high=4096)
-    bootstrap_rate: float = option(
-        0.01, "AdamW's learning rate at its first step; falls to 0", above=0, high=1
-    )
+    bootstrap: int = option(100, "supervised steps that teach the initial adapter the proposal format", low=0)
+    bootstrap_batch: int = option(32, "bootstrap batch size; half are proposals", low=2, high=4096)
+    bootstrap_rate: float = option(0.01, "initial bootstrap learning rate; decays to 0", above=0, high=1)
     group: int = option(4, "proposals per skill and difficulty drawn", low=2)
-    weight: float = option(0.1, "of the proposer's loss beside the solver's", low=0, high=10)
+    weight: float = option(0.1, "weight of the proposer loss relative to the solver loss", low=0, high=10)
     kl: float = option(
         0.0,
-        "of the KL divergence that holds the proposer to the common start's, in its loss",
+        "weight of the proposer's KL divergence from the initial adapter",
         low=0,
         high=100,
     )
     most: float = option(
         2.0,
-        "proposals per step until its tasks are distinct, as a multiple of learner.prompts",
+        "maximum proposals per step to obtain distinct tasks, as a multiple of learner.prompts",
         low=1,
         high=8,
     )
@@ -224,10 +221,10 @@ class CellsOptions(SelfPlayOptions):
     """The model writes tasks of the skill and difficulty that the curriculum draws."""
 
     name: Literal["cells"] = "cells"
-    share: int = option(0, "of the round's own tasks, how many neighbours are shown", low=0, high=32)
+    share: int = option(0, "tasks shared with neighbours per round", low=0, high=32)
     relabel: bool = option(
         False,
-        "a task of another difficulty than was asked for counts as one of that difficulty, not as invalid",
+        "accept a proposal at its actual difficulty when that differs from the requested one",
     )
     agreement: float = option(
         0.5,
@@ -253,20 +250,20 @@ class LocalRewardOptions(ComponentOptions):
 
 
 class SharedRewardOptions(ComponentOptions):
-    """The windowed, delayed average of all agents' rewards acts too (section 5.2 (4))."""
+    """Also use a windowed, delayed average of all agents' rewards (section 5.2 (4))."""
 
     name: Literal["shared"] = "shared"
     use: Literal["baseline", "proposer", "both", "curriculum"] = option(
         "baseline",
-        "where it acts: baseline (of advantages), proposer (its learnability), both of these, curriculum (more "
-        "practice of the skills that the network lacks)",
+        "apply the shared reward to the advantage baseline, the proposer's learnability, both, or the "
+        "curriculum (more practice on the network's weakest skills)",
     )
     reach: Literal["own", "network"] = option(
         "own",
-        "which skills the curriculum may turn to: own, or network: those of others as well, where they lack",
+        "skills available to the curriculum: the agent's own, or all in the network",
     )
-    weight: float = option(0.2, "of the shared reward where it acts", low=0, high=1)
-    window: int = option(5, "rounds averaged over", low=1)
+    weight: float = option(0.2, "weight of the shared reward", low=0, high=1)
+    window: int = option(5, "averaging window, in rounds", low=1)
     delay: int = option(1, "rounds before the current one at which the window ends", low=1)
     trim: float = option(
         0.25,
@@ -276,10 +273,10 @@ class SharedRewardOptions(ComponentOptions):
     )
     probes: int = option(
         0,
-        "tasks of each probed skill, tried and not trained on; what they earn is reported in place of training",
+        "evaluation-only tasks per probed skill; their rewards are reported instead of training rewards",
         low=0,
     )
-    probed: int = option(4, "skills of the network that an agent probes in a round, in turn", low=1)
+    probed: int = option(4, "skills probed per round, in rotation", low=1)
 
 
 registry.add("rewards", (LocalRewardOptions, SharedRewardOptions))

@@ -9,15 +9,15 @@ from symphony_fl.config.option import Chosen, ComponentOptions, Options, option
 
 
 class GuestOptions(Options):
-    """Agents that may join a running network, and leave it; their numbers follow those of the recipe's agents."""
+    """Late joiners, numbered after the recipe's agents."""
 
     most: int = option(
         0,
-        "agents beyond `agents` that may take part at the same time; for gossip with the rule epidemic",
+        "maximum concurrent late joiners; requires gossip with the epidemic rule",
         low=0,
         high=1000,
     )
-    after: int = option(0, "rounds that are over before one is let in", low=0)
+    after: int = option(0, "rounds to complete before admitting late joiners", low=0)
 
 
 class RingOptions(ComponentOptions):
@@ -52,7 +52,7 @@ class KRegularOptions(ComponentOptions):
 
 
 class FreshKRegularOptions(ComponentOptions):
-    """The same, drawn anew every round."""
+    """A random regular graph, resampled every round."""
 
     name: Literal["fresh_k_regular"] = "fresh_k_regular"
     degree: int = option(3, "neighbours per agent", low=1)
@@ -122,34 +122,34 @@ class SignFlipOptions(ComponentOptions):
 
 
 class ScaleOptions(ComponentOptions):
-    """The honest update, much longer."""
+    """Scale up the honest update."""
 
     name: Literal["scale"] = "scale"
-    strength: float = option(100.0, "length, in honest lengths", above=0)
+    strength: float = option(100.0, "norm as a multiple of the honest update's", above=0)
 
 
 class RandomAttackOptions(ComponentOptions):
-    """Noise."""
+    """Send random noise."""
 
     name: Literal["random"] = "random"
-    strength: float = option(100.0, "length, in honest lengths", above=0)
+    strength: float = option(100.0, "norm as a multiple of the honest update's", above=0)
 
 
 class ColludeOptions(ComponentOptions):
-    """The same noise from all hostile agents."""
+    """Send the same noise from all Byzantine agents."""
 
     name: Literal["collude"] = "collude"
-    strength: float = option(100.0, "length, in honest lengths", above=0)
+    strength: float = option(100.0, "norm as a multiple of the honest update's", above=0)
 
 
 class FreeRideOptions(ComponentOptions):
-    """No change of its own: it takes and does not give."""
+    """Receive updates without contributing a change."""
 
     name: Literal["free_ride"] = "free_ride"
 
 
 class MaximumOptions(ComponentOptions):
-    """The opposite of the honest update, every entry as large as receivers take."""
+    """Oppose the honest update with the largest values that receivers accept."""
 
     name: Literal["maximum"] = "maximum"
 
@@ -183,9 +183,9 @@ registry.add(
 
 
 class AdversaryOptions(Options):
-    """Hostile agents, for experiments on robustness."""
+    """Byzantine agents for robustness experiments."""
 
-    agents: list[int] = option([], "numbers of the agents that send harmful updates")
-    attack: Annotated[ComponentOptions, Chosen("attacks")] = option(NoAttackOptions(), "what they send")
-    rounds: list[int] = option([], "rounds in which they do; none named: all")
-    ahead: int = option(0, "rounds by which they post-date what they send", low=0, high=100000)
+    agents: list[int] = option([], "indices of the Byzantine agents")
+    attack: Annotated[ComponentOptions, Chosen("attacks")] = option(NoAttackOptions(), "attack type")
+    rounds: list[int] = option([], "rounds in which they attack; empty: all")
+    ahead: int = option(0, "rounds by which they post-date their updates", low=0, high=100000)

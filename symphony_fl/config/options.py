@@ -36,104 +36,98 @@ EXPERIMENT = "symphony-fl"
 
 
 class TrackingOptions(Options):
-    """What MLflow is told."""
+    """Experiment tracking."""
 
     uri: str = option(
         "",
         "MLflow tracking URI; empty: a SQLite file under the Symphony folder. Or tensorboard:FOLDER, wandb:FOLDER",
     )
     experiment: str = option(EXPERIMENT, "MLflow experiment")
-    agents: bool = option(True, "a child run and the adapter of every agent; false: the network only")
-    plots: bool = option(True, "plots of the run at its end")
+    agents: bool = option(True, "log a child run and an adapter per agent; false: network metrics only")
+    plots: bool = option(True, "draw plots at the end of the run")
     trace: bool = option(
-        False, "agents keep their updates of evaluated rounds in their homes, and report how smooth those are"
+        False, "store the updates of evaluated rounds on each agent and report their smoothness"
     )
 
 
 class LimitOptions(Options):
-    """How long to wait, and how many at once."""
+    """Timeouts and concurrency."""
 
     wait_for_nodes: float = option(
-        180.0, "seconds to wait for agents of which none is at work on its greeting", above=0
+        180.0, "seconds to wait for missing agents while no handshake is in progress", above=0
     )
-    round_timeout: float = option(3600.0, "seconds after which a round goes on without the missing", above=0)
+    round_timeout: float = option(
+        3600.0, "seconds after which a round continues without missing agents", above=0
+    )
     at_once: int = option(
         0,
-        "simulated agents that work at the same time, each in a process with a base model of its own; "
-        "0: one per processor",
+        "concurrent simulated agents, each in a process with its own base model; 0: one per CPU",
         low=0,
         high=4096,
     )
     gpu_share: float = option(
-        0.1, "share of a GPU that each simulated agent at work takes; 0.5: two at once", above=0, high=1
+        0.1, "GPU fraction per active simulated agent; 0.5: two at once", above=0, high=1
     )
 
 
 class Recipe(Options):
-    """Everything of an experiment. Seeds of all randomness derive from (seed, agent, round)."""
+    """An experiment's configuration. All random seeds derive from (seed, agent, round)."""
 
     name: str = option("default", "name of the recipe in results")
-    description: str = option("", "one line for people")
+    description: str = option("", "one-line description")
     plugins: list[str] = option(
         [],
-        "Python files with components of your own, for runs on this machine; a path starts beside the recipe",
+        "Python files with custom components, relative to the recipe; local runs only",
     )
     strategy: Annotated[ComponentOptions, Chosen("strategies")] = option(
-        GossipOptions(), "how agents work together"
+        GossipOptions(), "federation strategy"
     )
     agents: int = option(4, "number of agents, N; 1: a trainer alone (centralized)", low=1, high=100000)
-    guests: GuestOptions = option(GuestOptions(), "agents that join while the others learn")
+    guests: GuestOptions = option(GuestOptions(), "late joiners")
     agents_per_node: int = option(
-        1, "agents behind one SuperNode; many more than 100 agents on one machine want it", low=1, high=4096
+        1, "agents per SuperNode; raise it to simulate well over 100 agents on one machine", low=1, high=4096
     )
     rounds: int = option(30, "number of rounds; async_gossip: mean over the agents", low=1)
     seed: int = option(0, "seed of the run", low=0, high=2**31 - 1)
     model: ModelOptions = option(ModelOptions(), "the base model")
-    adapter: AdapterOptions = option(AdapterOptions(), "what is trained beside it")
-    learner: Annotated[LearnerOptions, Chosen("learners")] = option(
-        GRPOOptions(), "how an agent improves its adapter"
-    )
-    tasks: TaskOptions = option(TaskOptions(), "what is asked")
-    memory: Annotated[ComponentOptions, Chosen("memories")] = option(
-        NoMemoryOptions(), "what an agent remembers"
-    )
+    adapter: AdapterOptions = option(AdapterOptions(), "the trainable adapter")
+    learner: Annotated[LearnerOptions, Chosen("learners")] = option(GRPOOptions(), "local training algorithm")
+    tasks: TaskOptions = option(TaskOptions(), "training and evaluation tasks")
+    memory: Annotated[ComponentOptions, Chosen("memories")] = option(NoMemoryOptions(), "episode memory")
     curriculum: Annotated[ComponentOptions, Chosen("curricula")] = option(
-        UniformOptions(), "which tasks are drawn"
+        UniformOptions(), "task sampling policy"
     )
     selfplay: Annotated[ComponentOptions, Chosen("proposers")] = option(
-        NoSelfPlayOptions(), "whether the agent's own model writes the tasks it trains on"
+        NoSelfPlayOptions(), "training on tasks that the model proposes"
     )
     reward: Annotated[ComponentOptions, Chosen("rewards")] = option(
-        LocalRewardOptions(), "what an agent is rewarded for"
+        LocalRewardOptions(), "local or shared reward"
     )
     feedback: Annotated[ComponentOptions, Chosen("feedback")] = option(
-        NoFeedbackOptions(), "what an agent learns from people and judges"
+        NoFeedbackOptions(), "training on human and model feedback"
     )
     topology: Annotated[ComponentOptions, Chosen("topologies")] = option(
         RingOptions(),
-        "the graph G = (A, E) of who sends to whom; without effect under isolated, fedavg and centralized",
+        "communication graph; unused by isolated, fedavg and centralized",
     )
-    exchange: ExchangeOptions = option(
-        ExchangeOptions(), "what agents share; without effect under isolated and fedavg"
-    )
-    adversary: AdversaryOptions = option(AdversaryOptions(), "hostile agents, for experiments")
+    exchange: ExchangeOptions = option(ExchangeOptions(), "update exchange; unused by isolated and fedavg")
+    adversary: AdversaryOptions = option(AdversaryOptions(), "Byzantine agents for robustness experiments")
     clock: Annotated[ComponentOptions, Chosen("clocks")] = option(
-        VirtualClockOptions(), "when a round of an agent is over"
+        VirtualClockOptions(), "virtual or wall-clock timing of rounds"
     )
     ledger: bool = option(
         False,
-        "agents keep signed ledgers of what they contribute and can do; neighbours copy and witness them",
+        "keep signed logs of contributions and capabilities, replicated and witnessed by neighbours",
     )
     requests: bool = option(
         False, "devices answer each other's requests; needs ledger=true and exchange.transport=iroh"
     )
     offers: Literal["none", "answers", "seconds"] = option(
         "none",
-        "unit in which agents ask for answers to requests: one each, or the time they take; who gives more than it "
-        "takes is answered first; needs ledger=true",
+        "unit of bid prices: answers or seconds; net contributors are served first; requires ledger=true",
     )
-    tracking: TrackingOptions = option(TrackingOptions(), "what MLflow is told")
-    limits: LimitOptions = option(LimitOptions(), "how long to wait, and how many at once")
+    tracking: TrackingOptions = option(TrackingOptions(), "experiment tracking")
+    limits: LimitOptions = option(LimitOptions(), "timeouts and concurrency")
     version: SkipJsonSchema[int] = Field(VERSION, exclude=True, description="stored format; not an option")
 
     @property

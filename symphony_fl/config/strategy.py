@@ -15,32 +15,30 @@ class GossipOptions(ComponentOptions):
 
 
 class AsyncGossipOptions(ComponentOptions):
-    """The same without a round barrier (sections 5.1, 5.4)."""
+    """Gossip without a round barrier (sections 5.1, 5.4)."""
 
     name: Literal["async_gossip"] = "async_gossip"
     max_staleness: int = option(
         32,
-        "updates computed while their receiver did more rounds than this are refused (choco: they move nothing); "
-        "the rounds of mail a home keeps for a server that lost its own",
+        "maximum staleness in receiver rounds; older updates are rejected (choco: given no weight); also"
+        " the rounds of outgoing messages retained for server recovery",
         low=0,
         high=1000,
     )
     staleness_power: float = option(
         0.5,
-        "a of (1 + s)^-a, the weight in merging of an update s rounds stale (not epidemic)",
+        "exponent a in the merge weight (1 + staleness)^-a (not epidemic)",
         low=0,
         high=10,
     )
     deadline: float = option(
         6.0,
-        "k: an agent is asked again after median + k MAD of the seconds its last answers took",
+        "k in the retry timeout, median + k MAD of the agent's recent response times",
         above=0,
         high=1000,
     )
-    deadline_floor: float = option(30.0, "seconds an agent has at least before it is asked again", above=0)
-    start_with: int = option(
-        0, "agents that must be there to begin, others may join later; 0: all", low=0, high=100000
-    )
+    deadline_floor: float = option(30.0, "minimum retry timeout, in seconds", above=0)
+    start_with: int = option(0, "agents required to start; others may join later; 0: all", low=0, high=100000)
 
 
 class FedAvgOptions(ComponentOptions):
@@ -64,54 +62,49 @@ class CentralizedOptions(ComponentOptions):
     name: Literal["centralized"] = "centralized"
     lag: int = option(
         0,
-        "steps between the weights that generate and those that are trained, at least; 0: one after the other",
+        "minimum policy lag between sampling and training, in steps; 0: synchronous",
         low=0,
         high=32,
     )
     slack: int = option(
         2,
-        "rollouts are refused of weights more steps older than this than they need be, by lag and by the depth of the "
-        "tree; the more, the more weights a worker may choose among. Where bandwidth makes weights older, allow for it",
+        "policy lag tolerated beyond lag and the broadcast tree's depth; raise it for limited bandwidth,"
+        " at the cost of letting workers choose among more versions",
         low=0,
         high=64,
     )
-    parts: int = option(
-        4, "shares into which a step's tasks are dealt out, each generated as one batch", low=1, high=4096
-    )
+    parts: int = option(4, "batches into which a step's tasks are split among workers", low=1, high=4096)
     fanout: int = option(
         0,
-        "workers to which each hands the weights on, beginning with the trainer; 0: the trainer to all",
+        "fan-out of the weight broadcast tree; 0: the trainer sends to all workers",
         low=0,
     )
     send: Literal["weights", "changes"] = option(
         "weights",
-        "weights: all of them, of the newest step; changes: what exchange.selection chooses of the distance to the "
-        "workers' copy, whose rest is kept for later (SPARTA)",
+        "weights: send the latest weights in full; changes: send the difference from the workers' copy, "
+        "sparsified by exchange.selection with error feedback (SPARTA)",
     )
     whole_every: int = option(
         0,
-        "of so many versions one is sent whole, for workers that missed a change; 0: none (send: changes)",
+        "send every nth version in full, for workers that missed a change; 0: never (send=changes)",
         low=0,
     )
     momentum: float = option(
         0.0,
-        "m: a worker generates with w <- m w + (1 - m) copy, after each change that came (section 6.3; send: changes)",
+        "m in the worker's update w <- m w + (1 - m) copy, applied after each change (section 6.3; "
+        "send=changes)",
         low=0,
         high=0.99,
     )
-    chunk: int = option(
-        16384, "bytes; weights that take more are cut into chunks of this size", low=1024, high=1 << 24
-    )
-    bandwidth: int = option(
-        0, "bytes of weights that the trainer hands to each worker per step; 0: whatever there is", low=0
-    )
+    chunk: int = option(16384, "chunk size for weight broadcasts, in bytes", low=1024, high=1 << 24)
+    bandwidth: int = option(0, "bytes of weights sent to each worker per step; 0: unlimited", low=0)
     tolerance: float = option(
         0.01, "largest difference between a recorded log-probability and the trainer's own", above=0, high=10
     )
     chance_tolerance: float = option(
         1e-4,
-        "largest distance of a token's chance number to where its distribution has that token; weights of 16 bits on "
-        "different processors want more, and leave a worker more choice",
+        "maximum distance between a token's uniform draw and its CDF interval; 16-bit weights on "
+        "different hardware need more, which weakens the check",
         above=0,
         high=1,
     )
@@ -123,28 +116,25 @@ registry.add(
 
 
 class VirtualClockOptions(ComponentOptions):
-    """A round takes as long as the recipe says; the same recipe gives the same numbers."""
+    """Simulate round durations reproducibly from the recipe."""
 
     name: Literal["virtual"] = "virtual"
     seconds_per_round: float = option(
         60.0, "virtual seconds that a round takes an agent of speed 1", above=0, high=1e9
     )
     speeds: list[str] = option(
-        [], "numbers or names of devices, dealt out to the agents in turn; none: all 1"
+        [], "relative speeds or device names, assigned to agents cyclically; empty: all 1"
     )
     jitter: float = option(0.0, "standard deviation of the logarithm of a round's duration", low=0, high=2)
     bandwidths: list[str] = option(
         [],
-        "Mbit/s of the agents' links, 10 or up/down 5/50, dealt out to the agents in turn; none: transfers take "
-        "no time",
+        "link speeds in Mbit/s (10, or 5/50 for up/down), assigned cyclically; empty: instant transfers",
     )
-    latency: float = option(0.0, "seconds added to every transfer of an agent's mail", low=0, high=3600)
+    latency: float = option(0.0, "seconds added to each transfer", low=0, high=3600)
     availability: list[float] = option(
-        [], "shares of the time that agents are on line, dealt out to them in turn; none: always"
+        [], "fractions of time online, assigned cyclically; empty: always online"
     )
-    outage: float = option(
-        300.0, "seconds for which a device stays on line or off line at a time", above=0, high=1e9
-    )
+    outage: float = option(300.0, "length of each online or offline period, in seconds", above=0, high=1e9)
 
 
 class WallClockOptions(ComponentOptions):

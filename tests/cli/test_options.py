@@ -76,7 +76,7 @@ def test_patterns() -> None:
 def test_the_command(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["options", "exchange.rule"]) == 0
     said = capsys.readouterr().out
-    assert said.startswith("exchange: what agents share; without effect under isolated and fedavg\n")
+    assert said.startswith("exchange: update exchange; unused by isolated and fedavg\n")
     assert "exchange.rule.eta (epidemic) = number, above 0 and at most 100; default 1" in said
     assert main(["options", "exchange.rule", "--json"]) == 0
     found = json.loads(capsys.readouterr().out)["keys"]

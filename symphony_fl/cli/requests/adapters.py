@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from symphony_fl.serving.finished_run import FinishedRun, RunAgent
 
 PROGRESS_SECONDS = 5.0
-AgentNumber = Annotated[int, typer.Option("--agent", min=0, metavar="N", help="number of the agent")]
+AgentNumber = Annotated[int, typer.Option("--agent", min=0, metavar="N", help="Agent index.")]
 DeviceFolder = Annotated[
     Path | None,
     typer.Option(
@@ -186,7 +186,7 @@ class _ProgressLines:
 
 
 def export(
-    to: Annotated[Path, typer.Option("--to", metavar="FOLDER", help="a new folder")],
+    to: Annotated[Path, typer.Option("--to", metavar="FOLDER", help="New output directory.")],
     run: RunFolder = None,
     agent: AgentNumber = 0,
     hub: Annotated[
@@ -194,13 +194,13 @@ def export(
         typer.Option(
             "--push-to-hub",
             metavar="NAME",
-            help="upload it, too: a repository of the Hugging Face hub, private if new",
+            help="Also upload to this Hugging Face repository (private if new).",
         ),
     ] = None,
-    public: Annotated[bool, typer.Option("--public", help="a new repository is open to everyone")] = False,
+    public: Annotated[bool, typer.Option("--public", help="Make a new repository public.")] = False,
     device: DeviceFolder = None,
 ) -> int:
-    """Write one agent's adapter as a folder that plain peft loads, with a model card."""
+    """Export one agent's adapter in PEFT format, with a model card."""
     folder = to.expanduser().resolve()
     if folder.exists():
         raise typer.BadParameter(f"{to}: is there already", param_hint="--to")

@@ -21,34 +21,39 @@ if TYPE_CHECKING:
 
 
 def ask(
-    text: Annotated[str, typer.Argument(metavar="TEXT", help='such as "sort dbca, then reverse it"')],
+    text: Annotated[
+        str, typer.Argument(metavar="TEXT", help='The request, such as "sort dbca, then reverse it".')
+    ],
     run: RunFolder = None,
     device: Annotated[
         Path | None,
-        typer.Option(
-            "--device", metavar="DIR", help="ask the network of the device that is up there instead"
-        ),
+        typer.Option("--device", metavar="DIR", help="Send the request to this running device's network."),
     ] = None,
     said: Annotated[
         list[str] | None,
-        typer.Option("--say", metavar="TEXT", help="answer to a question that was asked back; once for each"),
+        typer.Option(
+            "--say", metavar="TEXT", help="Reply to a clarifying question. Repeat for each question."
+        ),
     ] = None,
     document: Annotated[
-        Path | None, typer.Option("--document", metavar="FILE", help="a text that the request is about")
+        Path | None,
+        typer.Option("--document", metavar="FILE", help="Text document that the request refers to."),
     ] = None,
-    answers: Annotated[int, typer.Option("--answers", help="agents that solve each step; they vote")] = 1,
-    seconds: Annotated[float, typer.Option("--seconds", help="until an answer is of use")] = 30.0,
+    answers: Annotated[
+        int, typer.Option("--answers", help="Number of agents that answer each step and vote.")
+    ] = 1,
+    seconds: Annotated[float, typer.Option("--seconds", help="Request deadline, in seconds.")] = 30.0,
     learn: Annotated[
         bool,
         typer.Option(
             "--learn",
-            help="with --device: its own agent learns from the answers, where a program can check them",
+            help="With --device, store verifiable answers as training feedback.",
         ),
     ] = False,
     reader: Reader = "auto",
     json_file: ResultFile = None,
 ) -> int:
-    """Ask the agents of a run, or other devices; exit status 1 if no agent answered."""
+    """Send a request to a run's agents or to devices. Exit with status 1 if none answers."""
     if learn and device is None:
         raise typer.BadParameter("needs --device, whose agent is to learn", param_hint="--learn")
     if device is not None and run is not None:

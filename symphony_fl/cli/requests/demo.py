@@ -29,13 +29,13 @@ def demo(
         typer.Option(
             "--run-dir",
             metavar="DIR",
-            help="folder of the agents' run, new or to go on with (default: ~/.symphony-fl/demo)",
+            help="Run directory to create or resume (default: ~/.symphony-fl/demo).",
             callback=check_folder,
         ),
     ] = None,
     port: Port = 8470,
 ) -> int:
-    """Five agents learn, and answer requests meanwhile; the console shows both in a browser."""
+    """Train five agents and serve the web console while they learn."""
     from symphony_fl.gateways.listening import listen
     from symphony_fl.serving.run_folder import ENDED
     from symphony_fl.storage.folders import symphony_folder

@@ -24,54 +24,59 @@ def feedback(
     action: Annotated[
         Literal["import", "export", "stats", "guides", "remove", "impact"],
         typer.Argument(
-            help="import: files of JSON objects, one a line, or of one array; export: what its givers let leave the "
-            "device; stats: what is there; guides: how experts want questions answered, and how often an answer lacked "
-            "what they require; remove: all that someone gave; impact: what it changed in a run"
+            help="import: read JSON or JSON Lines; export: write consented records; stats: count records; guides:"
+            " list expert guides and their violations; remove: delete one author's records; impact: measure "
+            "the effect on a run."
         ),
     ],
-    home: Annotated[Path, typer.Argument(metavar="DIR", help="the agent's home; impact: the run")],
-    files: Annotated[list[Path] | None, typer.Argument(metavar="FILE...", help="import: these")] = None,
+    home: Annotated[
+        Path, typer.Argument(metavar="DIR", help="Agent state directory, or the run for impact.")
+    ],
+    files: Annotated[list[Path] | None, typer.Argument(metavar="FILE...", help="Files to import.")] = None,
     skip_bad: Annotated[
-        bool, typer.Option("--skip-bad", help="import: count what is no feedback, and go on")
+        bool, typer.Option("--skip-bad", help="Count and skip invalid records (import).")
     ] = False,
     role: Annotated[
-        Role | None, typer.Option("--role", help="import: of who gave it (default: requester)")
+        Role | None, typer.Option("--role", help="Role of the feedback author (import; default: requester).")
     ] = None,
     domain: Annotated[
-        str | None, typer.Option("--domain", metavar="NAME", help="import: a skill or a subject")
+        str | None, typer.Option("--domain", metavar="NAME", help="Skill or subject of the records (import).")
     ] = None,
     consent: Annotated[
-        bool, typer.Option("--consent", help="import: the givers agreed that it may be exported")
+        bool, typer.Option("--consent", help="Record that the authors consent to export (import).")
     ] = False,
     sign: Annotated[
         bool,
-        typer.Option("--sign", help="import: as this home's agent; unsigned templates are refused"),
+        typer.Option(
+            "--sign", help="Sign records with this agent's key; required for unsigned guides (import)."
+        ),
     ] = False,
-    out: Annotated[
-        Path | None, typer.Option("--out", metavar="FILE", help="export: the file to write")
-    ] = None,
+    out: Annotated[Path | None, typer.Option("--out", metavar="FILE", help="Output file (export).")] = None,
     form: Annotated[
         Form | None,
-        typer.Option("--format", help="export: symphony keeps provenance and signatures (default: symphony)"),
+        typer.Option(
+            "--format", help="Export format. The default, symphony, keeps provenance and signatures."
+        ),
     ] = None,
     redact: Annotated[
         list[str] | None,
         typer.Option(
             "--redact",
             metavar="REGEX",
-            help="export: remove what matches, besides e-mail addresses; repeatable",
+            help="Pattern to redact in addition to e-mail addresses (export). Repeatable.",
         ),
     ] = None,
     giver: Annotated[
-        str | None, typer.Option("--giver", metavar="DID", help="remove: whose feedback and guides")
+        str | None,
+        typer.Option("--giver", metavar="DID", help="Author whose feedback and guides to delete (remove)."),
     ] = None,
     track: Annotated[
         bool,
-        typer.Option("--track", help="impact: into the run's MLflow run, too, with the givers' did:keys"),
+        typer.Option("--track", help="Also log to MLflow, including the authors' did:keys (impact)."),
     ] = False,
     json_file: ResultFile = None,
 ) -> int:
-    """Feedback of people and judges in an agent's home; see docs/feedback.md."""
+    """Manage an agent's feedback records. See docs/feedback.md."""
     given: dict[str, dict[str, object]] = {
         "import": {
             "FILE...": files,

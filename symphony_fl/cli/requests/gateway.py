@@ -11,39 +11,46 @@ Reader = Annotated[
     Literal["auto", "model", "phrases"],
     typer.Option(
         "--reader",
-        help="of requests: a pretrained model (91 MB, once), phrases, or the model where it can be had",
+        help="Request parser: a pretrained model (91 MB download), phrases, or the model if available.",
     ),
 ]
 RunFolder = Annotated[
     Path | None,
-    typer.Option("--run", metavar="DIR", help="folder or name of the run (default: the one that ended last)"),
+    typer.Option("--run", metavar="DIR", help="Run directory or name (default: the latest finished run)."),
 ]
 
-Port = Annotated[int, typer.Option("--port", min=0, max=65535, help="its port; 0 for any")]
+Port = Annotated[int, typer.Option("--port", min=0, max=65535, help="Listen port; 0 picks a free one.")]
 
 
 def gateway(
     run: RunFolder = None,
-    host: Annotated[str, typer.Option("--host", help="address to listen at")] = "127.0.0.1",
+    host: Annotated[str, typer.Option("--host", help="Listen address.")] = "127.0.0.1",
     port: Port = 8470,
-    url: Annotated[
-        str, typer.Option("--url", help="at which others reach it, if that is not host and port")
-    ] = "",
+    url: Annotated[str, typer.Option("--url", help="Public URL, if it differs from host and port.")] = "",
     database: Annotated[
         str,
-        typer.Option("--database", metavar="URL", help="SQLAlchemy's (default: SQLite in the run's folder)"),
+        typer.Option(
+            "--database",
+            metavar="URL",
+            help="SQLAlchemy database URL (default: SQLite in the run directory).",
+        ),
     ] = "",
     certificate: Annotated[
-        Path | None, typer.Option("--certificate", metavar="FILE", help="for TLS, PEM")
+        Path | None, typer.Option("--certificate", metavar="FILE", help="TLS certificate in PEM format.")
     ] = None,
-    private_key: Annotated[Path | None, typer.Option("--private-key", metavar="FILE", help="its key")] = None,
+    private_key: Annotated[
+        Path | None, typer.Option("--private-key", metavar="FILE", help="TLS private key.")
+    ] = None,
     panel: Annotated[
         bool,
-        typer.Option("--panel", help="agents judge others' answers where no program can, and learn from it"),
+        typer.Option(
+            "--panel",
+            help="Let agents judge answers that have no verifier, and store the verdicts as feedback.",
+        ),
     ] = False,
     reader: Reader = "auto",
 ) -> int:
-    """Serve the agents of a run: requests, judging, OpenAI's chat completions, Agent2Agent."""
+    """Serve a run's agents through the web console and the REST, OpenAI and Agent2Agent APIs."""
     folder = run_of(run, under_way=True)
     from symphony_fl.gateways.listening import listen
 
@@ -59,12 +66,16 @@ def token(
     roles: Annotated[
         list[str] | None,
         typer.Option(
-            "--role", metavar="ROLE...", help="core, compute, requester, reward, partner (default: requester)"
+            "--role",
+            metavar="ROLE...",
+            help="Any of core, compute, requester, reward, partner (default: requester).",
         ),
     ] = None,
-    hours: Annotated[float, typer.Option("--hours", min=0.01, max=8760, help="that it holds")] = 24.0,
+    hours: Annotated[
+        float, typer.Option("--hours", min=0.01, max=8760, help="Token lifetime, in hours.")
+    ] = 24.0,
 ) -> int:
-    """Print a bearer token of the gateway's own agent, for who may read the run's folder."""
+    """Print a gateway bearer token. Requires read access to the run directory."""
     from symphony_fl.society.ledger.records import ROLES
 
     wanted = roles or ["requester"]

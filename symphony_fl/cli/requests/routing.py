@@ -17,10 +17,10 @@ if TYPE_CHECKING:
 
 def routing(
     run: RunFolder = None,
-    tasks: Annotated[int, typer.Option("--tasks", min=25, max=480, help="held-out tasks per skill")] = 100,
+    tasks: Annotated[int, typer.Option("--tasks", min=25, max=480, help="Held-out tasks per skill.")] = 100,
     json_file: ResultFile = None,
 ) -> int:
-    """Bring held-out tasks to the agents of a run: what routing gains; into the run's MLflow run, too."""
+    """Compare request routers on held-out tasks and log the result to MLflow."""
     folder = run_of(run)
     from symphony_fl.benchmarks.routing import real_agents
     from symphony_fl.config.recipe import RecipeError

@@ -20,13 +20,13 @@ def teach(
         typer.Option(
             "--run-dir",
             metavar="DIR",
-            help="folder of the new run (default: a new one)",
+            help="Directory of the new run (default: generated).",
             callback=check_folder,
         ),
     ] = None,
     json_file: ResultFile = None,
 ) -> int:
-    """A new run that goes on where a finished one ended, and learns from the feedback on its answers, too."""
+    """Start a new run from a finished one, and also train on its feedback."""
     folder = run_of(run)
     from symphony_fl.serving.finished_run import teaching_of
 
