@@ -16,21 +16,24 @@ theme:
       toggle: {icon: material/weather-sunny, name: Light}
 nav:
   - Home: index.md
-  - Use:
+  - Guides:
       - Quickstart: quickstart.md
+      - Train on your data: train.md
+      - Run on devices: devices.md
+      - Compare recipes in MLflow: tracking.md
+      - Serve and export: requests.md
+      - Console tour: tour.md
+      - Train on feedback: feedback.md
+      - Troubleshooting: troubleshooting.md
+  - Reference:
       - Concepts: concepts.md
+      - Data: data.md
+      - Metrics and rewards: rewards.md
       - Recipes: recipes.md
       - Options: options.md
-      - Devices: devices.md
-      - Society: society.md
-      - Feedback: feedback.md
-      - Requests: requests.md
-      - Tour of the console: tour.md
-      - Tracking: tracking.md
-      - Troubleshooting: troubleshooting.md
-  - Results: results.md
-  - Trust:
+      - Routing and ledgers: society.md
       - Security: security.md
+  - Results: results.md
   - Develop:
       - Architecture: architecture.md
       - Extending: extending.md

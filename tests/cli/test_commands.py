@@ -60,7 +60,7 @@ def test_help_explains_arguments(capsys: pytest.CaptureFixture[str], monkeypatch
     monkeypatch.setenv("COLUMNS", "200")
     assert main(["run", "--help"]) == 0
     said = capsys.readouterr().out
-    assert "a name (see: symphony recipes) or a YAML file" in said and "[key=value]..." in said
+    assert "Recipe name (see `symphony recipes`) or YAML file." in said and "[key=value]..." in said
 
 
 def test_commands_are_listed_in_panels(capsys: pytest.CaptureFixture[str]) -> None:
