@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -190,13 +191,19 @@ def _check_launch(
     recipe: Recipe, in_process: bool, progress: Progress | None, resuming: bool = False
 ) -> None:
     check_feasible(recipe, in_process)
-    run_preflight(recipe, progress or _silent, local=True, resuming=resuming)
+    run_preflight(recipe, progress or _log_preflight, local=True, resuming=resuming)
 
 
 def _run(recipe: Recipe, folder: Path, in_process: bool, progress: Progress | None) -> Result:
     with runner(IN_PROCESS if in_process else FLOWER) as run_it:
         figures = run_it(recipe, folder, progress or _silent)
     return Result(recipe, folder, figures)
+
+
+def _log_preflight(line: str) -> None:
+    """Log warnings and skipped rows when progress is not shown."""
+    is_warning = line.startswith("warning") or ": Skipped " in line
+    logging.getLogger(__name__).log(logging.WARNING if is_warning else logging.INFO, "%s", line)
 
 
 def _silent(line: str) -> None:

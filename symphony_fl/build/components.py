@@ -259,7 +259,9 @@ def recipe_rule(recipe: Recipe, size: int, agent: int) -> Rule:
             return _defended(recipe, NoLoCo(size, momentum, step, pull), size)
         case EpidemicOptions() as options:
             combiner = _combiner(recipe, options.combine, size, len(same_rank(recipe, agent)))
-            return Epidemic(size, agent, combiner, options.eta, options.keep, options.window, options.hops)
+            return Epidemic(
+                size, agent, combiner, options.eta, options.keep, options.window, options.hops, options.decay
+            )
         case other:
             build = builder("rules", other.name)
             rule: Rule = build(options=other, size=size, agent=agent, agents=recipe.agents)

@@ -48,6 +48,9 @@ class EpidemicOptions(ComponentOptions):
         low=0,
         high=1,
     )
+    decay: float = option(
+        0.0, "share of the error-feedback residual that is dropped each round", low=0, high=1
+    )
     window: int = option(32, "maximum delay of an update, in rounds", low=1)
     hops: int = option(32, "number of rounds for which an update is forwarded", low=1)
     forwarding: Literal["tree", "flood"] = option(

@@ -14,6 +14,7 @@ from copy import deepcopy
 from functools import cache
 from typing import Any, get_args
 
+from symphony_fl.config.exchange import EpidemicOptions
 from symphony_fl.config.layers import chosen, is_section
 from symphony_fl.config.learning import CellsOptions, GRPOOptions, ModelOptions
 from symphony_fl.config.option import Options
@@ -25,6 +26,7 @@ VERSION = 2
 ADDED: dict[type[Options], dict[str, Any]] = {
     ModelOptions: {"revision": ""},
     GRPOOptions: {"supervised": 0, "supervised_weight": 1.0, "adjust_logits": False, "schedule": "constant"},
+    EpidemicOptions: {"decay": 0.0},
     CellsOptions: {"agreement": 0.5},
     RowsOptions: {
         "files": [],

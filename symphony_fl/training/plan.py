@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from symphony_fl.build.checks import check_recipe
 from symphony_fl.build.components import build_row_skill
 from symphony_fl.build.learners import task_form
+from symphony_fl.config.learning import GRPOOptions
 from symphony_fl.config.option import ComponentOptions, Options
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.paths import resolve_row_paths
@@ -29,7 +30,7 @@ if TYPE_CHECKING:
 Report = Callable[[str], None]
 RECIPE_FILE = "recipe.yaml"
 AGENTS = 4
-ROUNDS = 16
+ROUNDS = 14
 HELD_OUT = 200
 SHORT_ANSWER_TOKENS = 32
 THINKING_TOKENS = 512
@@ -91,6 +92,8 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
     if "learner.max_new_tokens" in keys:
         options["max_new_tokens"] = min(options["max_new_tokens"], draft.learner.max_new_tokens)
     values["tasks"] |= {"prompt": "chat" if chat else "few_shot", "system": profile.system, "rows": [options]}
+    uneven = request.on_devices or bool(rows.files) or rows.partition in ("dirichlet", "column")
+    values["learner"] = _choose_learner(draft, options, uneven, keys)
     _adapt_defaults(values, draft, keys)
     recipe = check_recipe(_load(values, overrides))
     example = build_row_skill(recipe, recipe.tasks.rows[0]).get_task(0)
@@ -178,7 +181,6 @@ def _build_defaults(request: TrainRequest, rows: dict[str, Any]) -> dict[str, An
         "agents": agents if request.agents is None else request.agents,
         "rounds": ROUNDS,
         "model": {"name": str(folder.resolve()) if folder.is_dir() else request.model, "device": "auto"},
-        "learner": {},
         "tasks": {"skills": [rows["name"]], "rows": [rows]},
         "memory": {"name": "episodic"},
         "curriculum": {"name": "learnability"},
@@ -186,39 +188,56 @@ def _build_defaults(request: TrainRequest, rows: dict[str, Any]) -> dict[str, An
         "reward": {"name": "shared", "use": "curriculum", "weight": 0.3},
         "topology": "full",
         "exchange": {
-            "rule": {"name": "epidemic", "eta": 1.5},
+            "rule": {"name": "epidemic", "decay": 0.5},
             "selection": {"name": "topk", "density": 0.05},
             "codec": "sign",
         },
     }
 
 
-def _adapt_defaults(values: dict[str, Any], draft: Recipe, keys: set[str]) -> None:
-    """Size the steps by the answers' length, and drop the defaults that the user's choices rule out."""
-    rows = values["tasks"]["rows"][0]
+def _has_targets(rows: Mapping[str, Any]) -> bool:
+    return not rows.get("rewards") and rows["metric"] not in ("python", "reward")
+
+
+def _choose_learner(draft: Recipe, rows: Mapping[str, Any], uneven: bool, keys: set[str]) -> dict[str, Any]:
+    """Size a step by the length of the answers. `uneven`: the agents' label frequencies may differ."""
     tokens = rows["max_new_tokens"] + THINKING_TOKENS * draft.tasks.thinking
-    short, own_loop = tokens <= SHORT_ANSWER_TOKENS, draft.learner.name == "grpo"
-    has_targets = not rows.get("rewards") and rows["metric"] not in ("python", "reward")
-    values["learner"] = {
+    short = tokens <= SHORT_ANSWER_TOKENS
+    learner = {
         "name": draft.learner.name,
-        "steps": 2,
-        "prompts": 2 if not short or (own_loop and has_targets and not draft.tasks.thinking) else 8,
+        "steps": 3,
+        "prompts": 8 if short else 2,
         "samples": 4,
-        "learning_rate": 1e-3 if short and has_targets else 3e-4,
+        "learning_rate": 2e-4,
+        "beta1": 0.5,  # with more, an agent's momentum outlives the shared state it was computed at
         "max_new_tokens": tokens,
     }
-    if own_loop and has_targets and not draft.tasks.thinking:
-        values["learner"] |= {"supervised": 12 if short else 4, "schedule": "linear"}
+    if not isinstance(draft.learner, GRPOOptions) or draft.tasks.thinking or not _has_targets(rows):
+        return learner
+    if "learner.supervised" in keys and not draft.learner.supervised:
+        return learner
+    learner |= {"prompts": 2, "supervised": 8 if short else 4, "schedule": "linear"}
+    return learner | {"learning_rate": 1e-3, "adjust_logits": uneven} if rows.get("labels") else learner
+
+
+def _adapt_defaults(values: dict[str, Any], draft: Recipe, keys: set[str]) -> None:
+    """Set the defaults that depend on the user's choices, and drop those that the choices rule out."""
+    rows = values["tasks"]["rows"][0]
     values["tasks"]["evaluate_every"] = draft.rounds
     if not rows.get("test"):
         values["tasks"]["held_out"] = HELD_OUT
-    chosen = {key.partition(".")[0] for key in keys}
-    unused = {
-        "selfplay": not (own_loop and rows.get("labels") and has_targets),
-        "reward": not (own_loop and draft.gossips and draft.curriculum.name == "learnability"),
+    # A sparse update holds only part of the change. This outer step is 8 at the tuned 5 %, and 1 for dense updates.
+    values["exchange"]["rule"]["eta"] = float(min(16, round(draft.density**-0.7)))
+    adapts = draft.memory.name != "none" and draft.curriculum.name == "learnability"
+    own_loop = adapts and isinstance(draft.learner, GRPOOptions)
+    usable = dict.fromkeys(draft.strategy.unread, False) | {
+        "curriculum": adapts,
+        "selfplay": own_loop and bool(rows.get("labels")) and _has_targets(rows),
+        "reward": own_loop and draft.gossips,
     }
-    for section in (*draft.strategy.unread, *(name for name, drop in unused.items() if drop)):
-        if section not in chosen:
+    chosen = {key.partition(".")[0] for key in keys}
+    for section, is_usable in usable.items():
+        if not is_usable and section not in chosen:
             values.pop(section, None)
 
 

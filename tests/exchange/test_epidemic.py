@@ -9,6 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from symphony_fl.exchange.rules import RULES, build_rule
+from symphony_fl.exchange.rules.combiners import MeanOfAgents
+from symphony_fl.exchange.rules.epidemic import Epidemic
 from symphony_fl.exchange.rules.rule import Received, Rule
 from symphony_fl.exchange.topology import build_topology
 
@@ -251,3 +253,11 @@ def test_what_is_taken_back_was_never_there(author: int, first: int, combine: st
         after = [update for update in before if update.sender != author]
         rules[0].replace(round, before, after)  # type: ignore[attr-defined]
     assert rules[0].shared().tobytes() == rules[1].shared().tobytes()  # type: ignore[attr-defined]
+
+
+def test_decay_drops_part_of_the_residual_and_nothing_that_was_sent() -> None:
+    rule = Epidemic(2, 0, MeanOfAgents(2, 1), decay=0.75)
+    rule.start(np.zeros(2, np.float32))
+    shared = rule.record(np.float32([4, 2]), np.array([0]), np.float32([3]), 1)
+    assert shared.tolist() == [3, 0]
+    assert rule.offer(rule.start(shared)).values.tolist() == [0.25, 0.5]

@@ -38,6 +38,8 @@ def test_a_labelled_csv_needs_no_options(plan, write_tickets):
         "selfplay=cells",
         "learner=trl",
         "agents=1",
+        "memory=none",
+        "exchange.selection=dense",
         "tasks.prompt=few_shot",
         "tasks.rows.stop=[END]",
         "tasks.rows.template=Price: ${text}",
@@ -135,7 +137,7 @@ def test_a_dataset_without_answers_trains_on_a_callable_reward(chat_model, tmp_p
     data = Dataset.from_list([{"prompt": f"q{n}", "letter": "e"} for n in range(80)])
     changes = {
         "learner.max_new_tokens": 6,
-        "learner.learning_rate": 0.02,
+        "learner.learning_rate": 0.01,
         "learner.steps": 8,
         "tracking.plots": False,
     }

@@ -42,6 +42,8 @@ class Epidemic:
     keep : share of the residual that rounds start with, in [0, 1].
     window : rounds for which an update may be late.
     hops : rounds for which an update is passed on; at least the graph's diameter, at most the window.
+    decay : share of the residual that is dropped after each round. In a short run, old changes are stale when they
+        are finally sent.
 
     State:
         anchor: float32 [P], theta_0. start: float32 [P], what the round started from. begun: uint8 [1].
@@ -60,7 +62,10 @@ class Epidemic:
         keep: float = 0.0,
         window: int = 32,
         hops: int = 32,
+        decay: float = 0.0,
     ) -> None:
+        if not 0 <= decay <= 1:
+            raise MergeError(f"decay={decay}: must be in [0, 1]")
         if not 0.0 < eta < float("inf"):
             raise MergeError(f"eta={eta}: must be above 0")
         if not 0 <= keep <= 1:
@@ -70,6 +75,7 @@ class Epidemic:
         self.number = number
         self.eta = eta
         self.keep = keep
+        self.decay = decay
         self.hops = hops
         self.seen = ReplayWindow(window)
         self._pool = combiner
@@ -144,6 +150,8 @@ class Epidemic:
 
     def record(self, theta: np.ndarray, indices: np.ndarray, decoded: np.ndarray, round: int) -> np.ndarray:
         units = self._feedback.sent(self._change(theta), indices, decoded)
+        if self.decay:
+            self._feedback.residual = (self._feedback.residual * (1 - self.decay)).astype(np.int64)
         self._take(self.number, round, indices, units)
         self._start = self._beginning()
         return self._start.copy()
