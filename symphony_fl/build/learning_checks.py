@@ -96,6 +96,10 @@ def _check_row_proposer(recipe: Recipe, named: str) -> None:
         )
     if any(entry.rewards or entry.metric == "reward" for entry in rows):
         raise RecipeError(f"{named}: proposals have no columns for reward functions; set selfplay=none")
+    if recipe.learner.prompts < 2:
+        raise RecipeError(
+            f"learner.prompts = 1: must be at least 2 for {named}, to mix proposals with real rows"
+        )
     if options.share or options.relabel:
         raise RecipeError(
             "selfplay.share and selfplay.relabel must be off with tasks.rows, whose proposals are private"

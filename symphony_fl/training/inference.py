@@ -85,7 +85,8 @@ def infer_row_options(
         infer_metric([one.answers for one in answered]) if answered else "reward"
     )
     options: dict[str, Any] = {"metric": metric, "max_new_tokens": OPEN_ENDED_TOKENS}
-    labels = given.get("labels", profile.labels if metric in ("exact", "match") else [])
+    are_class_ids = metric == "numeric" and len(profile.labels) <= MAX_LISTED_LABELS
+    labels = given.get("labels", profile.labels if metric in ("exact", "match") or are_class_ids else [])
     if labels and given.get("levels") != "none":
         options["labels"] = labels
     if answers and metric not in ("python", "reward"):

@@ -5,6 +5,7 @@ import json
 import pytest
 
 import symphony_fl as sf
+from symphony_fl.build.components import held_out_tasks
 from symphony_fl.build.preflight import preflight
 from symphony_fl.cli.main import main
 from symphony_fl.training.plan import TrainRequest, plan_training, save_recipe
@@ -60,6 +61,19 @@ def test_worked_solutions_fit_and_are_not_cut_at_the_first_line(plan, tmp_path):
         preflight(plan(file, "tasks.prompt=few_shot", "tasks.rows.multiline=false"), print, local=True)
     with pytest.raises(sf.RecipeError, match=r"row 1, 2.*set learner.max_new_tokens=15"):
         preflight(plan(file, "learner.max_new_tokens=4"), print, local=True)
+
+
+def test_class_numbers_are_labels(plan, tmp_path):
+    recipe = plan(write_rows(tmp_path, lambda n: {"text": f"review {n}", "label": n % 2}))
+    assert recipe.tasks.rows[0].labels == ["0", "1"]
+
+
+def test_a_sheet_of_a_workbook_goes_with_a_csv_test_file(plan, write_tickets, tmp_path):
+    import pandas
+
+    pandas.read_csv(write_tickets()).to_excel(tmp_path / "book.xlsx", sheet_name="March", index=False)
+    recipe = plan(tmp_path / "book.xlsx", config="March", test=write_tickets("test.csv", range(200, 207)))
+    assert len(held_out_tasks(recipe)) == 7
 
 
 def test_prompts_beyond_the_context_are_reported_by_row(plan, tmp_path):

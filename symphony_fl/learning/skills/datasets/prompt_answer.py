@@ -15,6 +15,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
 from itertools import zip_longest
+from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -236,11 +237,11 @@ class PromptAnswer:
         return Task(self.name, example.prompt, next(iter(example.answers), ""), level, example=example)
 
     def _load(self, path: str, split: str, progress: Progress | None, *, deduplicate: bool) -> RowSet:
+        # A sheet or hub configuration does not apply to test data of another file type.
+        config = self.config if not self.path or Path(path).suffix == Path(self.path).suffix else ""
         mapping = self.prompt, self.answer, self.template
         with self._naming_errors():
-            return load_row_set(
-                RowSource(path, split, self.config, *mapping, self.metric, deduplicate), progress
-            )
+            return load_row_set(RowSource(path, split, config, *mapping, self.metric, deduplicate), progress)
 
     @contextmanager
     def _naming_errors(self, where: str = "") -> Iterator[None]:
