@@ -134,6 +134,8 @@ def _prepare_dataset(
     else:
         stop = stop_of(changes.get("metric", "exact"))
         rows = PromptAnswer("file", "", "", "exact", "", "", recipe.learner.max_new_tokens, stop)
+    if "config" in changes:  # it describes this dataset, whatever the type of the training source
+        rows = replace(rows, source="", files=())
     rows = _load_dataset(_apply_changes(replace(rows, test=source), changes), changes, report)
     tasks = rows.test_tasks()[:limit]
     form = task_form(recipe)

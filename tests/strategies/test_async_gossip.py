@@ -15,6 +15,7 @@ from clients.protocol.messages import unpack_roster
 from strategies.async_gossip import SilenceError
 from strategies.asynchrony.clocks import VirtualClock
 from strategies.grids.per_message import PerMessageGrid
+from strategies.server_app import NoEvaluationError
 from symphony_fl.config.options import Recipe
 from symphony_fl.metrics.history import History
 from symphony_fl.simulation.device_profiles import round_seconds
@@ -233,9 +234,18 @@ def test_one_that_always_fails_is_left_behind_and_all_failing_is_an_error(play: 
     recipe = recipe_of("async_gossip", *FAST, "rounds=4")
     loop = network(recipe)
     scripted: Scripted = loop.handler
-    scripted.broken = {2}
+    scripted.broken = {0, 1, 2, 3}
+    with pytest.raises(NoEvaluationError, match="before round 1 failed; agent .: broken"):
+        play(recipe, loop, name="at-once")
+    loop = network(recipe)
+    scripted = loop.handler
+
+    def fail_training(agent, message):
+        scripted.broken = {0, 1, 2, 3} if message.metadata.message_type == "train" else set()
+        return scripted(agent, message)
+
+    loop.handler = fail_training
     with pytest.raises(SilenceError, match="fails again and again"):
-        scripted.broken = {0, 1, 2, 3}
         play(recipe, loop, name="all")
     loop = network(recipe)
     loop.handler.broken = {2}

@@ -151,7 +151,8 @@ def test_a_dataset_without_answers_trains_on_a_callable_reward(chat_model, tmp_p
     data = Dataset.from_list([{"prompt": f"q{n}", "letter": "e"} for n in range(80)])
     changes = {
         "learner.max_new_tokens": 6,
-        "learner.learning_rate": 0.01,
+        "learner.learning_rate": 0.02,
+        "exchange.rule.eta": 1.5,
         "learner.steps": 8,
         "tracking.plots": False,
     }

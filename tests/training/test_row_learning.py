@@ -110,6 +110,8 @@ def test_only_proposals_that_the_solver_agrees_with_are_trained_on(plan, write_t
         "selfplay=cells",
         "tasks.rows.template={text}",
         "selfplay.most=8",
+        "learner.beta1=0.9",
+        "learner.temperature=0.1",
         "selfplay.examples=1",
         "learner.learning_rate=0.01",
     )

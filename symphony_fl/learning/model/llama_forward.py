@@ -27,7 +27,7 @@ from dataclasses import dataclass
 from typing import Any
 
 import torch
-from torch.nn.functional import embedding, linear, scaled_dot_product_attention, silu
+from torch.nn.functional import embedding, linear, pad, scaled_dot_product_attention, silu
 
 PACKED_FROM = 256
 """Entries of a hidden state from which a model is wide: SmolLM2 has 576, the toy model 96."""
@@ -146,20 +146,26 @@ class GrowingKeyValues(KeyValues):
 
     def __init__(self) -> None:
         super().__init__()
-        self._lengths: dict[int, int] = {}
+        self._buffers: dict[int, list[torch.Tensor]] = {}  # `layers` are views of these
+
+    def batch_select_indices(self, rows: torch.Tensor) -> None:
+        self._buffers.clear()
+        super().batch_select_indices(rows)
 
     def append(
         self, layer: int, keys: torch.Tensor, values: torch.Tensor
     ) -> tuple[torch.Tensor, torch.Tensor]:
-        start = self._lengths.get(layer, 0)
-        end = self._lengths[layer] = start + keys.shape[2]
-        capacity = self.layers[layer][0].shape[2] if start else 0
-        if end > capacity:
-            shape = (*keys.shape[:2], end - capacity + -end % CACHE_BLOCK, keys.shape[3])
-            super().append(layer, keys.new_empty(shape), values.new_empty(shape))
-        all_keys, all_values = self.layers[layer]
+        if layer == len(self.layers):
+            return super().append(layer, keys.clone(), values.clone())  # views would keep the queries alive
+        start = self.layers[layer][0].shape[2]
+        end = start + keys.shape[2]
+        if layer not in self._buffers or end > self._buffers[layer][0].shape[2]:
+            spare = end - start + -end % CACHE_BLOCK
+            self._buffers[layer] = [pad(held, (0, 0, 0, spare)) for held in self.layers[layer]]
+        all_keys, all_values = self._buffers[layer]
         all_keys[:, :, start:end], all_values[:, :, start:end] = keys, values
-        return all_keys[:, :, :end], all_values[:, :, :end]
+        self.layers[layer] = all_keys[:, :, :end], all_values[:, :, :end]
+        return self.layers[layer]
 
 
 class Packing:

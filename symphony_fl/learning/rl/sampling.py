@@ -233,7 +233,7 @@ def greedy_rewards(
         batch_size=batch_size,
         end_ids=end_ids,
     ):
-        rewards[index] = answer.score
+        rewards[index] = answer.reward
         if confidences is not None:
             confidences[index] = answer.confidence
     return rewards
