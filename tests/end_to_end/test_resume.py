@@ -44,8 +44,11 @@ def _rounds(folder: Path) -> list[int]:
     return [0 if state is None else state.round for state in states]
 
 
-def _wait_for_round(folder: Path, number: int, process: subprocess.Popen[bytes]) -> None:
-    while min(_rounds(folder), default=0) < number and process.poll() is None:
+def _wait_for_round(
+    folder: Path, number: int, process: subprocess.Popen[bytes], timeout: float = float("inf")
+) -> None:
+    deadline = time.monotonic() + timeout
+    while min(_rounds(folder), default=0) < number and process.poll() is None and time.monotonic() < deadline:
         time.sleep(0.05)
 
 
@@ -72,7 +75,7 @@ def _killed_and_resumed(
             _wait_for_round(folder, before + 1, process)
             time.sleep(rng.uniform(0.0, 0.5))
         else:
-            time.sleep(rng.uniform(5.0, 25.0))
+            _wait_for_round(folder, before + 1, process, timeout=rng.uniform(5.0, 25.0))
         assert process.poll() is None, f"over before kill {number}: {log.read_text()[-3000:]}"
         kill_all(process)
         found = _rounds(folder)
