@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import sys
+from dataclasses import replace
 from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal
@@ -13,6 +15,10 @@ from symphony_fl.cli.words import ResultFile, write_result
 
 if TYPE_CHECKING:
     from rich.progress import Progress
+
+
+def _declare_option(text: str, metavar: str | None = None, **limits: Any) -> Any:
+    return typer.Option(help=text, metavar=metavar, rich_help_panel="Options for learn", **limits)
 
 
 def bench(
@@ -43,12 +49,58 @@ def bench(
         Path | None, typer.Option("--file", metavar="FILE", help="requests: measure this set, JSON lines")
     ] = None,
     json_file: ResultFile = None,
+    workload: Annotated[
+        Literal["toy", "long", "short"] | None,
+        _declare_option(
+            "toy (default): many steps of the bundled model. long: one step on a 186-token prompt with 8 samples of "
+            "160 tokens. short: one step on 8 classification prompts with 8 samples of up to 8 tokens. "
+            "The options below require long or short."
+        ),
+    ] = None,
+    model: Annotated[
+        str | None, _declare_option("Model name or directory. Default: smollm2.", "NAME")
+    ] = None,
+    contenders: Annotated[
+        str | None,
+        _declare_option(
+            "Comma-separated list of ours, modules (ours through transformers' modules) and trl. Default: all.",
+            "NAMES",
+        ),
+    ] = None,
+    prompts: Annotated[int | None, _declare_option("Prompts per step.", "N", min=1)] = None,
+    completion_tokens: Annotated[int | None, _declare_option("Completion length.", "N", min=1)] = None,
+    threads: Annotated[int | None, _declare_option("Threads per contender. Default: 1.", "N", min=1)] = None,
+    memory: Annotated[
+        str | None,
+        _declare_option("Memory budget of ours and modules, such as 2.5GB. Default: free memory.", "SIZE"),
+    ] = None,
+    trl_setting: Annotated[
+        list[str] | None, _declare_option("Override a GRPOConfig setting of trl. Repeatable.", "NAME=VALUE")
+    ] = None,
 ) -> int:
     """Measure a part of the system on this machine."""
     if file is not None and part != "requests":
         raise typer.BadParameter(f"is of `requests`, not of `{part}`", param_hint="--file")
+    if workload is not None and part != "learn":
+        raise typer.BadParameter("applies only to `symphony bench learn`", param_hint="--workload")
+    options = {
+        "model": model,
+        "contenders": contenders,
+        "prompts": prompts,
+        "completion_tokens": completion_tokens,
+        "threads": threads,
+        "memory": memory,
+        "trl_setting": trl_setting,
+    }
+    options = {name: value for name, value in options.items() if value is not None}
+    step = None if workload == "toy" else workload
+    if options and step is None:
+        flag = "--" + next(iter(options)).replace("_", "-")
+        raise typer.BadParameter(
+            "requires `symphony bench learn --workload long` or `short`", param_hint=flag
+        )
     with _clock(part):
-        figures = _measure(part, file)
+        figures = _measure_step(step, options) if step else _measure(part, file)
     write_result(json_file, figures)  # before plots, which may fail and lie beside it
     if part.startswith("feedback"):
         from symphony_fl.benchmarks.feedback.figures import shown
@@ -87,6 +139,45 @@ def _measure(part: str, file: Path | None) -> Any:
         return read_requests(file and file.expanduser())
     several = part in ("routing", "refusals")
     return import_module(f"symphony_fl.benchmarks.{part}{'.figures' if several else ''}").run()
+
+
+def _measure_step(name: str, options: dict[str, Any]) -> Any:
+    """Validate the options of a step workload and run it."""
+    from pydantic import ByteSize, TypeAdapter
+
+    from symphony_fl.benchmarks.step.compare import CONTENDERS, compare_contenders
+    from symphony_fl.benchmarks.step.workloads import WORKLOADS
+    from symphony_fl.config.explain import did_you_mean
+
+    contenders = list(dict.fromkeys(options.pop("contenders", ",".join(CONTENDERS)).split(",")))
+    for contender in contenders:
+        if contender not in CONTENDERS:
+            message = f"unknown contender {contender!r}{did_you_mean(contender, CONTENDERS)}"
+            raise typer.BadParameter(message, param_hint="--contenders")
+    if "trl_setting" in options and "trl" not in contenders:
+        raise typer.BadParameter("requires the contender trl", param_hint="--trl-setting")
+    if "memory" in options:
+        if contenders == ["trl"]:
+            raise typer.BadParameter("requires the contender ours or modules", param_hint="--memory")
+        try:
+            options["memory"] = int(TypeAdapter(ByteSize).validate_python(options["memory"]))
+        except ValueError:
+            raise typer.BadParameter("must be a size such as 2.5GB", param_hint="--memory") from None
+    settings = WORKLOADS[name].trl_settings | dict(map(_parse_setting, options.pop("trl_setting", ())))
+    workload = replace(WORKLOADS[name], trl_settings=settings, **options)
+    return compare_contenders(workload, contenders, lambda line: print(line, file=sys.stderr))
+
+
+def _parse_setting(text: str) -> tuple[str, Any]:
+    import yaml
+
+    try:
+        name, value = text.split("=", 1)
+        return name, yaml.safe_load(value)
+    except (ValueError, yaml.YAMLError):
+        raise typer.BadParameter(
+            f"{text!r} must be NAME=VALUE with a YAML value", param_hint="--trl-setting"
+        ) from None
 
 
 def _routing_table(figures: Any, json_file: str | None) -> str:
