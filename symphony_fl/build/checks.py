@@ -36,6 +36,7 @@ from symphony_fl.config.explain import did_you_mean
 from symphony_fl.config.learning import (
     GRPOOptions,
     SelfPlayOptions,
+    TRLOptions,
 )
 from symphony_fl.config.network import EdgesOptions, NoAttackOptions
 from symphony_fl.config.options import Recipe
@@ -224,6 +225,10 @@ def _check_learner(recipe: Recipe) -> None:
                 f"learner.max_new_tokens = {learner.max_new_tokens}: must be at least {longest}, "
                 "or proposals for these skills would not fit"
             )
+    if isinstance(learner, TRLOptions) and (
+        idle := learner.config.explain_idle(learner.normalization, learner.kl)
+    ):
+        raise RecipeError(idle)
     if isinstance(learner, GRPOOptions) and learner.ratio != "truncated":
         default = GRPOOptions().ratio_cap
         if learner.ratio_cap != default:

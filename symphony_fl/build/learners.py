@@ -166,7 +166,7 @@ def recipe_learner(
     if isinstance(recipe.learner, TRLOptions):
         from symphony_fl.learning.rl.trl_grpo import TRLGRPO  # takes many seconds and half a gigabyte
 
-        return TRLGRPO(policy, sampler, settings, seed)
+        return TRLGRPO(policy, sampler, settings, seed, recipe.learner.config.dump_overrides())
     if not isinstance(recipe.learner, GRPOOptions):
         build = builder("learners", recipe.learner.name)
         learner: Learner = build(options=recipe.learner, policy=policy, sampler=sampler, seed=seed)

@@ -6,6 +6,7 @@ options.py           the whole of a recipe; learning.py, feedback.py, exchange.p
 recipe.py            YAML to checked recipe; the only user of OmegaConf
 layers.py            what a file changes of the one it extends; texts as the types that options want
 rows.py              options of a user's dataset; paths.py: its relative paths; bindings.py: a device's own files
+trl.py               the GRPOConfig settings that a recipe can pass to TRL
 adapter_start.py     rank, alpha and targets from a saved adapter
 versions.py          versions of the stored recipe, and options that older recipes lack
 plugins.py           components from outside the package

@@ -101,6 +101,8 @@ def _find(
 
 
 def _unknown_key(where: str, key: str, section: type[Options], schema: type[Options]) -> str:
+    if reason := section.explain_rejected(key):
+        return f"{where[:SHOWN]!r}: {reason}"
     if "." in key and where in option_paths(schema):  # as on the command line
         nested = where.replace(".", ": {") + ": ..." + "}" * where.count(".")
         return f"unknown key {shown(where)}; in a file write {nested}"

@@ -7,6 +7,7 @@ from typing import Literal
 from symphony_fl import registry
 from symphony_fl.config.option import ComponentOptions, Options, option
 from symphony_fl.config.rows import RowsOptions as RowsOptions
+from symphony_fl.config.trl import TRLConfigOptions
 
 
 class ModelOptions(Options):
@@ -93,6 +94,7 @@ class TRLOptions(LearnerOptions):
     """TRL's GRPOTrainer."""
 
     name: Literal["trl"] = "trl"
+    config: TRLConfigOptions = option(TRLConfigOptions(), "extra GRPOConfig settings")
 
 
 registry.add("learners", (GRPOOptions, TRLOptions))

@@ -26,6 +26,11 @@ class Options(BaseModel):
 
     model_config = ConfigDict(extra="forbid", frozen=True, strict=True, allow_inf_nan=False, defer_build=True)
 
+    @classmethod
+    def explain_rejected(cls, key: str) -> str | None:
+        """Return the reason why a key that users may expect is not an option; None for any other key."""
+        return None
+
 
 def get_options(schema: type[Options]) -> dict[str, FieldInfo]:
     """Return the fields of a section that a user can set."""

@@ -16,7 +16,7 @@ from typing import Any, get_args
 
 from symphony_fl.config.exchange import EpidemicOptions
 from symphony_fl.config.layers import chosen, is_section
-from symphony_fl.config.learning import CellsOptions, GRPOOptions, ModelOptions
+from symphony_fl.config.learning import CellsOptions, GRPOOptions, ModelOptions, TRLOptions
 from symphony_fl.config.option import Options
 from symphony_fl.config.rows import RowsOptions
 
@@ -26,6 +26,26 @@ VERSION = 2
 ADDED: dict[type[Options], dict[str, Any]] = {
     ModelOptions: {"revision": ""},
     GRPOOptions: {"supervised": 0, "supervised_weight": 1.0, "adjust_logits": False, "schedule": "constant"},
+    TRLOptions: {
+        "config": {
+            "loss_type": "auto",
+            "importance_sampling_level": "token",
+            "delta": 0.0,
+            "sapo_temperature_neg": 1.05,
+            "sapo_temperature_pos": 1.0,
+            "vespo_k_neg": 3.0,
+            "vespo_k_pos": 2.0,
+            "vespo_lambda_neg": 2.0,
+            "vespo_lambda_pos": 3.0,
+            "mask_truncated_completions": False,
+            "top_entropy_quantile": 1.0,
+            "entropy_coef": 0.0,
+            "off_policy_mask_threshold": 0.0,
+            "use_bias_correction_kl": False,
+            "per_device_train_batch_size": 0,
+            "gradient_checkpointing": False,
+        }
+    },
     EpidemicOptions: {"decay": 0.0},
     CellsOptions: {"agreement": 0.5},
     RowsOptions: {

@@ -21,7 +21,14 @@ from symphony_fl.metrics.history import History
 STORED = Path(__file__).parent / "stored"
 RELEASED = json.loads((STORED / "options_v1.json").read_text())
 # Options of sections and components that are newer than version 1, as first released. Append only.
-NEWER_SECTIONS: dict[str, str] = {}
+NEWER_SECTIONS: dict[str, str] = {
+    "TRLConfigOptions": (
+        "loss_type importance_sampling_level delta sapo_temperature_neg sapo_temperature_pos vespo_k_neg "
+        "vespo_k_pos vespo_lambda_neg vespo_lambda_pos mask_truncated_completions top_entropy_quantile "
+        "entropy_coef off_policy_mask_threshold use_bias_correction_kl per_device_train_batch_size "
+        "gradient_checkpointing"
+    )
+}
 
 
 def test_every_new_option_has_a_value_for_stored_recipes() -> None:

@@ -8,4 +8,5 @@ rewards.py           rewards and scores of completions; supervised.py: supervise
 label_skew.py        logit adjustment of supervised targets
 shared_reward.py     the windowed average of all agents' rewards, as one agent heard it; probes.py: what it is made of
 trl_grpo.py          the same learner by TRL
+trl_memory.py        TRL's micro-batches under the memory budget
 """

@@ -3,13 +3,14 @@
 von Werra et al., TRL: Transformers Reinforcement Learning, https://github.com/huggingface/trl. For those who want
 its features on larger models. For many short rounds on a small model `grpo.py` is about twice as fast.
 
-One trainer serves all rounds of a learner: each `improve` hands it that round's tasks and lets it train on. What
+Each `improve` sizes the micro-batch (`trl_memory.py`) and hands the round's tasks to the trainer. What
 TRL does to the model it is given stays away from the policy:
 
 - It patches the model's forward and sets pad tokens: it gets a copy of the module tree around the same tensors.
 - It would keep the adapter of the moment it is built as the KL term's reference: it is told of the KL term after
   that, and then takes the base model (the adapter switched off), as `grpo.py` does.
 - It casts the adapter of a 4-bit model to bfloat16: the float32 tensors are put back.
+- It trains with the base model's dropout on: the base model is kept in evaluation mode, as in sampling.
 - It seeds Python's, numpy's and torch's global generators: their states are put back.
 
 Completions come from our own sampler (TRL's ``rollout_func``), so that they end as everywhere else.
@@ -20,7 +21,7 @@ from __future__ import annotations
 import random
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any
 
@@ -32,14 +33,18 @@ from trl import GRPOConfig, GRPOTrainer
 
 from symphony_fl.exchange.flat import digest
 from symphony_fl.learning.model.adapters import Policy
+from symphony_fl.learning.model.modules.module_forward import ModuleForward
 from symphony_fl.learning.model.modules.peft_adapters import share_weights
-from symphony_fl.learning.prompts.context import readable_tasks, repeated
+from symphony_fl.learning.prompts.context import prompt_tokens, readable_tasks, repeated
+from symphony_fl.learning.prompts.prompt import Prompt
+from symphony_fl.learning.prompts.stop_strings import is_stopped
 from symphony_fl.learning.report import LearnReport, Meter
 from symphony_fl.learning.rl.adamw import load_optimizer_arrays, optimizer_arrays
 from symphony_fl.learning.rl.grpo_loss import SAME, group_advantages
 from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 from symphony_fl.learning.rl.rewards import score_groups
 from symphony_fl.learning.rl.sampling import generate
+from symphony_fl.learning.rl.trl_memory import MicroBatch, checkpoint_layers, plan_micro_batch
 from symphony_fl.learning.skills import Task
 from symphony_fl.learning.skipped import NotFinite, TooLong
 from symphony_fl.learning.tasks.task_sampler import Sampler
@@ -47,21 +52,27 @@ from symphony_fl.learning.tasks.task_sampler import Sampler
 LOSS_TYPES = {"dr_grpo": "dr_grpo", "token": "dapo", "sequence": "grpo"}
 """Our names of the loss's normalization -> TRL's."""
 
-_ALWAYS: dict[str, Any] = {
+# Renamed in transformers 5.23.
+CHECKPOINTING_ARGUMENT = (
+    "activation_checkpointing"
+    if hasattr(GRPOConfig, "activation_checkpointing")
+    else "gradient_checkpointing"
+)
+
+_DEFAULTS: dict[str, Any] = {
     "use_bias_correction_kl": False,  # k3 as in the GRPO paper and in `grpo_loss`
     "lr_scheduler_type": "constant",
     "shuffle_dataset": False,
     "max_steps": 1,  # until `_Trainer.run` says how many
     "bf16": False,  # TRL's default is True, on a CPU as well
-    "gradient_checkpointing": False,
+    CHECKPOINTING_ARGUMENT: False,  # see `checkpoint_layers`
+    "pad_to_multiple_of": None,  # the default pads prompts and completions to multiples of 128
     "dataloader_pin_memory": False,
     "logging_steps": 1,
     "save_strategy": "no",
     "report_to": "none",
     "disable_tqdm": True,
 }
-
-_ROWS_PER_PASS = 256  # TRL gains by longer passes than our loop, which shares the prompts within one
 
 _STREAM = 0x54  # separates this learner's random stream from others drawn from the same seed
 
@@ -71,9 +82,19 @@ class TRLGRPO:
 
     The old policy of the ratio is the one that sampled; TRL leaves the ratio out (it is 1) unless
     ``inner_epochs`` is above 1.
+
+    ``config`` holds extra `GRPOConfig` arguments. The memory budget can lower ``per_device_train_batch_size`` and
+    enable ``gradient_checkpointing``.
     """
 
-    def __init__(self, policy: Policy, sampler: Sampler, settings: GRPOSettings, seed: int) -> None:
+    def __init__(
+        self,
+        policy: Policy,
+        sampler: Sampler,
+        settings: GRPOSettings,
+        seed: int,
+        config: Mapping[str, Any] | None = None,
+    ) -> None:
         self.policy = policy
         self.sampler = sampler
         self.settings = settings
@@ -94,29 +115,21 @@ class TRLGRPO:
         self._folder = tempfile.TemporaryDirectory(
             prefix="symphony-trl-"
         )  # TRL insists on one; nothing is kept
-        batch = settings.prompts * settings.samples
-        rows = _rows_per_pass(batch, max(settings.rows_per_pass, _ROWS_PER_PASS))
-        arguments = GRPOConfig(
-            **_ALWAYS,
-            output_dir=self._folder.name,
-            per_device_train_batch_size=rows,
-            gradient_accumulation_steps=batch // rows,
-            num_generations=settings.samples,
-            max_completion_length=settings.max_new_tokens,
-            temperature=settings.temperature,
-            loss_type=LOSS_TYPES[settings.normalization],
-            scale_rewards=settings.scale_rewards,
-            epsilon=settings.clip_low,
-            epsilon_high=settings.clip_high,
-            num_iterations=settings.inner_epochs,
-            max_grad_norm=settings.max_grad_norm,
-            learning_rate=settings.learning_rate,
-            seed=seed,
-            use_cpu=policy.parameters()[0].device.type == "cpu",
+        self._config = dict(config or {})
+        self._mask_truncated = self._config.pop("mask_truncated_completions", False)
+        self._limit = MicroBatch(
+            self._config.pop("per_device_train_batch_size", settings.prompts * settings.samples),
+            self._config.pop("gradient_checkpointing", False),
         )
-        self.trainer = self._build(arguments)
-        self.trainer.beta = settings.kl
-        self.trainer.rollout_func = self._complete
+        self.micro_batch = MicroBatch(settings.prompts * settings.samples)  # planned anew for each round
+        self._trainers: dict[MicroBatch, _Trainer] = {}
+
+    @property
+    def trainer(self) -> _Trainer:
+        """The trainer for the current micro-batch size, which TRL fixes at construction."""
+        if self.micro_batch not in self._trainers:
+            self._trainers = {self.micro_batch: self._build()}
+        return self._trainers[self.micro_batch]
 
     def improve(self, round: int, steps: int) -> LearnReport:
         """``steps`` steps of eq. 7. Deterministic in (adapter, optimizer state, seed, round, steps).
@@ -134,6 +147,7 @@ class TRLGRPO:
             self._first_step = (round - 1) * steps
             batches = [self._readable(round, step) for step in range(steps)]
             self._tasks = [task for batch in batches for task in batch]
+            self.micro_batch = self._plan_micro_batch()
             columns = {"prompt": [task.prompt for task in self._tasks], "task": list(range(len(self._tasks)))}
             chance = np.random.SeedSequence([self.seed, _STREAM, round]).generate_state(1 + steps)
             self._seeds = iter(chance[1:].tolist())
@@ -141,6 +155,19 @@ class TRLGRPO:
             with _global_chance(int(chance[0])):
                 self.trainer.run(Dataset.from_dict(columns), steps * self.settings.inner_epochs, self._meter)
             self._record(time.perf_counter() - start)
+
+    def _plan_micro_batch(self) -> MicroBatch:
+        """Size the micro-batch for the round's longest prompt."""
+        base, settings = self.policy.base, self.settings
+        prompts = [settings.form.prompt(base, task) for task in self._tasks]
+        ids = prompt_tokens(base.tokenizer, [(prompt.text, prompt.whole) for prompt in prompts])
+        return plan_micro_batch(
+            ModuleForward(self.policy.model).shape,
+            settings.prompts * settings.samples,
+            max(map(len, ids)),
+            settings.max_new_tokens,
+            self._limit,
+        )
 
     def _readable(self, round: int, step: int) -> list[Task]:
         """A step's tasks, those that do not fit the model's context replaced by others of the step."""
@@ -168,19 +195,41 @@ class TRLGRPO:
         """Take back what `state` or `grpo.GRPO.state` gave. Raises ValueError when it does not fit."""
         load_optimizer_arrays(self.optimizer, self.policy.parameters(), state)
 
-    def _build(self, arguments: GRPOConfig) -> _Trainer:
-        parameters = self.policy.parameters()
+    def _build(self) -> _Trainer:
+        settings, parameters = self.settings, self.policy.parameters()
+        batch, rows = settings.prompts * settings.samples, self.micro_batch.rows
+        arguments = {
+            "output_dir": self._folder.name,
+            "per_device_train_batch_size": rows,
+            "gradient_accumulation_steps": batch // rows,
+            "num_generations": settings.samples,
+            "max_completion_length": settings.max_new_tokens,
+            "temperature": settings.temperature,
+            "loss_type": LOSS_TYPES[settings.normalization],
+            "scale_rewards": settings.scale_rewards,
+            "epsilon": settings.clip_low,
+            "epsilon_high": settings.clip_high,
+            "num_iterations": settings.inner_epochs,
+            "max_grad_norm": settings.max_grad_norm,
+            "learning_rate": settings.learning_rate,
+            "seed": self.seed,
+            "use_cpu": parameters[0].device.type == "cpu",
+        }
         with _global_chance(self.seed), _kept(parameters):
             trainer = _Trainer(
                 model=share_weights(self.policy.model),
                 reward_funcs=[self._reward],
-                args=arguments,
+                args=GRPOConfig(**_DEFAULTS | arguments | self._config),
                 train_dataset=Dataset.from_dict({"prompt": [""], "task": [0]}),
                 processing_class=self.policy.base.transformers_tokenizer(),
                 optimizers=(self.optimizer, None),
             )
         trainer.remove_callback(PrinterCallback)
         trainer.adapter = parameters
+        trainer.beta = settings.kl
+        trainer.rollout_func = self._complete
+        if self.micro_batch.checkpointed:
+            checkpoint_layers(trainer.model)
         return trainer
 
     def _complete(self, prompts: list[str], trainer: GRPOTrainer) -> dict[str, list[list[int]] | None]:
@@ -198,11 +247,23 @@ class TRLGRPO:
             end_ids=base.end_ids,
         )
         self._texts = rollout.texts
-        return {
+        completions = rollout.list_completion_ids()
+        output = {
             "prompt_ids": _unpadded(rollout.prompt_ids, rollout.prompt_mask),
-            "completion_ids": _unpadded(rollout.completion_ids, rollout.completion_mask),
+            "completion_ids": completions,
             "logprobs": None,
         }
+        if self._mask_truncated:  # TRL's own check would also mask completions that end at a stop string
+            output["env_mask"] = [
+                [int(self._has_ended(asked[prompt], ids))] * len(ids)
+                for prompt, ids in zip(prompts, completions, strict=True)
+            ]
+        return output
+
+    def _has_ended(self, prompt: Prompt, ids: list[int]) -> bool:
+        base = self.policy.base
+        text = base.tokenizer.batch_decode([ids], skip_special_tokens=True)[0]
+        return ids[-1] in (base.tokenizer.eos_token_id, *base.end_ids) or is_stopped(text, prompt.stop)
 
     def _reward(
         self,
@@ -277,6 +338,13 @@ class _Trainer(GRPOTrainer):
         self.meter.seconds["score"] += time.perf_counter() - start - generating
         return batch
 
+    def _get_per_token_logps_and_entropies(self, *args: Any, **kwargs: Any) -> Any:
+        # TRL's `disable_dropout` misses functional dropout. The root keeps its mode, because TRL reads it.
+        for name, module in self.model.named_modules():
+            if name and ".lora_dropout" not in name:
+                module.training = False
+        return super()._get_per_token_logps_and_entropies(*args, **kwargs)
+
     def _compute_loss(self, model: torch.nn.Module, inputs: object) -> torch.Tensor:
         # When the adapter is switched on again, peft marks every factor as trained; a frozen one is frozen again.
         trained = {id(parameter) for parameter in self.adapter}
@@ -315,8 +383,3 @@ def _kept(parameters: Sequence[torch.nn.Parameter]) -> Iterator[None]:
 def _unpadded(ids: torch.Tensor, mask: torch.Tensor) -> list[list[int]]:
     """The rows of [B, n] without what the mask leaves out."""
     return [row[kept].tolist() for row, kept in zip(ids, mask.bool(), strict=True)]
-
-
-def _rows_per_pass(rows: int, most: int) -> int:
-    """The largest divisor of ``rows`` that is at most ``most``: TRL's passes are all of one size."""
-    return max(part for part in range(1, min(rows, most) + 1) if rows % part == 0)

@@ -39,11 +39,13 @@ def _policy(base: Base, kind: str = "lora", shift: float = 0.0) -> Policy:
     return policy
 
 
-def _learner(policy: Policy, seed: int = 3, **settings: object) -> TRLGRPO:
+def _learner(
+    policy: Policy, seed: int = 3, config: dict[str, object] | None = None, **settings: object
+) -> TRLGRPO:
     from symphony_fl.learning.rl.trl_grpo import TRLGRPO  # seconds: all processes read this file, one runs it
 
     arguments: dict[str, object] = dict(prompts=4, samples=4, learning_rate=1e-3, max_new_tokens=10)
-    return TRLGRPO(policy, TaskSampler(SKILLS, 0), GRPOSettings(**(arguments | settings)), seed)  # type: ignore[arg-type]
+    return TRLGRPO(policy, TaskSampler(SKILLS, 0), GRPOSettings(**(arguments | settings)), seed, config)  # type: ignore[arg-type]
 
 
 def _gradient(policy: Policy) -> np.ndarray:
@@ -192,9 +194,14 @@ def test_passes_of_fewer_rows_give_the_same_gradient(base: Base, normalization: 
     moments = []
     for rows in (256, 4):
         learner = _learner(
-            _policy(base), prompts=4, samples=4, normalization=normalization, rows_per_pass=rows
+            _policy(base),
+            prompts=4,
+            samples=4,
+            normalization=normalization,
+            config={"per_device_train_batch_size": rows},
         )
         learner.improve(0, 1)
+        assert learner.trainer.args.per_device_train_batch_size == min(rows, 16)
         moments.append(learner.state()["exp_avg"])
     assert np.linalg.norm(moments[0] - moments[1]) < 1e-4 * np.linalg.norm(moments[0])
 
