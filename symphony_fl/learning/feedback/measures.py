@@ -13,8 +13,6 @@ from symphony_fl.learning.prompts.task_form import FEW_SHOT, TaskForm
 from symphony_fl.learning.rl.batches import encoded
 from symphony_fl.learning.rl.sampling import generate
 
-_READ_AT_ONCE = 256  # rows
-
 
 def agreement(policy: Policy, pairs: Sequence[Preference], form: TaskForm = FEW_SHOT) -> float:
     """The share of pairs whose chosen completion is the more probable one, per token."""
@@ -25,8 +23,7 @@ def agreement(policy: Policy, pairs: Sequence[Preference], form: TaskForm = FEW_
     ]
     scores = []
     with torch.no_grad():
-        for start in range(0, len(texts), _READ_AT_ONCE):
-            rows = encoded(policy.base.tokenizer, texts[start : start + _READ_AT_ONCE], device)
+        for rows in encoded(policy.base.tokenizer, texts, device).split(forward, "score"):
             scores.append(rows.logprobs(forward).sum(dim=1) / rows.completion_mask.sum(dim=1))
     chosen, rejected = torch.cat(scores).view(-1, 2).unbind(dim=1)
     return float((chosen > rejected).float().mean())

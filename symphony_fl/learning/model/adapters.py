@@ -125,7 +125,7 @@ class Policy:
     def forward(self, *, train: bool) -> Forward:
         """The forward pass with the adapter that is in the model now; read it again when the adapter has changed.
 
-        ``train`` decides whether the adapter's dropout is at work, where there is any.
+        ``train`` enables the adapter's dropout. The base model's stays off, as it is during sampling.
         """
         self._check_views()
         if self._adapters is not None:
@@ -136,7 +136,8 @@ class Policy:
 
         if self.modules_because is None:
             return LlamaForward(llama_of(self.model))
-        self.model.train(train)
+        for name, module in self.model.named_modules():
+            module.training = train and ".lora_dropout" in name
         return ModuleForward(self.model)
 
     @contextmanager

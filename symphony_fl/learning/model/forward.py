@@ -6,8 +6,11 @@ That of transformers' modules is in `modules/module_forward.py`.
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Sequence
+from contextlib import AbstractContextManager
 from dataclasses import replace
+from functools import cached_property
 from typing import Protocol
 
 import torch
@@ -20,6 +23,8 @@ from symphony_fl.learning.model.llama_forward import (
     llama_logits,
     llama_states,
 )
+from symphony_fl.learning.model.memory_budget import ModelShape
+from symphony_fl.learning.model.packed_linear import use_packed_weights
 
 
 class Cache(Protocol):
@@ -64,7 +69,42 @@ class Forward(Protocol):
         ...
 
 
-class LlamaForward:
+class BudgetedForward(Forward, ABC):
+    """A forward pass that can run within a memory budget. Any other `Forward` reads each batch whole.
+
+    Attributes
+    ----------
+    forks_cache : whether the rows of a cache can be copied cheaply and with gradient.
+    trains_head : whether the output layer has trained parameters.
+    """
+
+    forks_cache: bool = True
+    trains_head: bool
+
+    @cached_property
+    def shape(self) -> ModelShape:
+        return self.compute_shape()
+
+    @abstractmethod
+    def compute_shape(self) -> ModelShape:
+        """Return the sizes that determine the model's memory use."""
+
+    @abstractmethod
+    def read_rows(
+        self, ids: torch.Tensor, mask: torch.Tensor, positions: torch.Tensor, *, checkpointed: bool
+    ) -> torch.Tensor:
+        """Return the `states` of whole rows, without a cache. ``checkpointed`` saves only each layer's input."""
+
+    @abstractmethod
+    def project(self, states: torch.Tensor) -> torch.Tensor:
+        """Return float32 logits [..., V] of this pass's states [..., hidden]."""
+
+    def pack_weights(self) -> AbstractContextManager[None]:
+        """Decode with packed weights inside the context."""
+        return use_packed_weights()
+
+
+class LlamaForward(BudgetedForward):
     """`llama_forward.py` on a model that it knows."""
 
     def __init__(self, llama: Llama) -> None:
@@ -72,6 +112,41 @@ class LlamaForward:
         self.device = llama.embedding.device
         self.context = llama.context
         self.allows_gaps = True
+        self.trains_head = llama.head.a is not None
+
+    def compute_shape(self) -> ModelShape:
+        llama = self.llama
+        projections = [
+            one for layer in llama.layers for one in (layer.qkv, layer.out, layer.gate_up, layer.down)
+        ]
+        weights = [llama.embedding, llama.head.weight]
+        weights += [weight for one in projections for weight in (one.weight, *getattr(one, "others", ()))]
+        hidden, inner = llama.layers[0].down.weight.shape
+        shape = ModelShape.from_config(
+            {
+                "hidden_size": hidden,
+                "intermediate_size": inner,
+                "num_hidden_layers": len(llama.layers),
+                "num_attention_heads": llama.heads,
+                "num_key_value_heads": llama.kv_heads,
+                "head_dim": llama.head_size,
+                "vocab_size": len(llama.embedding),
+            },
+            parameters=sum({weight.data_ptr(): weight.numel() for weight in weights}.values()),
+            adapter_parameters=llama.adapter_parameters,
+        )
+        if not llama.is_wide:
+            return replace(shape, pair_width=llama.heads, packed_bytes=0)
+        width = 4 * hidden + 3 * llama.heads * llama.head_size + 4 * inner
+        return replace(shape, activation_width=width, context_width=shape.cache_width, pair_width=0)
+
+    def read_rows(
+        self, ids: torch.Tensor, mask: torch.Tensor, positions: torch.Tensor, *, checkpointed: bool
+    ) -> torch.Tensor:
+        return llama_states(self.llama, ids, mask, positions, None, checkpointed=checkpointed)
+
+    def project(self, states: torch.Tensor) -> torch.Tensor:
+        return self.llama.head(states)
 
     def new_cache(self) -> KeyValues:
         return GrowingKeyValues() if self.llama.is_wide and not torch.is_grad_enabled() else KeyValues()

@@ -28,6 +28,9 @@ from typing import Any
 
 import torch
 from torch.nn.functional import embedding, linear, pad, scaled_dot_product_attention, silu
+from torch.utils.checkpoint import checkpoint
+
+from symphony_fl.learning.model.packed_linear import apply_linear
 
 PACKED_FROM = 256
 """Entries of a hidden state from which a model is wide: SmolLM2 has 576, the toy model 96."""
@@ -74,9 +77,9 @@ class UnfoldedProjection(Projection):
     others: tuple[torch.Tensor, ...] = ()
 
     def __call__(self, x: torch.Tensor) -> torch.Tensor:
-        y = linear(x, self.weight)
+        y = apply_linear(x, self.weight)
         if self.others:
-            y = torch.cat([y, *(linear(x, weight) for weight in self.others)], dim=-1)
+            y = torch.cat([y, *(apply_linear(x, weight) for weight in self.others)], dim=-1)
         if self.a is None or self.b is None:
             return y
         if self.a.dim() == x.dim() == 2:
@@ -112,6 +115,7 @@ class Llama:
     head_size: int
     context: int | None  # tokens it was made for
     packs: bool = True  # padding may be left out
+    adapter_parameters: int = 0
 
     @property
     def is_wide(self) -> bool:
@@ -196,7 +200,7 @@ class Packing:
 
 def side_by_side(parts: Sequence[tuple[torch.Tensor, Factors | None]]) -> Projection:
     """The projection of layers with the same input, each given by its weight and its adapter, if it has one."""
-    weights = [weight.detach() for weight, _ in parts]
+    weights = [weight.detach() if weight.requires_grad else weight for weight, _ in parts]
     adapters = [adapter for _, adapter in parts if adapter is not None]
     a = b = None
     if adapters:
@@ -215,10 +219,16 @@ def side_by_side(parts: Sequence[tuple[torch.Tensor, Factors | None]]) -> Projec
 
 
 def llama_states(
-    llama: Llama, ids: torch.Tensor, mask: torch.Tensor, positions: torch.Tensor, cache: KeyValues
+    llama: Llama,
+    ids: torch.Tensor,
+    mask: torch.Tensor,
+    positions: torch.Tensor,
+    cache: KeyValues | None,
+    *,
+    checkpointed: bool = False,
 ) -> torch.Tensor:
     """The last layer's normalized states [B, n, hidden] at ``ids``, 0 on padding. Arguments as of `llama_logits`."""
-    tokens, x = _layers(llama, ids, mask, positions, cache)
+    tokens, x = _layers(llama, ids, mask, positions, cache, checkpointed)
     return tokens.padded(_normalized(x, llama.norm, llama.eps))
 
 
@@ -247,18 +257,32 @@ def llama_logits(
 
 
 def _layers(
-    llama: Llama, ids: torch.Tensor, mask: torch.Tensor, positions: torch.Tensor, cache: KeyValues
+    llama: Llama,
+    ids: torch.Tensor,
+    mask: torch.Tensor,
+    positions: torch.Tensor,
+    cache: KeyValues | None,
+    checkpointed: bool = False,
 ) -> tuple[Packing, torch.Tensor]:
     """The new tokens and their states [R, hidden] after the last layer."""
     bias = _attention_bias(mask, ids.shape[1])
     rotation = _rotation(llama, positions)
     tokens = Packing(mask[:, -ids.shape[1] :], drop=llama.packs and llama.is_wide)
     x = tokens.packed(embedding(ids, llama.embedding))  # [R, hidden], as everywhere but in attention
-    for number, layer in enumerate(llama.layers):
+
+    def apply_layer(x: torch.Tensor, number: int) -> torch.Tensor:
+        layer = llama.layers[number]
         qkv = tokens.padded(layer.qkv(_normalized(x, layer.attention_norm, llama.eps)))
         x = x + layer.out(tokens.packed(_attention(llama, qkv, rotation, bias, cache, number)))
         gate, up = layer.gate_up(_normalized(x, layer.mlp_norm, llama.eps)).chunk(2, dim=-1)
-        x = x + layer.down(silu(gate) * up)
+        return x + layer.down(silu(gate) * up)
+
+    for number in range(len(llama.layers)):
+        x = (
+            checkpoint(apply_layer, x, number, use_reentrant=False)
+            if checkpointed
+            else apply_layer(x, number)
+        )
     return tokens, x
 
 
@@ -295,7 +319,7 @@ def _attention(
     qkv: torch.Tensor,
     rotation: tuple[torch.Tensor, torch.Tensor],
     bias: torch.Tensor,
-    cache: KeyValues,
+    cache: KeyValues | None,
     number: int,
 ) -> torch.Tensor:
     """[B, n, H D] from [B, n, (H + 2 K) D]. Heads that share keys are further queries of one key-value head."""
@@ -304,7 +328,9 @@ def _attention(
     split = qkv.view(rows, new, heads + 2 * kv_heads, size)
     turned = _rotated(split[:, :, : heads + kv_heads], rotation).transpose(1, 2)  # [B, H + K, n, D]
     queries = turned[:, :heads].reshape(rows, kv_heads, -1, size)  # [B, K, H / K n, D]
-    keys, values = cache.append(number, turned[:, heads:], split[:, :, heads + kv_heads :].transpose(1, 2))
+    keys, values = turned[:, heads:], split[:, :, heads + kv_heads :].transpose(1, 2)
+    if cache is not None:
+        keys, values = cache.append(number, keys, values)
     if llama.is_wide and new == 1:
         mixed = scaled_dot_product_attention(queries, keys, values, bias[:, 0])
     elif llama.is_wide:

@@ -124,6 +124,7 @@ class LlamaWeights:
             kv_heads=self.kv_heads,
             head_size=self.head_size,
             context=self.context,
+            adapter_parameters=sum(factors.a.numel() + factors.b.numel() for factors in adapters.values()),
         )
 
 

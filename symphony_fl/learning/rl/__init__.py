@@ -1,8 +1,9 @@
 """Reinforcement learning of the adapter. In reading order:
 
-sampling.py          completions with log-probabilities; greedy accuracy
+sampling.py          completions with log-probabilities; greedy accuracy; inverse_cdf.py: token draws
 grpo.py              the local learner of eq. 7; grpo_loss.py: its mathematics; grpo_settings.py
 policy_gradient.py   the step that learners share; batches.py, shared_prompts.py, adamw.py: its parts
+micro_batches.py     passes that fit the memory budget; token_scores.py: logits in chunks
 rollout_learner.py   a step on rollouts that others sampled; rollouts.py: how those are checked
 rewards.py           rewards and scores of completions; supervised.py: supervised targets
 label_skew.py        logit adjustment of supervised targets

@@ -11,13 +11,16 @@ from dataclasses import dataclass
 import numpy as np
 import torch
 
-from symphony_fl.learning.model.forward import Forward
+from symphony_fl.learning.model.forward import BudgetedForward, Forward
+from symphony_fl.learning.model.memory_budget import Mode, plan_memory
 from symphony_fl.learning.model.tokenizer import Tokenizer, left_padded
 from symphony_fl.learning.prompts.context import prompt_tokens
 from symphony_fl.learning.prompts.prompt import Prompt, as_prompt
 from symphony_fl.learning.prompts.stop_strings import ending
+from symphony_fl.learning.rl.micro_batches import Tokens, map_micro_batches, split_rows
 from symphony_fl.learning.rl.sampling import Rollout
-from symphony_fl.learning.rl.shared_prompts import completion_logprobs, distinct_rows
+from symphony_fl.learning.rl.shared_prompts import completion_logprobs, read_whole_rows
+from symphony_fl.learning.rl.token_scores import gather_logprobs, score_states
 
 
 @dataclass(frozen=True)
@@ -59,37 +62,19 @@ class Batch:
     all_tokens: int
     anchor: Anchor | None
 
-    def parts(self, rows: int) -> Iterator[Batch]:
-        """The batch in pieces of at most ``rows`` distinct rows, without columns that are padding in all of a piece."""
-        columns = (self.prompt_ids, self.prompt_mask, self.completion_ids, self.completion_mask)
-        kinds = distinct_rows(*columns)[1].tolist()
-        for part in pieces(kinds, rows):
-            first = self.prompt_mask.shape[1] - int(self.prompt_mask[part].sum(dim=1).max())
-            last = int(self.completion_mask[part].sum(dim=1).max())
+    def parts(self, rows: int, forward: Forward | None = None) -> Iterator[Batch]:
+        """Yield micro-batches of at most ``rows`` distinct rows that fit the memory budget of ``forward``."""
+        tokens = Tokens(self.prompt_ids, self.prompt_mask, self.completion_ids, self.completion_mask)
+        for part in split_rows(forward, tokens, "train", max_rows=rows):
+            selected = tokens.select(part)
             yield Batch(
-                self.prompt_ids[part, first:],
-                self.prompt_mask[part, first:],
-                self.completion_ids[part, :last],
-                self.completion_mask[part, :last],
-                self.old_logprobs[part, :last],
+                *selected,
+                self.old_logprobs[part, : selected.widths[1]],
                 self.advantages[part],
                 self.all_rows,
                 self.all_tokens,
                 self.anchor,
             )
-
-
-def pieces(kinds: Sequence[int], most: int) -> Iterator[slice]:
-    """Consecutive pieces of rows of these kinds, as long as possible with at most ``most`` kinds in each."""
-    start = 0
-    held: set[int] = set()
-    for row, kind in enumerate(kinds):
-        if kind not in held and len(held) == most:
-            yield slice(start, row)
-            start, held = row, set()
-        held.add(kind)
-    if kinds:
-        yield slice(start, len(kinds))
 
 
 @dataclass(frozen=True)
@@ -112,14 +97,15 @@ class TextRows:
 
     def __getitem__(self, rows: torch.Tensor | slice) -> TextRows:
         """These rows, without columns that are padding in all of them."""
-        first = self.prompt_mask.shape[1] - int(self.prompt_mask[rows].sum(dim=1).max())
-        last = int(self.completion_mask[rows].sum(dim=1).max())
-        return TextRows(
-            self.prompt_ids[rows, first:],
-            self.prompt_mask[rows, first:],
-            self.completion_ids[rows, :last],
-            self.completion_mask[rows, :last],
-        )
+        return TextRows(*self.tokens.select(rows))
+
+    @property
+    def tokens(self) -> Tokens:
+        return Tokens(self.prompt_ids, self.prompt_mask, self.completion_ids, self.completion_mask)
+
+    def split(self, forward: Forward, mode: Mode, *, shares: bool = True) -> Iterator[TextRows]:
+        """Yield micro-batches that fit the memory budget; see `split_rows`."""
+        return (self[rows] for rows in split_rows(forward, self.tokens, mode, shares=shares))
 
     def logprobs(self, forward: Forward) -> torch.Tensor:
         """Of every completion token, float32 [B, T], with gradient; 0 on padding."""
@@ -128,22 +114,21 @@ class TextRows:
         )
         return found.masked_fill(self.completion_mask == 0, 0.0)
 
-    def logprobs_apart(self, forward: Forward) -> torch.Tensor:
-        """The same where no row may be computed together with another, however alike they are."""
-        ids = torch.cat([self.prompt_ids, self.completion_ids], dim=1)[:, :-1]
-        mask = torch.cat([self.prompt_mask, self.completion_mask], dim=1)[:, :-1]
-        positions = (mask.cumsum(dim=1) - 1).clamp(min=0)
-        logits = forward.logits(ids, mask, positions, forward.new_cache(), last_only=False)
-        told = logits[:, self.prompt_ids.shape[1] - 1 :].log_softmax(dim=2)
-        chosen = told.gather(2, self.completion_ids.unsqueeze(2)).squeeze(2)
+    def logprobs_apart(self, forward: BudgetedForward) -> torch.Tensor:
+        """Return the same from a single pass in which rows share no computation."""
+        states = read_whole_rows(forward, self.tokens)[:, :-1]
+        ids, mask = self.completion_ids, self.completion_mask
+        chunk = plan_memory(forward.shape, sum(self.tokens.widths)).chunk_tokens
+        chosen = score_states(
+            forward, states, ids, mask, gather_logprobs, ids.numel() if forward.trains_head else chunk
+        )
         return chosen.masked_fill(self.completion_mask == 0, 0.0)
 
     def states(self, forward: Forward) -> torch.Tensor:
         """The model's states at the prompt's last token and at every completion token, float32 [B, 1 + T, H]."""
-        ids = torch.cat([self.prompt_ids, self.completion_ids], dim=1)
-        mask = torch.cat([self.prompt_mask, self.completion_mask], dim=1)
-        positions = (mask.cumsum(dim=1) - 1).clamp(min=0)
-        return forward.states(ids, mask, positions, forward.new_cache())[:, self.prompt_ids.shape[1] - 1 :]
+        return map_micro_batches(
+            forward, self.tokens, lambda part, _: read_whole_rows(forward, part), shares=False
+        )
 
 
 def encoded(

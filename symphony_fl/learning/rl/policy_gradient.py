@@ -107,9 +107,17 @@ class PolicyGradient:
             The gradient; the adapter is as it was.
         """
         rows = encoded(self.policy.base.tokenizer, pairs, self.policy.parameters()[0].device)
-        loss = -rows.logprobs(self.policy.forward(train=True)).sum() / rows.completion_mask.sum()
-        self.step([loss], Meter())
-        return float(loss.detach())
+        total = 0.0
+
+        def compute_losses() -> Iterator[torch.Tensor]:
+            nonlocal total
+            for part in rows.split(self.policy.forward(train=True), "train"):
+                loss = -part.logprobs(self.policy.forward(train=True)).sum() / rows.completion_mask.sum()
+                total += float(loss.detach())
+                yield loss
+
+        self.step(compute_losses(), Meter())
+        return total
 
     def step(self, losses: Iterable[torch.Tensor], meter: Meter) -> None:
         """One optimizer step on the sum of these losses, of whatever algorithm.
@@ -145,7 +153,7 @@ class PolicyGradient:
         earlier: Collection[bytes] = (),
         extra_losses: Callable[[], Iterable[torch.Tensor]] | None = None,
     ) -> None:
-        """One optimizer step per inner epoch over all rollouts, in passes of ``rows_per_pass`` distinct rows.
+        """One optimizer step per inner epoch over all rollouts, in micro-batches that fit the memory budget.
 
         Nothing happens where no row has a gradient, nor where one is not finite, which is counted. `earlier` are
         digests of older adapters that may have sampled. `extra_losses` gives further losses of each step.
@@ -171,7 +179,7 @@ class PolicyGradient:
                 losses = (
                     self._loss(part, weight, figures)
                     for batch, weight in batches
-                    for part in batch.parts(self.settings.rows_per_pass)
+                    for part in batch.parts(self.settings.rows_per_pass, self.policy.forward(train=True))
                 )
                 self.step(chain(losses, extra_losses() if extra_losses else ()), meter)
                 if epoch == 0:

@@ -11,6 +11,7 @@ Shapes: B rows, T completion tokens, V vocabulary.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 
 import numpy as np
 import torch
@@ -19,8 +20,10 @@ from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.model.base_model import Base
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.prompts.stop_strings import is_stopped
+from symphony_fl.learning.rl.inverse_cdf import accumulate_probabilities
+from symphony_fl.learning.rl.micro_batches import Tokens, split_rows
 from symphony_fl.learning.rl.sampling import Rollout, decode_completions, encode_prompts, uniforms
-from symphony_fl.learning.rl.shared_prompts import completion_logits
+from symphony_fl.learning.rl.shared_prompts import score_tokens
 
 
 def flat_completions(rollout: Rollout) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
@@ -86,26 +89,33 @@ def check_sampled(
 
     Both are 0 up to rounding if the adapter sampled it. NaN is never returned: it counts as infinite.
     """
-    drawn_BT = uniforms(len(rollout.completion_mask), max_new_tokens, temperature, seed)
+    drawn_BT = uniforms(len(rollout.completion_mask), max_new_tokens, temperature, seed).numpy()
     forward = policy.forward(train=False)
     furthest, misses = 0.0, 0.0
-    for start in range(0, len(drawn_BT), rows_per_pass):
-        rows = slice(start, start + rows_per_pass)
-        mask = rollout.completion_mask[rows]
-        ids = rollout.completion_ids[rows]
+    tokens = Tokens(rollout.prompt_ids, rollout.prompt_mask, rollout.completion_ids, rollout.completion_mask)
+    for rows in split_rows(forward, tokens, "score", max_rows=rows_per_pass):
+        part = tokens.select(rows)
         with torch.no_grad():
-            logits = completion_logits(
-                forward, rollout.prompt_ids[rows], rollout.prompt_mask[rows], ids, mask
-            )
-        logprobs = torch.log_softmax(logits / temperature, dim=2)  # [B, T, V]
-        chosen = logprobs.gather(2, ids.unsqueeze(2)).squeeze(2)
-        apart = ((chosen - rollout.logprobs[rows]).abs() * mask).nan_to_num(nan=float("inf"))
-        cumulative = logprobs.double().exp().cumsum(dim=2)
-        above = cumulative.gather(2, ids.unsqueeze(2)).squeeze(2)
-        below = above - chosen.double().exp()
-        point = drawn_BT[rows, : ids.shape[1]].to(above.device) * cumulative[:, :, -1]
-        missed = (torch.maximum(below - point, point - above).clamp(min=0) * mask).nan_to_num(
-            nan=float("inf")
-        )
-        furthest, misses = max(furthest, float(apart.max())), max(misses, float(missed.max()))
+            values = score_tokens(forward, part, partial(_locate_tokens, part.completion_ids, temperature))
+        mask, width = part.completion_mask.bool().cpu().numpy(), part.widths[1]
+        chosen, below, above = values.cpu().numpy()[mask].T
+        points = drawn_BT[rows, :width][mask]
+        recorded = rollout.logprobs[rows, :width].cpu().numpy()[mask]
+        furthest = max(furthest, _find_largest(np.abs(chosen - recorded)))
+        misses = max(misses, _find_largest(np.maximum(below - points, points - above)))
     return furthest, misses
+
+
+def _locate_tokens(
+    ids: torch.Tensor, temperature: float, logits: torch.Tensor, indices: torch.Tensor
+) -> torch.Tensor:
+    """Return each token's log-probability and the two ends of its CDF interval, [N, 3]."""
+    tokens = ids.flatten()[indices].unsqueeze(1)
+    logprobs = torch.log_softmax(logits / temperature, dim=1)
+    cumulative = accumulate_probabilities(logprobs)
+    chosen, above = logprobs.gather(1, tokens), cumulative.gather(1, tokens) / cumulative[:, -1:]
+    return torch.cat([chosen, above - chosen.exp(), above], dim=1)
+
+
+def _find_largest(errors: np.ndarray) -> float:
+    return float(np.where(np.isnan(errors), np.inf, errors).max(initial=0.0))

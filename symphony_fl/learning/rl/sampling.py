@@ -16,16 +16,20 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass
 
+import numpy as np
 import torch
 
-from symphony_fl.learning.model.forward import Cache, Forward
+from symphony_fl.learning.model.forward import BudgetedForward, Cache, Forward
 from symphony_fl.learning.model.forward_choice import forward_of
 from symphony_fl.learning.model.tokenizer import Tokenizer, left_padded
 from symphony_fl.learning.prompts.context import prompt_tokens, readable
 from symphony_fl.learning.prompts.prompt import Prompt, as_prompt, task_prompt
 from symphony_fl.learning.prompts.stop_strings import StopStrings, completion_texts
+from symphony_fl.learning.rl.inverse_cdf import draw_tokens
+from symphony_fl.learning.rl.micro_batches import Tokens, distinct_rows, prepare_plan, split_rows
 from symphony_fl.learning.rl.rewards import score_completions
 from symphony_fl.learning.rl.shared_prompts import read_prompts
 from symphony_fl.learning.skills import Task
@@ -34,7 +38,7 @@ from symphony_fl.learning.skipped import LogitsNotFinite, TooLong
 
 logger = logging.getLogger(__name__)
 
-TOKENS_PER_BATCH = 8192  # of greedy decoding; bounds the key-value cache
+TOKENS_PER_BATCH = 16384  # of greedy decoding, so that callers can report progress
 
 
 @dataclass
@@ -103,25 +107,27 @@ def generate(
     stops_B = [prompt.stop for prompt in asked]
     with torch.no_grad():
         forward = forward_of(model)
-        uniforms_BT = uniforms(len(prompts), max_new_tokens, temperature, seed).to(forward.device)
+        uniforms_BT = uniforms(len(prompts), max_new_tokens, temperature, seed).numpy()
         prompt_ids, prompt_mask, source_B = encode_prompts(tokenizer, asked, forward.device)
         ends = torch.tensor([tokenizer.eos_token_id, *end_ids], device=forward.device)
-        stops = StopStrings(tokenizer, stops_B)
         _check_length(prompt_ids.shape[1], max_new_tokens, forward.context)
-        ids, mask, logprobs = _decode(
-            forward,
-            prompt_ids,
-            prompt_mask,
-            source_B,
-            uniforms_BT,
-            temperature,
-            lambda written, rows: torch.isin(written[rows, -1], ends) | stops.completed(written, rows),
-            tokenizer.pad_token_id,
-        )
+        ids = prompt_ids.new_full(uniforms_BT.shape, tokenizer.pad_token_id)
+        mask, logprobs = torch.zeros_like(ids), torch.zeros_like(ids, dtype=torch.float32)
+        tokens = Tokens(prompt_ids[source_B], prompt_mask[source_B], ids, torch.ones_like(ids))
+        plan = prepare_plan(forward, sum(tokens.widths))
+        packs = plan is not None and plan.packs_weights
+        with forward.pack_weights() if packs and isinstance(forward, BudgetedForward) else nullcontext():
+            for rows in split_rows(forward, tokens, "sample"):
+                stops = StopStrings(tokenizer, stops_B[rows])
+                ids[rows], mask[rows], logprobs[rows] = _decode(
+                    forward, tokens.select(rows), uniforms_BT[rows], temperature, ends, stops
+                )
+    longest = int(mask.sum(dim=1).max())
+    ids, mask, logprobs = ids[:, :longest], mask[:, :longest], logprobs[:, :longest]
     if not logprobs.isfinite().all():
         raise LogitsNotFinite("the model's logits are not finite")
     texts = decode_completions(tokenizer, asked, ids)
-    return Rollout(prompt_ids[source_B], prompt_mask[source_B], ids, mask, logprobs, texts)
+    return Rollout(tokens.prompt_ids, tokens.prompt_mask, ids, mask, logprobs, texts)
 
 
 def decode_completions(tokenizer: Tokenizer, prompts: Sequence[Prompt], ids: torch.Tensor) -> list[str]:
@@ -249,40 +255,42 @@ def mean_by_skill(tasks: Sequence[Task], rewards: Sequence[float]) -> dict[str, 
 
 def _decode(
     forward: Forward,
-    prompt_ids: torch.Tensor,
-    prompt_mask: torch.Tensor,
-    source_B: torch.Tensor,
-    uniforms_BT: torch.Tensor,
+    tokens: Tokens,
+    uniforms_BT: np.ndarray,
     temperature: float,
-    ended: Callable[[torch.Tensor, torch.Tensor], torch.Tensor],
-    padding: int,
+    ends: torch.Tensor,
+    stops: StopStrings,
 ) -> tuple[torch.Tensor, torch.Tensor, torch.Tensor]:
-    """(ids, mask, logprobs) of `Rollout`, from U prompts [U, P] and the prompt of each row [B].
+    """Return the ids, mask and log-probabilities [B, T] for one micro-batch, whose completions are still padding.
 
-    ``ended(ids [B, t], rows [R])`` says which of these rows the last token has ended: bool [R].
+    If the model's cache cannot be copied, every row keeps its own state until all rows have ended.
     """
-    ids = torch.full(uniforms_BT.shape, padding, dtype=torch.int64, device=prompt_ids.device)
-    mask = torch.zeros_like(ids)
-    logprobs = torch.zeros(uniforms_BT.shape, dtype=torch.float32, device=prompt_ids.device)
-    first, cache, seen = read_prompts(forward, prompt_ids, prompt_mask)  # seen: the attention mask [S, P + t]
+    ids = tokens.completion_ids.clone()
+    mask, logprobs = torch.zeros_like(ids), torch.zeros_like(ids, dtype=torch.float32)
+    rows = torch.arange(len(ids), device=ids.device)  # those that still write
+    forks = getattr(forward, "forks_cache", True)
+    prompts_U, state = distinct_rows(tokens.prompt_ids, tokens.prompt_mask) if forks else (rows, rows)
+    # seen: the attention mask [S, P + t]
+    first, cache, seen = read_prompts(forward, tokens.prompt_ids[prompts_U], tokens.prompt_mask[prompts_U])
     logits = first[:, -1]  # [S, V]
-    rows = torch.arange(len(source_B), device=ids.device)  # those that still write
-    state = source_B  # of each of them
     for t in range(ids.shape[1]):
-        token, logprob = _choose(logits[state], temperature, uniforms_BT[rows, t])
+        token, logprob = _choose(logits[state], temperature, uniforms_BT[rows.tolist(), t])
         ids[rows, t], logprobs[rows, t], mask[rows, t] = token, logprob, 1
-        writing = (~ended(ids[:, : t + 1], rows)).nonzero().squeeze(1)
+        writing = (~(torch.isin(token, ends) | stops.completed(ids[:, : t + 1], rows))).nonzero().squeeze(1)
         if len(writing) == 0 or t + 1 == ids.shape[1]:
             break
         rows = rows[writing]
-        before, token, state = _states(state[writing], token[writing], logits.shape[1])
-        if not torch.equal(before, torch.arange(len(seen), device=ids.device)):
-            cache.batch_select_indices(before)
-            seen = seen[before]
+        if forks:
+            before, token, state = _states(state[writing], token[writing], logits.shape[1])
+            if not torch.equal(before, torch.arange(len(seen), device=ids.device)):
+                cache.batch_select_indices(before)
+                seen = seen[before]
+        else:
+            token, state = ids[:, t], rows
         position = seen.sum(1, keepdim=True)
         seen = torch.cat([seen, torch.ones_like(position)], dim=1)
         logits = _next(forward, token.unsqueeze(1), seen, position, cache)
-    return ids[:, : t + 1], mask[:, : t + 1], logprobs[:, : t + 1]
+    return ids, mask, logprobs
 
 
 def _states(
@@ -305,19 +313,11 @@ def _next(
 
 
 def _choose(
-    logits: torch.Tensor, temperature: float, uniform: torch.Tensor
+    logits: torch.Tensor, temperature: float, uniform: np.ndarray
 ) -> tuple[torch.Tensor, torch.Tensor]:
     """(token [rows], its log-probability [rows]). Sampling inverts the cumulative distribution at ``uniform``."""
     logprobs = torch.log_softmax(logits / temperature if temperature > 0 else logits, dim=1)
-    if temperature == 0:
-        token = logits.argmax(dim=1)
-    else:
-        cumulative = logprobs.double().exp().cumsum(dim=1)  # double: 50,000 float32 terms would not reach 1
-        point = uniform.unsqueeze(1) * cumulative[:, -1:]
-        token = torch.searchsorted(cumulative, point, right=True).squeeze(1)
-        token = token.clamp(
-            max=logits.shape[1] - 1
-        )  # beyond all are those of no number, which `generate` refuses
+    token = logits.argmax(dim=1) if temperature == 0 else draw_tokens(logprobs, uniform)
     return token, logprobs.gather(1, token.unsqueeze(1)).squeeze(1)
 
 

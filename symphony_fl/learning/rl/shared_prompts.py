@@ -6,47 +6,55 @@ is repeated for the rows of the group, and only the completions are read per row
 row: U P + D (T - 1) tokens for D distinct rows. The gradient flows back through what is repeated, so it is that of
 the plain computation.
 
-Measured on one core, 6 prompts of 50 tokens x 8 samples of 6 tokens, SmolLM2-135M in float32: forward and
-backward 7 s against 44 s; on the embedded model (32 prompts x 8, 10 + 9 tokens) 0.13 s against 0.20 s, both
-before equal samples were one row (on the embedded model 28 of 71 are distinct, `default` after one round).
+Models whose cache cannot be copied, and rows that need gradient checkpointing, are read whole.
 
 Shapes: B rows, D distinct rows, U distinct prompts, P prompt tokens, T completion tokens, V vocabulary.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from os.path import commonprefix
 
 import torch
 
-from symphony_fl.learning.model.forward import Cache, Forward
+from symphony_fl.learning.model.forward import BudgetedForward, Cache, Forward
 from symphony_fl.learning.model.forward_choice import forward_of
+from symphony_fl.learning.model.memory_budget import plan_memory
+from symphony_fl.learning.rl.micro_batches import (
+    Tokens,
+    distinct_rows,
+    map_micro_batches,
+    needs_checkpointing,
+)
+from symphony_fl.learning.rl.token_scores import Score, gather_logprobs, score_logits, score_states
 
 MIN_SHARED_PREFIX = 24  # tokens; a shorter prefix does not pay for a forward pass of its own
 
 
 def read_prompts(
-    forward: Forward, ids: torch.Tensor, mask: torch.Tensor
+    forward: Forward, ids: torch.Tensor, mask: torch.Tensor, *, as_states: bool = False
 ) -> tuple[torch.Tensor, Cache, torch.Tensor]:
     """Read left-padded prompts [U, P]. Return the next token's logits [U, 1, V], the cache, and the cache's mask.
 
     A prefix of all prompts, such as a system prompt, is read once. The padding then follows the prefix in the cache.
+    ``as_states`` returns the output layer's input instead of logits.
     """
     cache = forward.new_cache()
+
+    def read(ids: torch.Tensor, mask: torch.Tensor) -> torch.Tensor:
+        positions = _positions(mask)[:, -ids.shape[1] :]
+        if as_states:
+            return forward.states(ids, mask, positions, cache)[:, -1:]
+        return forward.logits(ids, mask, positions, cache, last_only=True)
+
     shared = _count_shared_tokens(ids, mask) if getattr(forward, "allows_gaps", False) else 0
-    if shared < MIN_SHARED_PREFIX:
-        return forward.logits(ids, mask, _positions(mask), cache, last_only=True), cache, mask
-    ones = torch.ones_like(mask[:, :shared])
-    forward.logits(
-        ids[0, mask[0].bool()][None, :shared], ones[:1], _positions(ones[:1]), cache, last_only=True
-    )
-    cache.batch_select_indices(torch.zeros_like(mask[:, 0]))
-    mask = torch.cat([ones, mask[:, :-shared]], dim=1)
-    return (
-        forward.logits(ids[:, shared:], mask, _positions(mask)[:, shared:], cache, last_only=True),
-        cache,
-        mask,
-    )
+    if shared >= MIN_SHARED_PREFIX:
+        ones = torch.ones_like(mask[:, :shared])
+        read(ids[0, mask[0].bool()][None, :shared], ones[:1])
+        cache.batch_select_indices(torch.zeros_like(mask[:, 0]))
+        ids, mask = ids[:, shared:], torch.cat([ones, mask[:, :-shared]], dim=1)
+    return read(ids, mask), cache, mask
 
 
 def _count_shared_tokens(ids: torch.Tensor, mask: torch.Tensor) -> int:
@@ -73,15 +81,50 @@ def completion_logprobs(
     prompt_ids, prompt_mask : [B, P], padded on the left.
     completion_ids, completion_mask : [B, T], padded on the right.
 
-    Masked entries hold the log-probability of the padding and mean nothing.
+    Masked entries mean nothing.
     """
-    rows_D, place_B = distinct_rows(prompt_ids, prompt_mask, completion_ids, completion_mask)
-    ids = completion_ids[rows_D]
-    logits = _logits(model, prompt_ids[rows_D], prompt_mask[rows_D], ids, completion_mask[rows_D])
-    if temperature != 1.0:
-        logits = logits / temperature
-    chosen = logits.gather(2, ids.unsqueeze(2)).squeeze(2)
-    return (chosen - torch.logsumexp(logits, dim=2))[place_B]
+    ids = completion_ids.flatten()
+
+    def score(logits: torch.Tensor, indices: torch.Tensor) -> torch.Tensor:
+        return gather_logprobs(logits if temperature == 1.0 else logits / temperature, ids[indices])
+
+    return score_tokens(
+        forward_of(model), Tokens(prompt_ids, prompt_mask, completion_ids, completion_mask), score
+    )
+
+
+def score_tokens(forward: Forward, tokens: Tokens, score: Score) -> torch.Tensor:
+    """Apply ``score`` to the logits of every completion token within the memory budget; [B, T], with gradient.
+
+    Equal rows are scored once. Masked entries mean nothing.
+    """
+    rows_D, inverse_B = distinct_rows(*tokens)
+    width = tokens.widths[1]
+    indices_DT = rows_D.unsqueeze(1) * width + torch.arange(width, device=rows_D.device)
+
+    def compute(part: Tokens, rows: slice) -> torch.Tensor:
+        indices = indices_DT[rows, : part.widths[1]]
+        if isinstance(forward, BudgetedForward):
+            chunk = plan_memory(forward.shape, sum(tokens.widths)).chunk_tokens
+            if indices.numel() > chunk or _reads_whole_rows(forward, part):
+                return score_states(
+                    forward, _read_states(forward, part), indices, part.completion_mask, score, chunk
+                )
+        return score_logits(_read_shared(forward, part, as_states=False), indices, score)
+
+    return map_micro_batches(forward, Tokens(*(column[rows_D] for column in tokens)), compute)[inverse_B]
+
+
+def capture_logits(forward: Forward, tokens: Tokens) -> Callable[[torch.Tensor], torch.Tensor]:
+    """Return a function from indices in the flattened completions [N] to their present logits [N, V].
+
+    It stays valid when the adapter changes. Only hidden states are stored, unless the output layer is trained.
+    """
+    with torch.no_grad():
+        if not isinstance(forward, BudgetedForward) or forward.trains_head:
+            return completion_logits(forward, *tokens).flatten(0, 1).__getitem__
+        states = map_micro_batches(forward, tokens, lambda part, _: _read_states(forward, part), shares=False)
+    return lambda indices: forward.project(states.flatten(0, 1)[indices]).detach()
 
 
 def completion_logits(
@@ -91,45 +134,53 @@ def completion_logits(
     completion_ids: torch.Tensor,
     completion_mask: torch.Tensor,
 ) -> torch.Tensor:
-    """What every completion token was chosen by, float32 [B, T, V], with gradient. Arguments as above."""
-    rows_D, place_B = distinct_rows(prompt_ids, prompt_mask, completion_ids, completion_mask)
-    rows = (prompt_ids[rows_D], prompt_mask[rows_D], completion_ids[rows_D], completion_mask[rows_D])
-    return _logits(model, *rows)[place_B]
+    """Return the logits of every completion token, float32 [B, T, V]. `score_tokens` needs less memory."""
+    tokens = Tokens(prompt_ids, prompt_mask, completion_ids, completion_mask)
+    rows_D, inverse_B = distinct_rows(*tokens)
+    return _read_shared(forward_of(model), Tokens(*(column[rows_D] for column in tokens)), as_states=False)[
+        inverse_B
+    ]
 
 
-def _logits(
-    model: torch.nn.Module | Forward,
-    prompt_ids: torch.Tensor,
-    prompt_mask: torch.Tensor,
-    completion_ids: torch.Tensor,
-    completion_mask: torch.Tensor,
-) -> torch.Tensor:
-    """[D, T, V]: every prompt is read once, every completion in full."""
-    width = prompt_ids.shape[1]
-    forward = forward_of(model)
+def read_whole_rows(forward: Forward, tokens: Tokens) -> torch.Tensor:
+    """Return the states at each prompt's last token and at every completion token, [B, 1 + T, hidden]."""
+    ids = torch.cat([tokens.prompt_ids, tokens.completion_ids], dim=1)
+    mask = torch.cat([tokens.prompt_mask, tokens.completion_mask], dim=1)
+    if isinstance(forward, BudgetedForward):
+        states = forward.read_rows(
+            ids, mask, _positions(mask), checkpointed=needs_checkpointing(forward, tokens)
+        )
+    else:
+        states = forward.states(ids, mask, _positions(mask), forward.new_cache())
+    return states[:, tokens.widths[0] - 1 :]
+
+
+def _reads_whole_rows(forward: BudgetedForward, tokens: Tokens) -> bool:
+    return not forward.forks_cache or needs_checkpointing(forward, tokens)
+
+
+def _read_states(forward: BudgetedForward, tokens: Tokens) -> torch.Tensor:
+    """Return the states that predict the completion tokens, [D, T, hidden]."""
+    if _reads_whole_rows(forward, tokens):
+        return read_whole_rows(forward, tokens)[:, :-1]
+    return _read_shared(forward, tokens, as_states=True)
+
+
+def _read_shared(forward: Forward, tokens: Tokens, *, as_states: bool) -> torch.Tensor:
+    """Return logits [D, T, V] or states [D, T, hidden]. Every prompt is read once, every completion in full."""
+    prompt_ids, prompt_mask, completion_ids, completion_mask = tokens
     prompts_U, source_D = distinct_rows(prompt_ids, prompt_mask)
-    first, cache, cache_mask = read_prompts(forward, prompt_ids[prompts_U], prompt_mask[prompts_U])
-    logits = first[source_D]  # [D, 1, V]: predicts the first completion token
-    if completion_ids.shape[1] > 1:
-        cache.batch_select_indices(source_D)
-        mask = torch.cat([cache_mask[source_D], completion_mask], dim=1)[:, :-1]
-        positions = _positions(mask)[:, width:]
-        rest = forward.logits(completion_ids[:, :-1], mask, positions, cache, last_only=False)
-        logits = torch.cat([logits, rest], dim=1)
-    return logits
-
-
-def distinct_rows(*columns: torch.Tensor) -> tuple[torch.Tensor, torch.Tensor]:
-    """(one row of each kind int64 [D], the place in it of every row's kind int64 [B]), in the kinds' first order."""
-    place_of: dict[bytes, int] = {}
-    rows = torch.cat(columns, dim=1).cpu().numpy()
-    place_B = [place_of.setdefault(row.tobytes(), len(place_of)) for row in rows]
-    first = [place_B.index(place) for place in range(len(place_of))]
-    device = columns[0].device
-    return (
-        torch.tensor(first, dtype=torch.int64, device=device),
-        torch.tensor(place_B, dtype=torch.int64, device=device),
+    first, cache, cache_mask = read_prompts(
+        forward, prompt_ids[prompts_U], prompt_mask[prompts_U], as_states=as_states
     )
+    first = first[source_D]  # predicts the first completion token
+    if completion_ids.shape[1] == 1:
+        return first
+    cache.batch_select_indices(source_D)
+    mask = torch.cat([cache_mask[source_D], completion_mask], dim=1)[:, :-1]
+    inputs = completion_ids[:, :-1], mask, _positions(mask)[:, prompt_ids.shape[1] :], cache
+    rest = forward.states(*inputs) if as_states else forward.logits(*inputs, last_only=False)
+    return torch.cat([first, rest], dim=1)
 
 
 def _positions(mask: torch.Tensor) -> torch.Tensor:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, partial
 
 import torch
 
@@ -19,14 +19,15 @@ from symphony_fl.learning.prompts.stop_strings import ending
 from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl.batches import encoded
 from symphony_fl.learning.rl.label_skew import Offsets, compute_offsets
+from symphony_fl.learning.rl.micro_batches import split_rows
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
-from symphony_fl.learning.rl.shared_prompts import completion_logits
+from symphony_fl.learning.rl.shared_prompts import score_tokens
+from symphony_fl.learning.rl.token_scores import gather_logprobs
 from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.tasks.task_sampler import Sampler
 
 PRIOR_DRAWS = 512
-TOKENS_PER_PASS = 1600  # bounds the activations that are held at a time
 
 
 @dataclass(frozen=True)
@@ -72,29 +73,29 @@ class Supervision:
             name: self._compute_offsets(base.tokenizer, name, prompt) for name, prompt in by_skill.items()
         }
         total = int(rows.completion_mask.sum())
-        size = max(1, TOKENS_PER_PASS // (rows.prompt_ids.shape[1] + rows.completion_ids.shape[1]))
-        for start in range(0, len(rows), size):
-            part = rows[start : start + size]
-            logits = completion_logits(
-                gradient.policy.forward(train=True),
-                part.prompt_ids,
-                part.prompt_mask,
-                part.completion_ids,
-                part.completion_mask,
+        for selected in split_rows(gradient.policy.forward(train=True), rows.tokens, "train"):
+            part = rows[selected]
+            score = partial(
+                _score_targets, part.completion_ids, [offsets[task.skill] for task in tasks[selected]]
             )
-            shift = torch.zeros_like(logits)
-            for row, ids in enumerate(part.completion_ids.tolist()):
-                for column in range(len(ids)):
-                    for token, offset in (
-                        offsets[tasks[start + row].skill].get(tuple(ids[:column]), {}).items()
-                    ):
-                        shift[row, column, token] = offset
-            logprobs = (
-                (logits + shift).log_softmax(dim=2).gather(2, part.completion_ids.unsqueeze(2)).squeeze(2)
-            )
+            logprobs = score_tokens(gradient.policy.forward(train=True), part.tokens, score)
             loss = -(logprobs * part.completion_mask).sum()
             meter.add("supervised/loss", float(loss.detach()), int(part.completion_mask.sum()))
             yield self.weight * loss / total
+
+
+def _score_targets(
+    ids: torch.Tensor, offsets: Sequence[Offsets], logits: torch.Tensor, indices: torch.Tensor
+) -> torch.Tensor:
+    """Return the log-probabilities of targets [B, T] at flat ``indices``, after each row's logit adjustment."""
+    if any(offsets):
+        shift, targets = torch.zeros_like(logits), ids.tolist()
+        for position, index in enumerate(indices.tolist()):
+            row, column = divmod(index, ids.shape[1])
+            for token, offset in offsets[row].get(tuple(targets[row][:column]), {}).items():
+                shift[position, token] = offset
+        logits = logits + shift
+    return gather_logprobs(logits, ids.flatten()[indices])
 
 
 def format_target(tokenizer: Tokenizer, prompt: Prompt, answer: str) -> str:

@@ -28,7 +28,7 @@ def test_a_policy_says_which_way_it_takes(caplog: pytest.LogCaptureFixture) -> N
     ]
     assert isinstance(plain.forward(train=True), LlamaForward)
     for policy in (asked, dropping):
-        assert isinstance(policy.forward(train=True), ModuleForward) and policy.model.training
+        assert isinstance(policy.forward(train=True), ModuleForward) and not policy.model.training
         assert isinstance(policy.forward(train=False), ModuleForward) and not policy.model.training
 
 

@@ -20,8 +20,8 @@ from symphony_fl.learning.model.forward_choice import forward_of
 from symphony_fl.learning.model.llama_forward import PACKED_FROM
 from symphony_fl.learning.model.modules.module_forward import ModuleForward
 from symphony_fl.learning.model.tiny import initial_model, tiny_tokenizer
-from symphony_fl.learning.rl.batches import pieces
 from symphony_fl.learning.rl.grpo_settings import GRPOSettings
+from symphony_fl.learning.rl.micro_batches import Tokens, split_rows
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.rl.sampling import Rollout, generate, uniforms
 from symphony_fl.learning.rl.shared_prompts import completion_logits, completion_logprobs
@@ -213,7 +213,8 @@ def test_a_merged_adapter_is_not_added_twice() -> None:
 @examples(50)
 @given(kinds=st.lists(st.integers(0, 6), max_size=30), most=st.integers(1, 5))
 def test_pieces_hold_every_row_once_and_few_kinds(kinds: list[int], most: int) -> None:
-    found = list(pieces(kinds, most))
+    ids = torch.tensor(kinds).view(-1, 1)
+    found = list(split_rows(None, Tokens(*[ids, torch.ones_like(ids)] * 2), "train", max_rows=most))
     assert [row for piece in found for row in range(len(kinds))[piece]] == list(range(len(kinds)))
     assert all(1 <= len(set(kinds[piece])) <= most for piece in found)
     for piece, following in itertools.pairwise(found):  # no longer piece would do

@@ -47,11 +47,41 @@ ARCHITECTURES: dict[str, dict[str, Any]] = {
     "phi3": _LLAMA,
     "qwen2": _LLAMA | {"tie_word_embeddings": True},
 }
+_DELTA = _LLAMA | {
+    "layer_types": ["linear_attention", "full_attention"],
+    "head_dim": 16,
+    "linear_key_head_dim": 8,
+    "linear_value_head_dim": 8,
+    "linear_num_key_heads": 2,
+    "linear_num_value_heads": 4,
+}
+HYBRIDS: dict[str, dict[str, Any]] = {
+    "qwen3_5_text": _DELTA,
+    "qwen3_next": _DELTA
+    | {
+        "num_experts": 4,
+        "num_experts_per_tok": 2,
+        "moe_intermediate_size": 16,
+        "shared_expert_intermediate_size": 16,
+    },
+    "lfm2": _LLAMA | {"layer_types": ["conv", "full_attention"], "block_auto_adjust_ff_dim": False},
+    "granitemoehybrid": _LLAMA
+    | {
+        "layer_types": ["mamba", "attention"],
+        "num_local_experts": 2,
+        "shared_intermediate_size": 48,
+        "mamba_n_heads": 4,
+        "mamba_d_state": 8,
+        "mamba_chunk_size": 8,
+        "logits_scaling": 3.0,
+    },
+    "mamba": {"hidden_size": 32, "num_hidden_layers": 2, "state_size": 4},
+}
 
 
 def random_model(architecture: str, **settings: Any) -> PreTrainedModel:
     """Frozen, the same at every call; ``settings`` replace those of `ARCHITECTURES`."""
-    chosen = ARCHITECTURES[architecture] | settings
+    chosen = (ARCHITECTURES | HYBRIDS)[architecture] | settings
     config = AutoConfig.for_model(
         architecture, vocab_size=len(VOCABULARY), pad_token_id=0, bos_token_id=None, eos_token_id=1, **chosen
     )

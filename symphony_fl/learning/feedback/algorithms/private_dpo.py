@@ -26,6 +26,7 @@ from symphony_fl.learning.feedback.algorithms.student import Student
 from symphony_fl.learning.feedback.contents import Content, Preference
 from symphony_fl.learning.feedback.records import Record
 from symphony_fl.learning.model.forward import LlamaForward, RecordGradients
+from symphony_fl.learning.model.memory_budget import plan_memory
 from symphony_fl.learning.rl.batches import TextRows
 
 AT_ONCE, ENTRIES = 64, 1 << 24  # records of one pass, and entries of all their gradients
@@ -69,8 +70,7 @@ class PrivateDPO:
             [(pair.prompt, text) for pair in pairs for text in (pair.chosen, pair.rejected)]
         )
         known = student.logprobs_by(student.reference, rows)
-        plain = isinstance(student.policy.forward(train=True), LlamaForward)
-        records = min(AT_ONCE, 1 + ENTRIES // student.policy.layout.size) if plain else 1
+        records = _count_records(student, rows)
         for start in range(0, len(rows), 2 * records):
             part = slice(start, start + 2 * records)
             found = self._clipped(self._gradients(student, rows[part], known[part]))
@@ -81,7 +81,7 @@ class PrivateDPO:
     def _gradients(self, student: Student, rows: TextRows, known: torch.Tensor) -> list[torch.Tensor]:
         """Of the loss of every record, which has two of the rows: for each parameter float32 [N, *shape]."""
         forward, parameters = student.policy.forward(train=True), student.policy.parameters()
-        if isinstance(forward, LlamaForward):
+        if isinstance(forward, LlamaForward) and len(rows) > 2:
             records = RecordGradients(forward.llama, len(rows) // 2)
             now = rows.logprobs_apart(records.forward).sum(dim=1)
             return records.of(len(rows) // 2 * self._loss(now, known), parameters)
@@ -104,3 +104,15 @@ class PrivateDPO:
         told = hashlib.sha256(b"".join(Record(pair).digest for pair in pairs)).digest()
         message = b"symphony-fl/noise\0" + digest(student.policy.get()) + told
         return np.random.default_rng(int.from_bytes(hmac.digest(self.secret, message, hashlib.sha256), "big"))
+
+
+def _count_records(student: Student, rows: TextRows) -> int:
+    """Return the number of records whose separate gradients fit one pass."""
+    forward = student.policy.forward(train=True)
+    if not isinstance(forward, LlamaForward) or forward.trains_head:
+        return 1
+    plan = plan_memory(forward.shape, sum(rows.tokens.widths))
+    records = min(AT_ONCE, 1 + ENTRIES // student.policy.layout.size)
+    while records > 1 and not plan.fits("train", 2 * records, 2 * records, *rows.tokens.widths):
+        records //= 2
+    return records

@@ -24,13 +24,17 @@ from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl.batches import TextRows
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
-from symphony_fl.learning.rl.shared_prompts import completion_logits
+from symphony_fl.learning.rl.shared_prompts import capture_logits, score_tokens
 
 
 def kl_divergence(reference: torch.Tensor, logits: torch.Tensor, mask: torch.Tensor) -> torch.Tensor:
     """KL(reference || policy), the mean over tokens, from logits [B, T, V] of both and a mask [B, T]."""
-    known, now = reference.log_softmax(dim=2), logits.log_softmax(dim=2)
-    return ((known.exp() * (known - now)).sum(dim=2) * mask).sum() / mask.sum()
+    return (_compute_token_kl(reference, logits) * mask).sum() / mask.sum()
+
+
+def _compute_token_kl(reference: torch.Tensor, logits: torch.Tensor) -> torch.Tensor:
+    known, now = reference.log_softmax(dim=-1), logits.log_softmax(dim=-1)
+    return (known.exp() * (known - now)).sum(dim=-1)
 
 
 class Rehearsal:
@@ -66,9 +70,13 @@ class Rehearsal:
         places = torch.arange(self._next, self._next + self._rows) % len(self._answers)
         self._next += self._rows
         part = self._answers[places]
-        columns = (part.prompt_ids, part.prompt_mask, part.completion_ids, part.completion_mask)
         with torch.no_grad(), policy.holding(reference):
-            known = completion_logits(policy.forward(train=False), *columns)
-        divergence = kl_divergence(known, completion_logits(policy.forward(train=True), *columns), columns[3])
+            get_reference = capture_logits(policy.forward(train=False), part.tokens)
+        per_token = score_tokens(
+            policy.forward(train=True),
+            part.tokens,
+            lambda logits, indices: _compute_token_kl(get_reference(indices), logits),
+        )
+        divergence = (per_token * part.completion_mask).sum() / part.completion_mask.sum()
         meter.add("kl", float(divergence.detach()))
         return self._weight * divergence

@@ -18,7 +18,6 @@ import numpy as np
 import torch
 from torch.nn.functional import logsigmoid
 
-from symphony_fl.learning.feedback.algorithms.student import READ_AT_ONCE
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.rl.adamw import AdamW
 from symphony_fl.learning.rl.batches import TextRows
@@ -69,7 +68,7 @@ class RewardModel:
         """Of every completion, float32 [B], without gradient."""
         with torch.no_grad(), self.policy.holding(self.adapter):
             head = self._head(rows)
-            parts = [rows[start : start + READ_AT_ONCE] for start in range(0, len(rows), READ_AT_ONCE)]
+            parts = rows.split(self.policy.forward(train=False), "score", shares=False)
             return torch.cat([self._rewards(part, head) for part in parts])
 
     def _head(self, rows: TextRows) -> torch.Tensor:

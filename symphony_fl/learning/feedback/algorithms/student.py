@@ -16,7 +16,6 @@ from symphony_fl.learning.rl.batches import TextRows, encoded
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.rl.sampling import Rollout
 
-READ_AT_ONCE = 256  # rows, where nothing is trained
 _BATCHES, _SAMPLES = 0x42, 0x53  # separate the random streams of a round
 
 
@@ -70,8 +69,7 @@ class Student:
         """The same by the policy with another adapter, without gradient."""
         with torch.no_grad(), self.policy.holding(adapter):
             forward = self.policy.forward(train=False)
-            parts = [rows[start : start + READ_AT_ONCE] for start in range(0, len(rows), READ_AT_ONCE)]
-            return torch.cat([part.logprobs(forward).sum(dim=1) for part in parts])
+            return torch.cat([part.logprobs(forward).sum(dim=1) for part in rows.split(forward, "score")])
 
     def sample(self, prompts: Sequence[str], samples: int, step: int) -> tuple[TextRows, Rollout]:
         """Completions by the adapter as it is now, grouped by prompt: as rows to learn from, and as sampled."""

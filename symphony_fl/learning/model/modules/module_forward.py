@@ -4,35 +4,62 @@ the model.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from functools import partial
 from typing import Any
 
 import torch
 from peft import PeftModel
 from peft.tuners.lora import Linear as LoraLinear
-from transformers import DynamicCache, DynamicLayer, LlamaForCausalLM
+from torch.utils.checkpoint import checkpoint
+from transformers import DynamicCache, DynamicLayer, GradientCheckpointingLayer, LlamaForCausalLM
 
 from symphony_fl.learning.model.core_adapter import CoredB
-from symphony_fl.learning.model.forward import Cache, Forward, LlamaForward
+from symphony_fl.learning.model.forward import BudgetedForward, Cache, Forward, LlamaForward
 from symphony_fl.learning.model.llama_forward import Factors, Llama
 from symphony_fl.learning.model.llama_weights import LlamaWeights
+from symphony_fl.learning.model.memory_budget import MemoryBudgetError, ModelShape
+from symphony_fl.learning.model.modules.caches import OpaqueCache, can_fork_cache, create_cache
+from symphony_fl.learning.model.packed_linear import apply_linear, use_packed_weights
 
 _ADAPTER = "default"
 # Their frequencies are the same for every input; "dynamic" and "longrope" change them with its length.
 _ROPE_TYPES = ("default", "linear", "llama3", "yarn")
 
 
-class ModuleForward:
+class ModuleForward(BudgetedForward):
     """The model's own modules."""
 
     def __init__(self, model: torch.nn.Module) -> None:
-        self._model = model
+        self._model: Any = model
+        self._head = self._model.get_output_embeddings()
+        self._head_dtype = torch.float32
+        self._transforms_logits = False  # by scaling or soft-capping; `states` finds out
         self.device = next(model.parameters()).device
         self.context = context_of(model)
-        self.allows_gaps = _allows_gaps(model)
+        self.forks_cache = can_fork_cache(_without_peft(model))
+        self.allows_gaps = self.forks_cache and _allows_gaps(model)
+        self.trains_head = any(parameter.requires_grad for parameter in self._head.parameters())
 
-    def new_cache(self) -> DynamicCache:
-        return DynamicCache(config=self._model.config)
+    def compute_shape(self) -> ModelShape:
+        inner = _without_peft(self._model)
+        adapter = sum(one.numel() for name, one in inner.named_parameters() if ".lora_" in name)
+        return ModelShape.from_config(
+            inner.config.to_dict(),
+            parameters=inner.num_parameters() - adapter,
+            dtype=str(inner.dtype).removeprefix("torch."),
+            quantization="nf4" if getattr(inner, "is_loaded_in_4bit", False) else "none",
+            adapter_parameters=adapter,
+            device=str(self.device),
+            fused_attention=inner.config._attn_implementation != "eager",  # noqa: SLF001
+            adapter_dropout=any(
+                getattr(config, "lora_dropout", 0) for config in getattr(inner, "peft_config", {}).values()
+            ),
+        )
+
+    def new_cache(self) -> Cache:
+        return create_cache(self._model) if self.forks_cache else OpaqueCache()
 
     def logits(
         self,
@@ -43,29 +70,103 @@ class ModuleForward:
         *,
         last_only: bool,
     ) -> torch.Tensor:
-        found: torch.Tensor = self._model(
-            input_ids=ids,
-            attention_mask=mask,
-            position_ids=positions,
-            past_key_values=cache,
-            use_cache=True,
-            logits_to_keep=1 if last_only else 0,
-        ).logits
-        return found.float()
+        count = 1 if last_only else ids.shape[1]
+        return self._run(ids, mask, positions, cache, count)[:, -count:].float()
 
     def states(
-        self, ids: torch.Tensor, mask: torch.Tensor, positions: torch.Tensor, cache: Cache
+        self, ids: torch.Tensor, mask: torch.Tensor, positions: torch.Tensor, cache: Cache | None
     ) -> torch.Tensor:
-        found: torch.Tensor = self._model(
+        captured = []
+
+        def capture_input(_: Any, inputs: tuple[torch.Tensor]) -> torch.Tensor:
+            captured.append(inputs[0])
+            return inputs[0][:, -1:].detach()
+
+        with (
+            self._head.register_forward_pre_hook(capture_input),
+            self._head.register_forward_hook(lambda _, inputs, output: captured.append(output.clone())),
+        ):
+            logits = self._run(ids, mask, positions, cache, 0)
+        states, raw_logits = captured
+        self._head_dtype = states.dtype
+        # All-zero logits, as of padding, would hide a transformation.
+        self._transforms_logits |= not (torch.equal(logits.float(), raw_logits.float()) and raw_logits.any())
+        return states[:, -ids.shape[1] :].float()
+
+    def read_rows(
+        self, ids: torch.Tensor, mask: torch.Tensor, positions: torch.Tensor, *, checkpointed: bool
+    ) -> torch.Tensor:
+        if not checkpointed:
+            return self.states(ids, mask, positions, None)
+        # Transformers' own switch needs training mode, which would enable the base model's dropout.
+        layers = [one for one in self._model.modules() if isinstance(one, GradientCheckpointingLayer)]
+        if not layers:
+            raise MemoryBudgetError(
+                f"limits.memory: a sequence of {ids.shape[1]:,} tokens needs gradient checkpointing, which "
+                f"{self._model.config.model_type} does not support. Raise limits.memory or shorten the sequences"
+            )
+        with _replace_forwards(
+            {one: partial(checkpoint, one.forward, use_reentrant=False) for one in layers}
+        ):
+            return self.states(ids, mask, positions, None)
+
+    def project(self, states: torch.Tensor) -> torch.Tensor:
+        inputs = states.reshape(1, -1, states.shape[-1]).to(self._head_dtype)
+        if (
+            self._transforms_logits
+        ):  # run the model on one token, and give its output layer the states instead
+            zero = torch.zeros(1, 1, dtype=torch.int64, device=self.device)
+            with self._head.register_forward_pre_hook(lambda *_: inputs):
+                logits = self._run(zero, zero + 1, zero, None, 0)
+        else:
+            logits = self._head(inputs)
+        return logits.float().view(*states.shape[:-1], -1)
+
+    @contextmanager
+    def pack_weights(self) -> Iterator[None]:
+        forwards = {
+            module: partial(apply_linear, weight=module.weight, bias=module.bias)
+            for name, module in self._model.named_modules()
+            if type(module) is torch.nn.Linear and ".lora_" not in name and "forward" not in vars(module)
+        }
+        with _replace_forwards(forwards), use_packed_weights():
+            yield
+
+    def _run(
+        self, ids: torch.Tensor, mask: torch.Tensor, positions: torch.Tensor, cache: Cache | None, keep: int
+    ) -> torch.Tensor:
+        """Return the logits of the last ``keep`` tokens, or with 0 of all."""
+        native, use_cache = cache, cache is not None
+        if isinstance(cache, OpaqueCache):
+            ids, positions = cache.extend(ids, positions)
+            native, use_cache = cache.native, not torch.is_grad_enabled()  # recurrent states change in place
+        output = self._model(
             input_ids=ids,
             attention_mask=mask,
             position_ids=positions,
-            past_key_values=cache,
-            use_cache=True,
-            logits_to_keep=1,
-            output_hidden_states=True,
-        ).hidden_states[-1]
-        return found.float()
+            past_key_values=native,
+            use_cache=use_cache,
+            logits_to_keep=keep,
+        )
+        if isinstance(cache, OpaqueCache) and use_cache:
+            cache.native = output.get("past_key_values")
+        logits: torch.Tensor = output.logits
+        return logits
+
+
+@contextmanager
+def _replace_forwards(forwards: Mapping[Any, Callable[..., Any]]) -> Iterator[None]:
+    """Replace the ``forward`` methods of modules inside the context."""
+    previous = {module: vars(module)["forward"] for module in forwards if "forward" in vars(module)}
+    for module, forward in forwards.items():
+        module.forward = forward
+    try:
+        yield
+    finally:
+        for module in forwards:
+            del module.forward
+        for module, forward in previous.items():
+            module.forward = forward
 
 
 def _allows_gaps(model: Any) -> bool:

@@ -1,0 +1,217 @@
+"""The memory budget of a process, and estimates of a pass through a model. Imports no torch.
+
+The budget covers the runtime, the weights, the adapter's state and one pass. The estimates depend only on shapes, so
+equal budgets give equal micro-batches and reproducible results.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import cache
+from typing import Any, Literal
+
+from symphony_fl.learning.model.free_memory import read_free_memory
+from symphony_fl.learning.model.model_check import ModelError
+
+Mode = Literal["train", "checkpoint", "score", "sample"]
+"""A pass with gradient, the same with checkpointed layers, a pass without gradient, or decoding."""
+
+RUNTIME_BYTES = 600_000_000  # Python and its libraries, or an accelerator's context
+ADAPTER_COPIES = 16  # weights, gradient, Adam's moments, exchange state, and their copies during a commit
+FRAGMENTATION = 1.25
+LOGIT_COPIES = 5  # float32 temporaries of a softmax and its gradient
+MIN_CHUNK, EFFICIENT_CHUNK = 16, 128  # tokens whose logits exist at a time
+# Larger passes are no faster on a CPU, so all ample budgets give the same micro-batches.
+CPU_PASS_BYTES, CPU_PASS_TOKENS = 3 << 30, 1024
+
+_budget: int | None = None
+
+
+class MemoryBudgetError(ModelError):
+    """A single sequence does not fit the memory budget."""
+
+
+@dataclass(frozen=True)
+class ModelShape:
+    """The sizes that determine a model's memory use. Widths are numbers per token and layer.
+
+    Attributes
+    ----------
+    activation_width : saved for the backward pass.
+    cache_width : keys and values.
+    context_width : saved for the backward pass per attended token, by each row.
+    pair_width : saved per pair of query and key.
+    state_width : recurrent state per row.
+    packed_bytes : size of the weights' copy for decoding (`packed_linear.py`), or 0 where there is none.
+    """
+
+    layers: int
+    hidden: int
+    vocabulary: int
+    activation_width: int
+    cache_width: int
+    context_width: int
+    pair_width: int
+    resident_bytes: int
+    state_width: int = 0
+    packed_bytes: int = 0
+    item_size: int = 4
+    device: str = "cpu"
+
+    @classmethod
+    def from_config(
+        cls,
+        config: Mapping[str, Any],
+        *,
+        parameters: int,
+        dtype: str = "float32",
+        quantization: str = "none",
+        adapter_parameters: int = 0,
+        device: str = "cpu",
+        fused_attention: bool = True,
+        adapter_dropout: bool = False,
+    ) -> ModelShape:
+        """Derive the shape from the contents of a Transformers ``config.json``."""
+        config = {**config, **(config.get("text_config") or {})}
+
+        def read(*names: str, default: int = 0) -> int:
+            value = next((config[name] for name in names if config.get(name)), default)
+            return int(max(value) if isinstance(value, list) else value)
+
+        hidden = read("hidden_size", "n_embd", "n_embed", "d_model", default=1)
+        heads = read("num_attention_heads", "n_head", "n_heads", "num_heads", default=1)
+        head_size = read("head_dim", default=hidden // heads)
+        queries, keys = heads * head_size, read("num_key_value_heads", default=heads) * head_size
+        dense = read("intermediate_size", "n_inner", "ffn_dim", "ffn_hidden_size", default=4 * hidden)
+        routed = read("num_experts_per_tok") * (read("moe_intermediate_size", default=dense) + hidden)
+        inner = max(dense, routed) + read("shared_expert_intermediate_size", "shared_intermediate_size")
+        state = read("linear_num_value_heads") * read("linear_key_head_dim") * read(
+            "linear_value_head_dim"
+        ) + read("mamba_expand", "expand") * hidden * read("mamba_d_state", "state_size")
+        vocabulary, item_size = read("vocab_size", default=1), 4 if dtype == "float32" else 2
+        weights = parameters * item_size
+        if quantization == "nf4":  # embeddings are not quantized, and a layer is dequantized for each product
+            tables = vocabulary * hidden * (1 if config.get("tie_word_embeddings", True) else 2)
+            weights = int(tables * item_size + max(0, parameters - tables) * 0.53) + 8 * hidden * dense
+        is_packable = (dtype, quantization, device) == ("float32", "none", "cpu")
+        dropped = 12 * hidden + 2 * inner if adapter_dropout else 0
+        return cls(
+            layers=read("num_hidden_layers", "n_layer", "n_layers", "num_layers", default=1),
+            hidden=hidden,
+            vocabulary=vocabulary,
+            activation_width=8 * hidden + 4 * queries + 5 * inner + dropped + state,
+            cache_width=2 * keys,
+            context_width=2 * keys + 2 * queries,
+            pair_width=1 if fused_attention else 3 * heads,
+            resident_bytes=RUNTIME_BYTES + weights + 4 * ADAPTER_COPIES * adapter_parameters,
+            state_width=state,
+            packed_bytes=2 * parameters if is_packable else 0,
+            item_size=item_size,
+            device=device,
+        )
+
+
+def estimate_pass_bytes(
+    shape: ModelShape, mode: Mode, prompts: int, rows: int, prompt_tokens: int, completion_tokens: int
+) -> int:
+    """Estimate one pass over ``rows`` completions that share ``prompts`` prompts, without its chunk of logits."""
+    length = prompt_tokens + completion_tokens
+    new = 1 if mode == "sample" else completion_tokens
+    tokens = prompts * prompt_tokens + rows * new
+    pairs = tokens * length
+    layer = 4 * (
+        tokens * shape.activation_width + rows * length * shape.context_width + pairs * shape.pair_width
+    )
+    if mode == "train":
+        total = (shape.layers + 1) * layer
+    elif mode == "checkpoint":
+        total = 2 * layer + shape.layers * tokens * shape.hidden * shape.item_size
+    else:
+        total = layer + shape.layers * rows * (
+            length * shape.cache_width * shape.item_size + 4 * shape.state_width
+        )
+    if mode == "sample":
+        total += 2 * _estimate_logit_bytes(shape, rows)
+    return int(FRAGMENTATION * (total + 12 * pairs))  # the attention mask and its temporaries
+
+
+def _estimate_logit_bytes(shape: ModelShape, tokens: int) -> int:
+    return 4 * LOGIT_COPIES * tokens * shape.vocabulary
+
+
+def _estimate_row_bytes(shape: ModelShape, tokens: int) -> int:
+    return max(
+        estimate_pass_bytes(shape, "checkpoint", 1, 1, tokens, 0),
+        estimate_pass_bytes(shape, "sample", 1, 1, tokens, 0),
+    )
+
+
+def estimate_minimum_bytes(shape: ModelShape, tokens: int) -> int:
+    """Estimate the smallest budget that can sample and train a sequence of ``tokens`` tokens."""
+    return shape.resident_bytes + _estimate_logit_bytes(shape, MIN_CHUNK) + _estimate_row_bytes(shape, tokens)
+
+
+def check_fit(shape: ModelShape, tokens: int, budget: int) -> None:
+    """Raise `MemoryBudgetError` if a sequence of ``tokens`` tokens does not fit ``budget`` bytes."""
+    needed = estimate_minimum_bytes(shape, tokens)
+    if needed > budget:
+        raise MemoryBudgetError(
+            f"limits.memory: a sequence of {tokens:,} tokens needs about {needed / 1e9:.2f} GB per agent "
+            f"({shape.resident_bytes / 1e9:.2f} GB for the model, adapter and runtime), but the budget is "
+            f"{budget / 1e9:.2f} GB. Raise limits.memory (on a device: --memory), shorten the prompts or "
+            "learner.max_new_tokens, or use a smaller model, model.dtype=bfloat16 or model.quantization=nf4"
+        )
+
+
+@dataclass(frozen=True)
+class MemoryPlan:
+    """The division of a budget.
+
+    Attributes
+    ----------
+    available : bytes for activations and the key-value cache.
+    pass_bytes : the size up to which rows are joined into one training pass.
+    chunk_tokens : tokens whose logits exist at a time.
+    packs_weights : whether decoding may keep a packed copy of the weights.
+    """
+
+    shape: ModelShape
+    budget: int
+    available: int
+    pass_bytes: int
+    chunk_tokens: int
+    packs_weights: bool
+
+    def fits(self, mode: Mode, prompts: int, rows: int, prompt_tokens: int, completion_tokens: int) -> bool:
+        """Return whether these rows make one pass."""
+        limit = self.available if rows == 1 else self.pass_bytes
+        return estimate_pass_bytes(self.shape, mode, prompts, rows, prompt_tokens, completion_tokens) <= limit
+
+
+def set_memory_budget(nbytes: int | None) -> None:
+    """Set the peak memory of this process on the model's device. ``None`` derives it from the free memory."""
+    global _budget
+    if nbytes is not None and nbytes <= 0:
+        raise ValueError(f"memory budget {nbytes}: must be a positive number of bytes")
+    _budget = nbytes
+
+
+@cache
+def _read_spare_bytes(device: str) -> int:
+    """Return the free memory at first use, rounded down to a power of two."""
+    return 1 << max(0, read_free_memory(device).bit_length() - 1)
+
+
+def plan_memory(shape: ModelShape, tokens: int = 0) -> MemoryPlan:
+    """Divide the budget for a loaded model. A sequence of ``tokens`` tokens takes priority over speed."""
+    budget = _budget or shape.resident_bytes + _read_spare_bytes(shape.device)
+    available = max(0, budget - shape.resident_bytes)
+    spare = available - _estimate_row_bytes(shape, tokens)
+    wanted = max(EFFICIENT_CHUNK, (1 << 22 if shape.device == "cpu" else 1 << 27) // shape.vocabulary)
+    chunk = max(MIN_CHUNK, min(wanted, spare // 4 // _estimate_logit_bytes(shape, 1)))
+    packs_weights = 0 < shape.packed_bytes <= spare // 3
+    available -= _estimate_logit_bytes(shape, chunk) + (shape.packed_bytes if packs_weights else 0)
+    cap = max(CPU_PASS_BYTES, estimate_pass_bytes(shape, "train", 1, 1, CPU_PASS_TOKENS, 0))
+    pass_bytes = min(available, cap) if shape.device == "cpu" else available
+    return MemoryPlan(shape, budget, available, pass_bytes, chunk, packs_weights)

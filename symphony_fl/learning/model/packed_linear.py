@@ -1,0 +1,71 @@
+"""Faster linear layers for decoding on x86 CPUs.
+
+With a few rows, a matrix product spends its time reading and repacking the weights. FBGEMM keeps them packed in
+float16 and computes in float32. Only weights that float16 represents are packed, which includes checkpoints published
+in 16 bits, so the sampled policy is the trained policy up to rounding.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Any
+
+import torch
+from torch.nn.functional import linear
+from torch.utils.weak import WeakIdKeyDictionary
+
+MAX_ROWS = 64  # BLAS is as fast with more
+MIN_WEIGHTS = 1 << 16
+SUBNORMAL_STEP = 2.0**-24  # of float16
+
+_is_enabled = ContextVar("packed_weights", default=False)
+_packed: Any = WeakIdKeyDictionary()  # type: ignore[no-untyped-call]
+
+
+@contextmanager
+def use_packed_weights() -> Iterator[None]:
+    """Let `apply_linear` use packed weights in this thread. Gradients are disabled."""
+    token = _is_enabled.set(
+        torch.backends.quantized.engine in ("x86", "fbgemm")
+        and "fbgemm" in torch.backends.quantized.supported_engines
+        and hasattr(torch.ops.quantized, "linear_dynamic_fp16")
+    )
+    try:
+        with torch.no_grad():
+            yield
+    finally:
+        _is_enabled.reset(token)
+
+
+def release_packed_weights() -> None:
+    """Free all packed weights. They are rebuilt on demand."""
+    _packed.clear()
+
+
+def apply_linear(x: torch.Tensor, weight: torch.Tensor, bias: torch.Tensor | None = None) -> torch.Tensor:
+    """Compute `torch.nn.functional.linear`."""
+    if not _is_enabled.get() or x.numel() > MAX_ROWS * x.shape[-1]:
+        return linear(x, weight, bias)
+    version = weight.data_ptr(), weight._version  # noqa: SLF001
+    entry = _packed.get(weight)
+    if entry is None or entry[0] != version:
+        entry = _packed[weight] = version, _pack_weight(weight)
+    if entry[1] is None:
+        return linear(x, weight, bias)
+    y: torch.Tensor = torch.ops.quantized.linear_dynamic_fp16(x, entry[1])
+    return y if bias is None else y.add_(bias)
+
+
+def _pack_weight(weight: torch.Tensor) -> Any:
+    if (
+        weight.requires_grad
+        or weight.dtype != torch.float32
+        or not weight.is_cpu
+        or weight.numel() < MIN_WEIGHTS
+    ):
+        return None
+    if not all((rows.half() - rows).abs().max() <= SUBNORMAL_STEP for rows in weight.split(256)):
+        return None
+    return torch.ops.quantized.linear_prepack_fp16(weight, None)
