@@ -100,13 +100,19 @@ def _service() -> type[Service]:
 
 def _answer_here(kind: str, content: RecordDict, context: Context) -> RecordDict:
     Service = _service()
+    from symphony_fl.build.resources import set_local_resources
+    from symphony_fl.config.resources import Resources, read_resources
+
     number = int(context.node_config["partition-id"])
     named = context.node_config.get("home")
     if named:
         home = Path(str(named)).expanduser()
+        set_local_resources(Resources(at_once=1), private=on_device(context))
     elif on_device(context):  # else the author of a run could choose a folder on this device
         raise NodeError("node-config: must name the socket of an agent process, or a home")
     else:
-        home = home_folder(run_folder(str(context.run_config["run-dir"]), context.run_id), number)
+        folder = run_folder(str(context.run_config["run-dir"]), context.run_id)
+        home = home_folder(folder, number)
+        set_local_resources(read_resources(folder))
     allowed = Allowed() if on_device(context) else None
     return Service.in_process(number, home, allowed).answer(kind, content)

@@ -22,6 +22,7 @@ import socket
 import sys
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from logging import ERROR, WARNING
 from pathlib import Path
@@ -90,7 +91,9 @@ def _load(folder: Path) -> None:
 
     import clients.service.service  # noqa: F401
     from symphony_fl.build.learners import recipe_policy
+    from symphony_fl.build.resources import set_local_resources
     from symphony_fl.config.recipe import recipe_from_json
+    from symphony_fl.config.resources import read_resources
     from symphony_fl.learning.model.base_model import ensure_built
     from symphony_fl.learning.model.model_check import ModelError, chosen_device
 
@@ -101,6 +104,8 @@ def _load(folder: Path) -> None:
     if _is_child():
         _in_child(partial(ensure_built, recipe.model.name))
     built = os.wait()[1] == 0
+    # A fork of a process that has used OpenMP's thread pool hangs in its first parallel operation.
+    set_local_resources(replace(read_resources(folder), threads=1))
     try:
         if built:
             recipe_policy(recipe)

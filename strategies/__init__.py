@@ -15,4 +15,5 @@ recorder.py          from replies to history and MLflow; results.py: what is wri
 grids/               how messages reach nodes
 in_process.py        a run without Flower's processes
 superlink/           Flower's SuperLink behind a credential
+rejected_rollouts.py stops a centralized run whose rollouts are mostly rejected
 """

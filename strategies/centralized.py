@@ -33,6 +33,7 @@ from clients.protocol.messages import (
 from strategies.mailbox import Mailbox
 from strategies.members.introduction import Member
 from strategies.recorder import Recorder
+from strategies.rejected_rollouts import RejectionMonitor
 from strategies.roster import POLL_SECONDS, Roster, RosterError
 from symphony_fl.build.centralized import TRAINER, children, depth, usual_age
 
@@ -77,6 +78,7 @@ class Centralized(Strategy):
         self.fanout = fanout
         self.timeout = timeout
         self.mailbox = Mailbox()
+        self._rejections = RejectionMonitor(recorder.history, rounds, finished)
         # Steps and what the trainer gave its children with each.
         self._weights: deque[tuple[int, Mapping[str, bytes]]] = deque(maxlen=kept)
         self._served: dict[int, int] = {}  # worker -> step after which its weights count as served directly
@@ -108,11 +110,14 @@ class Centralized(Strategy):
         ------
         TrainerError
             The trainer failed: without it nothing can go on.
+        RolloutsRejectedError
+            The trainer keeps rejecting most rollouts.
         """
         step = self.finished + server_round
         done = self._take(step, step + 1, replies)
         if TRAINER not in done:
             raise TrainerError(f"the trainer did not do step {step}; see the log above")
+        self._rejections.check(step)
         if not self.recorder.evaluates(step):
             self.recorder.round_finished(step)
         return None, None

@@ -133,6 +133,7 @@ def _run(folder: Path, template: Template) -> None:
     from strategies.server_app import Run, claimed, one_node_each, run_rounds
     from symphony_fl.build.checks import check_recipe
     from symphony_fl.config.recipe import load_recipe
+    from symphony_fl.config.resources import read_resources
     from symphony_fl.launch.runtime import IN_PROCESS, cores
 
     recipe = check_recipe(load_recipe(str(folder / "recipe.json")))
@@ -140,7 +141,9 @@ def _run(folder: Path, template: Template) -> None:
         import symphony_fl.reports.plots  # noqa: F401
     run = Run(recipe, folder.name, folder, IN_PROCESS)
     nodes = -(-recipe.places // recipe.agents_per_node)
-    grid = InMemoryGrid(nodes, recipe.limits.at_once or cores(), template.hire)
+    grid = InMemoryGrid(
+        nodes, read_resources(folder).at_once or recipe.limits.at_once or cores(), template.hire
+    )
     with claimed(run):
         run_rounds(one_node_each(grid, recipe), run)
     grid.close()

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import re
-import resource
-import sys
 import time
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
@@ -19,6 +17,7 @@ from strategies.grids.progress import tell
 from symphony_fl.errors import printable
 from symphony_fl.launch.failure_causes import said
 from symphony_fl.launch.progress import Step
+from symphony_fl.learning.model.free_memory import read_peak_memory
 from symphony_fl.metrics.capabilities import agent_figures, network_figures, skill_scores
 from symphony_fl.metrics.history import Event, History
 from symphony_fl.tracking.tracker import Tracker
@@ -46,7 +45,7 @@ class Recorder:
     """Counts bytes and collects what agents report, round by round.
 
     With `direct`, agents exchange mail that the server does not see; its bytes are recorded as the receivers report
-    them. `places`: agents and guests.
+    them. `places`: agents and guests. A `mismatch` metric above `mismatch_limit` causes one warning.
     """
 
     def __init__(
@@ -60,6 +59,7 @@ class Recorder:
         skills: Sequence[str],
         direct: bool = False,
         places: int | None = None,
+        mismatch_limit: float = float("inf"),
     ) -> None:
         self.history = history
         self._tracker = tracker
@@ -69,6 +69,7 @@ class Recorder:
         self._evaluate_every = evaluate_every
         self._skills = tuple(skills)
         self._direct = direct
+        self._mismatch_limit = mismatch_limit
         self.first_failure = ""  # of an agent in a round, and why
         self._warned: set[str] = set()
         self._started = time.monotonic()
@@ -145,6 +146,13 @@ class Recorder:
         metrics = report.metrics | ({"own_round": float(own), "clock": clock} if own else {})
         self.history.add(Event(kind, round, agent, metrics, report.adapter, report.solved, own))
         self._tracker.agent(agent, own or round, metrics)
+        if metrics.get("mismatch", 0.0) > self._mismatch_limit:
+            self._warn_once(
+                "mismatch",
+                f"warning: agent {agent}, round {round}: sampled and trained log-probabilities differ by "
+                f"{metrics['mismatch']:.2g} per token, but rounding explains at most {self._mismatch_limit:.2g}. "
+                "Gradients may be biased; try model.dtype=float32, or learner=trl if the difference remains",
+            )
 
     def refused(self, round: int, agent: int, error: MessageError) -> None:
         """Log and count something unreadable that an agent sent; the run goes on."""
@@ -168,7 +176,9 @@ class Recorder:
             self._tracker.agent(agent, round, counts)
         self._bytes.clear()
         elapsed = time.monotonic() - self._started
-        self.history.add(Event("server", round, 0, {"seconds": elapsed, "peak_bytes": float(_peak_bytes())}))
+        self.history.add(
+            Event("server", round, 0, {"seconds": elapsed, "peak_bytes": float(read_peak_memory())})
+        )
 
     def log_figures(self, round: int) -> None:
         """Write the network's figures of a round whose bytes are recorded to MLflow and the log."""
@@ -268,12 +278,6 @@ class Recorder:
         parts.append(f"sent {figures['bytes/sent'] / 1000:.1f} kB per agent")
         parts.append(f"{time.monotonic() - self._started:.0f} s")
         return "symphony: " + ", ".join(parts)
-
-
-def _peak_bytes() -> int:
-    """The largest resident size of this process so far."""
-    peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
-    return peak if sys.platform == "darwin" else peak * 1024
 
 
 def _checked(metrics: object) -> dict[str, float]:

@@ -28,6 +28,7 @@ from strategies.roster import Roster
 from symphony_fl.build.asynchrony import last_round
 from symphony_fl.build.centralized import TRAINER, is_centralized
 from symphony_fl.build.checks import check_recipe
+from symphony_fl.build.tolerances import derive_mismatch_limit
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError, check_run_folder, load_recipe
 from symphony_fl.launch.runtime import FLOWER
@@ -135,6 +136,7 @@ def _rounds(grid: Grid, run: Run, roster: Roster, history: History, tracker: Tra
         skills=recipe.tasks.skills,
         direct=recipe.exchange.transport != "superlink",
         places=recipe.places,
+        mismatch_limit=derive_mismatch_limit(recipe),
     )
     finished = _finished(recipe, roster, history)
     if finished:

@@ -73,7 +73,7 @@ MAY_IMPORT = {
         "tracking": {"config"},
         "reports": {"config", "metrics", "tracking"},
         "launch": {"build", "config", "data", "learning"},
-        "edge": {"config", "identity", "launch", "society"},
+        "edge": {"config", "identity", "launch", "learning", "society"},
         "experiment": {"build", "config", "launch", "learning", "metrics", "reports", "simulation"},
         "benchmarks": {
             "api",

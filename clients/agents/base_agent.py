@@ -16,6 +16,7 @@ from clients.home.home import Home
 from clients.home.state_file import State
 from clients.protocol.report import AgentError, Report
 from symphony_fl.build.learners import recipe_policy, recipe_start, start_base
+from symphony_fl.build.resources import collect_resource_metrics
 from symphony_fl.config.options import Recipe
 from symphony_fl.exchange.flat import digest
 from symphony_fl.identity.did_key import did_from_public_key, public_key_of
@@ -139,6 +140,7 @@ class BaseAgent:
         self, round: int, averaged: dict[str, float], adapter: str, outbox: dict[str, bytes]
     ) -> Report:
         """The round is done: one commit."""
+        self.metrics |= collect_resource_metrics(self.recipe)
         self.state.round = round
         self.state.outbox[round] = outbox
         self.state.reports[round] = {"averaged": averaged, "metrics": self.metrics, "adapter": adapter}

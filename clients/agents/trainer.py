@@ -21,6 +21,7 @@ from clients.protocol.addressing import label_for
 from clients.protocol.report import AgentError, Report
 from symphony_fl import refusals
 from symphony_fl.build.centralized import oldest_age, parts_of, rollout_seed, workers
+from symphony_fl.build.tolerances import derive_rollout_tolerances
 from symphony_fl.config.options import Recipe
 from symphony_fl.exchange.broadcast import Publisher
 from symphony_fl.exchange.flat import digest
@@ -198,13 +199,11 @@ class Trainer(RolloutAgent):
             seed=rollout_seed(self.recipe.seed, step, rollouts.part),
             rows_per_pass=settings.rows_per_pass,
         )
-        options = self.recipe.centralized
-        if apart > options.tolerance:
-            raise refusals.WrongLogprobs(
-                f"log-probabilities differ by {apart:.3g}, at most {options.tolerance:g}"
-            )
-        if missed > options.chance_tolerance:
-            raise refusals.NotSampled(f"chance is off by {missed:.3g}, at most {options.chance_tolerance:g}")
+        tolerance, chance_tolerance = derive_rollout_tolerances(self.recipe)
+        if apart > tolerance:
+            raise refusals.WrongLogprobs(f"log-probabilities differ by {apart:.3g}, at most {tolerance:g}")
+        if missed > chance_tolerance:
+            raise refusals.NotSampled(f"chance is off by {missed:.3g}, at most {chance_tolerance:g}")
         return Sampled(tasks, rollout, rollouts.policy), apart
 
     def _sampled(self, step: int, meter: Meter) -> list[Sampled]:

@@ -4,6 +4,7 @@
 
     FOLDER/key, peers.json    the agent's identity and its owner's demands on every run
     FOLDER/bindings.json      the owner's data and reward functions, written by `symphony up`
+    FOLDER/resources.json     the owner's threads and memory budget, likewise
     FOLDER/homes/<run>/       a home per run it takes part in (`homes.py`, `home.py`)
     FOLDER/agent.sock         where the ClientApp delivers messages (`frames.py`)
 
@@ -27,7 +28,7 @@ import socket
 import threading
 import time
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from logging import ERROR, INFO, WARNING
 from pathlib import Path
@@ -44,7 +45,9 @@ from clients.transport.endpoint import Endpoint
 from clients.transport.request_service import RequestService, RequestServiceError
 from symphony_fl import __version__
 from symphony_fl.build.local_data import set_bindings
+from symphony_fl.build.resources import set_local_resources
 from symphony_fl.config.allowed import Allowed
+from symphony_fl.config.resources import read_resources
 from symphony_fl.edge.bindings import read_bindings
 from symphony_fl.edge.frames import ERROR as REFUSED
 from symphony_fl.edge.frames import (
@@ -316,6 +319,7 @@ def main() -> None:
     endpoint = partial(Endpoint, bind=options.direct, announce=options.announce)
     bindings = read_bindings(options.device)
     set_bindings(bindings)
+    set_local_resources(replace(read_resources(options.device), at_once=1), private=True)
     allowed = Allowed(frozenset(options.model), frozenset(options.source), bindings)
     AgentProcess(options.device.resolve(), options.number, endpoint, allowed).serve()
 

@@ -48,6 +48,7 @@ from clients.transport.endpoint import Endpoint
 from clients.transport.peer_to_peer import PeerToPeer, together
 from symphony_fl.build.asynchrony import last_round, rounds_ahead
 from symphony_fl.build.checks import run_preflight
+from symphony_fl.build.resources import check_budget, resolve_resources
 from symphony_fl.config.allowed import Allowed
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError, recipe_from_json
@@ -173,6 +174,8 @@ class Service:
                     home.found(greeting.run, recipe.to_json())
                 if self.allowed is not None:  # in a simulation, the launcher has checked the data
                     self._check_data(recipe, self.allowed, resuming=not made)
+                else:  # but not the memory of an accelerator
+                    check_budget(recipe, recipe.learner.max_new_tokens + 1, resolve_resources(recipe))
             return self._introduced(greeting, content)
         except Exception:
             if made:  # a greeting that failed takes up no place
@@ -180,10 +183,11 @@ class Service:
             raise
 
     def _check_data(self, recipe: Recipe, allowed: Allowed, *, resuming: bool) -> None:
-        """Check the device's data. The report may quote rows, so it goes only to the device's log."""
+        """Check the device's data and memory. The report may quote rows, so it goes only to the device's log."""
         report = partial(log, INFO, "agent %d: %s", self.number)
         for name in sorted(allowed.bindings.names - {rows.name for rows in recipe.tasks.rows}):
             report(f"warning: this run has no skill {name!r}; the files bound to it are not used")
+        report(f"using {resolve_resources(recipe).describe()}")
         run_preflight(recipe, report, local=True, resuming=resuming)
 
     def _introduced(self, greeting: Greeting, content: RecordDict) -> RecordDict:

@@ -7,6 +7,8 @@ checks.py            refuses, before a run starts, what does not fit together or
 learners.py          policy, memory, sampler, learner, shared reward of an agent
 local_data.py        a device's own data and reward functions in place of the recipe's
 preflight.py         checks and warnings that need the data or the tokenizer
+resources.py         threads and memory budget of an agent
+tolerances.py        rounding differences allowed between sampled and recomputed log-probabilities
 samplers.py          the tasks it trains on, where they are given
 feedback.py          what an agent learns from feedback; feedback_checks.py: what it cannot
 asynchrony.py        `async_gossip`: how far rounds reach; centralized.py: one trainer and its workers

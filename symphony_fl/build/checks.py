@@ -20,6 +20,7 @@ from symphony_fl.build.generalization import check_generalization
 from symphony_fl.build.learning_checks import check_memory, check_reward, check_selfplay
 from symphony_fl.build.local_data import localize_recipe
 from symphony_fl.build.preflight import preflight
+from symphony_fl.build.resources import InsufficientMemoryError
 from symphony_fl.build.task_checks import check_rows, check_tasks
 from symphony_fl.config.adapter_start import check_start
 from symphony_fl.config.exchange import (
@@ -41,6 +42,7 @@ from symphony_fl.config.learning import (
 from symphony_fl.config.network import EdgesOptions, NoAttackOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import LocalRecipeError, RecipeError
+from symphony_fl.config.resources import parse_memory
 from symphony_fl.config.strategy import WallClockOptions
 from symphony_fl.exchange.flat import Layout
 from symphony_fl.exchange.rules.rule import MergeError
@@ -68,6 +70,10 @@ def check_recipe(recipe: Recipe, *, local: bool = True) -> Recipe:
     RecipeError
         Names the field, its value and what is allowed.
     """
+    try:
+        parse_memory(recipe.limits.memory)
+    except ValueError as error:
+        raise RecipeError(f"limits.memory = {recipe.limits.memory!r:.80}: {error}") from None
     check_rows(localize_recipe(recipe))
     tasks = recipe.tasks if local else recipe.tasks.model_copy(update={"sources": []})
     try:
@@ -122,9 +128,11 @@ def check_recipe(recipe: Recipe, *, local: bool = True) -> Recipe:
 
 
 def run_preflight(recipe: Recipe, report: Callable[[str], None], *, local: bool, resuming: bool) -> None:
-    """Run `preflight` on a checked recipe. When `resuming`, report its RecipeError as a warning."""
+    """Run `preflight` on a checked recipe. When `resuming`, report problems with the data as warnings."""
     try:
         preflight(recipe, report, local=local)
+    except InsufficientMemoryError:
+        raise
     except RecipeError as error:
         if not resuming:
             raise LocalRecipeError(str(error), _DATA_PROBLEM) from None

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from symphony_fl.build.components import agent_rank, install_sources
+from symphony_fl.build.resources import apply_resources
 from symphony_fl.build.samplers import build_row_sampler, name_reward_cells, recipe_emphasis, recipe_sampler
 from symphony_fl.config.learning import (
     CellsOptions,
@@ -48,12 +49,9 @@ if TYPE_CHECKING:
 
 def recipe_policy(recipe: Recipe, agent: int = 0) -> Policy:
     """Base model and adapter of this process, of that agent's rank; loads them at the first call."""
-    import torch
-
     from symphony_fl.learning.model.adapters import get_policy
 
-    # Agents run side by side: two threads under contention were 3 to 30 times slower than one.
-    torch.set_num_threads(1)
+    apply_resources(recipe)
     model, adapter = recipe.model, recipe.adapter
     return get_policy(
         model.name,

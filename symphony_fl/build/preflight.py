@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -10,6 +11,7 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from symphony_fl.build.components import build_row_skill, install_sources
+from symphony_fl.build.resources import check_local_memory
 from symphony_fl.config.learning import LearnerOptions, SelfPlayOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import LocalRecipeError
@@ -28,16 +30,47 @@ SAMPLE_ROWS = 2000
 
 
 def preflight(recipe: Recipe, report: Report, *, local: bool) -> None:
-    """Report doubtful settings of a checked recipe and, if `local`, check its rows on this machine.
+    """Report doubtful settings of a checked recipe and, if `local`, check its rows and memory on this machine.
 
     Raises
     ------
     RecipeError
-        Most gold answers cannot score full marks, or most prompts exceed the model's context.
+        Most gold answers cannot score full marks, most prompts exceed the model's context, or the job does not fit in
+        memory.
     """
     _warn_about_settings(recipe, report)
-    if not local or not recipe.tasks.rows:
+    if not local:
         return
+    if recipe.tasks.rows:
+        _check_all_rows(recipe, report)
+    check_local_memory(recipe, measure_longest_sequence(recipe))
+
+
+def measure_longest_sequence(recipe: Recipe) -> int:
+    """Return the tokens of the longest sampled row that fits the context, with its completion.
+
+    Skills without rows generate their prompts during the run; only their completion counts.
+    """
+    limit = recipe.learner.max_new_tokens
+    if not recipe.tasks.rows:
+        return limit + 1
+    from symphony_fl.build.learners import task_form
+    from symphony_fl.learning.model.text_model import load_text_model
+    from symphony_fl.learning.prompts.context import prompt_tokens
+
+    model, form = load_text_model(recipe.model.name, recipe.model.revision), task_form(recipe)
+    lengths: list[int] = []
+    with suppress(SkillError):  # reported by `preflight`
+        for options in recipe.tasks.rows:
+            skill = build_row_skill(recipe, options)
+            for agent in range(len(skill.files) or 1):
+                prompts = [form.prompt(model, task) for task in _sample_tasks(replace(skill, agent=agent))]
+                rows = prompt_tokens(model.tokenizer, [(prompt.text, prompt.whole) for prompt in prompts])
+                lengths += [len(row) + limit for row in rows]
+    return max((n for n in lengths if model.context is None or n <= model.context), default=limit + 1)
+
+
+def _check_all_rows(recipe: Recipe, report: Report) -> None:
     from symphony_fl.learning.model.text_model import load_text_model  # loads torch
 
     install_sources(recipe)
@@ -100,7 +133,7 @@ def _check_rows(recipe: Recipe, skill: PromptAnswer, model: TextModel, report: R
     from symphony_fl.learning.prompts.stop_strings import before_stop
     from symphony_fl.learning.rl.supervised import format_target
 
-    tasks = [skill.get_task(index) for index in sample_indices(len(skill.load_rows().examples))]
+    tasks = _sample_tasks(skill)
     form, limit = task_form(recipe), recipe.learner.max_new_tokens
     prompts = [form.prompt(model, task) for task in tasks]
 
@@ -142,6 +175,10 @@ def _check_rows(recipe: Recipe, skill: PromptAnswer, model: TextModel, report: R
         f"have an answer longer than {limit} tokens; set learner.max_new_tokens={max(lengths) + 1}",
         fatal=verbatim,
     )
+
+
+def _sample_tasks(skill: PromptAnswer) -> list[Task]:
+    return [skill.get_task(index) for index in sample_indices(len(skill.load_rows().examples))]
 
 
 def _list_rows(tasks: Sequence[Task]) -> str:

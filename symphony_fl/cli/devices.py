@@ -41,7 +41,7 @@ def up(
         typer.Option("--device", metavar="DIR", help="Device directory (default: ~/.symphony-fl/device)."),
     ] = None,
     memory: Annotated[
-        float, typer.Option("--memory", min=0, metavar="GB", help="Required free memory.")
+        float, typer.Option("--memory", min=0, metavar="GB", help="Free memory required to start.")
     ] = 1.0,
     disk: Annotated[
         float, typer.Option("--disk", min=0, metavar="GB", help="Required free disk space.")
@@ -56,8 +56,11 @@ def up(
         ),
     ] = 7200.0,
     threads: Annotated[
-        int, typer.Option("--threads", min=1, metavar="N", help="Number of PyTorch threads.")
-    ] = 1,
+        int | None,
+        typer.Option(
+            "--threads", min=1, metavar="N", help="PyTorch threads. Overrides the run's limits.threads."
+        ),
+    ] = None,
     direct: Annotated[
         str,
         typer.Option(
@@ -112,13 +115,26 @@ def up(
             help="Reward function for the skill NAME. Repeatable.",
         ),
     ] = None,
+    memory_limit: Annotated[
+        str,
+        typer.Option(
+            "--memory-limit",
+            metavar="SIZE",
+            help="Memory budget, such as 6GB. Overrides the run's limits.memory.",
+        ),
+    ] = "auto",
 ) -> int:
     """Connect this device to a network and run its agent until stopped."""
+    from symphony_fl.config.resources import parse_memory
     from symphony_fl.edge.bindings import parse_bindings
     from symphony_fl.edge.device import Device, Needs
     from symphony_fl.edge.device import up as device_up
     from symphony_fl.storage.folders import symphony_folder
 
+    try:
+        budget = parse_memory(memory_limit)
+    except ValueError as error:
+        raise typer.BadParameter(str(error), param_hint="--memory-limit") from None
     bindings = parse_bindings(data or [], test or [], reward or [])
     folder = Path(device) if device else symphony_folder() / "device"
     root = Path(root_certificates).expanduser().resolve() if root_certificates else None
@@ -129,7 +145,7 @@ def up(
         number, superlink, root = _joined(folder, join)
     if not superlink or number is None:
         raise typer.BadParameter("or --superlink and --number are needed", param_hint="--join")
-    options = (threads, longest, direct, announce, model or [], source or [], bindings)
+    options = (threads or 0, longest, direct, announce, model or [], source or [], bindings, budget)
     joined = Device(folder, number, superlink, root, insecure, *options)
     return 128 + device_up(joined, Needs(memory, disk, accelerator), _say)
 

@@ -7,6 +7,7 @@ recipe.py            YAML to checked recipe; the only user of OmegaConf
 layers.py            what a file changes of the one it extends; texts as the types that options want
 rows.py              options of a user's dataset; paths.py: its relative paths; bindings.py: a device's own files
 trl.py               the GRPOConfig settings that a recipe can pass to TRL
+limits.py            timeouts, threads and memory; resources.py: their values on one machine
 adapter_start.py     rank, alpha and targets from a saved adapter
 versions.py          versions of the stored recipe, and options that older recipes lack
 plugins.py           components from outside the package

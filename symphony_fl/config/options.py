@@ -22,6 +22,7 @@ from symphony_fl.config.learning import (
     TaskOptions,
     UniformOptions,
 )
+from symphony_fl.config.limits import LimitOptions
 from symphony_fl.config.network import AdversaryOptions, GuestOptions, RingOptions
 from symphony_fl.config.option import Chosen, ComponentOptions, Options, option
 from symphony_fl.config.strategy import (
@@ -47,26 +48,6 @@ class TrackingOptions(Options):
     plots: bool = option(True, "draw plots at the end of the run")
     trace: bool = option(
         False, "store the updates of evaluated rounds on each agent and report their smoothness"
-    )
-
-
-class LimitOptions(Options):
-    """Timeouts and concurrency."""
-
-    wait_for_nodes: float = option(
-        180.0, "seconds to wait for missing agents while no handshake is in progress", above=0
-    )
-    round_timeout: float = option(
-        3600.0, "seconds after which a round continues without missing agents", above=0
-    )
-    at_once: int = option(
-        0,
-        "concurrent simulated agents, each in a process with its own base model; 0: one per CPU",
-        low=0,
-        high=4096,
-    )
-    gpu_share: float = option(
-        0.1, "GPU fraction per active simulated agent; 0.5: two at once", above=0, high=1
     )
 
 
@@ -127,7 +108,7 @@ class Recipe(Options):
         "unit of bid prices: answers or seconds; net contributors are served first; requires ledger=true",
     )
     tracking: TrackingOptions = option(TrackingOptions(), "experiment tracking")
-    limits: LimitOptions = option(LimitOptions(), "timeouts and concurrency")
+    limits: LimitOptions = option(LimitOptions(), "timeouts, concurrency, threads and memory")
     version: SkipJsonSchema[int] = Field(VERSION, exclude=True, description="stored format; not an option")
 
     @property

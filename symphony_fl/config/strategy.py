@@ -99,12 +99,16 @@ class CentralizedOptions(ComponentOptions):
     chunk: int = option(16384, "chunk size for weight broadcasts, in bytes", low=1024, high=1 << 24)
     bandwidth: int = option(0, "bytes of weights sent to each worker per step; 0: unlimited", low=0)
     tolerance: float = option(
-        0.01, "largest difference between a recorded log-probability and the trainer's own", above=0, high=10
+        0.01,
+        "largest difference between a recorded log-probability and the trainer's own; the default value is "
+        "widened for a 16-bit model.dtype",
+        above=0,
+        high=10,
     )
     chance_tolerance: float = option(
         1e-4,
-        "maximum distance between a token's uniform draw and its CDF interval; 16-bit weights on "
-        "different hardware need more, which weakens the check",
+        "maximum distance between a token's uniform draw and its CDF interval; the default value is widened "
+        "for a 16-bit model.dtype, which weakens the check",
         above=0,
         high=1,
     )

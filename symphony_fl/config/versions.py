@@ -17,6 +17,7 @@ from typing import Any, get_args
 from symphony_fl.config.exchange import EpidemicOptions
 from symphony_fl.config.layers import chosen, is_section
 from symphony_fl.config.learning import CellsOptions, GRPOOptions, ModelOptions, TRLOptions
+from symphony_fl.config.limits import LimitOptions
 from symphony_fl.config.option import Options
 from symphony_fl.config.rows import RowsOptions
 
@@ -48,6 +49,7 @@ ADDED: dict[type[Options], dict[str, Any]] = {
     },
     EpidemicOptions: {"decay": 0.0},
     CellsOptions: {"agreement": 0.5},
+    LimitOptions: {"threads": 0, "memory": "auto"},
     RowsOptions: {
         "files": [],
         "config": "",

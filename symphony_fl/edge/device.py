@@ -3,6 +3,7 @@
     FOLDER/ (0700)   key, node.key, node.pub   who the device is (`keys.py`)
                      agent.sock, homes/        the agent process's
                      bindings.json             the owner's data and reward functions
+                     resources.json            the owner's threads and memory budget
                      secret                    between SuperNode and executor
                      flwr/, logs/              Flower's files; what each program says
 
@@ -25,12 +26,14 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from symphony_fl.config.bindings import Bindings
+from symphony_fl.config.resources import Resources, write_resources
 from symphony_fl.edge.addresses import check_address
 from symphony_fl.edge.bindings import write_bindings
 from symphony_fl.edge.frames import HEALTH, OK, connect, receive_frame, send_frame
 from symphony_fl.edge.keys import identity, node_key
 from symphony_fl.edge.node_log import Connection, last_words, why_node_ended
 from symphony_fl.edge.supervisor import Program, Supervisor, Unit
+from symphony_fl.learning.model.free_memory import read_free_memory
 from symphony_fl.storage.folders import locked
 from symphony_fl.storage.private import EdgeError, private_folder
 
@@ -58,12 +61,13 @@ class Device:
     superlink : host:port
     root_certificates : of the SuperLink; None for those of the system
     insecure : no TLS, hence no node authentication
-    threads : of torch
+    threads : PyTorch threads; 0 follows the run's `limits.threads`
     longest : seconds an agent may be busy with one message before it is taken for hanging
     direct : ip:port where neighbours reach the agent where a run has them exchange mail directly; empty for any
     announce : ip:port under which they do, where a router stands between; empty for none
     models, sources : what received recipes may name beside what this project ships (`allowed.py`)
     bindings : the owner's data, test files and reward functions
+    memory_limit : the agent's memory budget in bytes; 0 follows the run's `limits.memory`
     """
 
     folder: Path
@@ -71,13 +75,14 @@ class Device:
     superlink: str
     root_certificates: Path | None
     insecure: bool
-    threads: int = 1
+    threads: int = 0
     longest: float = 7200.0
     direct: str = ""
     announce: str = ""
     models: Sequence[str] = ()
     sources: Sequence[str] = ()
     bindings: Bindings = field(default_factory=Bindings)
+    memory_limit: int = 0
 
 
 @dataclass(frozen=True)
@@ -109,6 +114,7 @@ def up(device: Device, needs: Needs, say: Callable[[str], None]) -> int:
     with locked(folder / "up.lock", 1.0, EdgeError(f"{folder}: this device is up already")):
         logs = _made(folder / "logs")
         write_bindings(folder, device.bindings)
+        write_resources(folder, Resources(device.threads, device.memory_limit))
         for name, path in device.bindings.data.items():
             say(f"data for {name}: {path}; skipped rows and errors are reported in {logs / 'agent.log'}")
         supervisor = Supervisor(environment(folder, device.threads), CHECKOUT, logs, say)
@@ -147,12 +153,9 @@ def check(folder: Path, needs: Needs) -> list[str]:
     """
     lines = []
     for name, has, wants in (
-        ("memory", _free_memory(), needs.memory),
+        ("memory", read_free_memory() / GIGABYTE, needs.memory),
         ("disk", shutil.disk_usage(folder).free / GIGABYTE, needs.disk),
     ):
-        if has is None:
-            lines.append(f"{name}: unknown on this system")
-            continue
         if has < wants:
             raise EdgeError(f"{name}: {has:.1f} GB free, at least {wants:g} GB wanted")
         lines.append(f"{name}: {has:.1f} GB free")
@@ -183,7 +186,8 @@ def environment(folder: Path, threads: int) -> dict[str, str]:
         "PATH": programs + os.pathsep + os.environ.get("PATH", ""),
         "PYTHONPATH": os.pathsep.join(filter(None, paths)),
         "FLWR_HOME": str(folder / "flwr"),
-        "OMP_NUM_THREADS": str(threads),
+        **({"OMP_NUM_THREADS": str(threads)} if threads else {}),
+        "OPENBLAS_NUM_THREADS": os.environ.get("OPENBLAS_NUM_THREADS", str(threads or 1)),
     }
 
 
@@ -258,20 +262,6 @@ def check_flower(program: Sequence[str], surroundings: Mapping[str, str]) -> Non
     )
     if asked.returncode:
         raise EdgeError(last_words(asked.stderr) or f"{' '.join(program)}: status {asked.returncode}")
-
-
-def _free_memory() -> float | None:
-    """GB that programs can have now; None where the system does not say."""
-    try:
-        for line in Path("/proc/meminfo").read_text().splitlines():
-            if line.startswith("MemAvailable:"):
-                return int(line.split()[1]) * 1024 / GIGABYTE
-    except OSError:
-        pass
-    try:
-        return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / GIGABYTE
-    except (ValueError, OSError):
-        return None
 
 
 def _accelerator(name: str) -> str:

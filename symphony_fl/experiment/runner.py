@@ -18,6 +18,7 @@ from typing import Any
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.experiment.paradigms import Planned
 from symphony_fl.launch.local_superlink import LaunchError
+from symphony_fl.launch.resources import share_machine
 from symphony_fl.launch.runtime import FLOWER, Runner, runner
 from symphony_fl.storage.folders import closed_run_folder, locked
 
@@ -49,7 +50,7 @@ def result_of(folder: Path, planned: Planned) -> dict[str, Any] | None:
 
 
 def runs_at_once(planned: Sequence[Planned], cores: int) -> int:
-    """As many as there are cores for: each agent of a run is a process with one thread."""
+    """As many as there are cores for: each agent of a run is a process with at least one thread."""
     return max(1, cores // max(item.recipe.agents for item in planned))
 
 
@@ -71,7 +72,11 @@ def run_all(
         if not todo:
             return []
         # The SuperLink, or what runs in-process, stops first: what still runs then ends, and is waited for.
-        with ThreadPoolExecutor(parallel) as pool, runner(runtime) as run_it:
+        with (
+            share_machine(min(parallel, len(todo))),
+            ThreadPoolExecutor(parallel) as pool,
+            runner(runtime) as run_it,
+        ):
             try:
                 return _watch(run_it, pool, todo, folder, say)
             except BaseException:

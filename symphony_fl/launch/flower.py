@@ -27,6 +27,7 @@ from symphony_fl.launch.machine import origin
 from symphony_fl.launch.prctl import die_with_parent
 from symphony_fl.launch.prebuild import built_meanwhile
 from symphony_fl.launch.progress import Progress, Step, Steps, no_steps, pass_on
+from symphony_fl.launch.resources import allocate_resources
 from symphony_fl.launch.staging import staged
 from symphony_fl.learning.model.model_check import chosen_device
 from symphony_fl.storage.folders import (
@@ -168,8 +169,9 @@ def _simulate(
 
     One `flwr` does both: each takes two seconds of CPU to load.
     """
+    resources = allocate_resources(recipe, recipe_file.parent, progress, in_process=False)
     with staged(app) as copy:
-        options = ["--federation-config", simulation_of(recipe), "--stream"]
+        options = ["--federation-config", simulation_of(recipe, resources.at_once), "--stream"]
         with _flwr_says(link, ["flwr", "run", str(copy), *_configured(recipe_file), *options]) as lines:
             try:
                 run_id = started(lines)
@@ -218,12 +220,14 @@ def _configured(recipe_file: Path) -> list[str]:
     return ["--run-config", " ".join(f"{key}={json.dumps(value)}" for key, value in run_config.items())]
 
 
-def simulation_of(recipe: Recipe) -> str:
+def simulation_of(recipe: Recipe, at_once: int = 0) -> str:
     """Flower's options of a simulation: its SuperNodes, and what each agent at work takes of the machine."""
     words = [f"num-supernodes={-(-recipe.places // recipe.agents_per_node)}", "client-resources-num-cpus=1"]
-    if recipe.limits.at_once:
-        words.append(f"init-args-num-cpus={recipe.limits.at_once}")
-    if chosen_device(recipe.model.device).startswith("cuda"):
+    on_gpu = chosen_device(recipe.model.device).startswith("cuda")
+    workers = recipe.limits.at_once or (0 if on_gpu else at_once)
+    if workers:
+        words.append(f"init-args-num-cpus={workers}")
+    if on_gpu:
         words.append(f"client-resources-num-gpus={recipe.limits.gpu_share}")
     return " ".join(words)
 

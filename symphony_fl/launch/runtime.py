@@ -20,7 +20,9 @@ from symphony_fl.config.options import Recipe
 from symphony_fl.launch.flower import last_error, prepare_folder, run_recipe
 from symphony_fl.launch.local_superlink import APP_FOLDER, LaunchError, private_superlink, stop
 from symphony_fl.launch.progress import Progress, Step, Steps, no_steps, pass_on
+from symphony_fl.launch.resources import allocate_resources
 from symphony_fl.launch.watchdog import LAUNCHER
+from symphony_fl.learning.model.free_memory import count_cores
 from symphony_fl.storage.folders import private_opener
 
 FLOWER, IN_PROCESS = "flower", "in-process"
@@ -70,6 +72,7 @@ class InProcess:
             The folder holds a run of another recipe.
         """
         prepare_folder(recipe, folder)
+        allocate_resources(recipe, folder, progress, in_process=True)
         log = folder / LOG
         before = log.stat().st_size if log.exists() else 0
         steps(Step("processes"))
@@ -118,7 +121,7 @@ def _follow(process: subprocess.Popen[str], log: Path, progress: Progress, steps
 
 def cores() -> int:
     """Processors this process may use."""
-    return len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+    return count_cores()
 
 
 def _environment() -> dict[str, str]:
@@ -126,7 +129,7 @@ def _environment() -> dict[str, str]:
     return {
         **os.environ,
         "PYTHONPATH": str(APP_FOLDER) + (os.pathsep + known if known else ""),
-        # One thread per agent: two under contention were several times slower than one.
+        # OpenMP's threads do not survive a fork. Workers raise the count afterwards.
         "OMP_NUM_THREADS": "1",
         "TOKENIZERS_PARALLELISM": "false",
         "PYTHONUNBUFFERED": "1",

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from pathlib import Path
 
 from symphony_fl.build.components import install_sources
 from symphony_fl.build.local_data import set_bindings
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import recipe_from_json
+from symphony_fl.config.resources import read_resources
 from symphony_fl.edge.bindings import read_bindings
 from symphony_fl.learning.saved_adapter import CONFIG
 from symphony_fl.serving.finished_run import ADAPTER, FinishedRun, RunAgent
@@ -46,6 +48,7 @@ class DeviceRun(FinishedRun):
         self.recipe = read_device_recipe(device, self.folder.name)
         self.rounds = None
         self.agents = (RunAgent(0, "", self.folder, {}),)
+        self.resources = replace(read_resources(device), at_once=1)
         set_bindings(read_bindings(device))
         install_sources(self.recipe)
 

@@ -11,8 +11,10 @@ from functools import cached_property
 from pathlib import Path
 
 from symphony_fl.build.components import install_sources, recipe_topology
+from symphony_fl.build.resources import apply_resources
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError, load_recipe
+from symphony_fl.config.resources import Resources
 from symphony_fl.identity.key_file import KEY_FILE, open_key_file
 from symphony_fl.learning.model.adapters import Policy, get_policy
 from symphony_fl.learning.saved_adapter import load_adapter, saved_settings
@@ -63,6 +65,8 @@ class FinishedRun:
     RecipeError
         It kept no adapters.
     """
+
+    resources = Resources(at_once=1)  # one model serves all agents
 
     def __init__(self, folder: Path, *, under_way: bool = False) -> None:
         if not under_way:
@@ -126,6 +130,7 @@ class FinishedRun:
         """
         model, folder = self.recipe.model, agent.home / ADAPTER
         rank, alpha, targets = saved_settings(folder)
+        apply_resources(self.recipe, self.resources)
         policy = get_policy(
             model.name,
             model.quantization,

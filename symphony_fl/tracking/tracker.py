@@ -69,6 +69,7 @@ Metric names (the paper, section 6.4, in the field's words):
     mismatch                                        mean |log-probability trained - sampled|: about 0, or the
                                                     adapter that generated is not the one that was trained
     seconds/{learn,generate,score,backward,optimizer,merge,letters,seal,evaluate}   seconds an agent spent
+    resources/{threads,memory_budget,peak_memory}   of a simulated agent's process; memory in bytes
     accuracy_per_kilobyte, reward_per_kilobyte      gain since the start per kB sent
     routing/<who>, calibration/<what>               parent run, by `symphony routing`: share of held-out tasks solved by
                                                     who is asked; how far confidence and outcomes are apart

@@ -17,12 +17,15 @@ from clients.agents.worker import Worker
 from clients.home.home import Home
 from clients.protocol.report import AgentError
 from examples import THOROUGH
+from strategies.rejected_rollouts import RolloutsRejectedError
 from symphony_fl.build.checks import check_recipe
+from symphony_fl.build.tolerances import derive_rollout_tolerances
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import load_recipe
 from symphony_fl.exchange.flat import digest
 from symphony_fl.exchange.messages.rollouts import Form, Rollouts, open_rollouts, seal_rollouts
 from symphony_fl.identity.did_key import generate_private_key
+from symphony_fl.learning.rl.rollouts import flat_completions
 from symphony_fl.metrics.history import History
 
 SMALL = """
@@ -309,3 +312,54 @@ def _form(network: Network) -> Form:
     agent = network.services[2].agent
     assert isinstance(agent, Worker)
     return agent.form
+
+
+@pytest.mark.parametrize("dtype", ["bfloat16", "float16"])
+def test_16_bit_rollouts_are_accepted_unless_forged(tmp_path: Path, dtype: str) -> None:
+    network = Network(small("async1_centralized", f"model.dtype={dtype}"), tmp_path)
+
+    def forge(agent: int, step: int, outbox: dict[str, bytes]) -> dict[str, bytes]:
+        if agent != 2 or step not in (2, 3):
+            return outbox
+        worker, form = network.services[2].agent, _form(network)
+        assert isinstance(worker, Worker)
+        ((label, data),) = outbox.items()
+        _, honest = open_rollouts(data, form, [worker.did])
+        forged = replace(honest, logprobs=honest.logprobs - 1)
+        if step == 3:  # true log-probabilities of another seed's samples
+            sampled = worker.learner.sample(worker.part(step, honest.part), 1)
+            lengths, ids, logprobs = flat_completions(sampled.rollout)
+            forged = replace(honest, lengths=lengths, ids=ids, logprobs=logprobs)
+        return {label: seal_rollouts(form, worker.key, forged)}
+
+    network.tamper = forge
+    history = play(network)
+    network.close()
+    assert history.refused() == {"wrong_logprobs": 1, "not_sampled": 1}
+    assert trained(history, "rollouts/refused") == [0, 0.25, 0.25, 0]
+
+
+def test_float32_and_custom_tolerances_are_not_widened() -> None:
+    assert derive_rollout_tolerances(small("async1_centralized")) == (0.01, 1e-4)
+    custom = ("model.dtype=bfloat16", "strategy.tolerance=0.02", "strategy.chance_tolerance=0.003")
+    assert derive_rollout_tolerances(small("async1_centralized", *custom)) == (0.02, 0.003)
+
+
+@pytest.mark.parametrize(("rounds", "last"), [(2, 2), (50, 10)])
+def test_a_run_fails_if_most_rollouts_are_rejected(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, rounds: int, last: int
+) -> None:
+    network = Network(small("async1_centralized", f"rounds={rounds}", "strategy.tolerance=1e-12"), tmp_path)
+    with pytest.raises(RolloutsRejectedError, match=rf"steps 1 to {last}, .*raise strategy\.tolerance"):
+        play(network)
+    network.close()
+    assert caplog.text.count("symphony: warning: the trainer rejected") == 1
+
+
+def test_surplus_messages_do_not_fail_a_run(tmp_path: Path) -> None:
+    network = Network(small("async1_centralized", "rounds=2"), tmp_path)
+    noise = {f"{index}>0": b"noise" for index in range(1, 13)}
+    network.tamper = lambda agent, step, outbox: outbox | noise if agent == 2 else outbox
+    history = play(network)
+    network.close()
+    assert trained(history, "rollouts/refused") == [0.75, 0.75]

@@ -14,6 +14,7 @@ from mlflow import MlflowClient
 
 from clients.protocol.messages import pack_report
 from strategies.recorder import Recorder
+from symphony_fl.build.tolerances import derive_mismatch_limit
 from symphony_fl.config.recipe import load_recipe
 from symphony_fl.metrics.capabilities import capability_vectors
 from symphony_fl.metrics.history import History
@@ -180,3 +181,26 @@ def test_raw_rewards_and_row_counts_reach_the_results(books: Books, caplog: pyte
     assert [one.attempts for vector in vectors.values() for one in vector.values()] == [30, 100_000, 30, 10]
     low, high = run_figures(books.history, load_recipe("smoke"))["reward"]().axes[0].get_ylim()
     assert low < -3 and high > 7
+
+
+@pytest.mark.parametrize(
+    ("name", "dtype", "mismatch", "warnings"),
+    [
+        ("smoke", "float32", 1e-5, 0),
+        ("smoke", "float32", 0.04, 1),
+        ("smoke", "bfloat16", 0.04, 0),
+        ("smoke", "bfloat16", 0.3, 1),
+        ("sync_centralized", "float32", 0.3, 1),
+        ("async1_centralized", "float32", 0.3, 0),
+    ],
+)
+def test_an_unexpected_mismatch_is_reported_once(
+    books: Books, caplog: pytest.LogCaptureFixture, name: str, dtype: str, mismatch: float, warnings: int
+) -> None:
+    limit = derive_mismatch_limit(load_recipe(name, [f"model.dtype={dtype}"]))
+    recorder = Recorder(
+        books.history, books.tracker, agents=2, rounds=5, evaluate_every=5, skills=[], mismatch_limit=limit
+    )
+    for round in (1, 2):
+        assert recorder.report("train", round, 0, _reply({"mismatch": mismatch}))
+    assert caplog.text.count("symphony: warning: agent 0") == warnings

@@ -5,7 +5,11 @@ model_check.py       what is refused of a model or an adapter before anything is
 llama_weights.py     a model that the plain forward pass knows, read without transformers
 adapters.py          the trainable part as one flat vector; layer_adapters.py, core_adapter.py: its layers
 forward.py           a forward pass; llama_forward.py: the plain one; forward_choice.py: which one a model takes
+memory_budget.py     the memory budget and estimates of a pass
+packed_linear.py     faster linear layers for decoding
 tiny.py              the embedded model (warm_start.py: how it is made); smollm2.py: a real one from the hub
 modules/             transformers' modules and peft
+free_memory.py       free memory and usable cores of this machine or container
+model_metadata.py    configuration and tensor shapes without the weights
 text_model.py        tokenizer and context length without the weights
 """

@@ -1,0 +1,39 @@
+"""Bounds on the rounding differences between sampling and recomputing the same tokens.
+
+Sampling reads one token at a time and training reads whole sequences, so they round differently. The error of a logit
+is proportional to the machine epsilon of `model.dtype`, and the temperature divides it. Quantization adds none, because
+both passes use the same weights. docs/hardware.md lists the measurements behind the factors.
+"""
+
+from __future__ import annotations
+
+from symphony_fl.config.options import Recipe
+from symphony_fl.config.strategy import CentralizedOptions
+
+_EPSILON = {"float32": 2.0**-23, "float16": 2.0**-10, "bfloat16": 2.0**-7}
+_MAX_CDF_DISTANCE = 0.5  # a distance never exceeds 1, so a larger tolerance would soon accept any token
+
+
+def derive_rollout_tolerances(recipe: Recipe) -> tuple[float, float]:
+    """Return `strategy.tolerance` and `strategy.chance_tolerance`. Their defaults widen with the rounding error."""
+    options, defaults, unit = recipe.centralized, CentralizedOptions(), _compute_rounding_unit(recipe)
+    logprob, cdf = options.tolerance, options.chance_tolerance
+    if logprob == defaults.tolerance:
+        logprob = max(logprob, 96 * unit)
+    if cdf == defaults.chance_tolerance:
+        cdf = min(max(cdf, 24 * unit), _MAX_CDF_DISTANCE)
+    return logprob, cdf
+
+
+def derive_mismatch_limit(recipe: Recipe) -> float:
+    """Return the largest mean log-probability difference per token that rounding explains.
+
+    There is no limit with rollout workers: their weights lag or are compressed, and the trainer verifies each token.
+    """
+    if isinstance(recipe.strategy, CentralizedOptions) and recipe.agents > 1:
+        return float("inf")
+    return max(1e-3, 16 * _compute_rounding_unit(recipe))
+
+
+def _compute_rounding_unit(recipe: Recipe) -> float:
+    return _EPSILON[recipe.model.dtype] / min(1.0, recipe.learner.temperature)

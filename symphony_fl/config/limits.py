@@ -1,0 +1,35 @@
+"""Options that bound a run's use of time and hardware. They are not part of its identity."""
+
+from __future__ import annotations
+
+from symphony_fl.config.option import Options, option
+
+
+class LimitOptions(Options):
+    """Timeouts, concurrency, threads and memory."""
+
+    wait_for_nodes: float = option(
+        180.0, "seconds to wait for missing agents while no handshake is in progress", above=0
+    )
+    round_timeout: float = option(
+        3600.0, "seconds after which a round continues without missing agents", above=0
+    )
+    at_once: int = option(
+        0,
+        "concurrent simulated agents, each in a process with its own base model; 0: as CPUs and memory allow",
+        low=0,
+        high=4096,
+    )
+    gpu_share: float = option(
+        0.1, "GPU fraction per active simulated agent; 0.5: two at once", above=0, high=1
+    )
+    threads: int = option(
+        0,
+        "PyTorch threads per agent; 0: the cores divided among concurrent agents, or 1 below hidden size 256",
+        low=0,
+        high=4096,
+    )
+    memory: str = option(
+        "auto",
+        "memory budget per agent, weights included, such as 2.5GB; auto: free memory divided among concurrent agents",
+    )

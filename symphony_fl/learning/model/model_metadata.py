@@ -1,0 +1,103 @@
+"""A model's configuration and tensor shapes, read without torch and without downloading its weights."""
+
+from __future__ import annotations
+
+import json
+import logging
+import math
+import tempfile
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from functools import lru_cache
+from pathlib import Path
+from typing import Any
+
+from safetensors import safe_open
+
+from symphony_fl import registry
+from symphony_fl.learning.model import smollm2
+from symphony_fl.learning.model.model_cache import SHIPPED, unpack
+from symphony_fl.learning.model.model_check import ALL_LINEAR, get_plugin_folder, looks_like_folder
+from symphony_fl.learning.model.modules.hub import CONFIG, hub_folder
+
+logger = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True)
+class ModelMetadata:
+    """The content of `config.json`, and tensor shapes by name. `shapes` is empty if the hub serves no headers."""
+
+    config: dict[str, Any]
+    shapes: Mapping[str, Sequence[int]]
+
+    @property
+    def parameters(self) -> int:
+        """Number of stored weights."""
+        return sum(map(math.prod, self.shapes.values()))
+
+    def estimate_adapter_parameters(self, rank: int, targets: Sequence[str]) -> int:
+        """Estimate the size of both LoRA factors on the targeted matrices of the numbered layers."""
+        return rank * sum(
+            sum(shape)
+            for name, shape in self.shapes.items()
+            if len(shape) == 2
+            and any(part.isdecimal() for part in name.split("."))
+            and any(target == ALL_LINEAR or name.endswith(f"{target}.weight") for target in targets)
+        )
+
+
+def read_model_metadata(name: str, revision: str = "") -> ModelMetadata | None:
+    """Return a model's metadata, or None if it is unreadable. Loading the model then reports the cause."""
+    try:
+        return _read_metadata(name, revision)
+    except Exception as error:  # the hub's HTTP client differs between versions of the library
+        logger.debug("no metadata for %s: %s", name, error)
+        return None
+
+
+@lru_cache(maxsize=8)
+def _read_metadata(name: str, revision: str) -> ModelMetadata:
+    if name == "smollm2":
+        name, revision = smollm2.REPOSITORY, smollm2.REVISION
+    for packed in SHIPPED.glob("*.json"):
+        if packed.stem.rpartition("-")[0] == name:
+            with tempfile.TemporaryDirectory() as unpacked:
+                unpack(packed.read_text("ascii"), Path(unpacked))
+                return _read_folder(Path(unpacked))
+    if name in registry.items("models"):
+        name = get_plugin_folder(name)
+    if looks_like_folder(name):
+        return _read_folder(Path(name).expanduser())
+    from huggingface_hub import try_to_load_from_cache
+
+    cached = try_to_load_from_cache(name, CONFIG, revision=revision or None)
+    folder = (
+        Path(cached).parent if isinstance(cached, str) else hub_folder(name, revision or "main", [CONFIG])
+    )
+    local = _read_folder(folder)
+    return local if local.shapes else ModelMetadata(local.config, _fetch_shapes(name, revision))
+
+
+def _read_folder(folder: Path) -> ModelMetadata:
+    index = folder / "model.safetensors.index.json"
+    files = {"model.safetensors"}
+    if index.is_file():
+        files = set(json.loads(index.read_bytes())["weight_map"].values())
+    shapes = {}
+    if all((folder / file).is_file() for file in files):
+        for file in files:
+            with safe_open(folder / file, "numpy") as tensors:
+                names = tensors.keys()
+                shapes |= {name: tensors.get_slice(name).get_shape() for name in names}
+    return ModelMetadata(dict(json.loads((folder / CONFIG).read_bytes())), shapes)
+
+
+def _fetch_shapes(repository: str, revision: str) -> dict[str, list[int]]:
+    from huggingface_hub import get_safetensors_metadata
+
+    try:
+        files = get_safetensors_metadata(repository, revision=revision or None).files_metadata
+    except Exception as error:  # offline, gated, or a mirror without range requests
+        logger.debug("no tensor shapes for %s: %s", repository, error)
+        return {}
+    return {name: tensor.shape for file in files.values() for name, tensor in file.tensors.items()}
