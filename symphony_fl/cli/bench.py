@@ -143,11 +143,10 @@ def _measure(part: str, file: Path | None) -> Any:
 
 def _measure_step(name: str, options: dict[str, Any]) -> Any:
     """Validate the options of a step workload and run it."""
-    from pydantic import ByteSize, TypeAdapter
-
     from symphony_fl.benchmarks.step.compare import CONTENDERS, compare_contenders
     from symphony_fl.benchmarks.step.workloads import WORKLOADS
     from symphony_fl.config.explain import did_you_mean
+    from symphony_fl.config.resources import parse_memory
 
     contenders = list(dict.fromkeys(options.pop("contenders", ",".join(CONTENDERS)).split(",")))
     for contender in contenders:
@@ -160,9 +159,9 @@ def _measure_step(name: str, options: dict[str, Any]) -> Any:
         if contenders == ["trl"]:
             raise typer.BadParameter("requires the contender ours or modules", param_hint="--memory")
         try:
-            options["memory"] = int(TypeAdapter(ByteSize).validate_python(options["memory"]))
-        except ValueError:
-            raise typer.BadParameter("must be a size such as 2.5GB", param_hint="--memory") from None
+            options["memory"] = parse_memory(options["memory"]) or None
+        except ValueError as error:
+            raise typer.BadParameter(str(error), param_hint="--memory") from None
     settings = WORKLOADS[name].trl_settings | dict(map(_parse_setting, options.pop("trl_setting", ())))
     workload = replace(WORKLOADS[name], trl_settings=settings, **options)
     return compare_contenders(workload, contenders, lambda line: print(line, file=sys.stderr))

@@ -29,6 +29,7 @@ from symphony_fl.config.explain import did_you_mean
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.learning.model.base_model import _source, load_modules, load_tokenizer
 from symphony_fl.learning.model.model_check import check_model
+from symphony_fl.learning.rl.trl_grpo import CHECKPOINTING_ARGUMENT
 
 
 def measure_step(workload: Workload) -> StepCost:
@@ -97,8 +98,7 @@ def _build_config(workload: Workload, folder: str) -> GRPOConfig:
         "seed": workload.seed,
         "use_cpu": True,
         "bf16": False,
-        "pad_to_multiple_of": None,  # the default pads prompts and completions to multiples of 128
-        "gradient_checkpointing": False,
+        CHECKPOINTING_ARGUMENT: False,
         "disable_dropout": True,
         "dataloader_pin_memory": False,
         "logging_steps": 1,

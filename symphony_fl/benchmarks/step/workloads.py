@@ -78,7 +78,7 @@ WORKLOADS = {
         "long", prompts=1, completion_tokens=160, trl_settings={"per_device_train_batch_size": 1}
     ),
     "short": Workload(
-        "short", prompts=8, completion_tokens=8, trl_settings={"per_device_train_batch_size": 8}
+        "short", prompts=8, completion_tokens=8, trl_settings={"per_device_train_batch_size": 4}
     ),
 }
 

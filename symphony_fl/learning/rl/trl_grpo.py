@@ -66,7 +66,7 @@ _DEFAULTS: dict[str, Any] = {
     "max_steps": 1,  # until `_Trainer.run` says how many
     "bf16": False,  # TRL's default is True, on a CPU as well
     CHECKPOINTING_ARGUMENT: False,  # see `checkpoint_layers`
-    "pad_to_multiple_of": None,  # the default pads prompts and completions to multiples of 128
+    "pad_to_multiple_of": None,  # on some GPUs, the default pads beyond the planned length
     "dataloader_pin_memory": False,
     "logging_steps": 1,
     "save_strategy": "no",

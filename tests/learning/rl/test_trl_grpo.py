@@ -96,7 +96,7 @@ def test_our_loss_and_gradient_are_trls(base: Base, normalization: str, kl: floa
         ours.backward()
         assert ours.item() == pytest.approx(theirs.item(), rel=1e-5)
         distance = np.linalg.norm(_gradient(policy) - their_gradient) / np.linalg.norm(their_gradient)
-        assert distance < 1e-5
+        assert distance < (3e-5 if kl else 1e-5)  # the exponential in the KL term amplifies rounding
     ratio = ((rollout.logprobs - old).exp() * rows[3])[rows[3].bool()]
     assert float(((ratio < 0.8) | (ratio > 1.28)).float().mean()) > 0.1
 
