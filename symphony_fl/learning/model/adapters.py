@@ -171,7 +171,7 @@ class Policy:
             self.model.active_peft_config.revision = self.base.revision or None
             self.model.save_pretrained(folder)
         else:
-            save_adapters(self._adapters, self._settings, self.base.source, folder)
+            save_adapters(self._adapters, self._settings, self.base.source, folder, self.base.revision)
 
     def initial(self, seed: int) -> np.ndarray:
         """The adapter every agent of a run starts from, float32 [P]: B = 0, A ~ U(-1/sqrt(in), 1/sqrt(in)); R = 0.

@@ -46,8 +46,8 @@ class CoredB(torch.nn.Module):
         """Put U of this weight [out, in] here and V into ``a``."""
         u, v = singular_bases(weight, self.core.shape[0], seed)
         with torch.no_grad():
-            self.basis.copy_(u)
-            a.weight.copy_(v)
+            self.basis.copy_(u.float())
+            a.weight.copy_(v.float())
 
     def _save_to_state_dict(self, destination: dict[str, Any], prefix: str, keep_vars: bool) -> None:
         weight = self.weight
@@ -73,8 +73,8 @@ class CoredExperts(CoredB):
         """Put U of every expert's weight [E, out, in] here and V into ``a`` [r E, in], expert after expert."""
         pairs = [singular_bases(one, self.core.shape[1], seed) for one in weight]
         with torch.no_grad():
-            self.basis.copy_(torch.stack([u for u, _ in pairs]))
-            a.weight.copy_(torch.cat([v for _, v in pairs]))
+            self.basis.copy_(torch.stack([u.float() for u, _ in pairs]))
+            a.weight.copy_(torch.cat([v.float() for _, v in pairs]))
 
 
 def check_core(layer: str, rows: int, columns: int, rank: int) -> None:
@@ -91,7 +91,7 @@ def singular_bases(weight: torch.Tensor, rank: int, seed: int) -> tuple[torch.Te
 
     ``rank`` is at most the weight's smaller side (`check_core`).
     """
-    w = weight.detach().to("cpu", torch.float64)
+    w = weight.detach().cpu().double()
     generator = np.random.default_rng([seed, _STREAM, *w.shape])
     v = _orthonormal(torch.from_numpy(generator.standard_normal((w.shape[1], rank))))
     for _ in range(_ITERATIONS):

@@ -15,9 +15,8 @@ from typing import Protocol
 
 import torch
 
+from symphony_fl.learning.model.key_values import ForkingKeyValues, KeyValues
 from symphony_fl.learning.model.llama_forward import (
-    GrowingKeyValues,
-    KeyValues,
     Llama,
     Projection,
     llama_logits,
@@ -149,7 +148,7 @@ class LlamaForward(BudgetedForward):
         return self.llama.head(states)
 
     def new_cache(self) -> KeyValues:
-        return GrowingKeyValues() if self.llama.is_wide and not torch.is_grad_enabled() else KeyValues()
+        return ForkingKeyValues() if self.llama.is_wide else KeyValues()
 
     def logits(
         self,

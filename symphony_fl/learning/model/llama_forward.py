@@ -11,7 +11,7 @@ In a narrow model, the number of operations sets the cost:
 - The gradient goes to the factors alone, and that of W' is never formed (`_FoldedLinear`).
 
 In a wide one (`PACKED_FROM`), arithmetic and memory do. Its weights are never copied, padding is left out of the linear
-layers, attention is fused, and the key-value cache grows in place.
+layers, attention is fused, and the key-value cache stores each prompt once.
 
 Touvron et al., "LLaMA", arXiv 2302.13971; rotary positions: Su et al., arXiv 2104.09864; grouped queries: Ainslie et
 al., arXiv 2305.13245.
@@ -27,15 +27,14 @@ from dataclasses import dataclass
 from typing import Any
 
 import torch
-from torch.nn.functional import embedding, linear, pad, scaled_dot_product_attention, silu
+from torch.nn.functional import embedding, linear, scaled_dot_product_attention, silu
 from torch.utils.checkpoint import checkpoint
 
+from symphony_fl.learning.model.key_values import ForkingKeyValues, KeyValues
 from symphony_fl.learning.model.packed_linear import apply_linear
 
 PACKED_FROM = 256
 """Entries of a hidden state from which a model is wide: SmolLM2 has 576, the toy model 96."""
-
-CACHE_BLOCK = 32  # tokens by which a cache grows at a time
 
 
 @dataclass(frozen=True)
@@ -77,9 +76,7 @@ class UnfoldedProjection(Projection):
     others: tuple[torch.Tensor, ...] = ()
 
     def __call__(self, x: torch.Tensor) -> torch.Tensor:
-        y = apply_linear(x, self.weight)
-        if self.others:
-            y = torch.cat([y, *(apply_linear(x, weight) for weight in self.others)], dim=-1)
+        y = apply_linear(x, self.weight, others=self.others)
         if self.a is None or self.b is None:
             return y
         if self.a.dim() == x.dim() == 2:
@@ -120,56 +117,6 @@ class Llama:
     @property
     def is_wide(self) -> bool:
         return self.embedding.shape[1] >= PACKED_FROM
-
-
-class KeyValues:
-    """Keys and values [B, K, L, D] of every layer."""
-
-    def __init__(self) -> None:
-        self.layers: list[tuple[torch.Tensor, torch.Tensor]] = []
-
-    def batch_select_indices(self, rows: torch.Tensor) -> None:
-        """Keep these rows, in this order; a row may occur several times."""
-        for index, (keys, values) in enumerate(self.layers):  # one layer at a time, to bound the peak
-            self.layers[index] = keys.index_select(0, rows), values.index_select(0, rows)
-
-    def append(
-        self, layer: int, keys: torch.Tensor, values: torch.Tensor
-    ) -> tuple[torch.Tensor, torch.Tensor]:
-        """Add new tokens' keys and values [B, K, n, D]; returns those of all tokens."""
-        if layer == len(self.layers):
-            self.layers.append((keys, values))
-        else:
-            before = self.layers[layer]
-            self.layers[layer] = (torch.cat([before[0], keys], dim=2), torch.cat([before[1], values], dim=2))
-        return self.layers[layer]
-
-
-class GrowingKeyValues(KeyValues):
-    """A cache with spare capacity, so that a new token does not copy the earlier ones. It carries no gradient."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self._buffers: dict[int, list[torch.Tensor]] = {}  # `layers` are views of these
-
-    def batch_select_indices(self, rows: torch.Tensor) -> None:
-        self._buffers.clear()
-        super().batch_select_indices(rows)
-
-    def append(
-        self, layer: int, keys: torch.Tensor, values: torch.Tensor
-    ) -> tuple[torch.Tensor, torch.Tensor]:
-        if layer == len(self.layers):
-            return super().append(layer, keys.clone(), values.clone())  # views would keep the queries alive
-        start = self.layers[layer][0].shape[2]
-        end = start + keys.shape[2]
-        if layer not in self._buffers or end > self._buffers[layer][0].shape[2]:
-            spare = end - start + -end % CACHE_BLOCK
-            self._buffers[layer] = [pad(held, (0, 0, 0, spare)) for held in self.layers[layer]]
-        all_keys, all_values = self._buffers[layer]
-        all_keys[:, :, start:end], all_values[:, :, start:end] = keys, values
-        self.layers[layer] = all_keys[:, :, :end], all_values[:, :, :end]
-        return self.layers[layer]
 
 
 class Packing:
@@ -331,7 +278,12 @@ def _attention(
     keys, values = turned[:, heads:], split[:, :, heads + kv_heads :].transpose(1, 2)
     if cache is not None:
         keys, values = cache.append(number, keys, values)
-    if llama.is_wide and new == 1:
+    is_shared = isinstance(cache, ForkingKeyValues) and cache.prefers_sharing(queries)
+    if isinstance(cache, ForkingKeyValues) and not is_shared:
+        keys, values = cache.expand(number)
+    if isinstance(cache, ForkingKeyValues) and is_shared:
+        mixed = cache.attend(number, queries, bias)
+    elif llama.is_wide and new == 1:
         mixed = scaled_dot_product_attention(queries, keys, values, bias[:, 0])
     elif llama.is_wide:
         mixed = scaled_dot_product_attention(turned[:, :heads], keys, values, bias[:, 0], enable_gqa=True)

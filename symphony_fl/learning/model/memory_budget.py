@@ -159,7 +159,7 @@ def check_fit(shape: ModelShape, tokens: int, budget: int) -> None:
         raise MemoryBudgetError(
             f"limits.memory: a sequence of {tokens:,} tokens needs about {needed / 1e9:.2f} GB per agent "
             f"({shape.resident_bytes / 1e9:.2f} GB for the model, adapter and runtime), but the budget is "
-            f"{budget / 1e9:.2f} GB. Raise limits.memory (on a device: --memory), shorten the prompts or "
+            f"{budget / 1e9:.2f} GB. Raise limits.memory (on a device: --memory-limit), shorten the prompts or "
             "learner.max_new_tokens, or use a smaller model, model.dtype=bfloat16 or model.quantization=nf4"
         )
 

@@ -44,17 +44,29 @@ def release_packed_weights() -> None:
     _packed.clear()
 
 
-def apply_linear(x: torch.Tensor, weight: torch.Tensor, bias: torch.Tensor | None = None) -> torch.Tensor:
-    """Compute `torch.nn.functional.linear`."""
-    if not _is_enabled.get() or x.numel() > MAX_ROWS * x.shape[-1]:
+def apply_linear(
+    x: torch.Tensor,
+    weight: torch.Tensor,
+    bias: torch.Tensor | None = None,
+    others: tuple[torch.Tensor, ...] = (),
+) -> torch.Tensor:
+    """Compute `torch.nn.functional.linear`. The outputs of the weights in ``others`` follow those of ``weight``."""
+    packed = None
+    if _is_enabled.get() and x.numel() <= MAX_ROWS * x.shape[-1]:
+        version = [(one.data_ptr(), one._version) for one in (weight, *others)]  # noqa: SLF001
+        entry = _packed.get(weight)
+        if entry is None or entry[0] != version:
+            entry = _packed[weight] = (
+                version,
+                _pack_weight(torch.cat([weight, *others]) if others else weight),
+            )
+        packed = entry[1]
+    if packed is not None:
+        y: torch.Tensor = torch.ops.quantized.linear_dynamic_fp16(x, packed)
+    elif others:
+        y = torch.cat([linear(x, one) for one in (weight, *others)], dim=-1)
+    else:
         return linear(x, weight, bias)
-    version = weight.data_ptr(), weight._version  # noqa: SLF001
-    entry = _packed.get(weight)
-    if entry is None or entry[0] != version:
-        entry = _packed[weight] = version, _pack_weight(weight)
-    if entry[1] is None:
-        return linear(x, weight, bias)
-    y: torch.Tensor = torch.ops.quantized.linear_dynamic_fp16(x, entry[1])
     return y if bias is None else y.add_(bias)
 
 

@@ -9,7 +9,7 @@ from torch.utils._pytree import tree_leaves
 
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.report import Meter
-from symphony_fl.learning.rl.batches import Scored, TextRows
+from symphony_fl.learning.rl.batches import Scored, TextRows, encoded
 from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.rl.rollouts import check_sampled
@@ -87,3 +87,15 @@ def test_no_operation_uses_float64(architecture):
         check_sampled(policy, rollout, temperature=1.0, max_new_tokens=7, seed=0, rows_per_pass=4)
         learner.update([Scored(rollout, learner.digest(), torch.linspace(-1, 1, 9), 3)], 0, Meter())
     assert operations - {"detach"} == {"rand"}, "uniforms are drawn on the host and go straight to NumPy"
+
+
+@pytest.mark.parametrize("length", [3, 40])
+def test_shared_prefixes_and_uneven_groups_keep_the_gradient(length):
+    policy = create_policy("llama", hidden_size=256, intermediate_size=256)
+    pairs = [
+        (f"the same long instruction: {end}", letter * length)
+        for end, letter in zip(["a", "bcd", "a", "ef", "a"], "vwxyz", strict=True)
+    ]
+    rows = encoded(policy.base.tokenizer, pairs, torch.device("cpu"))
+    gradient = compute_gradient(policy, rows.logprobs(policy.forward(train=True)))
+    assert measure_error(gradient, compute_gradient(policy, compute_reference_logprobs(policy, rows))) < 1e-5

@@ -8,7 +8,7 @@ import torch
 from transformers import DynamicCache, DynamicLayer
 from transformers.cache_utils import DynamicSlidingWindowLayer
 
-from symphony_fl.learning.model.llama_forward import GrowingKeyValues
+from symphony_fl.learning.model.key_values import GrowingKeyValues
 
 
 def can_fork_cache(model: Any) -> bool:
@@ -64,6 +64,11 @@ class OpaqueCache:
         self.native = None
         if self._history is not None:
             self._history = self._history[:, indices]
+
+    def keep(self, native: Any) -> None:
+        """Keep the model's cache if it has attention layers. Purely recurrent models read their masks differently."""
+        has_attention = any(isinstance(layer, DynamicLayer) for layer in getattr(native, "layers", ()))
+        self.native = native if has_attention else None
 
     def extend(self, ids: torch.Tensor, positions: torch.Tensor) -> tuple[torch.Tensor, torch.Tensor]:
         """Record new tokens [B, n]. Return the ids and positions that the model has to read."""

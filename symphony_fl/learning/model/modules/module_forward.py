@@ -4,6 +4,7 @@ the model.
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
@@ -35,6 +36,10 @@ class ModuleForward(BudgetedForward):
         self._model: Any = model
         self._head = self._model.get_output_embeddings()
         self._head_dtype = torch.float32
+        arguments = inspect.signature(_without_peft(model).forward).parameters
+        self._cache_name = next(
+            (name for name in ("cache", "cache_params") if name in arguments), "past_key_values"
+        )
         self._transforms_logits = False  # by scaling or soft-capping; `states` finds out
         self.device = next(model.parameters()).device
         self.context = context_of(model)
@@ -144,12 +149,12 @@ class ModuleForward(BudgetedForward):
             input_ids=ids,
             attention_mask=mask,
             position_ids=positions,
-            past_key_values=native,
             use_cache=use_cache,
             logits_to_keep=keep,
+            **{self._cache_name: native},
         )
         if isinstance(cache, OpaqueCache) and use_cache:
-            cache.native = output.get("past_key_values")
+            cache.keep(output.get(self._cache_name))
         logits: torch.Tensor = output.logits
         return logits
 

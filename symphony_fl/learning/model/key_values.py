@@ -1,0 +1,140 @@
+"""Key-value caches.
+
+Shapes: B rows, U rows of a shared segment, K key-value heads, L cached tokens, n new tokens, D head size.
+"""
+
+from __future__ import annotations
+
+import torch
+from torch.nn.functional import pad
+
+CACHE_BLOCK = 16  # tokens by which a cache grows at a time
+MAX_PADDING = 8  # factor by which grouping rows by prompt may multiply the queries
+
+
+class KeyValues:
+    """Keys and values [B, K, L, D] of every layer."""
+
+    def __init__(self) -> None:
+        self.layers: list[tuple[torch.Tensor, torch.Tensor]] = []
+
+    def batch_select_indices(self, rows: torch.Tensor) -> None:
+        """Keep these rows, in this order; a row may occur several times."""
+        for index, (keys, values) in enumerate(self.layers):  # one layer at a time, to bound the peak
+            self.layers[index] = keys.index_select(0, rows), values.index_select(0, rows)
+
+    def append(
+        self, layer: int, keys: torch.Tensor, values: torch.Tensor
+    ) -> tuple[torch.Tensor, torch.Tensor]:
+        """Add new tokens' keys and values [B, K, n, D]; returns those of all tokens."""
+        if layer == len(self.layers):
+            self.layers.append((keys, values))
+        else:
+            before = self.layers[layer]
+            self.layers[layer] = (torch.cat([before[0], keys], dim=2), torch.cat([before[1], values], dim=2))
+        return self.layers[layer]
+
+
+class GrowingKeyValues(KeyValues):
+    """A cache with spare capacity, so that a new token does not copy the earlier ones. It carries no gradient."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._buffers: dict[int, list[torch.Tensor]] = {}  # `layers` are views of these
+
+    def batch_select_indices(self, rows: torch.Tensor) -> None:
+        self._buffers.clear()
+        super().batch_select_indices(rows)
+
+    def append(
+        self, layer: int, keys: torch.Tensor, values: torch.Tensor
+    ) -> tuple[torch.Tensor, torch.Tensor]:
+        if layer == len(self.layers):
+            return super().append(layer, keys.clone(), values.clone())  # views would keep the queries alive
+        start = self.layers[layer][0].shape[2]
+        end = start + keys.shape[2]
+        if layer not in self._buffers or end > self._buffers[layer][0].shape[2]:
+            spare = end - start + -end % CACHE_BLOCK
+            self._buffers[layer] = [pad(held, (0, 0, 0, spare)) for held in self.layers[layer]]
+        all_keys, all_values = self._buffers[layer]
+        all_keys[:, :, start:end], all_values[:, :, start:end] = keys, values
+        self.layers[layer] = all_keys[:, :, :end], all_values[:, :, :end]
+        return self.layers[layer]
+
+
+class _Segment:
+    """Keys and values [U, K, L, D] per layer, of which row b reads those of ``source[b]``."""
+
+    def __init__(self, layers: list[tuple[torch.Tensor, torch.Tensor]], source: torch.Tensor) -> None:
+        self.layers, self.source = layers, source
+        count = len(layers[0][0])
+        rank = (source[:, None] == source).tril(-1).sum(dim=1)
+        group = int(rank.max()) + 1
+        self.slots = source * group + rank  # of the rows in a grid [U, group]
+        self.grid = source.new_zeros(count * group)
+        self.grid[self.slots] = torch.arange(len(source), device=source.device)
+        self._is_regular = self.slots.tolist() == list(range(len(self.grid)))
+
+    def multiply(self, x: torch.Tensor, shared: torch.Tensor) -> torch.Tensor:
+        """Return ``x @ shared[source]`` for [B, K, m, i] and [U, K, i, j], without copying ``shared``."""
+        _, heads, queries, width = x.shape
+        x = x if self._is_regular else x.index_select(0, self.grid)
+        y = x.view(len(shared), -1, heads, queries, width).transpose(1, 2).flatten(2, 3) @ shared
+        y = y.unflatten(2, (-1, queries)).transpose(1, 2).flatten(0, 1)
+        return y if self._is_regular else y.index_select(0, self.slots)
+
+
+class ForkingKeyValues(GrowingKeyValues):
+    """A cache that stores a prompt once for all rows that continue it. ``layers`` holds each row's own tokens."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._segments: list[_Segment] = []
+        self._holds_prompts = False
+
+    def batch_select_indices(self, rows: torch.Tensor) -> None:
+        self._segments = [_Segment(segment.layers, segment.source[rows]) for segment in self._segments]
+        if self._holds_prompts and len(set(rows.tolist())) < len(rows):
+            layers = [(keys.contiguous(), values.contiguous()) for keys, values in self.layers]
+            self._segments.append(_Segment(layers, rows))
+            self.layers, self._holds_prompts = [], False
+        super().batch_select_indices(rows)
+
+    def append(
+        self, layer: int, keys: torch.Tensor, values: torch.Tensor
+    ) -> tuple[torch.Tensor, torch.Tensor]:
+        self._holds_prompts |= keys.shape[2] > 1
+        if torch.is_grad_enabled():
+            return KeyValues.append(self, layer, keys, values)
+        return super().append(layer, keys, values)
+
+    def prefers_sharing(self, queries: torch.Tensor) -> bool:
+        """Return whether the scores of `attend` are smaller than the copies of `expand`."""
+        rows, _, count, size = queries.shape
+        is_dense = all(len(segment.grid) <= MAX_PADDING * rows for segment in self._segments)
+        return bool(self._segments) and count <= size and is_dense
+
+    def expand(self, layer: int) -> tuple[torch.Tensor, torch.Tensor]:
+        """Return every row's keys and values [B, K, L, D] of all tokens."""
+        if not self._segments:
+            return self.layers[layer]
+        keys, values = (
+            torch.cat(
+                [*(one.layers[layer][part].index_select(0, one.source) for one in self._segments), own], dim=2
+            )
+            for part, own in enumerate(self.layers[layer])
+        )
+        return keys, values
+
+    def attend(self, layer: int, queries: torch.Tensor, bias: torch.Tensor) -> torch.Tensor:
+        """Return the attention output for queries [B, K, heads / K * n, D] and a bias [B, 1, 1, n, L]."""
+        keys, values = self.layers[layer]
+        parts = [segment.multiply(queries, segment.layers[layer][0].mT) for segment in self._segments]
+        parts.append(queries @ keys.mT)
+        scores = torch.cat(parts, dim=3).unflatten(2, (-1, bias.shape[3]))
+        weights = torch.add(bias, scores, alpha=queries.shape[3] ** -0.5).softmax(dim=4).flatten(2, 3)
+        *shared, own = weights.split_with_sizes([part.shape[3] for part in parts], dim=3)
+        mixed = own @ values
+        for segment, part in zip(self._segments, shared, strict=True):
+            mixed = mixed + segment.multiply(part, segment.layers[layer][1])
+        return mixed
