@@ -120,7 +120,9 @@ class Roster:
                 told = idle
                 log(INFO, "%s%s", MARK, self._who())
             if hopeless or idle > timeout or now - came > timeout + GREETING_TIMEOUT:
-                raise RosterError(f"after {now - came:.0f} s without a new one, {self._who()}")
+                loading = not hopeless and self._at_work()
+                hint = "; if the model is still loading, raise limits.wait_for_nodes" if loading else ""
+                raise RosterError(f"after {now - came:.0f} s without a new one, {self._who()}{hint}")
             time.sleep(POLL_SECONDS)
         found = {member.base for member in self.members()}
         if len(found) > 1:

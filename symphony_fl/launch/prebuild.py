@@ -67,6 +67,8 @@ def built_meanwhile(recipe: Recipe, environment: dict[str, str], progress: Progr
     progress
         Told if there is something to build.
     """
+    if recipe.model.quantization != "none" and chosen_device(recipe.model.device) == "cpu":
+        progress("the first 4-bit run of a model quantizes it: up to a minute per billion parameters")
     parts = [f"the model {recipe.model.name!r}"] if missing(recipe.model.name) else []
     parts += ["the common start"] if missing_start(recipe) else []
     if not parts:

@@ -10,6 +10,7 @@ import json
 import logging
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -24,14 +25,22 @@ from symphony_fl.learning.model.model_check import (
     check_model,
     chosen_device,
     get_plugin_folder,
+    is_hub_model,
 )
-from symphony_fl.learning.model.modules.hub import check_hub_model, explain_hub_error, explain_missing_weights
+from symphony_fl.learning.model.modules.hub import (
+    check_hub_model,
+    explain_hub_error,
+    explain_missing_weights,
+    find_snapshot,
+)
 from symphony_fl.learning.model.tokenizer import FastTokenizer, Tokenizer, check_tokens, read_tokenizer
 
 if TYPE_CHECKING:
     from transformers import PreTrainedModel, PreTrainedTokenizerBase
 
 logger = logging.getLogger(__name__)
+
+_LLAMA_FILES = ("config.json", "generation_config.json", "model.safetensors")
 
 
 @dataclass(eq=False)
@@ -74,7 +83,9 @@ class Base:
         if not isinstance(self.loaded, LlamaWeights):
             return self.loaded
         if self._modules is None:
-            self._modules = frozen(load_modules(self.source, dtype=torch.float32))
+            # In the stored dtype, the weights that are replaced here are mapped but never read.
+            self._modules = frozen(load_modules(self.source, revision=self.revision or "main", dtype="auto"))
+            self._modules.config.dtype = torch.float32
             for name, parameter in self._modules.named_parameters():
                 parameter.data = self.loaded.tensors[name]
         return self._modules
@@ -154,7 +165,9 @@ def _load(name: str, quantization: str, dtype: torch.dtype, device: torch.device
     plain = quantization == "none" and dtype == torch.float32 and device.type == "cpu"
     try:
         tokenizer = read_tokenizer(Path(source)) or load_tokenizer(source, revision)
-        weights = read_llama(Path(source)) if plain else None
+        snapshot = find_snapshot(source, revision, _LLAMA_FILES) if is_hub_model(name) else None
+        folder = snapshot or Path(source)
+        weights = read_llama(folder) if plain else None
         model = weights or _load_on(source, quantization, dtype, device, revision)
         state = model.tensors if isinstance(model, LlamaWeights) else model.state_dict()
         _check_weights(state)
@@ -169,14 +182,14 @@ def _load(name: str, quantization: str, dtype: torch.dtype, device: torch.device
             f"model.name = {name!r}: cannot be loaded: {reason or _first_line(error)}"
         ) from error
     return Base(
-        name, model, tokenizer, weights_digest(state), source, _end_ids(model, tokenizer, source), revision
+        name, model, tokenizer, weights_digest(state), source, _end_ids(model, tokenizer, folder), revision
     )
 
 
-def _end_ids(model: PreTrainedModel | LlamaWeights, tokenizer: Tokenizer, source: str) -> tuple[int, ...]:
+def _end_ids(model: PreTrainedModel | LlamaWeights, tokenizer: Tokenizer, folder: Path) -> tuple[int, ...]:
     """The tokenizer's end of sequence first, then those of the generation settings."""
     if isinstance(model, LlamaWeights):
-        file = Path(source) / "generation_config.json"
+        file = folder / "generation_config.json"
         named = json.loads(file.read_text("utf-8")).get("eos_token_id") if file.is_file() else None
     else:
         named = None if model.generation_config is None else model.generation_config.eos_token_id
@@ -187,7 +200,8 @@ def _end_ids(model: PreTrainedModel | LlamaWeights, tokenizer: Tokenizer, source
 def _check_weights(state: Mapping[str, torch.Tensor]) -> None:
     """Raises ValueError where a weight is not a finite number: nothing could be sampled, whatever the adapter."""
     for name, tensor in state.items():
-        if tensor.is_floating_point() and not tensor.isfinite().all():
+        # The extremes propagate NaN, and need no copy of the tensor.
+        if tensor.is_floating_point() and tensor.numel() and not all(map(torch.isfinite, tensor.aminmax())):
             raise ValueError(f"its weights {name} are not finite")
 
 
@@ -205,34 +219,43 @@ def _load_on(
     if quantization != "nf4":
         return frozen(load_modules(source, revision=revision or "main", dtype=dtype).to(device))
     from symphony_fl.learning.model.modules import quantization as fourbit
+    from symphony_fl.learning.model.modules.quantized_cache import load_cached, name_cache_entry
 
     fourbit.probe(device)
-    model = load_modules(
-        source,
-        revision=revision or "main",
-        dtype=dtype,
-        quantization_config=fourbit.nf4_config(dtype),
-        device_map={"": device},
-    )
+    load = partial(load_modules, quantized=True, dtype=dtype, device_map={"": device})
+
+    def quantize() -> PreTrainedModel:
+        with fourbit.use_one_thread():
+            return load(source, revision=revision or "main", quantization_config=fourbit.nf4_config(dtype))
+
+    entry = name_cache_entry(source, revision, dtype) if device.type == "cpu" else None
+    model = quantize() if entry is None else load_cached(entry, quantize, load)
+    model.name_or_path = model.config.name_or_path = source  # saved adapters must not name the cache
     fourbit.make_trainable(model)
+    if device.type == "cpu":
+        fourbit.enable_tiling(model)
     return frozen(model)
 
 
-def load_modules(source: str, **options: Any) -> PreTrainedModel:
+def load_modules(source: str, *, quantized: bool = False, **options: Any) -> PreTrainedModel:
     """transformers' model in a folder or of a name; it runs no code of theirs and reads no pickles.
 
     Raises
     ------
     ValueError
         The files hold a part of the weights only, which transformers would draw the rest of; or they are quantized,
-        and ``options`` do not say so.
+        and neither ``quantized`` nor ``options`` say so.
     """
     from transformers import AutoModelForCausalLM
     from transformers.utils.logging import disable_progress_bar
 
+    from symphony_fl.learning.model.modules.checkpoint_reader import stream_pretrained
+
     disable_progress_bar()  # of weights read from disk: many agents would draw one each
     model: PreTrainedModel
-    model, found = AutoModelForCausalLM.from_pretrained(
+    quantizing = "quantization_config" in options
+    load = stream_pretrained if quantizing else AutoModelForCausalLM.from_pretrained
+    model, found = load(
         source,
         trust_remote_code=False,
         use_kernels=False,  # compiled code that would be fetched from the hub
@@ -242,7 +265,7 @@ def load_modules(source: str, **options: Any) -> PreTrainedModel:
     )
     if found["missing_keys"]:
         raise ValueError(f"its files lack the weights {', '.join(sorted(found['missing_keys'])[:3])}")
-    if "quantization_config" not in options and getattr(model.config, "quantization_config", None):
+    if not (quantized or quantizing) and getattr(model.config, "quantization_config", None):
         raise ValueError("its weights are quantized; name the original model, and model.quantization=nf4")
     return model
 

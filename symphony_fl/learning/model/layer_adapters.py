@@ -101,7 +101,11 @@ def draw_bases(layers: Iterable[tuple[torch.Tensor, LayerAdapter]], seed: int) -
 
 
 def save_adapters(
-    adapters: Mapping[str, LayerAdapter], settings: AdapterSettings, base: str, folder: Path
+    adapters: Mapping[str, LayerAdapter],
+    settings: AdapterSettings,
+    base: str,
+    folder: Path,
+    revision: str = "",
 ) -> None:
     """Write what peft loads: the factors as an ordinary LoRA adapter, and its configuration."""
     folder.mkdir(parents=True, exist_ok=True)
@@ -121,4 +125,6 @@ def save_adapters(
         "target_modules": sorted({layer.rpartition(".")[2] for layer in adapters}),
         "task_type": "CAUSAL_LM",
     }
+    if revision:
+        config["revision"] = revision
     (folder / "adapter_config.json").write_text(json.dumps(config, indent=2, sort_keys=True))

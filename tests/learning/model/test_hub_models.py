@@ -76,6 +76,7 @@ def run_python(tmp_path: Path) -> Iterator:
             "HF_HOME": str(tmp_path / "home"),
             "HF_HUB_CACHE": str(tmp_path / "cache"),
             "HF_HUB_OFFLINE": "0",
+            "SYMPHONY_CACHE": str(tmp_path / "built"),
         }
 
         def run(code: str, *arguments: object) -> list[str]:
@@ -129,6 +130,33 @@ def test_the_named_revision_is_loaded_and_saved(run_python, tmp_path: Path) -> N
     assert tagged == load_base("tiny").digest.hex()
     assert "has no revision 'main'" in default and "is gated" in locked
     config = json.loads((tmp_path / "adapter_config.json").read_text())
+    assert (config["base_model_name_or_path"], config["revision"]) == ("owner/model", "v1")
+
+
+RELOAD = """
+import pathlib, sys, torch
+from symphony_fl.learning.model import base_model
+from symphony_fl.learning.model.adapters import Policy
+for attempt in ("downloaded", "cached"):
+    base_model._bases.clear()
+    base = base_model.load_base("owner/model", revision="v1", quantization=sys.argv[2])
+    policy = Policy(base, rank=2, alpha=4.0)
+    policy.set(policy.initial(0) + 0.01)
+    policy.save(pathlib.Path(sys.argv[1], attempt))
+    print(base.weights is not None)
+    print(base.digest.hex(), base.end_ids, policy.model(torch.tensor([[3, 4]])).logits.sum().item())
+"""
+
+
+@pytest.mark.parametrize("quantization", ["none", "nf4"])
+def test_a_cached_model_equals_the_downloaded_one(quantization: str, run_python, tmp_path: Path) -> None:
+    if quantization == "nf4":
+        pytest.importorskip("bitsandbytes")
+    _, downloaded, is_read_directly, cached = run_python(RELOAD, tmp_path, quantization)
+    assert cached == downloaded and is_read_directly == str(quantization == "none")
+    first, second = tmp_path.glob("*/adapter_model.safetensors")
+    assert first.read_bytes() == second.read_bytes()
+    config = json.loads((tmp_path / "cached" / "adapter_config.json").read_text())
     assert (config["base_model_name_or_path"], config["revision"]) == ("owner/model", "v1")
 
 

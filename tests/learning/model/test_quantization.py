@@ -4,18 +4,21 @@ from __future__ import annotations
 
 import importlib.machinery
 import importlib.util
+import json
 from pathlib import Path
 
 import numpy as np
 import pytest
 import torch
+from random_models import character_tokenizer, random_model, save_random_model
 from tokenizers import Tokenizer, models, pre_tokenizers
-from transformers import LlamaConfig, LlamaForCausalLM, PreTrainedTokenizerFast
+from transformers import AutoModelForCausalLM, LlamaConfig, LlamaForCausalLM, PreTrainedTokenizerFast
 
+from symphony_fl.learning.model import base_model
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.model.base_model import Base, load_base, weights_digest
 from symphony_fl.learning.model.model_check import ModelError, check_model
-from symphony_fl.learning.model.modules import quantization
+from symphony_fl.learning.model.modules import checkpoint_reader, quantization, quantized_cache
 
 pytestmark = pytest.mark.skipif(importlib.util.find_spec("bitsandbytes") is None, reason="needs bitsandbytes")
 
@@ -160,3 +163,113 @@ def test_library_without_native_code_is_refused_before_loading(
     monkeypatch.setattr("importlib.util.find_spec", lambda name: spec)
     with pytest.raises(ModelError, match="no native library"):
         check_model("tiny", "nf4")
+
+
+def _reload(folder: Path) -> Base:
+    """Load as a new process would."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(base_model, "_bases", {})
+        return load_base(str(folder), quantization="nf4")
+
+
+@pytest.fixture
+def cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.setenv("SYMPHONY_CACHE", str(tmp_path / "cache"))
+    monkeypatch.setattr(quantized_cache, "MIN_FOLDER_BYTES", 0)
+    return tmp_path / "cache"
+
+
+@pytest.mark.parametrize("architecture", ["llama", "qwen2", "gpt2", "mixtral"])
+def test_streamed_and_cached_model_equals_that_of_transformers(
+    architecture: str, tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    model = random_model(architecture).bfloat16()
+    model.generation_config.eos_token_id = [1, 5]
+    model.save_pretrained(tmp_path, max_shard_size="10KB")
+    character_tokenizer().save_pretrained(tmp_path)
+    expected = AutoModelForCausalLM.from_pretrained(
+        tmp_path,
+        dtype=torch.float32,
+        quantization_config=quantization.nf4_config(torch.float32),
+        device_map="cpu",
+    )
+    quantization.make_trainable(expected)
+    first = _reload(tmp_path)
+    monkeypatch.setattr(
+        checkpoint_reader, "stream_pretrained", lambda *_, **__: pytest.fail("quantized again")
+    )
+    second = _reload(tmp_path)
+
+    assert first.digest == second.digest == weights_digest(expected.state_dict())
+    assert second.end_ids == (1, 5)
+    tokens = torch.tensor([[3, 4, 5]])
+    assert torch.equal(second.model(tokens).logits, expected(tokens).logits)
+
+
+def test_adapter_names_the_original_model_and_not_the_cache(
+    folder: Path, cache: Path, tmp_path: Path
+) -> None:
+    Policy(_reload(folder), rank=2, alpha=4.0).save(tmp_path)
+    assert json.loads((tmp_path / "adapter_config.json").read_text())["base_model_name_or_path"] == str(
+        folder
+    )
+
+
+def test_changed_checkpoint_is_quantized_again(cache: Path, tmp_path: Path) -> None:
+    before = _reload(save_random_model(tmp_path, "llama"))
+    assert _reload(save_random_model(tmp_path, "llama", initializer_range=0.03)).digest != before.digest
+
+
+@pytest.mark.parametrize("fault", ["truncated", "unwritable"])
+def test_unusable_cache_only_warns(
+    fault: str, folder: Path, base: Base, cache: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    if fault == "unwritable":
+        cache.touch()
+    else:
+        _reload(folder)
+        (file,) = cache.rglob("*.safetensors")
+        file.write_bytes(file.read_bytes()[:-100])
+    assert _reload(folder).digest == base.digest
+    assert "cannot use the cache" in caplog.text
+
+
+def test_sampling_settings_that_transformers_does_not_save_are_cached(
+    cache: Path, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    save_random_model(tmp_path, "llama")
+    (tmp_path / "generation_config.json").write_text('{"temperature": 0.6, "eos_token_id": [1, 5]}')
+    loaded = _reload(tmp_path)
+    assert loaded.end_ids == (1, 5) and loaded.model.generation_config.temperature == 0.6
+    assert "cannot use the cache" not in caplog.text
+
+
+def test_digest_does_not_depend_on_the_thread_count(tmp_path: Path) -> None:
+    # Torch splits a mean among threads above 32,768 values, here the scales of one weight.
+    save_random_model(tmp_path, "llama", hidden_size=64, intermediate_size=40_000)
+    before, digests = torch.get_num_threads(), set()
+    try:
+        for threads in (1, 2):
+            torch.set_num_threads(threads)
+            digests.add(_reload(tmp_path).digest)
+            assert torch.get_num_threads() == threads
+    finally:
+        torch.set_num_threads(before)
+    assert len(digests) == 1
+
+
+@pytest.mark.parametrize("width", [128, 96])  # 96 is not a whole number of blocks
+@pytest.mark.parametrize("dtype", [torch.float32, torch.bfloat16])
+def test_tiled_product_equals_the_whole_one(width: int, dtype: torch.dtype) -> None:
+    from bitsandbytes.nn import Linear4bit
+
+    torch.manual_seed(0)
+    layer = Linear4bit(width, 12_002, compute_dtype=dtype, quant_type="nf4")
+    layer.weight.data = layer.weight.data.to(dtype)
+    layer.to("cpu")
+    quantization.make_trainable(layer)
+    x = torch.randn(4, 2, width, dtype=dtype)
+    with torch.no_grad():
+        expected = layer(x)
+        quantization.enable_tiling(layer)
+        torch.testing.assert_close(layer(x), expected, rtol=0, atol=1e-5 if dtype == torch.float32 else 0.02)

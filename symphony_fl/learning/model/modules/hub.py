@@ -35,6 +35,14 @@ def hub_folder(repository: str, revision: str, files: Sequence[str]) -> Path:
     return Path(paths[0]).parent
 
 
+def find_snapshot(repository: str, revision: str, files: Sequence[str]) -> Path | None:
+    """Return the cached folder of a revision if it holds all these files. Makes no request."""
+    from huggingface_hub import try_to_load_from_cache
+
+    paths = [try_to_load_from_cache(repository, file, revision=revision or None) for file in files]
+    return Path(str(paths[0])).parent if all(isinstance(path, str) for path in paths) else None
+
+
 def check_hub_model(name: str, revision: str = "") -> None:
     """Check with one request that a hub model is available. Cached and local models need no request.
 

@@ -9,6 +9,9 @@ all layers below receive gradients of exactly zero and nothing says so.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+
 import torch
 
 from symphony_fl.learning.model.model_check import ModelError
@@ -34,6 +37,28 @@ def make_trainable(model: torch.nn.Module) -> int:
     for layer in layers:
         layer.support_avx512bf16_for_cpu = False
     return len(layers)
+
+
+def enable_tiling(model: torch.nn.Module) -> None:
+    """Switch the model's 4-bit layers to `TiledLinear4bit`, in place."""
+    from bitsandbytes.nn import Linear4bit
+
+    from symphony_fl.learning.model.modules.tiled_linear import TiledLinear4bit
+
+    for module in model.modules():
+        if type(module) is Linear4bit:
+            module.__class__ = TiledLinear4bit
+
+
+@contextmanager
+def use_one_thread() -> Iterator[None]:
+    """Quantize reproducibly: the mean of the scales, and so the model's digest, depends on the thread count."""
+    threads = torch.get_num_threads()
+    torch.set_num_threads(1)
+    try:
+        yield
+    finally:
+        torch.set_num_threads(threads)
 
 
 def probe(device: torch.device) -> None:
