@@ -8,7 +8,6 @@ from symphony_fl.config.feedback import FileOptions, HomeSourceOptions
 from symphony_fl.config.limits import LimitOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import LocalRecipeError, RecipeError
-from symphony_fl.launch.resources import plan_resources
 from symphony_fl.learning.model import smollm2
 from symphony_fl.learning.model.model_check import ModelError, chosen_device
 from symphony_fl.learning.model.modules.hub import check_hub_model
@@ -30,6 +29,8 @@ def check_feasible(recipe: Recipe, in_process: bool) -> None:
     """
     check_simulated(recipe, in_process)
     check_model_exists(recipe.model.name, recipe.model.revision)
+    from symphony_fl.launch.resources import plan_resources  # loads numpy
+
     plan_resources(recipe, in_process=in_process)
 
 

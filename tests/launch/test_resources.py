@@ -12,12 +12,14 @@ import psutil
 import pytest
 import torch
 from device import greeting
+from edge_processes import Loopback
 from mlflow import MlflowClient
 from transformers import AutoConfig, AutoModelForCausalLM
 
 import symphony_fl
 from clients.home.home import Home
 from clients.service.service import Service
+from clients.transport.agent_client import call_agent
 from symphony_fl.build import resources as local
 from symphony_fl.build.checks import check_recipe
 from symphony_fl.build.learners import recipe_policy
@@ -28,6 +30,7 @@ from symphony_fl.config.allowed import Allowed
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError, load_recipe
 from symphony_fl.config.resources import Resources, parse_memory, read_resources
+from symphony_fl.errors import PublicError
 from symphony_fl.launch import resources as launcher
 from symphony_fl.launch.resources import allocate_resources, plan_resources, share_machine
 from symphony_fl.learning.model.free_memory import count_cores
@@ -210,3 +213,22 @@ def test_limits_reach_the_agents_and_are_recorded(tmp_path: Path, wide: str, in_
     served = FinishedRun(folder)
     served.policy(served.agents[0])
     assert torch.get_num_threads() == 2
+
+
+def test_up_rejects_a_size_without_a_unit(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["up", "--device", str(tmp_path), "--memory-limit", "6"]) == 2
+    assert "such as 2.5GB" in capsys.readouterr().err
+
+
+@pytest.mark.slow
+def test_the_flags_of_up_reach_the_agent(tmp_path: Path) -> None:
+    network = Loopback(tmp_path)
+    try:
+        network.start_network()
+        device = network.start_device(0, "--threads", "2", "--memory-limit", "120MB")
+        with pytest.raises(PublicError, match="does not fit"):
+            call_agent(device / "agent.sock", "hello", greeting(make_recipe("limits.memory=2GB")))
+    finally:
+        network.close()
+    log = (device / "logs" / "agent.log").read_text()
+    assert "2 threads and 0.12 GB" in log and "needs about" in log
