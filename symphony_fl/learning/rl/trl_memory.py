@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import ctypes
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
+from typing import Any
 
 import torch
 from torch.utils.checkpoint import checkpoint
@@ -19,6 +22,8 @@ from symphony_fl.learning.model.memory_budget import (
 )
 
 _IMPORT_BYTES = 200_000_000  # TRL, datasets and pyarrow
+_OVERHEAD = 1.6  # measured on CPU: peak growth per token, relative to `estimate_pass_bytes`
+_MALLOC_TRIM = getattr(ctypes.CDLL(None), "malloc_trim", None)  # glibc only
 _TILE_TOKENS, _TILE_VOCABULARY = 4096, 32768  # TRL computes logits in tiles of this size
 
 
@@ -51,9 +56,10 @@ def plan_micro_batch(
             tile = min(rows * completion_tokens, _TILE_TOKENS) * min(shape.vocabulary, _TILE_VOCABULARY)
             # TRL repeats the prompt in every row.
             needed = estimate_pass_bytes(shape, mode, rows, rows, prompt_tokens, completion_tokens)
-            needed += 4 * LOGIT_COPIES * tile
+            needed = int(_OVERHEAD * needed) + 4 * LOGIT_COPIES * tile
             if needed <= available and (rows == 1 or needed <= plan.pass_bytes):
                 return MicroBatch(rows, mode == "checkpoint")
+        sizes = [1]  # samples this long gain little from batching
     raise MemoryBudgetError(
         f"limits.memory: with TRL, a sequence of {prompt_tokens + completion_tokens:,} tokens needs at least "
         f"{(plan.budget - available + needed) / 1e9:.2f} GB per agent, but the budget is {plan.budget / 1e9:.2f} GB. "
@@ -73,4 +79,11 @@ def checkpoint_layers(model: torch.nn.Module) -> None:
             "learner.config.gradient_checkpointing off"
         )
     for layer in layers:
-        layer.forward = partial(checkpoint, layer.forward, use_reentrant=False)
+        layer.forward = partial(checkpoint, partial(_run_layer, layer.forward), use_reentrant=False)
+
+
+def _run_layer(forward: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+    """Return freed pages to the system first. Otherwise heap fragmentation cancels most of the saving."""
+    if _MALLOC_TRIM is not None and args and args[0].is_cpu:
+        _MALLOC_TRIM(0)
+    return forward(*args, **kwargs)

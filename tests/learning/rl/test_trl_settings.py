@@ -106,6 +106,9 @@ def test_smaller_budgets_split_then_checkpoint_then_reject() -> None:
             budgets[learner._plan_micro_batch()] = high = budget
         except MemoryBudgetError:
             low = budget
+    for power in range(18, 26):
+        set_memory_budget(budget := high + 2**power)
+        budgets[learner._plan_micro_batch()] = budget
     assert any(plan.checkpointed for plan in budgets) and any(1 < plan.rows < 16 for plan in budgets)
     for plan, budget in budgets.items():
         learner = _build_learner()
