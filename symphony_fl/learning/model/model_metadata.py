@@ -83,7 +83,7 @@ def _read_folder(folder: Path) -> ModelMetadata:
     files = {"model.safetensors"}
     if index.is_file():
         files = set(json.loads(index.read_bytes())["weight_map"].values())
-    shapes = {}
+    shapes: dict[str, list[int]] = {}
     if all((folder / file).is_file() for file in files):
         for file in files:
             with safe_open(folder / file, "numpy") as tensors:
