@@ -136,7 +136,7 @@ class LlamaForward(BudgetedForward):
         )
         if not llama.is_wide:
             return replace(shape, pair_width=llama.heads, packed_bytes=0)
-        width = 4 * hidden + 3 * llama.heads * llama.head_size + 4 * inner
+        width = 6 * hidden + 3 * llama.heads * llama.head_size + 2 * inner
         return replace(shape, activation_width=width, context_width=shape.cache_width, pair_width=0)
 
     def read_rows(

@@ -28,8 +28,8 @@ from typing import Any
 
 import torch
 from torch.nn.functional import embedding, linear, scaled_dot_product_attention, silu
-from torch.utils.checkpoint import checkpoint
 
+from symphony_fl.learning.model.heap import checkpoint_layer, trim_heap
 from symphony_fl.learning.model.key_values import ForkingKeyValues, KeyValues
 from symphony_fl.learning.model.packed_linear import apply_linear
 
@@ -221,16 +221,21 @@ def _layers(
         layer = llama.layers[number]
         qkv = tokens.padded(layer.qkv(_normalized(x, layer.attention_norm, llama.eps)))
         x = x + layer.out(tokens.packed(_attention(llama, qkv, rotation, bias, cache, number)))
-        gate, up = layer.gate_up(_normalized(x, layer.mlp_norm, llama.eps)).chunk(2, dim=-1)
-        return x + layer.down(silu(gate) * up)
+        return x + _project_gated(layer.down, layer.gate_up(_normalized(x, layer.mlp_norm, llama.eps)))
 
     for number in range(len(llama.layers)):
-        x = (
-            checkpoint(apply_layer, x, number, use_reentrant=False)
-            if checkpointed
-            else apply_layer(x, number)
-        )
+        if llama.is_wide and (number == 0 or ids.shape[1] > 1):
+            trim_heap()
+        x = checkpoint_layer(apply_layer, x, number) if checkpointed else apply_layer(x, number)
     return tokens, x
+
+
+def _project_gated(down: Projection, gate_up: torch.Tensor) -> torch.Tensor:
+    if isinstance(down, UnfoldedProjection) and gate_up.requires_grad:
+        result: torch.Tensor = _GatedLinear.apply(gate_up, down.weight, down.a, down.b)  # type: ignore[no-untyped-call]
+        return result
+    gate, up = gate_up.chunk(2, dim=-1)
+    return down(silu(gate) * up)
 
 
 def _normalized(x: torch.Tensor, weight: torch.Tensor, eps: float) -> torch.Tensor:
@@ -272,10 +277,11 @@ def _attention(
     """[B, n, H D] from [B, n, (H + 2 K) D]. Heads that share keys are further queries of one key-value head."""
     rows, new, _ = qkv.shape
     heads, kv_heads, size = llama.heads, llama.kv_heads, llama.head_size
-    split = qkv.view(rows, new, heads + 2 * kv_heads, size)
-    turned = _rotated(split[:, :, : heads + kv_heads], rotation).transpose(1, 2)  # [B, H + K, n, D]
-    queries = turned[:, :heads].reshape(rows, kv_heads, -1, size)  # [B, K, H / K n, D]
-    keys, values = turned[:, heads:], split[:, :, heads + kv_heads :].transpose(1, 2)
+    positional, values = qkv.view(rows, new, -1, size).split_with_sizes([heads + kv_heads, kv_heads], dim=2)
+    turned, keys = _rotated(positional, rotation).transpose(1, 2).split_with_sizes([heads, kv_heads], dim=1)
+    queries, values = turned.reshape(rows, kv_heads, -1, size), values.transpose(1, 2)  # [B, K, H / K n, D]
+    if llama.is_wide:
+        values = values.contiguous()  # a view would keep all of qkv until the backward pass
     if cache is not None:
         keys, values = cache.append(number, keys, values)
     is_shared = isinstance(cache, ForkingKeyValues) and cache.prefers_sharing(queries)
@@ -286,7 +292,7 @@ def _attention(
     elif llama.is_wide and new == 1:
         mixed = scaled_dot_product_attention(queries, keys, values, bias[:, 0])
     elif llama.is_wide:
-        mixed = scaled_dot_product_attention(turned[:, :heads], keys, values, bias[:, 0], enable_gqa=True)
+        mixed = scaled_dot_product_attention(turned, keys, values, bias[:, 0], enable_gqa=True)
     else:
         scores = torch.matmul(queries, keys.transpose(2, 3)).view(rows, kv_heads, -1, new, keys.shape[2])
         weights = torch.add(bias, scores, alpha=size**-0.5).softmax(dim=-1)
@@ -314,3 +320,28 @@ class _FoldedLinear(torch.autograd.Function):
         da = (dy @ b).mT @ x if a_needs else None
         db = dy.mT @ (x @ a.mT) if b_needs else None
         return dx, None, da, db
+
+
+class _GatedLinear(torch.autograd.Function):
+    """y = (silu(gate) up) (W + b a)^T. Recomputing the elementwise part halves the MLP's saved activations."""
+
+    @staticmethod
+    def forward(
+        ctx: Any, gate_up: torch.Tensor, weight: torch.Tensor, a: torch.Tensor | None, b: torch.Tensor | None
+    ) -> torch.Tensor:
+        ctx.save_for_backward(gate_up, weight, a, b)
+        gate, up = gate_up.chunk(2, dim=-1)
+        return UnfoldedProjection(weight, a, b)(silu(gate).mul_(up))
+
+    @staticmethod
+    def backward(ctx: Any, dy: torch.Tensor) -> tuple[torch.Tensor | None, ...]:  # type: ignore[override]
+        gate_up, weight, a, b = ctx.saved_tensors
+        gate, up = gate_up.chunk(2, dim=-1)
+        activated, dx, da, db = silu(gate), dy @ weight, None, None
+        if a is not None:
+            x, dy = (one.reshape(*a.shape[:-2], -1, one.shape[-1]) for one in (activated * up, dy))
+            low_rank = dy @ b
+            dx += (low_rank @ a).view_as(dx)
+            da, db = low_rank.mT @ x, dy.mT @ (x @ a.mT)
+        d_up = activated.mul_(dx)
+        return torch.cat([torch.ops.aten.silu_backward(dx.mul_(up), gate), d_up], dim=-1), None, da, db

@@ -203,6 +203,11 @@ def _read_spare_bytes(device: str) -> int:
     return 1 << max(0, read_free_memory(device).bit_length() - 1)
 
 
+def get_host_budget() -> int:
+    """Return the resident size that this process should stay below."""
+    return _budget or _read_spare_bytes("cpu")
+
+
 def plan_memory(shape: ModelShape, tokens: int = 0) -> MemoryPlan:
     """Divide the budget for a loaded model. A sequence of ``tokens`` tokens takes priority over speed."""
     budget = _budget or shape.resident_bytes + _read_spare_bytes(shape.device)

@@ -12,6 +12,7 @@ import torch
 from torch.utils.checkpoint import checkpoint
 
 from symphony_fl.learning.model.forward import BudgetedForward
+from symphony_fl.learning.model.heap import trim_heap
 
 Score = Callable[[torch.Tensor, torch.Tensor], torch.Tensor]
 """Maps logits [N, V] and their tokens' indices in the flattened batch [N] to values [N], or without gradient [N, k]."""
@@ -41,6 +42,7 @@ def score_states(
         return score_logits(forward.project(states), indices, score)
 
     def score_chunk(chunk: torch.Tensor, index: torch.Tensor) -> torch.Tensor:
+        trim_heap()
         return score(forward.project(chunk), index)
 
     keep = mask.bool()

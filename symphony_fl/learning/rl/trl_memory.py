@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import ctypes
-from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import Any
 
 import torch
-from torch.utils.checkpoint import checkpoint
 from transformers import GradientCheckpointingLayer
 
+from symphony_fl.learning.model.heap import checkpoint_layer
 from symphony_fl.learning.model.memory_budget import (
     LOGIT_COPIES,
     MemoryBudgetError,
@@ -23,7 +20,6 @@ from symphony_fl.learning.model.memory_budget import (
 
 _IMPORT_BYTES = 200_000_000  # TRL, datasets and pyarrow
 _OVERHEAD = 1.6  # measured on CPU: peak growth per token, relative to `estimate_pass_bytes`
-_MALLOC_TRIM = getattr(ctypes.CDLL(None), "malloc_trim", None)  # glibc only
 _TILE_TOKENS, _TILE_VOCABULARY = 4096, 32768  # TRL computes logits in tiles of this size
 
 
@@ -79,11 +75,4 @@ def checkpoint_layers(model: torch.nn.Module) -> None:
             "learner.config.gradient_checkpointing off"
         )
     for layer in layers:
-        layer.forward = partial(checkpoint, partial(_run_layer, layer.forward), use_reentrant=False)
-
-
-def _run_layer(forward: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
-    """Return freed pages to the system first. Otherwise heap fragmentation cancels most of the saving."""
-    if _MALLOC_TRIM is not None and args and args[0].is_cpu:
-        _MALLOC_TRIM(0)
-    return forward(*args, **kwargs)
+        layer.forward = partial(checkpoint_layer, layer.forward)

@@ -13,11 +13,11 @@ from typing import Any
 import torch
 from peft import PeftModel
 from peft.tuners.lora import Linear as LoraLinear
-from torch.utils.checkpoint import checkpoint
 from transformers import DynamicCache, DynamicLayer, GradientCheckpointingLayer, LlamaForCausalLM
 
 from symphony_fl.learning.model.core_adapter import CoredB
 from symphony_fl.learning.model.forward import BudgetedForward, Cache, Forward, LlamaForward
+from symphony_fl.learning.model.heap import checkpoint_layer, trim_heap
 from symphony_fl.learning.model.llama_forward import Factors, Llama
 from symphony_fl.learning.model.llama_weights import LlamaWeights
 from symphony_fl.learning.model.memory_budget import MemoryBudgetError, ModelShape
@@ -110,9 +110,7 @@ class ModuleForward(BudgetedForward):
                 f"limits.memory: a sequence of {ids.shape[1]:,} tokens needs gradient checkpointing, which "
                 f"{self._model.config.model_type} does not support. Raise limits.memory or shorten the sequences"
             )
-        with _replace_forwards(
-            {one: partial(checkpoint, one.forward, use_reentrant=False) for one in layers}
-        ):
+        with _replace_forwards({one: partial(checkpoint_layer, one.forward) for one in layers}):
             return self.states(ids, mask, positions, None)
 
     def project(self, states: torch.Tensor) -> torch.Tensor:
@@ -141,6 +139,7 @@ class ModuleForward(BudgetedForward):
         self, ids: torch.Tensor, mask: torch.Tensor, positions: torch.Tensor, cache: Cache | None, keep: int
     ) -> torch.Tensor:
         """Return the logits of the last ``keep`` tokens, or with 0 of all."""
+        trim_heap()
         native, use_cache = cache, cache is not None
         if isinstance(cache, OpaqueCache):
             ids, positions = cache.extend(ids, positions)

@@ -1,0 +1,45 @@
+"""Return freed heap pages to the system when the process nears its memory budget.
+
+glibc reuses the gaps between long-lived tensors poorly. Without trimming, a checkpointed pass takes four times the
+memory of its tensors.
+"""
+
+from __future__ import annotations
+
+import ctypes
+from collections.abc import Callable
+from typing import Any
+
+import psutil
+from torch.utils.checkpoint import checkpoint
+
+from symphony_fl.learning.model.memory_budget import get_host_budget
+
+THRESHOLD = 0.8  # of the budget
+MIN_GROWTH = 64 << 20  # between trims, because released pages have to be faulted in again
+
+_malloc_trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
+_lowest = 0  # resident size since the last trim
+
+
+def trim_heap() -> None:
+    """Trim the heap if the budget needs it. Does nothing without glibc."""
+    global _lowest
+    if _malloc_trim is None:
+        return
+    process = psutil.Process()
+    resident = process.memory_info().rss
+    _lowest = min(_lowest, resident)
+    if resident > max(THRESHOLD * get_host_budget(), _lowest + MIN_GROWTH):
+        _malloc_trim(0)
+        _lowest = process.memory_info().rss
+
+
+def checkpoint_layer(layer: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+    """Call a layer without saving its activations, and again in the backward pass."""
+
+    def run(*args: Any, **kwargs: Any) -> Any:
+        trim_heap()
+        return layer(*args, **kwargs)
+
+    return checkpoint(run, *args, use_reentrant=False, **kwargs)
