@@ -9,4 +9,3 @@ model:
 learner:
   steps: 2
   prompts: 4
-  max_new_tokens: 8
