@@ -121,6 +121,8 @@ def _report_rows(recipe: Recipe, skill: PromptAnswer, report: Report) -> None:
     excluded = sum(len(rows.examples) for rows in sources.values()) - sum(sizes)
     if test is not None and excluded:
         report(f"{skill.name}: {excluded:,} rows also occur in the test data and are not trained on")
+    if test is not None and evaluated > recipe.tasks.held_out:
+        report(f"{skill.name}: tasks.held_out does not limit test data; a smaller test file evaluates faster")
     if test is None and evaluated < recipe.tasks.held_out:
         report(
             f"{skill.name}: the held-out tenth has fewer rows than tasks.held_out; name test data for more"

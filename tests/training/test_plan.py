@@ -63,6 +63,13 @@ def test_worked_solutions_fit_and_are_not_cut_at_the_first_line(plan, tmp_path):
         preflight(plan(file, "learner.max_new_tokens=4"), print, local=True)
 
 
+def test_held_out_is_reported_not_to_limit_a_test_file(plan, write_tickets):
+    lines = []
+    recipe = plan(write_tickets(), "tasks.held_out=3", test=write_tickets("test.csv", range(200, 209)))
+    preflight(recipe, lines.append, local=True)
+    assert any("tasks.held_out does not limit test data" in line for line in lines)
+
+
 def test_class_numbers_are_labels(plan, tmp_path):
     recipe = plan(write_rows(tmp_path, lambda n: {"text": f"review {n}", "label": n % 2}))
     assert recipe.tasks.rows[0].labels == ["0", "1"]

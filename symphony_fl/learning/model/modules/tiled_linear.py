@@ -10,6 +10,8 @@ import torch
 from bitsandbytes.functional import QuantState, dequantize_4bit, dequantize_blockwise
 from bitsandbytes.nn import Linear4bit
 
+from symphony_fl.learning.model.heap import trim_heap
+
 TILE_ELEMENTS = 1 << 19
 MAX_INPUT_ROWS = 32
 
@@ -29,8 +31,7 @@ class TiledLinear4bit(Linear4bit):
             or not state.nested
             or x.dtype != state.dtype
         ):
-            output: torch.Tensor = super().forward(x)
-            return output
+            return self._multiply_whole(x)
         scales = (dequantize_blockwise(state.absmax, state.state2) + state.offset).view(self.out_features, -1)
         packed = self.weight.data.view(self.out_features, -1)
         outputs = []
@@ -45,3 +46,12 @@ class TiledLinear4bit(Linear4bit):
             outputs.append(torch.nn.functional.linear(x, dequantize_4bit(tile.view(-1, 1), tile_state)))
         output = torch.cat(outputs, dim=-1)
         return output if self.bias is None else output + self.bias.to(output.dtype)
+
+    def _multiply_whole(self, x: torch.Tensor) -> torch.Tensor:
+        output: torch.Tensor = super().forward(x)
+        # Each dequantized weight leaves a gap between the saved activations, gigabytes over a pass.
+        if self.in_features * self.out_features > TILE_ELEMENTS:
+            trim_heap()
+            if output.requires_grad:
+                output.register_hook(lambda gradient: trim_heap())
+        return output
