@@ -31,7 +31,7 @@ def stream_pretrained(source: str, *, revision: str = "main", **options: Any) ->
     except OSError:  # the file is optional
         generation = GenerationConfig.from_model_config(config)
     with ExitStack() as stack:
-        slices = {}
+        slices: dict[str, Any] = {}
         for path in _find_weights(source, revision):
             file = stack.enter_context(safe_open(path, framework="pt", backend="pread"))
             slices |= {name: file.get_slice(name) for name in file.offset_keys()}

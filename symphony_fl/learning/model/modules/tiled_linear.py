@@ -53,5 +53,5 @@ class TiledLinear4bit(Linear4bit):
         if self.in_features * self.out_features > TILE_ELEMENTS:
             trim_heap()
             if output.requires_grad:
-                output.register_hook(lambda gradient: trim_heap())
+                output.register_hook(lambda gradient: trim_heap())  # type: ignore[no-untyped-call]
         return output
