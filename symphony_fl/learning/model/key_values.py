@@ -80,7 +80,7 @@ class _Segment:
         _, heads, queries, width = x.shape
         x = x if self._is_regular else x.index_select(0, self.grid)
         y = x.view(len(shared), -1, heads, queries, width).transpose(1, 2).flatten(2, 3) @ shared
-        y = y.unflatten(2, (-1, queries)).transpose(1, 2).flatten(0, 1)
+        y = torch.unflatten(y, 2, (-1, queries)).transpose(1, 2).flatten(0, 1)
         return y if self._is_regular else y.index_select(0, self.slots)
 
 
@@ -131,7 +131,7 @@ class ForkingKeyValues(GrowingKeyValues):
         keys, values = self.layers[layer]
         parts = [segment.multiply(queries, segment.layers[layer][0].mT) for segment in self._segments]
         parts.append(queries @ keys.mT)
-        scores = torch.cat(parts, dim=3).unflatten(2, (-1, bias.shape[3]))
+        scores = torch.unflatten(torch.cat(parts, dim=3), 2, (-1, bias.shape[3]))
         weights = torch.add(bias, scores, alpha=queries.shape[3] ** -0.5).softmax(dim=4).flatten(2, 3)
         *shared, own = weights.split_with_sizes([part.shape[3] for part in parts], dim=3)
         mixed = own @ values

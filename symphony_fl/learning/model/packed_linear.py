@@ -78,6 +78,6 @@ def _pack_weight(weight: torch.Tensor) -> Any:
         or weight.numel() < MIN_WEIGHTS
     ):
         return None
-    if not all((rows.half() - rows).abs().max() <= SUBNORMAL_STEP for rows in weight.split(256)):
+    if not all((rows.half() - rows).abs().max() <= SUBNORMAL_STEP for rows in torch.split(weight, 256)):
         return None
     return torch.ops.quantized.linear_prepack_fp16(weight, None)

@@ -34,7 +34,7 @@ class ModuleForward(BudgetedForward):
 
     def __init__(self, model: torch.nn.Module) -> None:
         self._model: Any = model
-        self._head = self._model.get_output_embeddings()
+        self._head = _without_peft(model).get_output_embeddings()
         self._head_dtype = torch.float32
         arguments = inspect.signature(_without_peft(model).forward).parameters
         self._cache_name = next(
