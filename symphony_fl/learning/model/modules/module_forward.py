@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any
 
@@ -41,6 +41,7 @@ class ModuleForward(BudgetedForward):
             (name for name in ("cache", "cache_params") if name in arguments), "past_key_values"
         )
         self._transforms_logits = False  # by scaling or soft-capping; `states` finds out
+        self._layers = [one for one in model.modules() if isinstance(one, GradientCheckpointingLayer)]
         self.device = next(model.parameters()).device
         self.context = context_of(model)
         self.forks_cache = can_fork_cache(_without_peft(model))
@@ -104,13 +105,12 @@ class ModuleForward(BudgetedForward):
         if not checkpointed:
             return self.states(ids, mask, positions, None)
         # Transformers' own switch needs training mode, which would enable the base model's dropout.
-        layers = [one for one in self._model.modules() if isinstance(one, GradientCheckpointingLayer)]
-        if not layers:
+        if not self._layers:
             raise MemoryBudgetError(
                 f"limits.memory: a sequence of {ids.shape[1]:,} tokens needs gradient checkpointing, which "
                 f"{self._model.config.model_type} does not support. Raise limits.memory or shorten the sequences"
             )
-        with _replace_forwards({one: partial(checkpoint_layer, one.forward) for one in layers}):
+        with _replace_forwards({one: partial(checkpoint_layer, one.forward) for one in self._layers}):
             return self.states(ids, mask, positions, None)
 
     def project(self, states: torch.Tensor) -> torch.Tensor:
@@ -139,19 +139,21 @@ class ModuleForward(BudgetedForward):
         self, ids: torch.Tensor, mask: torch.Tensor, positions: torch.Tensor, cache: Cache | None, keep: int
     ) -> torch.Tensor:
         """Return the logits of the last ``keep`` tokens, or with 0 of all."""
-        trim_heap()
         native, use_cache = cache, cache is not None
         if isinstance(cache, OpaqueCache):
             ids, positions = cache.extend(ids, positions)
             native, use_cache = cache.native, not torch.is_grad_enabled()  # recurrent states change in place
-        output = self._model(
-            input_ids=ids,
-            attention_mask=mask,
-            position_ids=positions,
-            use_cache=use_cache,
-            logits_to_keep=keep,
-            **{self._cache_name: native},
-        )
+        with ExitStack() as hooks:
+            for layer in self._layers if ids.shape[1] > 1 else self._layers[:1]:
+                hooks.enter_context(layer.register_forward_pre_hook(lambda *_: trim_heap()))
+            output = self._model(
+                input_ids=ids,
+                attention_mask=mask,
+                position_ids=positions,
+                use_cache=use_cache,
+                logits_to_keep=keep,
+                **{self._cache_name: native},
+            )
         if isinstance(cache, OpaqueCache) and use_cache:
             cache.keep(output.get(self._cache_name))
         logits: torch.Tensor = output.logits
