@@ -19,6 +19,7 @@ nav:
   - Guides:
       - Quickstart: quickstart.md
       - Train on your data: train.md
+      - Use in your Flower app: flower.md
       - Run on devices: devices.md
       - Compare recipes in MLflow: tracking.md
       - Serve and export: requests.md
@@ -29,6 +30,7 @@ nav:
       - Concepts: concepts.md
       - Data: data.md
       - Metrics and rewards: rewards.md
+      - Memory and speed: hardware.md
       - Recipes: recipes.md
       - Options: options.md
       - Routing and ledgers: society.md

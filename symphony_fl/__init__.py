@@ -16,9 +16,9 @@ serving/     a run's agents answer           gateways/    people and programs ov
 launch/      starting a run, watching it     edge/        devices and networks
 experiment/  the paper's section 6           benchmarks/  what the parts cost
 data/        readers and partitions          training/    from a dataset to a recipe
-cli/         the `symphony` command
+cli/         the `symphony` command          flower/      gossip for other Flower apps
 
-The nodes' side is in `clients/`, the server's in `strategies/`; nothing here imports either, or Flower.
+The nodes' side is in `clients/`, the server's in `strategies/`; nothing here imports either.
 """
 
 from __future__ import annotations

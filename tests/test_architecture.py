@@ -59,6 +59,7 @@ MAY_IMPORT = {
         "registry": set(),
         "config": set(),
         "data": set(),
+        "flower": {"exchange", "identity", "tracking"},
         "training": {"api", "build", "config", "data", "launch", "learning"},
         "identity": set(),
         "exchange": {"identity"},
@@ -178,8 +179,8 @@ def test_no_module_imports_itself_through_others() -> None:
     assert cycles == []
 
 
-def test_the_library_knows_neither_flower_nor_its_users() -> None:
-    _forbid("symphony_fl", "flwr", "strategies", "clients", "ray")
+def test_the_library_does_not_import_the_app() -> None:
+    _forbid("symphony_fl", "strategies", "clients", "ray")
 
 
 def test_strategies_take_only_protocol_and_patches_from_the_clients() -> None:
@@ -244,13 +245,21 @@ def test_only_the_faces_import_flower() -> None:
         path.relative_to(ROOT).parts[0]
         for folder in OURS
         for path in _files(folder)
+        if path.parent != ROOT / "symphony_fl/flower"
         if "flwr" in path.read_text() and any(name.split(".")[0] == "flwr" for name in _imports(path))
     }
     assert users == {"strategies", "clients"}
 
 
+def test_the_drop_in_uses_only_public_flower_modules() -> None:
+    used = {
+        name for path in _files("symphony_fl/flower") for name in _imports(path) if name.startswith("flwr")
+    }
+    assert used == {"flwr.app", "flwr.serverapp", "flwr.serverapp.strategy"}
+
+
 def test_importing_the_server_loads_no_torch() -> None:
-    names = "strategies.gossip, strategies.server_app"
+    names = "strategies.gossip, strategies.server_app, symphony_fl.flower"
     code = f"import sys, {names}; print(sorted({{'torch', 'transformers'}} & set(sys.modules)))"
     done = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True)
     assert done.stdout.strip() == "[]"

@@ -1,0 +1,17 @@
+"""Gossip for an existing Flower app: `GossipStrategy` on the server and `gossip_mod` on the clients. Imports no torch.
+
+strategy.py          the strategy; settings.py: its exchange settings
+relay.py             delivery, recovery and model fetches; mailbox.py: updates that await a node
+mod.py               the client mod; peer.py: a client's model and exchange state
+arrays.py            an ArrayRecord as weights and buffers
+protocol.py          the messages; errors.py: the exception
+traffic.py           byte counters and the logger protocol; mlflow_logger.py: MLflow logging
+"""
+
+from symphony_fl.flower.errors import GossipError
+from symphony_fl.flower.mlflow_logger import MlflowLogger
+from symphony_fl.flower.mod import gossip_mod
+from symphony_fl.flower.strategy import GossipStrategy
+from symphony_fl.flower.traffic import RoundLogger, Traffic
+
+__all__ = ["GossipError", "GossipStrategy", "MlflowLogger", "RoundLogger", "Traffic", "gossip_mod"]

@@ -1,0 +1,145 @@
+"""An ArrayRecord as a float32 vector of weights, and buffers that are averaged densely.
+
+A sparse step can make a running variance negative, and float32 cannot hold every integer. Buffers therefore travel
+exactly, and are only ever replaced by a weighted mean.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from fnmatch import fnmatchcase
+from itertools import pairwise
+from typing import Annotated, NamedTuple
+
+import numpy as np
+from flwr.app import Array, ArrayRecord
+from pydantic import Field, NonNegativeInt
+
+from symphony_fl.exchange.flat import Layout, Vector, flatten
+from symphony_fl.flower.errors import GossipError
+
+STATISTICS = ("*running_mean*", "*running_var*", "*moving_mean*", "*moving_var*", "*batch_stats*")
+
+
+class ArraySpec(NamedTuple):
+    """One array of the model."""
+
+    name: str
+    shape: tuple[NonNegativeInt, ...]
+    dtype: Annotated[str, Field(pattern=r"^(bool|u?int(8|16|32|64)|float(16|32|64))$")]
+    is_buffer: bool
+
+
+class Model(NamedTuple):
+    """Weights float32 [P], and the buffers' little-endian bytes."""
+
+    weights: Vector
+    buffers: bytes
+
+
+def describe_arrays(record: ArrayRecord, patterns: Sequence[str]) -> list[ArraySpec]:
+    """Classify the initial arrays. ``patterns`` name further buffers."""
+    arrays = {name: array.numpy() for name, array in record.items()}
+    for pattern in patterns:
+        if not any(fnmatchcase(name, pattern) for name in arrays):
+            raise GossipError(
+                f"buffers: {pattern!r} matches no array; the first names are {list(arrays)[:5]}"
+            )
+    buffers = set()
+    for name, array in arrays.items():
+        if array.dtype.kind not in "biuf":
+            raise GossipError(f"initial_arrays[{name!r}] is {array.dtype}; use floats, integers or booleans")
+        if array.dtype.kind != "f" or any(fnmatchcase(name, pattern) for pattern in (*STATISTICS, *patterns)):
+            buffers.add(name)
+    # A list of arrays has no names. There, a variance is a positive vector that follows its mean.
+    for (previous, mean), (name, array) in pairwise(arrays.items()):
+        if name.isdigit() and array.ndim == 1 and array.shape == mean.shape and (array > 0).all():
+            buffers |= {previous, name}
+    if not any(array.size for name, array in arrays.items() if name not in buffers):
+        raise GossipError("initial_arrays has no floating-point weights; pass the model's initial parameters")
+    return [ArraySpec(name, array.shape, array.dtype.name, name in buffers) for name, array in arrays.items()]
+
+
+class ModelFormat:
+    """Conversions between the app's arrays and a `Model`."""
+
+    def __init__(self, specs: Sequence[ArraySpec]) -> None:
+        self.specs = list(specs)
+        weights = sorted(spec for spec in specs if not spec.is_buffer)
+        self.layout = Layout(tuple(spec.name for spec in weights), tuple(spec.shape for spec in weights))
+        self._buffers = [(spec, np.dtype(spec.dtype).newbyteorder("<")) for spec in specs if spec.is_buffer]
+        self.buffer_bytes = sum(math.prod(spec.shape) * dtype.itemsize for spec, dtype in self._buffers)
+        self.nbytes = 4 * self.layout.size + self.buffer_bytes
+
+    def read_record(self, record: ArrayRecord) -> Model:
+        """Validate and flatten the app's arrays."""
+        names = {spec.name for spec in self.specs}
+        if set(record) != names:
+            raise GossipError(
+                f"the arrays differ from initial_arrays: missing {sorted(names - set(record))[:3]}, "
+                f"unexpected {sorted(set(record) - names)[:3]}; use the same model on the server and the clients"
+            )
+        arrays = {name: array.numpy() for name, array in record.items()}
+        for name, shape, _, _ in self.specs:
+            if arrays[name].shape != shape:
+                raise GossipError(
+                    f"shape mismatch: array {name!r} is {arrays[name].shape}, but {shape} in initial_arrays; "
+                    "use the same model on the server and the clients"
+                )
+            if not np.isfinite(arrays[name]).all():
+                raise GossipError(
+                    f"array {name!r} contains NaN or infinity; check the data and the learning rate"
+                )
+        for spec, dtype in self._buffers:
+            if dtype.kind != "f" and not np.array_equal(arrays[spec.name].astype(dtype), arrays[spec.name]):
+                raise GossipError(
+                    f"array {spec.name!r} does not fit {spec.dtype}; make it a float in initial_arrays"
+                )
+        weights, _ = flatten(
+            {name: arrays[name].astype(np.float32, copy=False) for name in self.layout.names}
+        )
+        return Model(
+            weights, b"".join(arrays[spec.name].astype(dtype).tobytes() for spec, dtype in self._buffers)
+        )
+
+    def build_record(self, model: Model, *, exact: bool = False) -> ArrayRecord:
+        """Restore the original order, shapes and dtypes. ``exact`` keeps float16 weights in float32."""
+        flat = {name: model.weights[part] for name, part in self.layout.slices().items()}
+        flat |= self.read_buffers(model.buffers)
+        record = ArrayRecord()
+        for name, shape, dtype, is_buffer in self.specs:
+            dtype = "float32" if exact and not is_buffer and dtype == "float16" else dtype
+            record[name] = Array(flat[name].reshape(shape).astype(dtype, copy=False))
+        return record
+
+    def read_bytes(self, data: bytes) -> Model:
+        """Validate a fetched model: the weights, then the buffers."""
+        if len(data) != self.nbytes:
+            raise GossipError(f"the model has {len(data)} bytes, expected {self.nbytes}")
+        model = Model(np.frombuffer(data, "<f4", self.layout.size), data[4 * self.layout.size :])
+        if not np.isfinite(model.weights).all():
+            raise GossipError("the model contains NaN or infinity")
+        self.read_buffers(model.buffers)
+        return model
+
+    def read_buffers(self, data: bytes) -> dict[str, np.ndarray]:
+        """Return flat views of the buffers, which must be finite."""
+        arrays, offset = {}, 0
+        for spec, dtype in self._buffers:
+            array = arrays[spec.name] = np.frombuffer(data, dtype, math.prod(spec.shape), offset)
+            offset += array.nbytes
+            if not np.isfinite(array).all():
+                raise GossipError(f"buffer {spec.name!r} contains NaN or infinity")
+        return arrays
+
+    def average_buffers(self, buffers: Sequence[bytes], weights: Sequence[float]) -> bytes:
+        """Return the weighted mean. Integers are rounded, and values on which all clients agree stay exact."""
+        clients, parts = [self.read_buffers(data) for data in buffers], []
+        for spec, dtype in self._buffers:
+            values = np.stack([client[spec.name] for client in clients])
+            differs, result = (values != values[0]).any(axis=0), values[0].copy()
+            mean = np.asarray(weights) / sum(weights) @ values[:, differs]
+            result[differs] = mean if dtype.kind == "f" else np.rint(mean)
+            parts.append(result.astype(dtype).tobytes())
+        return b"".join(parts)

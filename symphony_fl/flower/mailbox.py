@@ -1,0 +1,50 @@
+"""Updates that await a node, and their routes through the topology."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+
+from symphony_fl.exchange.topology import Topology
+from symphony_fl.flower.protocol import Delivery, Packet
+
+
+@dataclass
+class Mailbox:
+    """The deliveries that a model lacks. It is known to contain all that were due up to round ``merged``."""
+
+    merged: int = 0
+    deliveries: list[Delivery] = field(default_factory=list)
+    epoch: bytes = b""
+
+    @property
+    def nbytes(self) -> int:
+        return sum(one.packet.nbytes for one in self.deliveries if one.packet is not None)
+
+    def acknowledge(self, round: int) -> None:
+        """Drop the deliveries that were due up to ``round``."""
+        self.merged = round
+        self.deliveries = [one for one in self.deliveries if one.due > round]
+
+
+def compute_delays(topology: Topology, nodes: Sequence[int], origin: int, round: int) -> dict[int, int]:
+    """Return the extra rounds that an update needs to each node, at one hop per round."""
+    delays = {nodes.index(origin): 0}
+    for delay in range(len(nodes)):
+        if len(delays) == len(nodes):
+            break
+        graph = topology.graph(round + delay)
+        delays = {other: delay for index in delays for other in graph.neighbors(index)} | delays
+    return {node: delays.get(index, len(nodes)) for index, node in enumerate(nodes)}
+
+
+def weigh_packets(
+    packets: Mapping[int, Packet], mixing: Mapping[int, float] | None = None
+) -> dict[int, float]:
+    """Return the senders' shares of the examples, times any ``mixing`` weights. Shares of zero are left out."""
+    weights = {
+        node: packet.examples * (1.0 if mixing is None else mixing.get(node, 0.0))
+        for node, packet in packets.items()
+    }
+    total = sum(weights.values())
+    return {node: weight / total for node, weight in weights.items() if total and weight / total > 0}

@@ -1,0 +1,94 @@
+"""The client mod: gives the app the merged model, and replaces its trained model by a signed update."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+
+from flwr.app import ConfigRecord, Context, Message, RecordDict
+
+from symphony_fl.exchange.codecs.floats import CodingError
+from symphony_fl.flower.errors import GossipError
+from symphony_fl.flower.peer import Peer
+from symphony_fl.flower.protocol import KEY, Packet, Reply, Request, decode_record, encode_record
+
+Handler = Callable[[Message, Context], Message]
+
+
+def gossip_mod() -> Callable[[Message, Context, Handler], Message]:
+    """Create the mod for ``ClientApp(mods=[gossip_mod()])``.
+
+    List it first, so that other mods see whole models. Its settings come from `GossipStrategy`, and messages of other
+    strategies pass through unchanged.
+    """
+    return _handle_message
+
+
+def _handle_message(message: Message, context: Context, call_next: Handler) -> Message:
+    if KEY not in message.content:
+        return call_next(message, context)
+    try:
+        return _handle_request(decode_record(message.content, Request), message, context, call_next)
+    except (GossipError, CodingError) as error:
+        return _build_reply(message, Reply("invalid", error=str(error)[:1000]))
+
+
+def _handle_request(request: Request, message: Message, context: Context, call_next: Handler) -> Message:
+    peer = Peer.load(context.state, request, message.content)
+    if peer is None:
+        return _build_reply(message, Reply("lost"))
+    peer.merge_deliveries(request)
+    partition = context.node_config.get("partition-id")
+    status = Reply("ok", partition if isinstance(partition, int) else 0, peer.rejected)
+    if request.action == "fetch":
+        weights, buffers = peer.model
+        reply = _build_reply(message, status._replace(model=weights.astype("<f4").tobytes() + buffers))
+    else:
+        message.content = _build_content(peer, message.content)
+        reply = call_next(message, context)
+        if reply.has_error():
+            return reply
+        packet = _extract_update(peer, reply.content) if request.action == "train" else None
+        reply.content[KEY] = encode_record(status._replace(packet=packet))
+    peer.save(context.state)
+    return reply
+
+
+def _build_reply(message: Message, reply: Reply) -> Message:
+    return Message(RecordDict({KEY: encode_record(reply)}), reply_to=message)
+
+
+def _build_content(peer: Peer, received: RecordDict) -> RecordDict:
+    """Return the content that FedAvg would have sent."""
+    settings = peer.settings
+    content = RecordDict({name: record for name, record in received.items() if name != KEY})
+    content[settings.arrayrecord_key] = peer.format.build_record(peer.model)
+    if (average := peer.average_metric()) is not None:
+        config = content.config_records[settings.configrecord_key]
+        content[settings.configrecord_key] = ConfigRecord(
+            {**config, f"shared-{settings.shared_metric}": average}
+        )
+    return content
+
+
+def _extract_update(peer: Peer, content: RecordDict) -> Packet:
+    """Remove the trained model from a reply and return its update."""
+    if len(content.array_records) != 1 or len(content.metric_records) != 1:
+        raise GossipError("the train reply must contain exactly one ArrayRecord and one MetricRecord")
+    ((name, arrays),) = content.array_records.items()
+    (metrics,) = content.metric_records.values()
+
+    def read_metric(key: str) -> float:
+        value = metrics.get(key)
+        if not isinstance(value, int | float):
+            raise GossipError(
+                f"the train reply's MetricRecord needs the number {key!r}; it has {list(metrics)}"
+            )
+        return float(value)
+
+    examples = read_metric(peer.settings.weighted_by_key)
+    if not 0 <= examples < math.inf:
+        raise GossipError(f"{peer.settings.weighted_by_key!r} is {examples}; report a number of at least 0")
+    shared = read_metric(peer.settings.shared_metric) if peer.settings.shared_metric else math.nan
+    del content[name]
+    return peer.seal_update(arrays, examples, shared if math.isfinite(shared) else None)

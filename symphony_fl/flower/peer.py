@@ -1,0 +1,200 @@
+"""A client's model and exchange state, which live in ``Context.state`` between messages.
+
+An update's weight depends on the other replies of its round, so under `Epidemic` a client merges its own update only
+when the server confirms it. Merged updates are folded into the model, which leaves two float32 vectors to store.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import struct
+from collections.abc import Iterable
+from itertools import groupby
+from typing import NamedTuple
+
+import numpy as np
+from flwr.app import Array, ArrayRecord, RecordDict
+
+from symphony_fl.exchange.fixed_point import LIMIT, from_grid, to_grid
+from symphony_fl.exchange.flat import DIGEST_BYTES
+from symphony_fl.exchange.messages.envelope import compress, decompress, open_envelope, seal
+from symphony_fl.exchange.messages.header import RewardReport
+from symphony_fl.exchange.messages.session import Expectation, Update
+from symphony_fl.exchange.rules.average import Average
+from symphony_fl.exchange.rules.combiners import MeanOfAgents
+from symphony_fl.exchange.rules.epidemic import Epidemic
+from symphony_fl.exchange.rules.rule import Received, Rule
+from symphony_fl.flower.arrays import Model, ModelFormat
+from symphony_fl.flower.errors import GossipError
+from symphony_fl.flower.protocol import KEY, Delivery, Packet, Request, Setup, decode_record, encode_record
+from symphony_fl.flower.settings import GossipSettings
+from symphony_fl.identity.did_key import did_from_public_key, generate_private_key, public_key_of
+from symphony_fl.refusals import Refusal
+
+
+class PeerState(NamedTuple):
+    """The state besides the weights and the rule's arrays."""
+
+    setup: Setup
+    epoch: bytes
+    private_key: bytes
+    merged: int  # the last round whose deliveries are in the model
+    buffers: bytes
+    pending: tuple[int, Packet] | None = None  # the round and packet that await confirmation
+    reports: tuple[tuple[int, float, float], ...] = ()  # round, shared metric, examples
+
+
+class Peer:
+    """One client for the duration of a message. Nothing is stored before `save`."""
+
+    def __init__(self, state: PeerState, arrays: dict[str, np.ndarray]) -> None:
+        self.state = state
+        self.settings = GossipSettings.model_validate_json(state.setup.settings)
+        self.format = ModelFormat(state.setup.arrays)
+        self.rejected = 0
+        self._session = self.settings.build_session(state.setup.run, self.format.layout)
+        self._weights = arrays.pop("weights")
+        self._rule_arrays = arrays
+
+    @classmethod
+    def load(cls, store: RecordDict, request: Request, content: RecordDict) -> Peer | None:
+        """Restore the client, or bootstrap it from the message. Return None if the request needs a lost state."""
+        state, arrays = None, {}
+        if KEY in store:
+            state = decode_record(store, PeerState)
+            arrays = {
+                name: array.numpy() for name, array in store.array_records[KEY].items() if name != "data"
+            }
+        if request.setup is not None:
+            key = GossipSettings.model_validate_json(request.setup.settings).arrayrecord_key
+            model = ModelFormat(request.setup.arrays).read_record(content.array_records[key])
+            kept = arrays if state is not None and state.setup == request.setup else {}  # the residual
+            state = PeerState(
+                request.setup, request.epoch, generate_private_key(), request.after, model.buffers
+            )
+            arrays = kept | {"weights": model.weights}
+        if (
+            state is None
+            or state.epoch != request.epoch
+            or not request.after <= state.merged <= request.through
+        ):
+            return None
+        own = {one.round for one in request.deliveries if one.packet is None and one.due > state.merged}
+        if own and (state.pending is None or own != {state.pending[0]}):
+            return None
+        return cls(state, arrays)
+
+    def save(self, store: RecordDict) -> None:
+        """Replace the stored state in one assignment."""
+        record = encode_record(self.state)
+        for name, array in (self._rule_arrays | {"weights": self._weights}).items():
+            record[name] = Array(array)
+        store[KEY] = record
+
+    @property
+    def model(self) -> Model:
+        return Model(self._weights, self.state.buffers)
+
+    def merge_deliveries(self, request: Request) -> None:
+        """Merge each round's deliveries once, however often they arrive."""
+        fresh = [one for one in request.deliveries if self.state.merged < one.due <= request.through]
+        seen: set[tuple[str, int]] = set()
+        for due, batch in groupby(sorted(fresh, key=lambda one: one.due), key=lambda one: one.due):
+            self._merge_batch(due, batch, seen)
+        reports = tuple(one for one in self.state.reports if one[0] > request.through - self.settings.window)
+        pending = (
+            self.state.pending if self.state.pending and self.state.pending[0] > request.through else None
+        )
+        self.state = self.state._replace(merged=request.through, pending=pending, reports=reports)
+
+    def average_metric(self) -> float | None:
+        """Return the example-weighted mean of the shared metric over the window, if any was reported."""
+        total = sum(examples for _, _, examples in self.state.reports)
+        return sum(value * examples for _, value, examples in self.state.reports) / total if total else None
+
+    def seal_update(self, record: ArrayRecord, examples: float, metric: float | None) -> Packet:
+        """Compress and sign the result of the next round's training."""
+        trained, rule, round = self.format.read_record(record), self._build_rule(), self.state.merged + 1
+        start = self._weights
+        if any(spec.dtype == "float16" for spec in self.format.specs):  # rounding is not an update
+            start = self.format.read_record(self.format.build_record(self.model)).weights
+        rule.start(start)
+        if "residual" in self._rule_arrays:
+            rule.state["residual"][:] = to_grid(self._rule_arrays.pop("residual"))
+        offer = rule.offer(trained.weights)
+        indices = self._session.selection.select(offer.score, round)
+        if not self._session.selection.shared:  # a sign cannot encode zero
+            changed = indices[offer.score[indices] != 0]
+            indices = changed if changed.size else indices[:1]
+        values = offer.values[indices]
+        del offer
+        if rule.forwards and np.abs(values).max() >= LIMIT:
+            raise GossipError(
+                f"a weight changed by {LIMIT:,.0f} or more; rescale the data or use rule='average'"
+            )
+        buffers = compress(trained.buffers) if trained.buffers else b""
+        sealed = seal(
+            self._session,
+            self.state.private_key,
+            round=round,
+            indices=indices,
+            values=values,
+            adapter=_digest_attachments(buffers, examples),
+            rewards=[] if metric is None else [RewardReport(str(self.settings.shared_metric), metric, 1)],
+        )
+        rule.record(trained.weights, indices, sealed.update.values, round)
+        if rule.forwards:
+            self._rule_arrays = {"residual": from_grid(rule.state["residual"])}
+        else:
+            self._weights, self._rule_arrays = trained.weights, rule.state
+        packet = Packet(public_key_of(self.state.private_key), sealed.data, buffers, examples)
+        self.state = self.state._replace(pending=(round, packet))
+        return packet
+
+    def _build_rule(self) -> Rule:
+        size, settings = self.format.layout.size, self.settings
+        if settings.rule == "epidemic":  # the updates arrive weighted, so the combiner only sums them
+            return Epidemic(size, 0, MeanOfAgents(size, 1), settings.step_size, decay=settings.residual_decay)
+        rule = Average(size, settings.step_size)
+        if self._rule_arrays:
+            rule.load_state(self._rule_arrays)
+        return rule
+
+    def _merge_batch(self, due: int, deliveries: Iterable[Delivery], seen: set[tuple[str, int]]) -> None:
+        rule, reports = self._build_rule(), list(self.state.reports)
+        received, all_buffers = [], []
+        for sender, (_, round, weight, packet) in enumerate(deliveries):
+            if packet is None:
+                assert self.state.pending is not None  # checked by `load`
+                packet = self.state.pending[1]
+            try:
+                update, buffers = self._open_packet(packet, round, seen)
+            except (Refusal, GossipError):
+                self.rejected += 1
+                continue
+            values = update.values * np.float32(weight) if rule.forwards else update.values
+            received.append(Received(sender, weight, round, update.indices, values))
+            all_buffers.append(buffers)
+            reports += [(round, report.mean, packet.examples) for report in update.rewards[:1]]
+        if received:
+            self._weights = rule.merge(self._weights, received, due)
+            buffers = self.format.average_buffers(all_buffers, [one.weight for one in received])
+            self.state = self.state._replace(buffers=buffers, reports=tuple(reports))
+
+    def _open_packet(self, packet: Packet, round: int, seen: set[tuple[str, int]]) -> tuple[Update, bytes]:
+        sender = did_from_public_key(packet.public_key)
+        newest = round if (sender, round) in seen else round - 1
+        update = open_envelope(
+            packet.envelope, Expectation(self._session, [sender], {sender: newest}, max_round=round)
+        )
+        if update.adapter != _digest_attachments(packet.buffers, packet.examples):
+            raise GossipError("the buffers or the example count do not match the signature")
+        size = self.format.buffer_bytes
+        buffers = decompress(memoryview(packet.buffers), size) if size else b""
+        self.format.read_buffers(buffers)
+        seen.add((sender, round))
+        return update, buffers
+
+
+def _digest_attachments(buffers: bytes, examples: float) -> bytes:
+    return hashlib.sha256(struct.pack("<d", examples) + buffers).digest()[:DIGEST_BYTES]

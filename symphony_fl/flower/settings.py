@@ -1,0 +1,71 @@
+"""Exchange settings, which the server sends to each client once."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Literal
+
+from pydantic import BaseModel, ConfigDict, Field
+
+from symphony_fl.exchange.codecs.codec import build_codec
+from symphony_fl.exchange.flat import Layout
+from symphony_fl.exchange.messages.header import MAX_REPORT_NAME
+from symphony_fl.exchange.messages.session import Session
+from symphony_fl.exchange.rules import RULES
+from symphony_fl.exchange.selection.selection import build_selection
+from symphony_fl.flower.errors import GossipError
+
+SMALL_MODEL = 1024  # weights up to which compression saves little beside the headers
+DENSITY = 0.05
+
+
+@dataclass(frozen=True)
+class _AtMost:
+    """A density that senders may undercut, so that frozen weights are never sent."""
+
+    density: float
+    scheduled = False
+
+    def at(self, round: int) -> float:
+        return self.density
+
+
+class GossipSettings(BaseModel):
+    """The arguments of `GossipStrategy` that clients need."""
+
+    model_config = ConfigDict(frozen=True, extra="forbid", allow_inf_nan=False)
+
+    rule: Literal["epidemic", "average"]
+    selection: str | None
+    density: float | None = Field(gt=0, le=1)
+    codec: str | None
+    step_size: float = Field(gt=0)
+    residual_decay: float = Field(ge=0, le=1)
+    shared_metric: str | None = Field(min_length=1, max_length=MAX_REPORT_NAME)
+    window: int = Field(ge=1, le=1000)
+    seed: int = Field(ge=0)
+    weighted_by_key: str
+    arrayrecord_key: str
+    configrecord_key: str
+
+    def resolve_defaults(self, size: int) -> GossipSettings:
+        """Choose the selection, density and codec that were left open, for a model of ``size`` weights."""
+        averages = self.rule == "average"
+        if averages and (self.step_size > 1 or self.residual_decay):
+            raise GossipError("rule='average' needs a step_size of at most 1, and has no residual_decay")
+        if self.selection == "dense" and self.density not in (None, 1):
+            raise GossipError(f"density={self.density} contradicts selection='dense'; remove one of them")
+        is_dense = self.selection == "dense" or (self.selection is None and (averages or size <= SMALL_MODEL))
+        density = self.density or (1.0 if is_dense else DENSITY)
+        selection = self.selection or ("dense" if density == 1 else "cyclic" if averages else "topk")
+        codec = self.codec or ("float32" if density == 1 or averages else "sign")
+        return self.model_copy(update={"selection": selection, "density": density, "codec": codec})
+
+    def build_session(self, run: bytes, layout: Layout) -> Session:
+        """Return the terms under which envelopes are sealed and opened. The defaults must be resolved."""
+        if not (self.selection and self.density and self.codec):
+            raise GossipError("the settings lack a selection, a density or a codec")
+        density = _AtMost(self.density) if self.selection == "topk" else self.density
+        selection = build_selection(self.selection, layout, density, seed=self.seed)
+        kind = RULES[self.rule].kind  # type: ignore[attr-defined]
+        return Session(run, run, layout.digest, kind, selection, build_codec(self.codec))

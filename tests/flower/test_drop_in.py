@@ -1,0 +1,258 @@
+"""The strategy and the mod on real ClientApps, beside Flower's FedAvg."""
+
+import copy
+import random
+
+import numpy as np
+import pytest
+from flwr.app import Array, ArrayRecord, ConfigRecord, Message, MetricRecord, RecordDict
+from flwr.clientapp import ClientApp
+from flwr.serverapp.strategy import FedAvg
+from local_grid import LocalGrid
+
+from symphony_fl.flower import GossipError, GossipStrategy, gossip_mod
+from symphony_fl.flower.arrays import describe_arrays
+from symphony_fl.flower.protocol import KEY, Reply, Request, decode_record, encode_record
+
+INITIAL = {
+    "weight": np.zeros((40, 50), np.float32),
+    "bias": np.zeros(3, np.float64),
+    "bn.running_var": np.ones(4, np.float32),
+    "bn.num_batches_tracked": np.array(0),
+}
+
+
+def to_record(arrays):
+    return ArrayRecord({name: Array(np.asarray(array)) for name, array in arrays.items()})
+
+
+def to_arrays(record):
+    return {name: array.numpy() for name, array in record.items()}
+
+
+def draw_target(partition):
+    return np.random.default_rng(0).normal(size=(40, 50)) + 0.1 * partition
+
+
+def descend(arrays, partition):
+    return arrays | {
+        "weight": arrays["weight"] + 0.05 * np.tanh(draw_target(partition) - arrays["weight"]),
+        "bias": 0.9 * arrays["bias"] + 0.01 * partition,
+        "bn.running_var": 0.1 * arrays["bn.running_var"] + 0.001 * partition,
+        "bn.num_batches_tracked": arrays["bn.num_batches_tracked"] + 2,
+    }
+
+
+def create_grid(nodes=4, step=descend, has_mod=True):
+    """Partition p has p + 1 examples. `grid.seen` maps (stage, round, partition) to the arrays and config."""
+    app = ClientApp(mods=[gossip_mod()] if has_mod else [])
+    grid = LocalGrid(app, nodes)
+    grid.seen = {}
+
+    def handle(message, context):
+        partition, stage = context.node_config["partition-id"], message.metadata.message_type
+        arrays, config = to_arrays(message.content["arrays"]), message.content["config"]
+        grid.seen[stage, config["server-round"], partition] = arrays, dict(config)
+        metrics = {"num-examples": partition + 1, "reward": 10.0 * config["server-round"] + partition}
+        content = RecordDict({"metrics": MetricRecord(metrics)})
+        if stage == "train":
+            content["arrays"] = to_record(step(arrays, partition))
+        return Message(content, reply_to=message)
+
+    app.train()(handle)
+    app.evaluate()(handle)
+    return grid
+
+
+def run(strategy, grid, rounds=5, initial=INITIAL, **arguments):
+    random.seed(0)
+    return strategy.start(grid, to_record(initial), rounds, **arguments)
+
+
+def assert_close(actual, expected):
+    assert list(actual) == list(expected)
+    for name in expected:
+        np.testing.assert_allclose(actual[name], expected[name], atol=1e-6, rtol=1e-6)
+
+
+@pytest.mark.parametrize("rule", ["epidemic", "average"])
+@pytest.mark.parametrize("sampling", [{}, {"fraction_train": 0.4, "fraction_evaluate": 0.0}])
+def test_dense_gossip_equals_fedavg_with_unequal_clients(rule, sampling):
+    ours, theirs = create_grid(5), create_grid(5)
+    config = {
+        "train_config": ConfigRecord({"lr": 0.1, "tags": []}),
+        "evaluate_config": ConfigRecord({"batch": 2}),
+    }
+    actual = run(GossipStrategy(rule=rule, density=1, **sampling), ours, 12, **config)
+    expected = run(FedAvg(**sampling), theirs, 12, **config)
+    assert_close(to_arrays(actual.arrays), to_arrays(expected.arrays))
+    assert ours.seen.keys() == theirs.seen.keys()
+    for key, (arrays, config) in theirs.seen.items():
+        assert_close(ours.seen[key][0], arrays)
+        assert ours.seen[key][1] == config
+    for name in ("train_metrics_clientapp", "evaluate_metrics_clientapp"):
+        for number, metrics in getattr(expected, name).items():
+            assert dict(getattr(actual, name)[number]) == pytest.approx(dict(metrics))
+
+
+@pytest.mark.parametrize("topology", ["full", "ring", "random_pairs"])
+def test_sparse_gossip_learns_and_keeps_buffers_valid(topology):
+    grid = create_grid()
+    arrays = to_arrays(run(GossipStrategy(topology), grid, 40).arrays)
+    assert np.square(arrays["weight"] - draw_target(2)).mean() < 0.2
+    assert {name: array.dtype for name, array in arrays.items()} == {n: a.dtype for n, a in INITIAL.items()}
+    assert all((seen["bn.running_var"] > 0).all() for seen, _ in grid.seen.values())
+    assert grid.contexts[1].state[KEY].count_bytes() < 2.5 * INITIAL["weight"].nbytes
+
+
+def count_rounds(arrays, partition):
+    return {"counts": arrays["counts"] + np.eye(8)[partition]}
+
+
+COUNTS = {"counts": np.zeros(8, np.float32)}
+
+
+def test_updates_travel_one_hop_per_round():
+    grid = create_grid(6, count_rounds)
+    run(GossipStrategy("ring"), grid, initial=COUNTS)
+    for number, expected in ((3, [3, 3, 2, 1, 2, 3]), (5, [5] * 6)):
+        counts = grid.seen["evaluate", number, 0][0]["counts"][:6]
+        np.testing.assert_allclose(counts * 21 / np.arange(1, 7), expected, rtol=1e-5)
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_every_accepted_update_counts_once_despite_faults(seed):
+    grid, rng, accepted = create_grid(5, count_rounds), random.Random(seed), np.zeros((15, 8))
+
+    def intercept(message, deliver):
+        node, request = message.metadata.dst_node_id, decode_record(message.content, Request)
+        faults = ["request", "reply", "restart", "rollback", "new id", *[None] * 12]
+        fault = rng.choice(faults) if request.through < 15 else None
+        if node not in grid.contexts or fault == "request":
+            return None
+        partition, before = (
+            grid.contexts[node].node_config["partition-id"],
+            copy.deepcopy(grid.contexts[node].state),
+        )
+        reply = deliver(message)
+        if fault == "reply":
+            return None
+        if decode_record(reply.content, Reply).packet:
+            accepted[request.through, partition] = partition + 1
+        if fault == "rollback":
+            grid.contexts[node].state = before
+        elif fault:
+            del grid.contexts[node]
+            grid.start_node(node + 10 * (fault == "new id"), partition)
+        return reply
+
+    grid.intercept = intercept
+    result = run(GossipStrategy(["ring", "full", "one_peer_exponential"][seed % 3]), grid, 15, COUNTS)
+    expected = (accepted / accepted.sum(axis=1, keepdims=True).clip(min=1)).sum(axis=0)
+    for arrays in (to_arrays(result.arrays), *(grid.seen["evaluate", 15, index][0] for index in range(5))):
+        np.testing.assert_allclose(arrays["counts"], expected, atol=1e-5)
+
+
+@pytest.mark.parametrize("restarted", [{2}, {1, 2, 3, 4}])
+def test_restarted_nodes_lose_no_round(restarted):
+    grid, waiting = create_grid(), set(restarted)
+
+    def intercept(message, deliver):
+        node, request = message.metadata.dst_node_id, decode_record(message.content, Request)
+        if (request.action, request.through) == ("train", 2) and node in waiting:
+            waiting.remove(node)
+            grid.start_node(node, node - 1)
+        return deliver(message)
+
+    grid.intercept = intercept
+    strategy = GossipStrategy(density=1)
+    assert_close(to_arrays(run(strategy, grid).arrays), to_arrays(run(FedAvg(), create_grid()).arrays))
+    assert strategy.traffic.bootstrap == (4 + len(restarted)) * to_record(INITIAL).count_bytes()
+
+
+def test_the_backlog_of_an_absent_node_is_bounded():
+    grid, strategy = create_grid(), GossipStrategy(density=1)
+    grid.get_node_ids = lambda: [1, 2, 3] if len(grid.seen) > 8 else [1, 2, 3, 4]
+    run(strategy, grid, 20)
+    assert set(strategy._relay._mailboxes) == {1, 2, 3}
+    assert strategy.traffic.fetched == 4 * strategy._relay._format.nbytes
+
+
+def test_evaluate_fn_sees_the_merged_model_and_its_bytes_are_separate():
+    grid, models, strategies = create_grid(), [], [GossipStrategy(), GossipStrategy()]
+    run(strategies[0], grid, evaluate_fn=lambda _, arrays: models.append(to_arrays(arrays)))
+    result = run(strategies[1], create_grid())
+    for number in range(1, 6):
+        assert_close(models[number], grid.seen["evaluate", number, 3][0])
+    assert np.array_equal(models[-1]["weight"], result.arrays["weight"].numpy())
+    assert strategies[0].traffic.fetched == 5 * strategies[1].traffic.fetched > strategies[0].traffic.sent
+
+
+def test_the_shared_metric_is_a_weighted_average_over_the_window():
+    grid = create_grid()
+    run(GossipStrategy(shared_metric="reward", window=2), grid)
+    assert [grid.seen["train", number, 1][1].get("shared-reward") for number in (1, 2, 5)] == [None, 12, 37]
+
+
+def test_frozen_weights_and_constant_buffers_stay_exact():
+    frozen = {
+        "frozen": np.full(100_000, 0.3, np.float16),
+        "ids": np.array([2**62 + 1]),
+        "mask": np.array([True, False]),
+        "empty": np.zeros((0, 2), np.float32),
+    }
+    arrays = to_arrays(run(GossipStrategy(), create_grid(), 2, INITIAL | frozen).arrays)
+    assert arrays["weight"].any() and all(np.array_equal(arrays[name], frozen[name]) for name in frozen)
+
+
+def test_statistics_are_found_in_unnamed_lists():
+    record = ArrayRecord([np.ones((2, 3)), np.ones(3), np.zeros(3), np.zeros(3), np.ones(3), np.zeros(2)])
+    assert [spec.name for spec in describe_arrays(record, ["5"]) if spec.is_buffer] == ["3", "4", "5"]
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"envelope": bytes(200)},
+        {"buffers": b"x"},
+        {"examples": 9.0},
+        {"public_key": bytes(32)},
+        {"buffers": bytes(10**6)},
+    ],
+)
+def test_altered_packets_are_not_merged(changes):
+    grid = create_grid(3, count_rounds)
+
+    def intercept(message, deliver):
+        answer = deliver(message)
+        reply = decode_record(answer.content, Reply)
+        if reply.packet and reply.partition == 2:
+            answer.content[KEY] = encode_record(reply._replace(packet=reply.packet._replace(**changes)))
+        return answer
+
+    grid.intercept = intercept
+    counts = run(GossipStrategy(), grid, 2, COUNTS).arrays["counts"].numpy()
+    assert counts[1] > 0 and counts[2] == 0
+
+
+@pytest.mark.parametrize(
+    ("app", "arguments", "message"),
+    [
+        ({"has_mod": False}, {}, r"ClientApp\(mods=\[gossip_mod\(\)\]\)"),
+        (
+            {"step": lambda arrays, _: arrays | {"bias": np.zeros(4)}},
+            {},
+            r"shape mismatch: array 'bias' is \(4,\)",
+        ),
+        ({"step": lambda arrays, _: arrays | {"extra": np.zeros(4)}}, {}, r"unexpected \['extra'\]"),
+        ({"step": lambda arrays, _: arrays | {"bias": np.full(3, np.nan)}}, {}, "'bias' contains NaN"),
+        ({}, {"shared_metric": "rewrd"}, "needs the number 'rewrd'"),
+        ({}, {"weighted_by_key": "rows"}, "needs the number 'rows'"),
+        ({}, {"buffers": "nothing*"}, "matches no array"),
+        ({}, {"topology": "rnig"}, "must be one of ring"),
+        ({}, {"selection": "dense", "density": 0.1}, "contradicts"),
+    ],
+)
+def test_errors_name_the_cause(app, arguments, message):
+    with pytest.raises(GossipError, match=message):
+        run(GossipStrategy(**arguments), create_grid(**app))
