@@ -59,7 +59,7 @@ MAY_IMPORT = {
         "registry": set(),
         "config": set(),
         "data": set(),
-        "flower": {"exchange", "identity", "tracking"},
+        "flower": {"config", "exchange", "identity", "tracking"},
         "training": {"api", "build", "config", "data", "launch", "learning"},
         "identity": set(),
         "exchange": {"identity"},

@@ -30,11 +30,14 @@ class Mailbox:
 def compute_delays(topology: Topology, nodes: Sequence[int], origin: int, round: int) -> dict[int, int]:
     """Return the extra rounds that an update needs to each node, at one hop per round."""
     delays = {nodes.index(origin): 0}
+    senders = set(delays)
     for delay in range(len(nodes)):
         if len(delays) == len(nodes):
             break
         graph = topology.graph(round + delay)
-        delays = {other: delay for index in delays for other in graph.neighbors(index)} | delays
+        reached = {other for index in senders for other in graph.neighbors(index) if other not in delays}
+        delays |= dict.fromkeys(reached, delay)
+        senders = reached if topology.period == 1 else set(delays)
     return {node: delays.get(index, len(nodes)) for index, node in enumerate(nodes)}
 
 

@@ -10,7 +10,15 @@ from flwr.app import ConfigRecord, Context, Message, RecordDict
 from symphony_fl.exchange.codecs.floats import CodingError
 from symphony_fl.flower.errors import GossipError
 from symphony_fl.flower.peer import Peer
-from symphony_fl.flower.protocol import KEY, Packet, Reply, Request, decode_record, encode_record
+from symphony_fl.flower.protocol import (
+    KEY,
+    MAX_EXAMPLES,
+    Packet,
+    Reply,
+    Request,
+    decode_record,
+    encode_record,
+)
 
 Handler = Callable[[Message, Context], Message]
 
@@ -87,8 +95,10 @@ def _extract_update(peer: Peer, content: RecordDict) -> Packet:
         return float(value)
 
     examples = read_metric(peer.settings.weighted_by_key)
-    if not 0 <= examples < math.inf:
-        raise GossipError(f"{peer.settings.weighted_by_key!r} is {examples}; report a number of at least 0")
+    if not 0 <= examples <= MAX_EXAMPLES:
+        raise GossipError(
+            f"{peer.settings.weighted_by_key!r} is {examples}; report a number from 0 to {MAX_EXAMPLES:g}"
+        )
     shared = read_metric(peer.settings.shared_metric) if peer.settings.shared_metric else math.nan
     del content[name]
     return peer.seal_update(arrays, examples, shared if math.isfinite(shared) else None)

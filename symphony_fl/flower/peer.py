@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 import struct
 from collections.abc import Iterable
+from contextlib import suppress
 from itertools import groupby
 from typing import NamedTuple
 
@@ -60,7 +61,7 @@ class Peer:
     def load(cls, store: RecordDict, request: Request, content: RecordDict) -> Peer | None:
         """Restore the client, or bootstrap it from the message. Return None if the request needs a lost state."""
         state, arrays = None, {}
-        if KEY in store:
+        with suppress(GossipError):  # no state, or that of another version
             state = decode_record(store, PeerState)
             arrays = {
                 name: array.numpy() for name, array in store.array_records[KEY].items() if name != "data"
@@ -105,6 +106,8 @@ class Peer:
         pending = (
             self.state.pending if self.state.pending and self.state.pending[0] > request.through else None
         )
+        if self.state.pending and not pending and all(one.packet for one in fresh):
+            self._rule_arrays.pop("residual", None)  # it would correct an update that nobody received
         self.state = self.state._replace(merged=request.through, pending=pending, reports=reports)
 
     def average_metric(self) -> float | None:

@@ -14,6 +14,7 @@ from symphony_fl.flower.errors import GossipError
 
 KEY = "symphony"
 VERSION = 1
+MAX_EXAMPLES = 1e18
 
 T = TypeVar("T")
 
@@ -24,7 +25,7 @@ class Packet(NamedTuple):
     public_key: Annotated[bytes, Field(min_length=32, max_length=32)]
     envelope: bytes
     buffers: bytes
-    examples: Annotated[float, Field(ge=0, le=1e18)]
+    examples: Annotated[float, Field(ge=0, le=MAX_EXAMPLES)]
 
     @property
     def nbytes(self) -> int:

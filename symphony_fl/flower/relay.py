@@ -7,7 +7,7 @@ mailbox of the updates since then. A new or restarted client receives both.
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from logging import getLogger
 from typing import Any, NamedTuple
 
@@ -156,10 +156,7 @@ class Relay:
 
     def fetch_model(self) -> ArrayRecord | None:
         """Return the merged model of the first client that replies, and make it the snapshot."""
-        nodes = self._sort(self._grid.get_node_ids())
-        nodes.sort(key=lambda node: -self._mailboxes[node].merged if node in self._mailboxes else 1)
-        # A client without a state could only return the snapshot and its updates, so it is asked last.
-        for node in [*(node for node in nodes if node in self._mailboxes), *nodes]:
+        for node in self._list_donors():
             for answer in self._exchange({node: RecordDict()}, "fetch", retry=False).values():
                 try:
                     model = self._format.read_bytes(answer.reply.model)
@@ -171,6 +168,14 @@ class Relay:
                 return self._format.build_record(model)
         logger.warning("No node returned its model after round %d", self._round)
         return None
+
+    def _list_donors(self) -> Iterator[int]:
+        """Yield the nodes that replied last, then those that can rebuild the model from the snapshot."""
+        nodes = self._sort(self._grid.get_node_ids())
+        known = [node for node in nodes if node in self._mailboxes]
+        yield from sorted(known, key=lambda node: -self._mailboxes[node].merged)
+        if self._settings.rule == "epidemic":
+            yield from (node for node in nodes if node not in self._mailboxes)
 
     def _exchange(self, contents: Mapping[int, RecordDict], action: str, *, retry: bool) -> dict[int, Answer]:
         replies = self._grid.send_and_receive(self.address(contents, action), timeout=self._timeout)

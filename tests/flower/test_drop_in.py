@@ -170,6 +170,43 @@ def test_restarted_nodes_lose_no_round(restarted):
     assert strategy.traffic.bootstrap == (4 + len(restarted)) * to_record(INITIAL).count_bytes()
 
 
+def test_a_lost_update_leaves_no_residual():
+    grid = create_grid()
+
+    def intercept(message, deliver):
+        reply = deliver(message)
+        return (
+            None
+            if message.metadata.dst_node_id == 1 and decode_record(reply.content, Reply).packet
+            else reply
+        )
+
+    grid.intercept = intercept
+    stored = []
+    run(
+        GossipStrategy(),
+        grid,
+        2,
+        evaluate_fn=lambda *_: stored.append(
+            ["residual" in grid.contexts[node].state.get(KEY, ()) for node in (1, 2)]
+        ),
+    )
+    assert stored[-1] == [False, True]
+
+
+def test_a_stale_snapshot_is_not_returned_as_the_result():
+    grid = create_grid()
+
+    def intercept(message, deliver):
+        if decode_record(message.content, Request).action == "fetch":
+            grid.start_node(message.metadata.dst_node_id, 0)
+        return deliver(message)
+
+    grid.intercept = intercept
+    with pytest.raises(GossipError, match="no node returned the final model"):
+        run(GossipStrategy(rule="average"), grid, 2)
+
+
 def test_the_backlog_of_an_absent_node_is_bounded():
     grid, strategy = create_grid(), GossipStrategy(density=1)
     grid.get_node_ids = lambda: [1, 2, 3] if len(grid.seen) > 8 else [1, 2, 3, 4]
