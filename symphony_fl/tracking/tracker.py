@@ -239,7 +239,7 @@ class Tracker:
 
     def _create(self, recipe: Recipe, run: str) -> None:
         key, at = secrets.token_hex(8), _now()
-        params = {name: _format_param(value) for name, value in flat_items(recipe.model_dump()).items()}
+        params = {name: format_param(value) for name, value in flat_items(recipe.model_dump()).items()}
         # One entry, and so one line: a kill leaves all of it or nothing.
         entry = {
             "do": "create",
@@ -277,7 +277,7 @@ def ended_run(recipe: Recipe, folder: Path) -> Iterator[Tracker]:
         tracker.finish("FINISHED")
 
 
-def _format_param(value: object) -> str:
+def format_param(value: object) -> str:
     """Return a parameter's text. A truncated one ends with a hash, so that comparisons still tell runs apart."""
     text = str(value)
     if len(text) <= MAX_PARAM:
