@@ -1,8 +1,8 @@
 """The node's face: Flower's messages in, answers out.
 
 On a device the node's configuration names the `socket` of a lasting agent process (`agent_process.py`), and this app
-only hands mail over: Flower may start it anew for every message, so it loads no model. In simulation there is no such
-process, and the service answers right here.
+only hands mail over: Flower may start it anew for every message, so it loads no model. Simulations and stock
+SuperNodes have no such process, and the service answers right here.
 """
 
 from __future__ import annotations
@@ -26,19 +26,26 @@ if os.path.basename(sys.argv[0]) == "flwr-simulation":
 
     secure_ray()
 
-from flwr.app import Context, Message, RecordDict  # noqa: E402
+from flwr.app import ConfigRecord, Context, Message, RecordDict  # noqa: E402
 from flwr.clientapp import ClientApp  # noqa: E402
 
 from clients.protocol.error_replies import NodeError, on_device, refusing  # noqa: E402
+from clients.protocol.messages import CONFIG, NUM_PARTITIONS  # noqa: E402
 from clients.protocol.multiplex import each_agent  # noqa: E402
 from clients.transport.agent_client import call_agent  # noqa: E402
-from symphony_fl.config.allowed import Allowed  # noqa: E402
-from symphony_fl.storage.folders import home_folder, run_folder  # noqa: E402
+from symphony_fl.storage.folders import closed_folder, home_folder, run_folder, symphony_folder  # noqa: E402
 
 if TYPE_CHECKING:
     from clients.service.service import Service
 
 app = ClientApp(mods=[refusing, each_agent, refusing])  # around all, and around each
+
+
+@app.query("partitions")
+def report_partitions(message: Message, context: Context) -> Message:
+    """Return the node config's `num-partitions`, or 0 if it is unset."""
+    config = ConfigRecord({NUM_PARTITIONS: _read_node_integer(context, NUM_PARTITIONS, 0)})
+    return Message(RecordDict({CONFIG: config}), reply_to=message)
 
 
 @app.query("hello")
@@ -103,16 +110,21 @@ def _answer_here(kind: str, content: RecordDict, context: Context) -> RecordDict
     from symphony_fl.build.resources import set_local_resources
     from symphony_fl.config.resources import Resources, read_resources
 
-    number = int(context.node_config["partition-id"])
-    named = context.node_config.get("home")
-    if named:
-        home = Path(str(named)).expanduser()
-        set_local_resources(Resources(at_once=1), private=on_device(context))
-    elif on_device(context):  # else the author of a run could choose a folder on this device
-        raise NodeError("node-config: must name the socket of an agent process, or a home")
-    else:
-        folder = run_folder(str(context.run_config["run-dir"]), context.run_id)
-        home = home_folder(folder, number)
-        set_local_resources(read_resources(folder))
-    allowed = Allowed() if on_device(context) else None
-    return Service.in_process(number, home, allowed).answer(kind, content)
+    number = _read_node_integer(context, "partition-id")
+    if on_device(context):  # never `run-dir`: the author of a run must not choose a folder on this device
+        node = context.node_config.get("home") or closed_folder(symphony_folder()) / "nodes" / str(number)
+        set_local_resources(Resources(at_once=1), private=True)
+        return Service.on_supernode(number, Path(str(node)).expanduser()).answer(kind, content)
+    folder = run_folder(str(context.run_config["run-dir"]), context.run_id)
+    set_local_resources(read_resources(folder))
+    return Service.in_process(number, home_folder(folder, number)).answer(kind, content)
+
+
+def _read_node_integer(context: Context, key: str, default: int | None = None) -> int:
+    value = str(context.node_config.get(key, default))
+    if not value.isdecimal():
+        problem = (
+            f"--node-config: {key} must be a non-negative integer, as in 'partition-id=0 num-partitions=2'"
+        )
+        raise NodeError(problem, problem)
+    return int(value)

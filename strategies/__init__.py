@@ -1,6 +1,7 @@
 """The server's side: Flower's ServerApp and one file per strategy. In reading order:
 
 server_app.py        gathers the agents of a recipe, lets the strategy run the rounds, writes down what came of them
+run_config.py        converts Flower's run config to a recipe; node_count.py: counts the SuperNodes
 roster.py            who takes part: stable agent numbers behind Flower's node ids
 members/             what agents say of themselves, and how guests join and leave
 common_start.py      agents that begin with different adapters are given the same

@@ -130,7 +130,17 @@ class AsyncGossip:
             time.sleep(pause)
             pause = min(MOST_PAUSE, 1.5 * pause)
         self._say_pace()
-        return Result()
+        return self._collect_result()
+
+    def _collect_result(self) -> Result:
+        result = Result()
+        for round in range(1, self._round + 1):
+            if metrics := self.recorder.summarize_training(round):
+                result.train_metrics_clientapp[round] = metrics
+            if metrics := self.recorder.summarize_evaluation(round):
+                result.evaluate_metrics_clientapp[round] = metrics
+        log(INFO, "Final results:\n%s", result)
+        return result
 
     def _go_on(self, dispatcher: Dispatcher) -> None:
         """Take up a stopped run: mail as the homes kept it, and each agent's next job, in the order in which they were.

@@ -120,7 +120,7 @@ class Centralized(Strategy):
         self._rejections.check(step)
         if not self.recorder.evaluates(step):
             self.recorder.round_finished(step)
-        return None, None
+        return None, self.recorder.summarize_training(step)
 
     def configure_evaluate(
         self, server_round: int, arrays: ArrayRecord, config: ConfigRecord, grid: Grid
@@ -142,7 +142,7 @@ class Centralized(Strategy):
                 self.recorder.report("evaluate", step, TRAINER, reply)
         if self.recorder.evaluates(step):
             self.recorder.round_finished(step)
-        return None
+        return self.recorder.summarize_evaluation(step)
 
     def summary(self) -> None:
         """Who hands weights to whom, and how old they are when they are used."""

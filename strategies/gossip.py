@@ -86,7 +86,7 @@ class Gossip(Strategy):
             self.roster.greet_again(agent)
         if not self.recorder.evaluates(number):
             self.recorder.round_finished(number)
-        return None, None
+        return None, self.recorder.summarize_training(number)
 
     def configure_evaluate(
         self, server_round: int, arrays: ArrayRecord, config: ConfigRecord, grid: Grid
@@ -106,7 +106,7 @@ class Gossip(Strategy):
             self._account("evaluate", number, agent, reply)
         if self.recorder.evaluates(number):
             self.recorder.round_finished(number)
-        return None
+        return self.recorder.summarize_evaluation(number)
 
     def summary(self) -> None:
         """The graph and how fast it mixes."""

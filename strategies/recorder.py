@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from logging import INFO, WARNING
 
-from flwr.app import Message
+from flwr.app import Message, MetricRecord
 from flwr.common import log
 
 from clients.protocol.messages import MessageError, array_bytes, content_bytes, unpack_details
@@ -195,6 +195,19 @@ class Recorder:
         shown = {short: figures[name] for short, name in SHOWN.items() if name in figures}
         tell(Step("figures", round=round, rounds=self._rounds, figures=shown))
         self._warn_about_rewards(round, figures)
+
+    def summarize_training(self, round: int) -> MetricRecord | None:
+        """Return a round's mean reward for Flower's `Result`, or None if no agent reported one."""
+        reward = self.history.mean("train", "reward/local").get(round)
+        return None if reward is None else MetricRecord({"reward": reward})
+
+    def summarize_evaluation(self, round: int) -> MetricRecord | None:
+        """Return a finished round's mean accuracy and cumulative bytes per agent, or None if it was not evaluated."""
+        accuracy = self.history.mean("evaluate", "accuracy/mean").get(round)
+        if accuracy is None:
+            return None
+        sent = sum(self.history.total("bytes/sent", round).values()) / self._agents
+        return MetricRecord({"accuracy": accuracy, "bytes-sent": sent})
 
     def _warn_about_rewards(self, round: int, figures: Mapping[str, float]) -> None:
         """Report rewards that are out of range or give no gradient, each once."""

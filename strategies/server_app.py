@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -25,12 +24,12 @@ from strategies.grids.retry import RetryGrid
 from strategies.recorder import Recorder
 from strategies.results import publish
 from strategies.roster import Roster
+from strategies.run_config import resolve_recipe
 from symphony_fl.build.asynchrony import last_round
 from symphony_fl.build.centralized import TRAINER, is_centralized
-from symphony_fl.build.checks import check_recipe
 from symphony_fl.build.tolerances import derive_mismatch_limit
 from symphony_fl.config.options import Recipe
-from symphony_fl.config.recipe import RecipeError, check_run_folder, load_recipe
+from symphony_fl.config.recipe import RecipeError, check_run_folder
 from symphony_fl.launch.runtime import FLOWER
 from symphony_fl.launch.watchdog import die_with_launcher
 from symphony_fl.metrics.history import History
@@ -69,9 +68,7 @@ def main(grid: Grid, context: Context) -> None:
 
     keep_private()
     config = context.run_config
-    on_devices = isinstance(grid, HttpGrid)
-    recipe = load_recipe(str(config["recipe"]), shlex.split(str(config["overrides"])))
-    check_recipe(recipe, local=not on_devices)
+    recipe = resolve_recipe(config, grid, on_devices=isinstance(grid, HttpGrid))
     folder = run_folder(str(config["run-dir"]), context.run_id)
     closed_run_folder(folder)
     die_with_launcher()

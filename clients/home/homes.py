@@ -14,11 +14,22 @@ from pathlib import Path
 
 from flwr.common import log
 
-from clients.home.founding import HomeError
+from clients.home.founding import FOUNDING, HomeError, read_founding
 from clients.home.home import GONE, Home
 from clients.protocol.greeting import check_run_name
+from symphony_fl.storage.folders import made
 
 MAX_HOMES = 64  # runs a device keeps until its owner removes some; bounds what a server can fill
+
+
+def locate_node_home(node: Path, run: str) -> Home:
+    """Return a run's state directory in the folder of a stock SuperNode.
+
+    Earlier releases stored a single run in the folder itself. That run resumes in place.
+    """
+    if (node / FOUNDING).exists() and read_founding(node)["run"] == run:
+        return Home(node)
+    return Homes(made(node)).home_of(run)
 
 
 class Homes:

@@ -33,6 +33,7 @@ from symphony_fl.refusals import Refusal
 # Version of what this module describes: raised when nodes and servers of two versions would misread each other.
 PROTOCOL = 2
 CONFIG, MAIL, OUTBOX, ARRAYS, METRICS, DETAILS = "config", "mail", "outbox", "arrays", "metrics", "details"
+NUM_PARTITIONS = "num-partitions"
 ROUND = "server-round"  # the key Flower's own strategies use
 NEWEST = "newest-round"  # without a round barrier: the highest round that any agent has begun
 BUNDLE = "bundle"  # the one array of a record of envelopes

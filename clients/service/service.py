@@ -24,6 +24,7 @@ from clients.agents.agent import Agent
 from clients.agents.common_start import answer_start
 from clients.agents.joining import answer_state
 from clients.home.home import Home
+from clients.home.homes import locate_node_home
 from clients.home.inbox import Name
 from clients.protocol.greeting import Greeting, read_greeting
 from clients.protocol.messages import (
@@ -106,6 +107,11 @@ class Service:
     def in_process(cls, number: int, home: Path, allowed: Allowed | None = None) -> Service:
         """For one message, in whatever process it came to: the home is opened, locked and let go again."""
         return cls(number, lambda run: Home(home), lasting=False, allowed=allowed)
+
+    @classmethod
+    def on_supernode(cls, number: int, node: Path) -> Service:
+        """Create the service for one message to a stock SuperNode, which stores its key and runs in `node`."""
+        return cls(number, partial(locate_node_home, node), lasting=False, allowed=Allowed())
 
     def answer(self, kind: str, content: RecordDict) -> RecordDict:
         """The answer to a message of that kind.

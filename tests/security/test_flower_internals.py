@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import importlib
 import sys
+import tomllib
+from importlib.metadata import version
 from pathlib import Path
 
 import pytest
@@ -28,6 +30,11 @@ def test_the_installed_flower_is_the_known_one() -> None:
         "pull_and_inflate_object_from_tree",
         "make_simple_http_retry_invoker",
     }
+
+
+def test_the_declared_requirement_admits_only_the_checked_release() -> None:
+    project = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())["project"]
+    assert f"flwr[simulation]=={version('flwr')}" in project["dependencies"]
 
 
 def _pull_and_store_message(**arguments: object) -> None:

@@ -180,12 +180,6 @@ def test_in_simulation_the_user_is_told_the_reason(tmp_path: Path) -> None:
         _ask({"partition-id": 0}, "query.hello", greeting(_changed("model", "name", str(tmp_path))))
 
 
-def test_where_a_run_would_choose_a_folder_of_a_node_it_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("sys.argv", ["/usr/bin/flwr-clientapp"])
-    with pytest.raises(Refused, match="^NodeError; the device's log has more under"):
-        _ask({"partition-id": 0}, "query.hello", greeting(SMOKE))
-
-
 def test_of_many_agents_on_a_node_each_tells_no_more() -> None:
     many = ClientApp(mods=[refusing, each_agent, refusing])
 
