@@ -1,0 +1,1 @@
+"""A BatchNorm CNN trained by gossip."""

@@ -1,0 +1,1 @@
+"""LoRA fine-tuning with TRL and gossip."""

@@ -1,0 +1,74 @@
+"""The example apps, through `flwr run` on a stock SuperLink."""
+
+from __future__ import annotations
+
+import io
+import re
+import shutil
+import zipfile
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+import torch
+from checkout import ROOT, copy_checkout
+from flwr.cli.build import build_fab_from_disk
+from peft import AutoPeftModelForCausalLM
+from random_models import character_tokenizer, save_random_model
+from stock_flower import StockFlower, open_flower
+
+CNN, TRL = ROOT / "examples" / "flower-cnn", ROOT / "examples" / "flower-trl"
+
+
+@pytest.fixture
+def flower() -> Iterator[StockFlower]:
+    with open_flower() as flower:
+        flower.start_superlink("--simulation")
+        yield flower
+
+
+def read_bundle(app: Path) -> dict[str, bytes]:
+    bundle = zipfile.ZipFile(io.BytesIO(build_fab_from_disk(app)))
+    return {name: bundle.read(name) for name in bundle.namelist() if not name.startswith(".info/")}
+
+
+def test_examples_build_without_changing_the_root_app(tmp_path: Path) -> None:
+    assert "gossip_cnn/task.py" in read_bundle(CNN)
+    assert "gossip_trl/tickets.jsonl" in read_bundle(TRL)
+    root = copy_checkout(tmp_path / "app")
+    before = read_bundle(root)
+    for example in (CNN, TRL):
+        shutil.copytree(example, root / "examples" / example.name)
+    after = read_bundle(root)
+    assert {name: data for name, data in after.items() if not name.startswith("examples/")} == before
+
+
+@pytest.mark.slow
+def test_cnn_learns_from_sparse_updates(flower: StockFlower, tmp_path: Path) -> None:
+    output = flower.run_app(CNN, "--run-config", f'output-dir="{tmp_path}"')
+    print(output)
+
+    assert output.count("Received 2 results") == 20
+    assert float(re.findall(r"Test accuracy: ([\d.]+)", output)[0]) > 0.9
+    state = torch.load(tmp_path / "model.pt", weights_only=True)
+    assert state["1.num_batches_tracked"] > 0 and (state["1.running_var"] > 0).all()
+    dense = 2 * 10 * sum(tensor.nbytes for tensor in state.values())
+    assert int(re.findall(r"sent=(\d+)", output)[0]) < dense / 20
+
+
+@pytest.mark.slow
+def test_trl_saves_an_adapter_that_lowers_the_loss(flower: StockFlower, tmp_path: Path) -> None:
+    base, adapter = save_random_model(tmp_path / "base", "llama"), tmp_path / "adapter"
+
+    output = flower.run_app(TRL, "--run-config", f'model="{base}" output-dir="{adapter}" learning-rate=0.01')
+    print(output)
+
+    assert output.count("Received 2 results") == 6
+    model = AutoPeftModelForCausalLM.from_pretrained(adapter)
+    prompt = "Ticket: The total is too high.\nTeam:"
+    tokens = character_tokenizer()(prompt + " billing", return_tensors="pt").input_ids
+    labels = tokens.clone()
+    labels[:, : len(prompt)] = -100
+    with model.disable_adapter():
+        before = model(tokens, labels=labels).loss
+    assert model(tokens, labels=labels).loss < before - 0.05
