@@ -1,4 +1,4 @@
-"""The public functions: run recipes, go on with runs, compare them, and look at what came of them."""
+"""The public API: run, resume and compare recipes, and read their results."""
 
 from __future__ import annotations
 
@@ -30,12 +30,12 @@ Overrides = Iterable[str] | Mapping[str, object]
 
 @dataclass(frozen=True)
 class Result:
-    """What came of a run. Everything is in its folder, and read from there.
+    """The result of a run, read from its directory.
 
     Attributes
     ----------
-    recipe : as it was run
-    folder : the run's folder: recipe, log, history, plots, agents' homes
+    recipe : the resolved recipe
+    folder : the run directory, with the recipe, log, history, plots and agent states
     figures : the fields of `symphony run --json`, such as accuracy_before, accuracy_after, bytes_sent_per_agent
     """
 
@@ -49,8 +49,10 @@ class Result:
         return float(self.figures["accuracy_after"])
 
     def history(self) -> DataFrame:
-        """One row per agent and event: kind (train, evaluate, bytes, server), round, own, agent, adapter, and one
-        column per metric, empty where an event has none of it."""
+        """Return one row per agent and event.
+
+        The columns are kind (train, evaluate, bytes, server), round, own, agent, adapter, and one per metric.
+        """
         import pandas
 
         return pandas.DataFrame(
@@ -59,39 +61,39 @@ class Result:
         )
 
     def adapter(self, agent: int) -> dict[str, np.ndarray]:
-        """An agent's last adapter: parameter name -> array, as in its folder in PEFT's format.
+        """Return an agent's final adapter, keyed by PEFT's parameter names.
 
         Raises
         ------
         FileNotFoundError
-            The run kept none (`tracking.agents=false`), or has no such agent.
+            The run saved no adapters (`tracking.agents=false`), or has no such agent.
         """
         from safetensors.numpy import load_file
 
         return dict(load_file(self.adapter_folder(agent) / "adapter_model.safetensors"))
 
     def adapter_folder(self, agent: int) -> Path:
-        """What `peft.PeftModel.from_pretrained(base, folder)` loads."""
+        """Return the directory to pass to `peft.PeftModel.from_pretrained`."""
         return self.folder / "agents" / f"{agent:04d}" / "adapter"
 
     def plot(self) -> Figure:
-        """Accuracy by round and by bytes sent."""
+        """Plot accuracy by round and by bytes sent."""
         from symphony_fl.reports.plots import overview
 
         return overview(History(self.folder / "history.jsonl"))
 
 
 def load_recipe(name_or_path: str | Path, overrides: Overrides = ()) -> Recipe:
-    """The checked recipe of that name or file.
+    """Load and validate a bundled recipe or a recipe file.
 
     Parameters
     ----------
-    overrides : "key=value" texts, or a mapping of dotted keys to values
+    overrides : "key=value" strings, or a mapping of dotted keys to values
 
     Raises
     ------
     RecipeError
-        Names the field, its value and what is allowed.
+        A setting is invalid. The message names it and the allowed values.
     """
     return check_recipe(_load_recipe(str(name_or_path), _texts(overrides)))
 
@@ -107,21 +109,21 @@ def run(
     folder: str | Path | None = None,
     progress: Progress | None = print,
 ) -> Result:
-    """One run, start to end, as `symphony run`.
+    """Run a recipe to completion, like `symphony run`.
 
     Parameters
     ----------
     recipe : a shipped recipe's name, a file, or a loaded recipe
-    overrides : as of `load_recipe`; not for a loaded recipe
-    rounds, agents, seed : short for overrides of these names
-    in_process : without Flower's and Ray's processes; the same adapters, sooner
-    folder : of the run; by default a new one under the Symphony folder
-    progress : is told of each step; None for silence
+    overrides : see `load_recipe`; not allowed with a loaded recipe
+    rounds, agents, seed : shortcuts for the overrides of these names
+    in_process : skip Flower's and Ray's processes, which starts faster and gives the same adapters
+    folder : the run directory; by default a new one in the Symphony directory
+    progress : called with each progress line; None disables the output
 
     Raises
     ------
     RecipeError
-        Before anything is started: the recipe is refused, or the folder holds a run.
+        The recipe is invalid, or the directory already contains a run. Nothing was started.
     LaunchError
         The run did not complete; names the cause and the log.
     """
@@ -141,7 +143,7 @@ def run(
 
 
 def resume(folder: str | Path, *, in_process: bool = False, progress: Progress | None = print) -> Result:
-    """Go on with a run that was stopped, from its agents' homes; it ends with the numbers it would have had.
+    """Resume an interrupted run from its agents' saved states.
 
     Raises
     ------
@@ -166,12 +168,12 @@ def compare(
     in_process: bool = False,
     progress: Progress | None = print,
 ) -> list[Result]:
-    """Every recipe with every seed, one run after the other; all are checked before the first is started.
+    """Validate all recipes, then run each with every seed in turn.
 
     Raises
     ------
     RecipeError
-        One of the recipes is refused.
+        One of the recipes is invalid.
     LaunchError
         A run did not complete.
     """
