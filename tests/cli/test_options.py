@@ -47,7 +47,7 @@ def test_owners_are_those_that_have_the_option() -> None:
     for key in KEYS:
         for owner in key.owners:
             # a schedule's option needs a selection that has one; it is the outer one's default otherwise
-            above, _, _ = key.path.rpartition(".")
+            above, _, _ = key.path.replace(".config.", ".").rpartition(".")
             outer = ["exchange.selection=topk"] if above == "exchange.selection.schedule" else []
             outer += ["feedback=lessons"] if above.startswith("feedback.") else []
             load_recipe("smoke", [*_around(above), *outer, f"{above}={owner}", f"{key.path}={key.default}"])

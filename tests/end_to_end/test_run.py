@@ -51,7 +51,7 @@ def test_a_run_that_cannot_work_is_reported_as_failed(run: Run) -> None:
         "exchange.densty=1",
         "rounds=x",
         "exchange.selection.density=0",
-        "topology=star",
+        "topology=spiral",
         "topology.degree=2",
         "agents=1",
         "model.name=/no/such/folder",
