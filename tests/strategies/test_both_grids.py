@@ -24,7 +24,10 @@ Digests = dict[str, str]
 def on_both(runs: Sequence[tuple[str, Sequence[str]]], folder: Path) -> list[tuple[Digests, Digests]]:
     """In a process of its own: forks are for processes that have not learned."""
     support = ROOT / "tests" / "support"
-    environment = os.environ | {"PYTHONPATH": f"{ROOT}:{support}", "SYMPHONY_HOME": str(folder / "home")}
+    environment = os.environ | {
+        "PYTHONPATH": os.pathsep.join(sys.path),
+        "SYMPHONY_HOME": str(folder / "home"),
+    }
     done = subprocess.run(
         [sys.executable, "-W", "ignore", str(support / "both_grids.py"), str(folder)],
         input=json.dumps([(name, [*SMALL, *overrides]) for name, overrides in runs]),
