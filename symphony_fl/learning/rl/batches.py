@@ -77,6 +77,20 @@ class Batch:
             )
 
 
+# Kept for programs written against 0.2.0; `split_rows` also applies the memory budget.
+def pieces(kinds: Sequence[int], most: int) -> Iterator[slice]:
+    """Consecutive pieces of rows of these kinds, as long as possible with at most ``most`` kinds in each."""
+    start = 0
+    held: set[int] = set()
+    for row, kind in enumerate(kinds):
+        if kind not in held and len(held) == most:
+            yield slice(start, row)
+            start, held = row, set()
+        held.add(kind)
+    if kinds:
+        yield slice(start, len(kinds))
+
+
 @dataclass(frozen=True)
 class TextRows:
     """B prompts with a completion each, int64: what `Rollout` is for texts that the model wrote.
