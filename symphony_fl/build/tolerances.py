@@ -2,7 +2,7 @@
 
 Sampling reads one token at a time and training reads whole sequences, so they round differently. The error of a logit
 is proportional to the machine epsilon of `model.dtype`, and the temperature divides it. Quantization adds none, because
-both passes use the same weights. docs/hardware.md lists the measurements behind the factors.
+both passes use the same weights. The factors leave a margin over honest SmolLM2-135M rollouts.
 """
 
 from __future__ import annotations

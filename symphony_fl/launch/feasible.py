@@ -1,4 +1,4 @@
-"""What this machine cannot do, refused before Flower is started: too many nodes, no model, too little memory."""
+"""Checks of the node count, the model and the memory before Flower starts."""
 
 from __future__ import annotations
 

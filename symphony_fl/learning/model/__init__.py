@@ -6,6 +6,7 @@ llama_weights.py     a model that the plain forward pass knows, read without tra
 adapters.py          the trainable part as one flat vector; layer_adapters.py, core_adapter.py: its layers
 forward.py           a forward pass; llama_forward.py: the plain one; forward_choice.py: which one a model takes
 memory_budget.py     the memory budget and estimates of a pass
+threads.py           single-threaded computation
 heap.py              heap trimming and checkpointed layers
 key_values.py        key-value caches
 packed_linear.py     faster linear layers for decoding

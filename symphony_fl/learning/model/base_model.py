@@ -33,6 +33,7 @@ from symphony_fl.learning.model.modules.hub import (
     explain_missing_weights,
     find_snapshot,
 )
+from symphony_fl.learning.model.threads import one_thread
 from symphony_fl.learning.model.tokenizer import FastTokenizer, Tokenizer, check_tokens, read_tokenizer
 
 if TYPE_CHECKING:
@@ -225,7 +226,7 @@ def _load_on(
     load = partial(load_modules, quantized=True, dtype=dtype, device_map={"": device})
 
     def quantize() -> PreTrainedModel:
-        with fourbit.use_one_thread():
+        with one_thread():  # the mean of the scales, and so the digest, depends on the thread count
             return load(source, revision=revision or "main", quantization_config=fourbit.nf4_config(dtype))
 
     entry = name_cache_entry(source, revision, dtype) if device.type == "cpu" else None

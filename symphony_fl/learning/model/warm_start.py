@@ -16,13 +16,13 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 import numpy as np
 import torch
 
+from symphony_fl.learning.model.threads import one_thread as one_thread
 from symphony_fl.learning.skills import Task
 from symphony_fl.learning.skills.symbolic import SYMBOLIC, question_of
 from symphony_fl.learning.tasks.task_sampler import TaskSampler
@@ -103,17 +103,6 @@ def slip(skill: str, question: str, answer: str) -> str:
     if skill in ("max", "min"):
         return question[-1]  # the digit that was read last
     return str(int(answer) + 1)  # add, subtract: one too many
-
-
-@contextmanager
-def one_thread() -> Iterator[None]:
-    """torch on one thread: sums keep one order, and on busy machines more threads are slower."""
-    threads = torch.get_num_threads()
-    torch.set_num_threads(1)
-    try:
-        yield
-    finally:
-        torch.set_num_threads(threads)
 
 
 def _clean_batches(start: WarmStart) -> Iterator[list[tuple[str, str]]]:

@@ -9,9 +9,6 @@ all layers below receive gradients of exactly zero and nothing says so.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
-
 import torch
 
 from symphony_fl.learning.model.model_check import ModelError
@@ -48,17 +45,6 @@ def enable_tiling(model: torch.nn.Module) -> None:
     for module in model.modules():
         if type(module) is Linear4bit:
             module.__class__ = TiledLinear4bit
-
-
-@contextmanager
-def use_one_thread() -> Iterator[None]:
-    """Quantize reproducibly: the mean of the scales, and so the model's digest, depends on the thread count."""
-    threads = torch.get_num_threads()
-    torch.set_num_threads(1)
-    try:
-        yield
-    finally:
-        torch.set_num_threads(threads)
 
 
 def probe(device: torch.device) -> None:
