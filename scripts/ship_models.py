@@ -2,8 +2,8 @@
 
     python scripts/ship_models.py
 
-Run it after a change of what they follow from (`symphony_fl/learning/model/warm_start.py`, a skill's questions, the
-bootstrap); `tests/learning/model/test_shipped.py` fails until then. It takes two minutes on one core. The build is the
+Run it after a change of what they follow from (`symphony_fl/toy/warm_start.py`, a skill's questions, the
+bootstrap); `tests/toy/test_shipped.py` fails until then. It takes two minutes on one core. The build is the
 same on one machine to the last bit. Another processor may round differently: then all figures of the documentation
 shift a little, so commit what it writes only when there is a reason.
 """

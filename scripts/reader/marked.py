@@ -9,8 +9,8 @@ from dataclasses import dataclass
 import numpy as np
 from phrases import CLOSE, OPEN
 
-from symphony_fl.requests.parsing.programs import Argument, ParsedStep
-from symphony_fl.requests.words import Word, words_of
+from symphony_fl.toy.requests.parsing.programs import Argument, ParsedStep
+from symphony_fl.toy.requests.words import Word, words_of
 
 UNDONE, UNDONE_END = "\x03", "\x04"
 """Around what no skill does."""

@@ -28,7 +28,7 @@ from spoken import (
 )
 
 from symphony_fl.learning.skills import datasets
-from symphony_fl.learning.skills.symbolic import LETTERS
+from symphony_fl.toy.symbolic import LETTERS
 
 STORIES = Path(__file__).with_name("stories.txt")
 STRUCTURES = Path(__file__).with_name("structures.txt")

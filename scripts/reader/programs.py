@@ -11,7 +11,7 @@ from marked import UNDONE, UNDONE_END, Example, Unfit, read_marked
 from phrases import CLOSE, DIGITS, OPEN, SUMS, TAKES, WORDS, Phrases
 from spoken import ABSENT, BESIDES, GOING_ON, JOINTS, NUMBERS, SHORT_WORDS, TENS, TOTALS, doing, done
 
-from symphony_fl.requests.parsing.programs import MOST_STEPS, Argument, ParsedStep
+from symphony_fl.toy.requests.parsing.programs import MOST_STEPS, Argument, ParsedStep
 
 HERE = Path(__file__).parent
 SIGNS = {"\u00ab": UNDONE, "\u00bb": UNDONE_END, "\\n": "\n", "\u27e6": "[", "\u27e7": "]"}

@@ -12,9 +12,9 @@ from typing import NamedTuple
 import numpy as np
 from scipy.sparse import csr_matrix
 
-from symphony_fl.requests.phrases.features import SIZE
-from symphony_fl.requests.phrases.segmentation import Segment
-from symphony_fl.requests.words import Word
+from symphony_fl.toy.requests.phrases.features import SIZE
+from symphony_fl.toy.requests.phrases.segmentation import Segment
+from symphony_fl.toy.requests.words import Word
 
 UNSEEN = 0.2  # share of features that are hidden, so that the others learn to do without
 BATCH = 40

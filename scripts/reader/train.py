@@ -21,7 +21,7 @@ from scipy.optimize import minimize
 from scipy.sparse import csr_matrix
 from steps import UNSEEN, Bags, Sample, fit_steps
 
-from symphony_fl.requests.phrases.features import (
+from symphony_fl.toy.requests.phrases.features import (
     ARGUMENT,
     ARGUMENT_SIZE,
     SIZE,
@@ -30,8 +30,8 @@ from symphony_fl.requests.phrases.features import (
     letter_groups,
     step_features,
 )
-from symphony_fl.requests.phrases.segmentation import WEIGHTS, Segment
-from symphony_fl.requests.words import words_of
+from symphony_fl.toy.requests.phrases.segmentation import WEIGHTS, Segment
+from symphony_fl.toy.requests.words import words_of
 
 EXAMPLES = WEIGHTS.with_name("examples.jsonl")
 TYPING_ERRORS = 0.05  # of the words of four letters and more

@@ -17,9 +17,9 @@ from phrases import TAKES
 from spoken import VALUES
 from train import EXAMPLES, read_examples, trained
 
-from symphony_fl.benchmarks.requests.figures import measured
-from symphony_fl.learning.skills.symbolic import LETTERS, LONGEST, SMALL
 from symphony_fl.requests import segmentation
+from symphony_fl.toy.requests.benchmark.figures import measured
+from symphony_fl.toy.symbolic import LETTERS, LONGEST, SMALL
 
 FOLDS = 5
 WORDS = [word for word in VALUES if set(word) <= set(LETTERS) and len(word) <= LONGEST]

@@ -5,6 +5,6 @@ judges.py: a panel of judges beside its members (simulated_judges.py); injection
 injected_requests.py: texts that give orders to who answers; verifier.py: what a learnt verifier is worth;
 privacy.py: what an update tells of its tasks; teaching.py: what requests and corrections teach;
 network.py: a network beside its best agent.
-feedback/: algorithms that learn from feedback. requests/: how well requests are understood.
+feedback/: algorithms that learn from feedback.
 routing/: how well tasks are routed among agents, and what it costs. step/: a GRPO step on a pretrained model.
 """

@@ -41,8 +41,8 @@ from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 from symphony_fl.learning.rl.trl_grpo import TRLGRPO
 from symphony_fl.learning.skills import get_skill
 from symphony_fl.learning.skills.arithmetic import ARITHMETIC
-from symphony_fl.learning.skills.symbolic import SYMBOLIC
 from symphony_fl.learning.tasks.task_sampler import TaskSampler
+from symphony_fl.toy.symbolic import SYMBOLIC
 
 _LIBRARIES = ("torch", "transformers", "peft", "trl")
 _CPU_PHASES = ("generate", "backward")

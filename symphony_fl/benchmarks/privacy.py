@@ -32,8 +32,8 @@ from symphony_fl.learning.rl.grpo import GRPO
 from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 from symphony_fl.learning.rl.shared_prompts import completion_logprobs
 from symphony_fl.learning.skills import Task
-from symphony_fl.learning.skills.symbolic import SYMBOLIC
 from symphony_fl.learning.tasks.task_sampler import Sampler, TaskSampler
+from symphony_fl.toy.symbolic import SYMBOLIC
 
 DENSITY = 0.05
 CANDIDATES = 256

@@ -24,9 +24,9 @@ from symphony_fl.gateways.views import view_of
 from symphony_fl.learning.feedback.store import FILE
 from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.learning.skills.requested import requested_task
-from symphony_fl.learning.skills.symbolic import question_of
 from symphony_fl.requests.request import Request
 from symphony_fl.serving.finished_run import FinishedRun, teaching_of
+from symphony_fl.toy.symbolic import question_of
 
 WORDS = {
     "swap": "swap neighbouring letters of {}",

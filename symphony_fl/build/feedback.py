@@ -31,7 +31,6 @@ from symphony_fl.config.feedback import (
 )
 from symphony_fl.config.option import ComponentOptions
 from symphony_fl.config.options import Recipe
-from symphony_fl.learning.feedback import taste
 from symphony_fl.learning.feedback.contents import Guide
 from symphony_fl.learning.feedback.conversions import comparisons
 from symphony_fl.learning.feedback.privacy import RandomizedLabels, epsilon_spent, flip_rate
@@ -40,6 +39,7 @@ from symphony_fl.learning.feedback.store import FILE, FeedbackStore, batches
 from symphony_fl.learning.feedback.transfer import records_of
 from symphony_fl.learning.tasks.task_sampler import TaskSampler
 from symphony_fl.storage.folders import home_folder
+from symphony_fl.toy import taste
 
 if TYPE_CHECKING:
     from symphony_fl.learning.feedback.algorithms.judged import OnlineAlgorithm

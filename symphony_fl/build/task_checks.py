@@ -17,7 +17,7 @@ from symphony_fl.data.templates import split_template
 from symphony_fl.learning.skills import get_skill
 from symphony_fl.learning.skills.base import ChatSkill, SkillError
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
-from symphony_fl.learning.skills.symbolic import is_readable
+from symphony_fl.toy.symbolic import is_readable
 
 
 def check_rows(recipe: Recipe) -> None:

@@ -4,9 +4,11 @@ main.py              the list of commands, and what becomes of errors; __main__.
 runs.py              commands that start runs; results.py: that read what runs left; devices.py: of devices and networks
 train.py             a run from a dataset and a model name
 recipes.py           commands about recipes and their options; data.py: real data for them
-requests/            commands for people who ask
+adapters.py          chat, eval and export
+ask.py               one request; routing.py: routing quality; gateway.py: the HTTP server; demo.py: the console
+feedback.py          feedback import and export; impact.py: its effect; teach.py: training on it
 ledger.py            commands about what agents have on record; bench.py: what the parts do and cost
-words.py             arguments that several commands share, and how they are completed
+arguments.py         arguments that several commands share, and how they are completed
 watched.py           runs that people watch
 compare.py           what is read from a tracking store; timing.py: simulated time
 experiment.py        the paper's experiment

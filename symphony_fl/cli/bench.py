@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import typer
 
-from symphony_fl.cli.words import ResultFile, write_result
+from symphony_fl.cli.arguments import ResultFile, write_result
 
 if TYPE_CHECKING:
     from rich.progress import Progress
@@ -134,7 +134,7 @@ def _measure(part: str, file: Path | None) -> Any:
 
         return run(part)
     if part == "requests":
-        from symphony_fl.benchmarks.requests.figures import run as read_requests
+        from symphony_fl.toy.requests.benchmark.figures import run as read_requests
 
         return read_requests(file and file.expanduser())
     several = part in ("routing", "refusals")

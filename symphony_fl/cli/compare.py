@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
 
-from symphony_fl.cli.words import check_writable, with_folder, write_result
+from symphony_fl.cli.arguments import check_writable, with_folder, write_result
 from symphony_fl.edge.addresses import check_free
 from symphony_fl.storage.event_files import KINDS
 from symphony_fl.storage.folders import FolderError, default_tracking_uri, sqlite_file

@@ -10,7 +10,7 @@ from typing import Annotated, Any
 
 import typer
 
-from symphony_fl.cli.words import ResultFile, write_result
+from symphony_fl.cli.arguments import ResultFile, write_result
 
 DEFAULT_PORT = 9092
 LOCK_SECONDS = 10.0  # an agent process may still be on its way out

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
-from symphony_fl.cli.words import ResultFile, write_result
+from symphony_fl.cli.arguments import ResultFile, write_result
 
 if TYPE_CHECKING:
     from symphony_fl.society.ledger.audit import Audit, Finding

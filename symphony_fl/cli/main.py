@@ -21,9 +21,24 @@ import typer
 from typer.core import TyperGroup
 
 from symphony_fl import __version__
-from symphony_fl.cli import bench, data, devices, ledger, recipes, results, runs, train
-from symphony_fl.cli.requests import adapters, ask, demo, feedback, gateway, routing, teach
-from symphony_fl.cli.words import Command
+from symphony_fl.cli import (
+    adapters,
+    ask,
+    bench,
+    data,
+    demo,
+    devices,
+    feedback,
+    gateway,
+    ledger,
+    recipes,
+    results,
+    routing,
+    runs,
+    teach,
+    train,
+)
+from symphony_fl.cli.arguments import Command
 from symphony_fl.errors import printable
 from symphony_fl.storage.folders import keep_private
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from symphony_fl.cli.words import Settings, complete_key, complete_recipe
+from symphony_fl.cli.arguments import Settings, complete_key, complete_recipe
 
 if TYPE_CHECKING:
     from symphony_fl.config.reference import Key

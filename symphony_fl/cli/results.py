@@ -8,8 +8,7 @@ from typing import Annotated
 
 import typer
 
-from symphony_fl.cli.requests.gateway import RunFolder, run_of
-from symphony_fl.cli.words import (
+from symphony_fl.cli.arguments import (
     EXPERIMENT,
     PageFile,
     ResultFile,
@@ -18,6 +17,7 @@ from symphony_fl.cli.words import (
     check_writable,
     with_folder,
 )
+from symphony_fl.cli.gateway import RunFolder, run_of
 
 
 def report(

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import typer
 
-from symphony_fl.cli.words import (
+from symphony_fl.cli.arguments import (
     EXPERIMENT,
     InProcess,
     OnNetwork,

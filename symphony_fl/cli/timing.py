@@ -6,7 +6,7 @@ import math
 from collections.abc import Sequence
 from pathlib import Path
 
-from symphony_fl.cli.words import write_result
+from symphony_fl.cli.arguments import write_result
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError, load_recipe
 from symphony_fl.metrics.history import History

@@ -10,8 +10,8 @@ from typing import Annotated
 
 import typer
 
+from symphony_fl.cli.arguments import InProcess, OnNetwork, ResultFile, check_folder
 from symphony_fl.cli.runs import _check_place, _run_one
-from symphony_fl.cli.words import InProcess, OnNetwork, ResultFile, check_folder
 
 
 def train(

@@ -2,7 +2,7 @@
 
 orchestrator.py   the whole of it: understand, clarify, answer
 request.py        a request and its bounds
-skill_cards.py    skills as people know them; words.py: the words of a text
+skill_cards.py    skills as people know them
 interpretation.py  what is made of a request: clauses, which become a graph of subtasks (task_graph.py)
 readers.py        who makes it: parsing/, a pretrained encoder with a small decoder, or phrases/, without torch
 whole_text.py     requests for skills that take free text, which are not parsed

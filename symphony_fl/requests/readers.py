@@ -13,12 +13,12 @@ from symphony_fl.learning.skills import SKILLS as SKILLS_BY_NAME
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.skills.questions import QuestionSkill
 from symphony_fl.requests.interpretation import Clause, Interpreter
-from symphony_fl.requests.parsing.programs import SKILLS
-from symphony_fl.requests.phrases.decomposition import Decomposer
-from symphony_fl.requests.phrases.reading import Reader
 from symphony_fl.requests.skill_cards import SkillCard, Takes, cards_of
 from symphony_fl.requests.whole_text import WholeTextInterpreter
 from symphony_fl.society.matching import HashedNgrams
+from symphony_fl.toy.requests.parsing.programs import SKILLS
+from symphony_fl.toy.requests.phrases.decomposition import Decomposer
+from symphony_fl.toy.requests.phrases.reading import Reader
 
 READING_SIZE = 8192  # of vectors that only this process compares
 PATIENCE = 20
@@ -60,9 +60,9 @@ def _build_parser(cards: Sequence[SkillCard], reader: ReaderName) -> Interpreter
     phrases = Decomposer(Reader(cards, HashedNgrams(READING_SIZE)))
     if reader == "phrases" or (reader == "auto" and not any(card.meaning in SKILLS for card in cards)):
         return phrases
-    from symphony_fl.requests.parsing.interpreter import ParsingInterpreter  # loads torch
-    from symphony_fl.requests.parsing.parser import Parser
-    from symphony_fl.requests.parsing.pretrained import encoder_folder
+    from symphony_fl.toy.requests.parsing.interpreter import ParsingInterpreter  # loads torch
+    from symphony_fl.toy.requests.parsing.parser import Parser
+    from symphony_fl.toy.requests.parsing.pretrained import encoder_folder
 
     def load() -> Interpreter:
         return ParsingInterpreter(Parser(), phrases)

@@ -13,8 +13,8 @@ from symphony_fl.build.learners import recipe_learner
 from symphony_fl.config.recipe import load_recipe
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.model.base_model import Base
-from symphony_fl.learning.model.tiny import initial_model, tiny_tokenizer
 from symphony_fl.learning.rl.grpo import GRPO
+from symphony_fl.toy.tiny import initial_model, tiny_tokenizer
 
 
 @pytest.fixture

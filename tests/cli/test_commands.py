@@ -16,8 +16,8 @@ import click
 import pytest
 import typer
 
+from symphony_fl.cli.arguments import check_writable, write_result
 from symphony_fl.cli.main import FAILURE, INTERRUPTED, PANELS, REFUSALS, _app, main
-from symphony_fl.cli.words import check_writable, write_result
 
 COMMANDS = typer.main.get_command(_app()).commands  # type: ignore[attr-defined]
 HEAVY = {"torch", "transformers", "flwr", "ray", "mlflow", "matplotlib", "scipy", "networkx", "numpy"}
@@ -248,7 +248,8 @@ def test_a_shell_completes(typed: str, offered: str) -> None:
 
 
 def test_a_default_that_is_written_twice_is_the_same() -> None:
-    from symphony_fl.cli import experiment, words
+    from symphony_fl.cli import arguments as words
+    from symphony_fl.cli import experiment
     from symphony_fl.config.options import EXPERIMENT
     from symphony_fl.experiment.paradigms import TINY
 

@@ -10,9 +10,9 @@ import pytest
 from symphony_fl.cli.main import main
 from symphony_fl.identity.did_key import did_from_public_key, public_key_of
 from symphony_fl.identity.key_file import open_key_file
-from symphony_fl.learning.feedback import taste
 from symphony_fl.learning.feedback.formats import write
 from symphony_fl.learning.feedback.records import signed
+from symphony_fl.toy import taste
 
 PAIR = {
     "query": "q",

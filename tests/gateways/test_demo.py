@@ -22,7 +22,7 @@ MOST = 50
 def test_fifty_mixed_requests_are_answered_while_the_agents_learn(tmp_path: Path) -> None:
     texts = [
         json.loads(line)["text"]
-        for line in (files("symphony_fl.benchmarks") / "requests" / "set_1.jsonl").read_text().splitlines()
+        for line in (files("symphony_fl.toy.requests.benchmark") / "set_1.jsonl").read_text().splitlines()
     ]
     command = [
         sys.executable,

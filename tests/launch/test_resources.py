@@ -36,10 +36,10 @@ from symphony_fl.launch.resources import allocate_resources, plan_resources, sha
 from symphony_fl.learning.model.free_memory import count_cores
 from symphony_fl.learning.model.memory_budget import plan_memory, set_memory_budget
 from symphony_fl.learning.model.model_metadata import read_model_metadata
-from symphony_fl.learning.model.tiny import build_tiny
 from symphony_fl.metrics.history import History
 from symphony_fl.serving.finished_run import FinishedRun
 from symphony_fl.storage.folders import FolderError
+from symphony_fl.toy.tiny import build_tiny
 
 GIB = 2**30
 

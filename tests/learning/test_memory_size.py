@@ -12,8 +12,8 @@ import pytest
 from symphony_fl.learning.memory.episodes import Episode
 from symphony_fl.learning.memory.memory import Memory
 from symphony_fl.learning.skills import get_skill
-from symphony_fl.learning.skills.symbolic import SYMBOLIC
 from symphony_fl.learning.tasks.curriculum import Curriculum
+from symphony_fl.toy.symbolic import SYMBOLIC
 
 EPISODES, A_ROUND, GROUP = 1_000_000, 4_000, 8
 PROMPTS = 16  # tasks of a step, each with two examples out of memory; the step replays four

@@ -1,4 +1,4 @@
-"""What an agent makes of feedback whose truth is known (`learning/feedback/taste.py`): `symphony bench feedback`,
+"""What an agent makes of feedback whose truth is known (`toy/taste.py`): `symphony bench feedback`,
 and `feedback-` with the name of a part.
 
 figures.py     all of it, and as tables

@@ -140,10 +140,10 @@ def _judge_accuracy(policy: Policy, state: Mapping[str, np.ndarray]) -> float:
     """The share of held-out pairs whose preferred answer the reward model gives more."""
     import torch
 
-    from symphony_fl.learning.feedback import taste
     from symphony_fl.learning.feedback.algorithms.reward_model import RewardModel
     from symphony_fl.learning.feedback.conversions import comparisons
     from symphony_fl.learning.rl.batches import encoded
+    from symphony_fl.toy import taste
 
     judge = RewardModel(policy, state["judge/adapter"])
     judge.load_state({"adapter": state["judge/adapter"], "head": state["judge/head"]})

@@ -10,5 +10,5 @@ elicitation.py which question to ask a person next
 learner.py     lessons: how an agent learns from its feedback after its tasks. algorithms/: one file each
 conversions.py records in each algorithm's terms; readable.py: those that fit the model
 privacy.py     labels randomized before anything is learnt from them
-measures.py    what feedback changed; impact.py: by who gave it; taste.py: synthetic people with a hidden rule
+measures.py    what feedback changed; impact.py: by who gave it
 """

@@ -10,7 +10,7 @@ threads.py           single-threaded computation
 heap.py              heap trimming and checkpointed layers
 key_values.py        key-value caches
 packed_linear.py     faster linear layers for decoding
-tiny.py              the embedded model (warm_start.py: how it is made); smollm2.py: a real one from the hub
+smollm2.py           a pinned pretrained model
 modules/             transformers' modules and peft
 free_memory.py       free memory and usable cores of this machine or container
 model_metadata.py    configuration and tensor shapes without the weights

@@ -295,7 +295,7 @@ def frozen(model: PreTrainedModel) -> PreTrainedModel:
 def _source(name: str) -> str:
     """Folder or hub name to hand to transformers; builds or downloads the shipped models on first use."""
     if name == "tiny":
-        from symphony_fl.learning.model.tiny import build_tiny
+        from symphony_fl.toy.tiny import build_tiny
 
         return str(build_tiny())
     if name == "smollm2":

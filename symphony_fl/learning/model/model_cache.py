@@ -19,7 +19,7 @@ import platformdirs
 import zstandard
 from filelock import FileLock
 
-SHIPPED = Path(__file__).parent / "shipped"
+SHIPPED = Path(__file__).parents[2] / "toy" / "shipped"
 
 
 def models_folder() -> Path:

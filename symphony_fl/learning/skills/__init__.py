@@ -1,7 +1,6 @@
 """The skills: what an agent can be asked, and how an answer is checked. No torch below this line.
 
 base.py           Task, the Skill protocol
-symbolic.py       ten skills on short strings and small numbers, for the embedded model
 arithmetic.py     few-shot arithmetic for pretrained models; few_shot.py: the form; arithmetic_shots.py: for proposers
 programs/         outputs, inputs and programs of small functions
 sql/              questions about a database
@@ -32,7 +31,7 @@ from symphony_fl.learning.skills.datasets.sources import Source, parse_source, w
 from symphony_fl.learning.skills.programs.code import CODE
 from symphony_fl.learning.skills.sql.spider import SPIDER_SAMPLE
 from symphony_fl.learning.skills.sql.text2sql import TEXT2SQL
-from symphony_fl.learning.skills.symbolic import FAR, LONG, SYMBOLIC
+from symphony_fl.toy.symbolic import FAR, LONG, SYMBOLIC
 
 _SQL: tuple[Skill, ...] = (TEXT2SQL, SPIDER_SAMPLE)
 _FAMILIES: tuple[tuple[Skill, ...], ...] = (

@@ -19,7 +19,7 @@ from symphony_fl.learning.skills.base import RESERVED_ONE_IN as RESERVED_ONE_IN
 from symphony_fl.learning.skills.base import Skill
 from symphony_fl.learning.skills.base import is_reserved as is_reserved
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
-from symphony_fl.learning.skills.symbolic import SymbolicSkill
+from symphony_fl.toy.symbolic import SymbolicSkill
 
 _DRAWS_PER_TASK = 1000  # draws before a request is called impossible; a training draw fails 1 in 10
 _HELD_OUT_TAG = 0x48454C44  # keeps the two streams apart when both are given the same seed

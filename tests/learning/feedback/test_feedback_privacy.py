@@ -13,7 +13,6 @@ import torch
 from symphony_fl.build.learners import grpo_settings, recipe_policy, recipe_start
 from symphony_fl.config.recipe import load_recipe
 from symphony_fl.identity.did_key import did_from_public_key, public_key_of
-from symphony_fl.learning.feedback import taste
 from symphony_fl.learning.feedback.algorithms.private_dpo import PrivateDPO
 from symphony_fl.learning.feedback.algorithms.student import Student
 from symphony_fl.learning.feedback.contents import Preference
@@ -24,6 +23,7 @@ from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.model.base_model import load_base
 from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
+from symphony_fl.toy import taste
 
 torch.set_num_threads(1)
 PAIRS = [pair for pair in taste.feedback("preference", 8, 0) if isinstance(pair, Preference)]

@@ -13,7 +13,6 @@ from symphony_fl.build.feedback import feedback_figures, with_lessons
 from symphony_fl.build.learners import recipe_learner, recipe_policy, recipe_start
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import load_recipe
-from symphony_fl.learning.feedback import taste
 from symphony_fl.learning.feedback.algorithms.pretraining import passages
 from symphony_fl.learning.feedback.algorithms.student import Student
 from symphony_fl.learning.feedback.contents import Demonstration, Document, Preference, Ranking
@@ -27,6 +26,7 @@ from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.prompts.task_form import FEW_SHOT
 from symphony_fl.learning.report import Learner, LearnReport, Meter
 from symphony_fl.learning.rl.batches import encoded
+from symphony_fl.toy import taste
 
 torch.set_num_threads(1)
 

@@ -13,7 +13,6 @@ import pytest
 import torch
 from transformers import LlamaConfig, LlamaForSequenceClassification, PreTrainedTokenizerBase
 
-from symphony_fl.learning.feedback import taste
 from symphony_fl.learning.feedback.algorithms.dpo import dpo_loss
 from symphony_fl.learning.feedback.algorithms.group_relative import rloo_advantages, rloo_loss
 from symphony_fl.learning.feedback.algorithms.reward_model import reward_loss
@@ -22,6 +21,7 @@ from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.model.base_model import load_base, load_tokenizer
 from symphony_fl.learning.model.modules.peft_adapters import share_weights
 from symphony_fl.learning.rl.batches import TextRows, encoded
+from symphony_fl.toy import taste
 
 torch.set_num_threads(1)
 

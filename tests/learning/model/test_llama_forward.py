@@ -19,12 +19,12 @@ from symphony_fl.learning.model.forward import LlamaForward
 from symphony_fl.learning.model.forward_choice import forward_of
 from symphony_fl.learning.model.llama_forward import PACKED_FROM
 from symphony_fl.learning.model.modules.module_forward import ModuleForward
-from symphony_fl.learning.model.tiny import initial_model, tiny_tokenizer
 from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 from symphony_fl.learning.rl.micro_batches import Tokens, split_rows
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.rl.sampling import Rollout, generate, uniforms
 from symphony_fl.learning.rl.shared_prompts import completion_logits, completion_logprobs
+from symphony_fl.toy.tiny import initial_model, tiny_tokenizer
 
 TARGETS = ("all-linear", ("q_proj", "v_proj"), ("down_proj",), ("k_proj", "gate_proj", "lm_head"))
 

@@ -15,7 +15,6 @@ from transformers import PreTrainedTokenizerBase
 
 from examples import examples
 from symphony_fl.learning.model.base_model import load_tokenizer
-from symphony_fl.learning.model.tiny import tiny_tokenizer
 from symphony_fl.learning.prompts.prompt import Prompt, proposal_prompt, task_prompt
 from symphony_fl.learning.prompts.stop_strings import before_stop, ending, is_stopped
 from symphony_fl.learning.rl.sampling import Rollout, generate
@@ -24,6 +23,7 @@ from symphony_fl.learning.skills.base import After, ProposingSkill, Stop
 from symphony_fl.learning.skills.datasets.gsm import FORM
 from symphony_fl.learning.skills.programs.code import CODE
 from symphony_fl.learning.skills.sql.text2sql import TEXT2SQL
+from symphony_fl.toy.tiny import tiny_tokenizer
 
 MERGING = merging_tokenizer()
 STRINGS = st.text("Q:A \n.7é語", min_size=1, max_size=4)

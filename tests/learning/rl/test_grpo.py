@@ -13,13 +13,13 @@ from plain_logprobs import completion_logprobs
 
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.model.base_model import Base
-from symphony_fl.learning.model.tiny import initial_model, tiny_tokenizer
 from symphony_fl.learning.rl.grpo import GRPO
 from symphony_fl.learning.rl.grpo_loss import group_advantages, grpo_loss, k3
 from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 from symphony_fl.learning.rl.sampling import generate
 from symphony_fl.learning.skills import SKILLS, Task
 from symphony_fl.learning.tasks.task_sampler import TaskSampler
+from symphony_fl.toy.tiny import initial_model, tiny_tokenizer
 
 
 class _Vowel:

@@ -15,7 +15,7 @@ from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.rl.probes import Probes
 from symphony_fl.learning.selfplay.bootstrap import Bootstrap
-from symphony_fl.learning.skills.symbolic import SYMBOLIC
+from symphony_fl.toy.symbolic import SYMBOLIC
 
 torch.set_num_threads(1)
 SETTINGS = GRPOSettings(prompts=16, samples=4, learning_rate=3e-3, max_new_tokens=16)

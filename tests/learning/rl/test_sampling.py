@@ -12,12 +12,12 @@ from plain_logprobs import completion_logprobs
 from transformers import LlamaForCausalLM, PreTrainedTokenizerFast
 
 from symphony_fl.learning.model.forward_choice import forward_of
-from symphony_fl.learning.model.tiny import initial_model, tiny_tokenizer
 from symphony_fl.learning.rl import sampling
 from symphony_fl.learning.rl.sampling import Rollout, generate
 from symphony_fl.learning.skills import SKILLS, Task
-from symphony_fl.learning.skills.symbolic import SYMBOLIC
 from symphony_fl.learning.tasks.task_sampler import held_out
+from symphony_fl.toy.symbolic import SYMBOLIC
+from symphony_fl.toy.tiny import initial_model, tiny_tokenizer
 
 PROMPTS = ["<max>39=", "<reverse>abcdefg=", "<max>39=", "<add>1+2=", "<sort>a=", "<max>39="]
 

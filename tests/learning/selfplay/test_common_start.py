@@ -19,7 +19,7 @@ from symphony_fl.learning.model.base_model import load_base
 from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 from symphony_fl.learning.selfplay.bootstrap import Bootstrap
 from symphony_fl.learning.selfplay.common_start import common_start
-from symphony_fl.learning.skills.symbolic import SYMBOLIC
+from symphony_fl.toy.symbolic import SYMBOLIC
 
 SETTINGS = GRPOSettings(prompts=16, samples=4, learning_rate=3e-3, max_new_tokens=16)
 TAUGHT = Bootstrap(SYMBOLIC[:3], steps=2, batch=8, seed=1)

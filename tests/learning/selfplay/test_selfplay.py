@@ -33,9 +33,9 @@ from symphony_fl.learning.selfplay.proposers import (
 )
 from symphony_fl.learning.selfplay.selfplay import SelfPlay, SelfPlaySettings
 from symphony_fl.learning.skills import ProposalError, SkillError, Task
-from symphony_fl.learning.skills.symbolic import FAR, LONG, SYMBOLIC, SymbolicSkill, question_of
 from symphony_fl.learning.tasks.curriculum import Curriculum
 from symphony_fl.learning.tasks.task_sampler import is_reserved
+from symphony_fl.toy.symbolic import FAR, LONG, SYMBOLIC, SymbolicSkill, question_of
 
 torch.set_num_threads(1)
 SETTINGS = GRPOSettings(prompts=16, samples=4, learning_rate=3e-3, max_new_tokens=16)

@@ -11,7 +11,6 @@ from hypothesis import strategies as st
 
 from examples import examples
 from symphony_fl.learning.skills import SKILLS, Task
-from symphony_fl.learning.skills.symbolic import SYMBOLIC, SymbolicSkill
 from symphony_fl.learning.tasks.task_sampler import draw_training_task, is_reserved
 from symphony_fl.learning.tasks.task_sharing import (
     Proposal,
@@ -21,6 +20,7 @@ from symphony_fl.learning.tasks.task_sharing import (
     most_learnable,
     share_of_batch,
 )
+from symphony_fl.toy.symbolic import SYMBOLIC, SymbolicSkill
 
 NAMES = tuple(SKILLS)
 WORLD = "Facts: Anka lives in Rodelburg. Tilo lives in Marlburg.\nQ: What is the home town of Tilo?"

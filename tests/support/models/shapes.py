@@ -10,7 +10,7 @@ from transformers import LlamaConfig, LlamaForCausalLM
 
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.model.base_model import Base
-from symphony_fl.learning.model.tiny import tiny_tokenizer
+from symphony_fl.toy.tiny import tiny_tokenizer
 
 VOCABULARY = len(tiny_tokenizer())
 

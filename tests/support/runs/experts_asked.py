@@ -23,10 +23,10 @@ from typing import Any
 import httpx
 from crowd import Gateway, members
 
-from symphony_fl.benchmarks.requests.rows import Row, read_rows
 from symphony_fl.serving.finished_run import FinishedRun
+from symphony_fl.toy.requests.benchmark.rows import Row, read_rows
 
-SET_6 = Path(__file__).parents[3] / "symphony_fl/benchmarks/requests/set_6.jsonl"
+SET_6 = Path(__file__).parents[3] / "symphony_fl/toy/requests/benchmark/set_6.jsonl"
 WORKED = re.compile(r"^symphony_model_seconds (\S+)$", re.MULTILINE)
 
 

@@ -1,0 +1,144 @@
+"""`symphony ask`: a request in plain words, answered by the agents of a run."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from symphony_fl.cli.arguments import ResultFile, write_result
+from symphony_fl.cli.gateway import Reader, RunFolder, run_of
+
+if TYPE_CHECKING:
+    from symphony_fl.requests.clarification import ClarifyingQuestion
+    from symphony_fl.requests.orchestrator import Orchestrator, Response
+    from symphony_fl.requests.request import Request
+    from symphony_fl.requests.task_graph import TaskGraph
+
+
+def ask(
+    text: Annotated[
+        str, typer.Argument(metavar="TEXT", help='The request, such as "sort dbca, then reverse it".')
+    ],
+    run: RunFolder = None,
+    device: Annotated[
+        Path | None,
+        typer.Option("--device", metavar="DIR", help="Send the request to this running device's network."),
+    ] = None,
+    said: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--say", metavar="TEXT", help="Reply to a clarifying question. Repeat for each question."
+        ),
+    ] = None,
+    document: Annotated[
+        Path | None,
+        typer.Option("--document", metavar="FILE", help="Text document that the request refers to."),
+    ] = None,
+    answers: Annotated[
+        int, typer.Option("--answers", help="Number of agents that answer each step and vote.")
+    ] = 1,
+    seconds: Annotated[float, typer.Option("--seconds", help="Request deadline, in seconds.")] = 30.0,
+    learn: Annotated[
+        bool,
+        typer.Option(
+            "--learn",
+            help="With --device, store verifiable answers as training feedback.",
+        ),
+    ] = False,
+    reader: Reader = "auto",
+    json_file: ResultFile = None,
+) -> int:
+    """Send a request to a run's agents or to devices. Exit with status 1 if none answers."""
+    if learn and device is None:
+        raise typer.BadParameter("needs --device, whose agent is to learn", param_hint="--learn")
+    if device is not None and run is not None:
+        raise typer.BadParameter(
+            "asks devices, --run a finished run; name one of them", param_hint="--device"
+        )
+    folder = run_of(run) if device is None else device.expanduser().resolve()
+    about = "" if document is None else document.expanduser().read_text(encoding="utf-8")
+    from symphony_fl.requests.request import Request
+
+    request = Request(text, about, answers=answers, seconds=seconds)
+    from symphony_fl.serving.assistant import assistant_of, device_assistant  # loads torch
+    from symphony_fl.serving.finished_run import FinishedRun
+
+    if device is None:
+        assistant, _ = assistant_of(FinishedRun(folder), reader)
+    else:
+        assistant = device_assistant(folder, reader)
+    graph = _understand(assistant, request, list(said or ()))
+    began = time.perf_counter()
+    response = asyncio.run(assistant.answer(request, graph))
+    took = time.perf_counter() - began
+    _show(response)
+    if learn:
+        _keep_lessons(response, folder)
+    write_result(json_file, _figures(response, took))
+    return 0 if response.answered else 1
+
+
+def _keep_lessons(response: Response, device: Path) -> None:
+    from contextlib import closing
+
+    from symphony_fl.identity.key_file import KEY_FILE, open_key_file
+    from symphony_fl.learning.feedback.store import FILE, FeedbackStore
+    from symphony_fl.serving.lessons import lessons
+
+    records = lessons(response, open_key_file(device / KEY_FILE).did, int(time.time()))
+    with closing(FeedbackStore(device / FILE)) as store:
+        store.add(records)
+
+
+def _understand(assistant: Orchestrator, request: Request, said: list[str]) -> TaskGraph:
+    """Ask back until the request is clear; without a terminal the question is the refusal."""
+    from symphony_fl.requests.clarification import ClarifyingQuestion
+    from symphony_fl.requests.request import RequestError
+
+    while isinstance(found := assistant.understand(request, said), ClarifyingQuestion):
+        if not sys.stdin.isatty():
+            raise RequestError(f"{_asked(found)} (answer by --say)")
+        said.append(typer.prompt(_asked(found)))
+    return found
+
+
+def _asked(question: ClarifyingQuestion) -> str:
+    return " ".join([question.text, "; or ".join(question.choices)]).strip()
+
+
+def _show(response: Response) -> None:
+    from symphony_fl.requests.execution import Solved
+
+    for number, outcome in enumerate(response.outcomes, 1):
+        if isinstance(outcome, Solved):
+            right = response.rewards.get(outcome.elected.award)
+            verdict = "" if right is None else ", right" if right == 1 else ", wrong"
+            print(
+                f"  {number}. {outcome.step.skill} {outcome.question!r} -> {outcome.elected.text!r}  "
+                f"({outcome.elected.agent[-8:]}{verdict})"
+            )
+    print(response.text)
+
+
+def _figures(response: Response, seconds: float) -> dict[str, object]:
+    from symphony_fl.requests.execution import Solved
+
+    steps = [
+        {
+            "skill": outcome.step.skill,
+            "question": outcome.question,
+            "answer": outcome.elected.text,
+            "agent": outcome.elected.agent,
+            "adapter": outcome.elected.adapter.hex(),
+            "share_of_votes": outcome.share,
+            "reward": response.rewards.get(outcome.elected.award),
+        }
+        for outcome in response.outcomes
+        if isinstance(outcome, Solved)
+    ]
+    return {"text": response.text, "answered": response.answered, "seconds": seconds, "steps": steps}

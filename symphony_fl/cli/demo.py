@@ -1,0 +1,104 @@
+"""`symphony demo`: agents that answer requests while they learn, and the console in a browser."""
+
+from __future__ import annotations
+
+import sys
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from importlib import import_module
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from symphony_fl.cli.arguments import check_folder
+from symphony_fl.cli.gateway import Port
+
+if TYPE_CHECKING:
+    from symphony_fl.config.options import Recipe
+
+RECIPE = "society"
+LOOK = 0.2  # seconds between two looks whether the agents have been measured
+
+
+def demo(
+    run_dir: Annotated[
+        str | None,
+        typer.Option(
+            "--run-dir",
+            metavar="DIR",
+            help="Run directory to create or resume (default: ~/.symphony-fl/demo).",
+            callback=check_folder,
+        ),
+    ] = None,
+    port: Port = 8470,
+) -> int:
+    """Train five agents and serve the web console while they learn."""
+    from symphony_fl.gateways.listening import listen
+    from symphony_fl.serving.run_folder import ENDED
+    from symphony_fl.storage.folders import symphony_folder
+
+    folder = symphony_folder() / "demo" if run_dir is None else Path(run_dir).expanduser().resolve()
+    with (
+        listen("127.0.0.1", port, None, None) as listening,
+        _learning(folder, over=(folder / ENDED).is_file()),
+    ):
+        from symphony_fl.gateways.server import serve
+
+        serve(folder, listening, "", "", None, None)
+    return 0
+
+
+@contextmanager
+def _learning(folder: Path, *, over: bool) -> Iterator[None]:
+    """Begins once the agents can answer; they go on learning in processes of their own, until the end."""
+    if over:
+        yield
+        return
+    from symphony_fl.launch.display import display
+    from symphony_fl.launch.local_superlink import LaunchError
+    from symphony_fl.launch.runtime import InProcess
+
+    recipe, runtime, stopping = _recipe(folder), InProcess(), threading.Event()
+    shown = display()
+
+    def learn() -> None:
+        try:
+            runtime.run(recipe, folder, shown.line, steps=shown.step)
+        except LaunchError as error:
+            if not stopping.is_set():
+                print(f"symphony: the agents have stopped learning: {error}", file=sys.stderr, flush=True)
+
+    run = threading.Thread(target=learn, name="learn", daemon=True)  # its processes end with this one
+    try:
+        with shown:
+            run.start()
+            import_module("symphony_fl.gateways.server")  # takes seconds, as the agents' start does
+            while run.is_alive() and not _measured(folder):
+                time.sleep(LOOK)
+        yield
+    finally:
+        stopping.set()
+        runtime.stop()
+
+
+def _recipe(folder: Path) -> Recipe:
+    """That of the run in the folder, or the demo's."""
+    from symphony_fl.build.checks import check_recipe
+    from symphony_fl.config.recipe import load_recipe
+
+    known = folder / "recipe.json"
+    return check_recipe(load_recipe(str(known) if known.is_file() else RECIPE))
+
+
+def _measured(folder: Path) -> bool:
+    from symphony_fl.serving.measured import measured
+    from symphony_fl.storage.folders import FolderError
+
+    try:
+        measured(folder)
+    except FolderError:
+        return False
+    return True

@@ -1,0 +1,35 @@
+"""The plain forward pass of the encoder, beside that of transformers."""
+
+from __future__ import annotations
+
+import torch
+from transformers import BertConfig, BertModel
+
+from symphony_fl.toy.requests.parsing.encoder import HEADS, Encoder
+
+
+def test_the_states_are_those_of_transformers() -> None:
+    config = BertConfig(
+        vocab_size=20,
+        hidden_size=2 * HEADS,
+        num_hidden_layers=2,
+        num_attention_heads=HEADS,
+        intermediate_size=32,
+        max_position_embeddings=8,
+    )
+    torch.manual_seed(0)
+    model = BertModel(config, add_pooling_layer=False).eval()
+    weights = {name: weight.clone() for name, weight in model.state_dict().items()}
+    layer = "encoder.layer.1.output.dense"
+    changes = {f"{layer}.a": torch.randn(3, 32), f"{layer}.b": torch.randn(2 * HEADS, 3)}
+    tokens = torch.tensor([[2, 19, 7, 7, 3]])
+
+    with torch.inference_mode():
+        model.get_submodule(layer).weight += changes[f"{layer}.b"] @ changes[f"{layer}.a"]
+        expected = model(input_ids=tokens, output_hidden_states=True).hidden_states
+        found = Encoder(weights, changes)(tokens)
+
+    assert len(found) == len(expected) == 3
+    for states, theirs in zip(found, expected, strict=True):
+        torch.testing.assert_close(states, theirs, rtol=1e-4, atol=1e-5)
+    assert (found[2] - Encoder(weights, {})(tokens)[2]).abs().max() > 0.1
