@@ -8,7 +8,7 @@ RUN useradd --create-home symphony && install -d -o symphony /home/symphony/symp
 USER symphony
 WORKDIR /home/symphony/symphony-fl
 COPY --chown=symphony . .
-ARG TORCH=torch==2.13.0
-RUN make TORCH="$TORCH" .venv/.ready
+ARG TORCH=
+RUN UV_NO_CACHE=1 make TORCH="$TORCH" install
 ENV PATH=/home/symphony/symphony-fl/.venv/bin:$PATH
 CMD ["make", "run"]

@@ -1,26 +1,34 @@
-# Everything a person or a machine does here. Python 3.11, 3.12 or 3.13 is all that must be there beforehand: python3, or
-# the one that is named: make PYTHON=python3.13 run
-PYTHON ?= python3
+# Each target installs its own requirements. Only Python 3.11, 3.12 or 3.13 is needed: make PYTHON=python3.13 run
+# Without a GPU, the CPU build of torch is installed. To choose a build: make TORCH="torch==2.13.0+cu130" run
+export PYTHON TORCH
 VENV := .venv
 BIN := $(VENV)/bin
+INSTALL := bash scripts/install.sh $(VENV)
+RUNTIME := $(VENV)/.runtime
 READY := $(VENV)/.ready
 # One thread per agent and per test process; two under contention are several times slower.
 export OMP_NUM_THREADS := 1
 # Set in many containers. A run and the tests start many processes, and each would compile all it imports.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: run demo test test-all lint docs dashboard interpreters constraints audit clean
+.PHONY: install run demo test test-integration test-all lint docs dashboard interpreters constraints audit clean
 
-run: $(READY)  ## the main job: four agents teach each other
+run: $(RUNTIME)  ## train four agents with the default recipe
 	$(BIN)/symphony run default
 
-demo: $(READY)  ## agents that answer requests while they learn, and the console in a browser
+install: $(RUNTIME)  ## install the symphony command into .venv
+
+demo: $(VENV)/.extra-gateway  ## serve agents that learn from requests, with the web console
 	$(BIN)/symphony demo --run-dir build/demo
 
-test: $(READY)  ## all tests that take seconds, three files at a time as many wait, properties on few examples
+test: $(READY)  ## run the fast tests
 	$(BIN)/python -m pytest -m "not slow" -n 3 --dist loadfile --no-loadscope-reorder
 
-test-all: $(READY)  ## and those that take minutes, properties on many examples
+test-integration: $(READY)  ## run the slow tests that CI requires; a skipped test fails
+	bash scripts/install_chromium.sh
+	$(BIN)/python -m pytest -m integration -n 2 --dist loadfile --fail-on-skip --durations 20
+
+test-all: $(READY)  ## run every test, with many examples per property
 	SYMPHONY_TESTS=thorough $(BIN)/python -m pytest
 
 lint: $(READY)
@@ -28,37 +36,34 @@ lint: $(READY)
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 
-docs: $(READY)  ## the documentation site, into build/site
-	$(BIN)/python -m pip install --quiet --editable ".[docs]"
+docs: $(VENV)/.extra-docs  ## build the documentation site in build/site
 	$(BIN)/python scripts/write_docs.py
 	$(BIN)/mkdocs build --strict
 
-dashboard: $(READY)  ## MLflow on what was run
+dashboard: $(RUNTIME)  ## open the MLflow UI
 	$(BIN)/symphony dashboard
 
-interpreters:  ## the recipe smoke on each further Python that is here
+interpreters:  ## run the smoke recipe on each other installed Python version
 	bash scripts/smoke_interpreters.sh
 
-constraints: $(READY)  ## exact versions with hashes, after a change of dependencies
-	$(BIN)/python -m pip install --quiet "uv>=0.9,<1"
+constraints: $(READY)  ## pin exact versions with hashes after changing dependencies
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python scripts/constraints.py
 
-audit: $(READY)  ## known vulnerabilities of those versions; needs the network
+audit: $(READY)  ## check the pinned versions for known vulnerabilities; needs the network
 	$(BIN)/python -m pip install --quiet "pip-audit>=2.9,<3"
 	$(BIN)/pip-audit --strict --disable-pip --require-hashes -r constraints.txt
 
-# torch by itself and first, so that nothing else chooses its build. For a GPU, install the torch you want into .venv
-# beforehand, or name it: make TORCH="torch==2.13.0+cu130" run
-TORCH ?= torch==2.13.0
+$(RUNTIME): pyproject.toml
+	$(INSTALL)
+	@touch $@
 
 $(READY): pyproject.toml
-	@test -d $(VENV) || $(PYTHON) -c 'import sys; v = sys.version_info[:2]; sys.exit(0 if (3, 11) <= v <= (3, 13) else \
-		f"Python {v[0]}.{v[1]}: must be 3.11, 3.12 or 3.13; say make PYTHON=python3.12")'
-	test -d $(VENV) || $(PYTHON) -m venv $(VENV)
-	@echo "Installing torch and the rest into $(VENV). This takes minutes and several GB, and prints nothing."
-	$(BIN)/python -c "import torch" 2>/dev/null || $(BIN)/python -m pip install --quiet "$(TORCH)"
-	$(BIN)/python -m pip install --quiet --editable ".[dev]"
-	touch $@
+	$(INSTALL) dev
+	@touch $@ $(RUNTIME)
+
+$(VENV)/.extra-%: pyproject.toml
+	$(INSTALL) $*
+	@touch $@ $(RUNTIME)
 
 clean:
 	rm -rf $(VENV) .mypy_cache .ruff_cache .pytest_cache .hypothesis

@@ -4,8 +4,6 @@
 # Each gets a virtual environment of its own, which is gone afterwards: some minutes and, with torch's CUDA build, 6 GB.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-root=$PWD
-torch=${TORCH:-torch==2.13.0}
 if [ $# -eq 0 ]; then set -- 3.12 3.13; fi
 
 # The interpreter of a version: on PATH, or where pyenv keeps its own. A name on PATH may be a shim that runs nothing.
@@ -30,9 +28,7 @@ for version in "$@"; do
   echo "Python $version: $python"
   venv=$scratch/venv
   rm -rf "$venv"
-  "$python" -m venv "$venv"
-  "$venv/bin/python" -m pip install --quiet --no-compile "$torch"
-  "$venv/bin/python" -m pip install --quiet --no-compile --editable "$root"
+  PYTHON=$python bash scripts/install.sh "$venv"
   for runtime in "" --in-process; do
     env -u PYTHONPATH PATH="$venv/bin:$PATH" SYMPHONY_HOME="$scratch/home-$version" OMP_NUM_THREADS=1 \
       "$venv/bin/symphony" run smoke $runtime

@@ -12,10 +12,6 @@ jobs:
     strategy:
       fail-fast: false
       matrix: {python: ["3.11", "3.13"]}
-    env:
-      # For a torch without CUDA's libraries, several GB less, set both as variables of the repository.
-      TORCH: ${{ vars.TORCH || 'torch==2.13.0' }}
-      PIP_EXTRA_INDEX_URL: ${{ vars.PIP_EXTRA_INDEX_URL }}
     steps:
       - uses: actions/checkout@v4
         with: {path: symphony-fl}  # Flower rejects app folders with underscores in their names

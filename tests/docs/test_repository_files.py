@@ -30,8 +30,6 @@ def test_the_workflow_runs_what_continuous_integration_runs_anywhere() -> None:
 
 def test_the_image_makes_what_the_makefile_makes() -> None:
     image, makefile = (ROOT / "Dockerfile").read_text(), (ROOT / "Makefile").read_text()
-    assert re.search(r"^READY := \$\(VENV\)/\.ready$", makefile, re.M) and ".venv/.ready" in image
+    assert re.search(r"^install: ", makefile, re.M) and 'make TORCH="$TORCH" install' in image
     assert 'CMD ["make", "run"]' in image and re.search(r"^run: ", makefile, re.M)
-    (torch,) = re.findall(r"^TORCH \?= (\S+)$", makefile, re.M)
-    assert f"ARG TORCH={torch}\n" in image
     assert {".venv", ".git"} <= set((ROOT / ".dockerignore").read_text().splitlines())
