@@ -9,21 +9,16 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import replace
 from functools import lru_cache, partial
+from typing import Any
 
 from symphony_fl.build.local_data import localize_rows
 from symphony_fl.config.exchange import (
     AdaptiveOptions,
-    AverageOptions,
     BudgetOptions,
-    ChocoOptions,
     ClipOptions,
-    DeltaOptions,
     DenseOptions,
-    EpidemicOptions,
     ExponentialDecayOptions,
     LinearOptions,
-    MedianOptions,
-    NoLoCoOptions,
     ScaledOptions,
     SparseOptions,
     ThresholdOptions,
@@ -42,14 +37,7 @@ from symphony_fl.config.rows import RowsOptions
 from symphony_fl.exchange.codecs.codec import CODECS, Codec, build_codec
 from symphony_fl.exchange.flat import Layout
 from symphony_fl.exchange.guests import with_guests
-from symphony_fl.exchange.rules.average import Average
-from symphony_fl.exchange.rules.choco import Choco
-from symphony_fl.exchange.rules.combiners import Combiner, MeanOfAgents, MeanOfSenders
-from symphony_fl.exchange.rules.delta import Delta
-from symphony_fl.exchange.rules.epidemic import Epidemic
-from symphony_fl.exchange.rules.noloco import NoLoCo
-from symphony_fl.exchange.rules.robust import Clipped, Middle
-from symphony_fl.exchange.rules.robust_combiners import Clip, Robust
+from symphony_fl.exchange.rules import RULES, build_rule, defend_rule
 from symphony_fl.exchange.rules.rule import Rule
 from symphony_fl.exchange.selection.density import (
     Adaptive,
@@ -247,50 +235,22 @@ def recipe_selection(recipe: Recipe, layout: Layout, density: Density) -> Select
 
 
 def recipe_rule(recipe: Recipe, size: int, agent: int) -> Rule:
-    """A(.) and alpha of eq. 4 for an adapter of `size` entries, with a fresh state."""
-    match recipe.exchange.rule:
-        case AverageOptions(alpha=alpha):
-            return _defended(recipe, Average(size, alpha), size)
-        case DeltaOptions(alpha=alpha, scaling=scaling, momentum=momentum):
-            return _defended(recipe, Delta(size, alpha, scaling, momentum), size)
-        case ChocoOptions(gamma=gamma):
-            return _defended(recipe, Choco(size, gamma), size)
-        case NoLoCoOptions(momentum=momentum, step=step, pull=pull):
-            return _defended(recipe, NoLoCo(size, momentum, step, pull), size)
-        case EpidemicOptions() as options:
-            combiner = _combiner(recipe, options.combine, size, len(same_rank(recipe, agent)))
-            return Epidemic(
-                size, agent, combiner, options.eta, options.keep, options.window, options.hops, options.decay
-            )
-        case other:
-            build = builder("rules", other.name)
-            rule: Rule = build(options=other, size=size, agent=agent, agents=recipe.agents)
-            return _defended(recipe, rule, size)
-
-
-def _defended(recipe: Recipe, rule: Rule, size: int) -> Rule:
-    match recipe.exchange.robust:
-        case ClipOptions(factor=factor):
-            return Clipped(rule, size, factor)
-        case MedianOptions():
-            return Middle(rule, size, None)
-        case TrimmedOptions(trim=trim):
-            return Middle(rule, size, trim)
-        case _:
-            return rule
-
-
-def _combiner(recipe: Recipe, combine: str, size: int, agents: int) -> Combiner:
-    """How epidemic averages the updates that so many agents make in one round."""
-    match recipe.exchange.robust:
-        case ClipOptions(factor=factor, agreement=agreement):
-            return Clip(size, agents, factor, agreement - SPECIALISTS * (recipe.tasks.split == "disjoint"))
-        case MedianOptions():
-            return Robust(size, agents, None)
-        case TrimmedOptions(trim=trim):
-            return Robust(size, agents, trim)
-        case _:
-            return MeanOfAgents(size, agents) if combine == "agents" else MeanOfSenders(size, agents)
+    """Build an agent's merge rule (eq. 4) for an adapter of `size` parameters, with a fresh state."""
+    options, robust = recipe.exchange.rule, recipe.exchange.robust
+    defence: dict[str, Any] = {"robust": robust.name}
+    if isinstance(robust, ClipOptions):
+        defence["clip"] = robust.factor
+    elif isinstance(robust, TrimmedOptions):
+        defence["trim"] = robust.trim
+    if options.name not in RULES:
+        build = builder("rules", options.name)
+        return defend_rule(
+            build(options=options, size=size, agent=agent, agents=recipe.agents), size, **defence
+        )
+    if isinstance(robust, ClipOptions):
+        defence["agreement"] = robust.agreement - SPECIALISTS * (recipe.tasks.split == "disjoint")
+    arguments = options.model_dump(exclude={"forwarding"})
+    return build_rule(size=size, number=agent, agents=len(same_rank(recipe, agent)), **arguments, **defence)
 
 
 def recipe_codec(recipe: Recipe) -> Codec:

@@ -6,6 +6,8 @@ import numpy as np
 import pytest
 from gossip_network import F
 
+from symphony_fl.build.components import recipe_rule
+from symphony_fl.config.recipe import load_recipe
 from symphony_fl.exchange.rules import RULES, build_rule
 from symphony_fl.exchange.rules.rule import MergeError, Received, Rule
 
@@ -67,3 +69,19 @@ def test_a_restart_after_any_call_changes_nothing(name: str, robust: str) -> Non
 def test_wrong_arguments_are_refused(name: str, options: dict, words: str) -> None:
     with pytest.raises(MergeError, match=words):
         build_rule(name, 5, **options)
+
+
+@pytest.mark.parametrize(
+    ("name", "robust"),
+    [(name, "none") for name in RULES] + [("epidemic", "clip"), ("epidemic", "trimmed"), ("average", "clip")],
+)
+def test_defaults_match_the_recipe_defaults(name, robust, tmp_path):
+    def list_settings(value):
+        if hasattr(value, "__dict__"):
+            return type(value), {key: list_settings(item) for key, item in vars(value).items()}
+        return repr(value)
+
+    path = tmp_path / "recipe.yaml"
+    path.write_text(f"agents: 4\nexchange: {{rule: {name}, robust: {robust}}}\n")
+    expected = recipe_rule(load_recipe(str(path)), size=6, agent=0)
+    assert list_settings(build_rule(name, 6, agents=4, robust=robust)) == list_settings(expected)

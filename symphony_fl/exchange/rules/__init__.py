@@ -52,8 +52,9 @@ def build_rule(
     clip: float = 1.5,
     trim: float = 0.25,
     agreement: float = -3.0,
+    decay: float = 0.0,
 ) -> Rule:
-    """The rule of a run, with a fresh state.
+    """Build a merge rule with a fresh state. The defaults are those of a recipe with disjoint skills.
 
     Parameters
     ----------
@@ -64,7 +65,7 @@ def build_rule(
     scaling : mixing or sum (delta).
     momentum : of delta's average and of noloco's outer step.
     gamma : choco's consensus step.
-    combine, eta, keep, window, hops : epidemic's.
+    combine, eta, keep, window, hops, decay : epidemic's.
     step, pull : noloco's.
     robust : one of `ROBUST`; clip, trim and agreement are its arguments.
 
@@ -83,7 +84,7 @@ def build_rule(
         combiner = build_combiner(
             combine if robust == "none" else robust, size, agents, trim, clip, agreement
         )
-        return Epidemic(size, number, combiner, eta, keep, window, hops)
+        return Epidemic(size, number, combiner, eta, keep, window, hops, decay)
     rule: Rule
     if name == "average":
         rule = Average(size, alpha)
@@ -93,6 +94,11 @@ def build_rule(
         rule = Choco(size, gamma)
     else:
         rule = NoLoCo(size, momentum, step, pull)
+    return defend_rule(rule, size, robust, clip, trim)
+
+
+def defend_rule(rule: Rule, size: int, robust: str, clip: float = 1.5, trim: float = 0.25) -> Rule:
+    """Wrap a neighbour rule in the defence named by `robust`."""
     if robust == "clip":
         return Clipped(rule, size, clip)
     return rule if robust == "none" else Middle(rule, size, None if robust == "median" else trim)
