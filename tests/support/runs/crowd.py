@@ -1,21 +1,16 @@
 """Many people ask a real gateway at the same time; it may be killed meanwhile.
 
-    python tests/support/runs/crowd.py --requesters 1000 --seconds 300 [--kill] [--json FILE]
-
 Each requester has a key, a role and a token of its own. It asks once, comes back when told to (429), waits for the
-answer and says what it was worth. With --kill the gateway dies by SIGKILL in the middle and starts again.
+answer and says what it was worth. With `kill` the gateway dies by SIGKILL in the middle and starts again.
 """
 
 from __future__ import annotations
 
-import argparse
 import asyncio
-import json
 import re
 import signal
 import subprocess
 import sys
-import tempfile
 import time
 from collections import Counter
 from contextlib import closing, suppress
@@ -203,17 +198,3 @@ def measured(folder: Path, requesters: int, seconds: float, kill: bool) -> dict[
         "95 %": quantiles(crowd.seconds, n=20)[-1],
         **memory,
     }
-
-
-if __name__ == "__main__":
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--requesters", type=int, default=1000)
-    parser.add_argument("--seconds", type=float, default=300.0)
-    parser.add_argument("--kill", action="store_true")
-    parser.add_argument("--json", type=Path)
-    options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as made:
-        figures = measured(Path(made) / "run", options.requesters, options.seconds, options.kill)
-    print(json.dumps(figures, indent=1))
-    if options.json:
-        options.json.write_text(json.dumps(figures))

@@ -1,6 +1,6 @@
 """Five experts on loopback that ask each other: who answers, and how long it takes. By hand:
 
-    python tests/edge/request_times.py --rounds 4 --requests 50
+    python -m scripts.measure.request_times --rounds 4 --requests 50
 
 Everything is real: `symphony network`, a `symphony up` for each agent, `symphony run society`, requests over QUIC. With
 `--light` only the agent processes and QUIC are, which takes a fraction of the time: rounds go through Flower's grid in
@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import argparse
 import json
-import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -21,22 +20,18 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 import numpy as np
+from devices_on_grid import Devices
+from edge_processes import Loopback
 
-ROOT = Path(__file__).resolve().parents[2]
-sys.path[:0] = [str(ROOT), *(str(ROOT / "tests/support" / part) for part in ("", "cost", "devices"))]
-
-from devices_on_grid import Devices  # noqa: E402
-from edge_processes import Loopback  # noqa: E402
-
-from symphony_fl.build.checks import check_recipe  # noqa: E402
-from symphony_fl.build.components import held_out_tasks  # noqa: E402
-from symphony_fl.config.options import Recipe  # noqa: E402
-from symphony_fl.config.recipe import load_recipe  # noqa: E402
-from symphony_fl.edge.device import health  # noqa: E402
-from symphony_fl.edge.society import DeviceSociety  # noqa: E402
-from symphony_fl.learning.skills import get_skill  # noqa: E402
-from symphony_fl.requests.payload import Question, read_answer  # noqa: E402
-from symphony_fl.society.requirements import Requirements  # noqa: E402
+from symphony_fl.build.checks import check_recipe
+from symphony_fl.build.components import held_out_tasks
+from symphony_fl.config.options import Recipe
+from symphony_fl.config.recipe import load_recipe
+from symphony_fl.edge.device import health
+from symphony_fl.edge.society import DeviceSociety
+from symphony_fl.learning.skills import get_skill
+from symphony_fl.requests.payload import Question, read_answer
+from symphony_fl.society.requirements import Requirements
 
 AGENTS = 5
 DEADLINE = 30.0  # seconds

@@ -1,6 +1,6 @@
 """Faults at random times on a loopback network of real devices, and what is left of it.
 
-    python tests/edge/chaos.py --minutes 30 --seed 0 --json FILE
+    python -m scripts.measure.chaos --minutes 30 --seed 0 --json FILE
 
 Best as root on Linux with a C compiler: then disks can be filled and clocks be set wrong, too. The faults are in
 tests/support/chaos/faults.py, what must hold in tests/support/chaos/chaos_run.py. Ends with status 1 if something does
@@ -15,17 +15,13 @@ import tempfile
 from dataclasses import asdict
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parent.parent.parent
+from chaos_run import Chaos, Plan, markdown
+
+from symphony_fl.storage.folders import write_json
 
 
 def main() -> int:
     """Entry point."""
-    support = ROOT / "tests" / "support"
-    sys.path[:0] = [str(ROOT), str(support), str(support / "devices"), str(support / "chaos")]
-    from chaos_run import Chaos, Plan, markdown
-
-    from symphony_fl.storage.folders import write_json
-
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0] if __doc__ else None)
     parser.add_argument("overrides", nargs="*", metavar="KEY=VALUE", help="for the recipe")
     parser.add_argument("--minutes", type=float, default=3.0, help="of faults, at least (default: 3)")

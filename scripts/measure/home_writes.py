@@ -1,4 +1,4 @@
-"""What an agent writes to its disk: `python tests/support/home_writes.py [--rounds 6] [--entries P] [--json FILE]`.
+"""What an agent writes to its disk: `python -m scripts.measure.home_writes [--rounds 6] [--entries P] [--json FILE]`.
 
 Agents of recipe `default`, with a short round of learning, answered in this process as in a simulation: a home is
 opened for each message. One object, over the last `evaluate_every` rounds, their evaluation included:

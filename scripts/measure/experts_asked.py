@@ -1,7 +1,7 @@
 """A set of requests goes through a real gateway to the agents of a finished run, one after the other.
 
     symphony run specialists --in-process          its last lines name the run's folder
-    python tests/support/runs/experts_asked.py FOLDER [--set FILE] [--json FILE]
+    python -m scripts.measure.experts_asked FOLDER [--set FILE] [--json FILE]
 
 Do the steps reach the agent that is best at them, how often are the answers right, and how long does a request take
 beside the work of the models?
@@ -26,7 +26,7 @@ from crowd import Gateway, members
 from symphony_fl.serving.finished_run import FinishedRun
 from symphony_fl.toy.requests.benchmark.rows import Row, read_rows
 
-SET_6 = Path(__file__).parents[3] / "symphony_fl/toy/requests/benchmark/set_6.jsonl"
+SET_6 = Path(__file__).parents[2] / "symphony_fl/toy/requests/benchmark/set_6.jsonl"
 WORKED = re.compile(r"^symphony_model_seconds (\S+)$", re.MULTILINE)
 
 

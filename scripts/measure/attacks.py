@@ -1,6 +1,6 @@
 """What hostile agents cost the honest ones, over many seeds, at the price of what the agents compute.
 
-    python tests/support/runs/attacks.py --seeds 0 1 2 3 4 --json FILE [--agents 8] [KEY=VALUE ...]
+    python -m scripts.measure.attacks --seeds 0 1 2 3 4 --json FILE [--agents 8] [KEY=VALUE ...]
 
 Real agents and the real mailbox take turns in this process, without Flower and MLflow; accuracies are those of
 `symphony frontier POINT --in-process`, which takes five times the processor time. Each attack is compared with the same
