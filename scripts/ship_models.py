@@ -15,7 +15,8 @@ import tempfile
 
 from symphony_fl.config.recipe import load_recipe
 from symphony_fl.launch.prebuild import build
-from symphony_fl.learning.model.model_cache import SHIPPED, models_folder, pack
+from symphony_fl.learning.model.model_cache import models_folder, pack
+from symphony_fl.toy.plugin import SHIPPED
 
 
 def main() -> None:

@@ -5,6 +5,8 @@ In reading order (each room's docstring lists its files):
 errors.py                what the network may be told
 refusals.py              why a message is refused; refusal_order.py: what is checked first
 api.py                   the public functions and `Result`
+environment.py           installation paths and child processes
+aliases.py               import paths of earlier releases
 registry.py              which options a component has, and who provides it
 storage/     folders and files               identity/    keys, signatures and what they prove
 exchange/    how an update travels           learning/    how an agent improves
@@ -17,6 +19,7 @@ launch/      starting a run, watching it     edge/        devices and networks
 experiment/  the paper's section 6           benchmarks/  what the parts cost
 data/        readers and partitions          training/    from a dataset to a recipe
 cli/         the `symphony` command          flower/      gossip for other Flower apps
+toy/         the bundled plug-in
 
 The nodes' side is in `clients/`, the server's in `strategies/`; nothing here imports either.
 """
@@ -25,6 +28,8 @@ from __future__ import annotations
 
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
+
+from symphony_fl.aliases import install_import_hook
 
 if TYPE_CHECKING:
     from symphony_fl.api import Result, compare, load_recipe, resume, run
@@ -39,10 +44,13 @@ if TYPE_CHECKING:
     from symphony_fl.exchange.topology import Topology
     from symphony_fl.launch.local_superlink import LaunchError
     from symphony_fl.learning.skills.base import Skill, Task
-    from symphony_fl.registry import register
+    from symphony_fl.registry import ModelSpec, register
+    from symphony_fl.requests.readers import RequestParser
     from symphony_fl.training.api import train
 
 __version__ = "0.2.0"
+
+install_import_hook()
 
 _PUBLIC = {
     "Codec": "symphony_fl.exchange.codecs.codec",
@@ -50,9 +58,11 @@ _PUBLIC = {
     "GossipOptions": "symphony_fl.config.strategy",
     "LaunchError": "symphony_fl.launch.local_superlink",
     "LearnerOptions": "symphony_fl.config.learning",
+    "ModelSpec": "symphony_fl.registry",
     "Options": "symphony_fl.config.option",
     "Recipe": "symphony_fl.config.options",
     "RecipeError": "symphony_fl.config.recipe",
+    "RequestParser": "symphony_fl.requests.readers",
     "Result": "symphony_fl.api",
     "Rule": "symphony_fl.exchange.rules.rule",
     "Selection": "symphony_fl.exchange.selection.selection",
@@ -74,9 +84,11 @@ __all__ = [
     "GossipOptions",
     "LaunchError",
     "LearnerOptions",
+    "ModelSpec",
     "Options",
     "Recipe",
     "RecipeError",
+    "RequestParser",
     "Result",
     "Rule",
     "Selection",

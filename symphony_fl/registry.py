@@ -1,15 +1,19 @@
 """Names -> components: which options a component has, how it is built, and who provides it.
 
 A recipe names a component (`exchange.rule=epidemic`) and gives it options of its own (`exchange.rule.eta=1.5`). The
-package's own components are built in `build/`; those of plug-ins are built by what they register here. Imports nothing
-of ours.
+package's own components are built in `build/`; those of plug-ins are built by what they register here. The bundled toy
+is such a plug-in.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
+from contextvars import ContextVar
 from dataclasses import dataclass
+from functools import cache
+from pathlib import Path
+from pkgutil import resolve_name
 from typing import Any
 
 OWN = "symphony-fl"
@@ -37,10 +41,18 @@ KINDS = {
 }
 """Every kind of component a recipe can choose by name, and what it decides."""
 
-PLUGGABLE = ("strategies", "learners", "topologies", "rules", "selections", "codecs")
+PLUGGABLE = ("strategies", "learners", "topologies", "rules", "selections", "codecs", "feedback_sources")
 """The kinds to which plug-ins can add components with options of their own."""
-PLAIN = ("skills", "models")
-"""What plug-ins can add that has a name and no options: a skill; a model, as a function that gives its folder."""
+PLAIN = ("skills", "models", "request_parsers")
+"""The kinds to which plug-ins can add components that have a name and no options."""
+
+BUNDLED = {
+    "models": "symphony_fl.toy.plugin:register_model",
+    "skills": "symphony_fl.toy.plugin:register_skills",
+    "request_parsers": "symphony_fl.toy.plugin:register_parser",
+    "feedback_sources": "symphony_fl.toy.plugin:register_raters",
+}
+"""Entry points of the bundled plug-in, loaded on first use. A Flower app bundle has no package metadata for them."""
 
 
 class RegistryError(ValueError):
@@ -59,9 +71,32 @@ class Component:
     build: Callable[..., Any] | None = None
 
 
+@dataclass(frozen=True)
+class ModelSpec:
+    """A plug-in's model, with the properties that are checked before it is loaded.
+
+    Attributes
+    ----------
+    locate : returns the folder of a Hugging Face model.
+    can_read : tells whether the tokenizer covers a text; None if it covers every text.
+    pretrained : False rejects chat prompts and self-play on rows, and disables the learning-rate warning.
+    parameters : the number of weights, for the memory check of simulated devices.
+    shipped : a folder of packed cache entries (`model_cache.pack`), which are unpacked instead of being built.
+    """
+
+    locate: Callable[[], str | Path]
+    can_read: Callable[[str], bool] | None = None
+    pretrained: bool = True
+    parameters: int | None = None
+    shipped: Path | None = None
+
+    def __call__(self) -> str | Path:
+        return self.locate()
+
+
 _COMPONENTS: dict[str, dict[str, Component]] = {kind: {} for kind in KINDS}
 _ITEMS: dict[str, dict[str, tuple[Any, str]]] = {kind: {} for kind in PLAIN}
-_providers: list[str] = []
+_provider = ContextVar("provider", default="this process")
 
 
 def add(kind: str, options: Iterable[type[Any]]) -> None:
@@ -80,8 +115,9 @@ def register(kind: str, component: Any, *, options: type[Any] | None = None, nam
         What builds it, called by keyword. rules: `build(options, size, agent, agents) -> Rule`; selections:
         `build(options, layout, seed) -> Selection`; codecs: `build(options) -> Codec`; topologies:
         `build(options, agents, seed) -> Topology`; learners: `build(options, policy, sampler, seed) -> Learner`;
-        strategies: `build(recipe, roster, recorder, finished) -> Strategy`. skills: the skill itself. models: a
-        function that gives the folder of a Hugging Face model.
+        strategies: `build(recipe, roster, recorder, finished) -> Strategy`. feedback_sources:
+        `build(options) -> Raters`. skills: the skill itself. request_parsers: a `RequestParser`. models: a
+        `ModelSpec`, or a function that returns the folder of a Hugging Face model.
     options : the class of its options, whose field `name` has the component's name as default; not for `PLAIN`
     name : of a model
 
@@ -90,7 +126,9 @@ def register(kind: str, component: Any, *, options: type[Any] | None = None, nam
     RegistryError
         The kind is unknown, options are missing or in vain, or the name is taken.
     """
-    provider = _providers[-1] if _providers else "this process"
+    provider = _provider.get()
+    if provider != OWN:
+        _load_bundled(kind)  # reserves its names
     if kind in PLUGGABLE:
         if options is None or "name" not in getattr(options, "model_fields", {}):
             raise RegistryError(f"{kind}: options must be a class of options with a field 'name'")
@@ -106,11 +144,11 @@ def register(kind: str, component: Any, *, options: type[Any] | None = None, nam
 @contextmanager
 def providing(provider: str) -> Iterator[None]:
     """While this lasts, what is registered comes from `provider`."""
-    _providers.append(provider)
+    token = _provider.set(provider)
     try:
         yield
     finally:
-        _providers.pop()
+        _provider.reset(token)
 
 
 def components(kind: str) -> Mapping[str, Component]:
@@ -120,7 +158,26 @@ def components(kind: str) -> Mapping[str, Component]:
 
 def items(kind: str) -> Mapping[str, tuple[Any, str]]:
     """Name -> (what was registered, its provider), of a kind of `PLAIN`."""
+    _load_bundled(kind)
     return _ITEMS[kind]
+
+
+def list_bundled(kind: str) -> list[str]:
+    """Return the names that the bundled plug-in registers for a kind of `PLAIN`."""
+    return [name for name, (_, provider) in items(kind).items() if provider == OWN]
+
+
+def get_model_spec(name: str) -> ModelSpec:
+    """Return a model's registered properties, or the defaults for any other model."""
+    model, _ = items("models").get(name, (lambda: name, OWN))
+    return model if isinstance(model, ModelSpec) else ModelSpec(model)
+
+
+@cache
+def _load_bundled(kind: str) -> None:
+    if kind in BUNDLED:
+        with providing(OWN):
+            resolve_name(BUNDLED[kind])()
 
 
 def builder(kind: str, name: str) -> Callable[..., Any]:
@@ -131,6 +188,7 @@ def builder(kind: str, name: str) -> Callable[..., Any]:
     RegistryError
         No plug-in registered it.
     """
+    _load_bundled(kind)
     component = _COMPONENTS[kind].get(name)
     if component is None or component.build is None:
         raise RegistryError(f"{kind}: no plug-in registered {name!r}")

@@ -17,6 +17,7 @@ os.environ.setdefault("OMP_NUM_THREADS", "1")
 os.environ["PATH"] = os.pathsep.join([str(Path(sys.executable).parent), os.environ.get("PATH", os.defpath)])
 
 import pytest
+from plugin_isolation import isolate_plugins  # noqa: F401
 
 import examples  # noqa: F401  loads the profile before any test is read
 

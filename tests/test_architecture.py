@@ -46,11 +46,13 @@ def _forbid(folder: str, *packages: str) -> None:
                 assert name != package and not name.startswith(package + "."), f"{path}: imports {name}"
 
 
-ANYBODY = {"errors", "refusals", "registry", "storage"}
+ANYBODY = {"aliases", "environment", "errors", "refusals", "registry", "storage"}
 """Rooms that every room may import; they import nothing of ours but each other."""
 
 MAY_IMPORT = {
     "symphony_fl": {
+        "aliases": set(),
+        "environment": set(),
         "errors": set(),
         "refusals": set(),
         "refusal_order": set(),
@@ -73,10 +75,12 @@ MAY_IMPORT = {
         "gateways": {"identity", "learning", "requests", "serving", "society"},
         "tracking": {"config"},
         "reports": {"config", "metrics", "tracking"},
-        "launch": {"build", "config", "data", "learning"},
+        "launch": {"build", "config", "data", "learning", "metrics", "tracking"},
         "edge": {"config", "identity", "launch", "learning", "society"},
         "experiment": {"build", "config", "launch", "learning", "metrics", "reports", "simulation"},
+        "toy": {"config", "learning", "requests", "society"},
         "benchmarks": {
+            "toy",
             "api",
             "gateways",
             "requests",
@@ -109,6 +113,7 @@ MAY_IMPORT = {
             "serving",
             "simulation",
             "society",
+            "toy",
             "tracking",
             "training",
         },
@@ -177,6 +182,24 @@ def test_no_module_imports_itself_through_others() -> None:
         graph.add_edges_from((name, other) for other in imported)
     cycles = [sorted(group) for group in networkx.strongly_connected_components(graph) if len(group) > 1]
     assert cycles == []
+
+
+def test_only_benchmarks_import_the_toy():
+    modules = {name: path for folder in OURS for name, path in _modules(folder).items()}
+    for module, imported in _module_imports(modules).items():
+        if _room(module)[1] not in ("toy", "benchmarks") and module != "symphony_fl.cli.bench":
+            assert not [name for name in imported if _room(name)[1] == "toy"], module
+
+
+def test_general_code_does_not_name_the_toy_model():
+    """It is only the default model, and the workload of benchmarks and of `symphony experiment`."""
+    users = {
+        module.removeprefix("symphony_fl.")
+        for folder in OURS
+        for module, path in _modules(folder).items()
+        if _room(module)[1] not in ("toy", "benchmarks") and '"tiny"' in path.read_text(encoding="utf-8")
+    }
+    assert users == {"config.learning", "experiment.paradigms", "cli.experiment", "cli.runs"}
 
 
 def test_the_library_does_not_import_the_app() -> None:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
+from symphony_fl import registry
 from symphony_fl.build.learners import agent_seed, grpo_settings
 from symphony_fl.config.feedback import (
     AWROptions,
@@ -27,19 +28,18 @@ from symphony_fl.config.feedback import (
     RunSourceOptions,
     SFTOptions,
     SPINOptions,
-    TasteOptions,
 )
 from symphony_fl.config.option import ComponentOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.learning.feedback.contents import Guide
 from symphony_fl.learning.feedback.conversions import comparisons
 from symphony_fl.learning.feedback.privacy import RandomizedLabels, epsilon_spent, flip_rate
+from symphony_fl.learning.feedback.raters import Raters
 from symphony_fl.learning.feedback.records import Provenance, Record
 from symphony_fl.learning.feedback.store import FILE, FeedbackStore, batches
 from symphony_fl.learning.feedback.transfer import records_of
 from symphony_fl.learning.tasks.task_sampler import TaskSampler
 from symphony_fl.storage.folders import home_folder
-from symphony_fl.toy import taste
 
 if TYPE_CHECKING:
     from symphony_fl.learning.feedback.algorithms.judged import OnlineAlgorithm
@@ -197,10 +197,17 @@ def _given(recipe: Recipe) -> Iterator[Record]:
     assert isinstance(options, LessonOptions)
     if isinstance(options.source, FileOptions):
         yield from records_of(Path(options.source.path).expanduser(), Provenance())
-    if isinstance(options.source, TasteOptions):
+    if (raters := _build_raters(options)) is not None:
         for kind in taste_kinds(options):
-            for content in taste.feedback(kind, options.source.records, recipe.seed):
+            for content in raters.generate(kind, recipe.seed):
                 yield Record(content)
+
+
+def _build_raters(options: LessonOptions) -> Raters | None:
+    if isinstance(options.source, HomeSourceOptions | FileOptions | RunSourceOptions):
+        return None
+    raters: Raters = registry.builder("feedback_sources", options.source.name)(options=options.source)
+    return raters
 
 
 def taste_kinds(options: LessonOptions) -> list[str]:
@@ -220,7 +227,7 @@ def feedback_figures(
     """What an evaluation says of feedback after a round, of the adapter that the policy carries.
 
     feedback/agreement        share of held-out pairs in which the preferred answer is the more probable one
-    feedback/win_rate         share of fresh answers that people like better than one of theta_0 (synthetic taste only)
+    feedback/win_rate         share of fresh answers that people like better than one of theta_0 (simulated raters)
     feedback/liking           how much they like them
     feedback/epsilon          of the privacy of records up to here, and feedback/label_epsilon of labels
 
@@ -232,11 +239,11 @@ def feedback_figures(
     from symphony_fl.learning.feedback.measures import agreement, liked
     from symphony_fl.learning.feedback.readable import readable_contents
 
-    if isinstance(options.source, TasteOptions):
-        held_out = list(taste.feedback("preference", _MEASURED, _HELD_OUT_SEED, held_out=True))
+    if (raters := _build_raters(options)) is not None:
+        held_out = raters.generate_held_out(_MEASURED, _HELD_OUT_SEED)
         pairs = [pair for content in held_out for pair in comparisons(content)]
         prompts = [pair.prompt for pair in pairs]
-        liking, wins = liked(policy, start, prompts, taste.liking, taste.LONGEST)
+        liking, wins = liked(policy, start, prompts, raters.score, raters.max_new_tokens)
         figures = {"feedback/liking": liking, "feedback/win_rate": wins}
     else:
         figures = {}

@@ -7,10 +7,10 @@ from importlib.util import find_spec
 from symphony_fl.config.feedback import (
     DPOOptions,
     FileOptions,
+    HomeSourceOptions,
     LessonOptions,
     PrivateDPOOptions,
     RunSourceOptions,
-    TasteOptions,
 )
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import LocalRecipeError, RecipeError
@@ -38,9 +38,11 @@ def check_feedback(recipe: Recipe) -> None:
         raise RecipeError(
             "feedback.preferences = 'none': must be an algorithm where rewards and demonstrations have none either"
         )
-    if options.documents and isinstance(options.source, TasteOptions):
+    if options.documents and not isinstance(
+        options.source, HomeSourceOptions | FileOptions | RunSourceOptions
+    ):
         raise RecipeError(
-            "feedback.documents = true: must be false for feedback.source = 'taste', which has none"
+            f"feedback.documents = true: must be false for feedback.source = {options.source.name!r}, which has none"
         )
     chosen = options.preferences
     if isinstance(chosen, DPOOptions) and chosen.loss == "robust" and not chosen.flipped:

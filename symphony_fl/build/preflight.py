@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
+from symphony_fl import registry
 from symphony_fl.build.components import build_row_skill, install_sources
 from symphony_fl.build.resources import check_local_memory
 from symphony_fl.config.learning import LearnerOptions, SelfPlayOptions
@@ -96,7 +97,8 @@ def _warn_about_settings(recipe: Recipe, report: Report) -> None:
     for line in describe_test_splits(recipe.tasks.sources):
         report(line)
     rate = recipe.learner.learning_rate
-    if recipe.model.name != "tiny" and rate >= LearnerOptions.model_fields["learning_rate"].default:
+    pretrained = registry.get_model_spec(recipe.model.name).pretrained
+    if pretrained and rate >= LearnerOptions.model_fields["learning_rate"].default:
         report(
             f"warning: learner.learning_rate = {rate} suits the bundled toy model and can ruin {recipe.model.name}; "
             "try learner.learning_rate=5e-4"

@@ -6,6 +6,7 @@ import re
 import sys
 from functools import partial
 
+from symphony_fl import registry
 from symphony_fl.build.components import build_row_skill, held_out_tasks, list_owners
 from symphony_fl.build.local_data import localize_rows
 from symphony_fl.config.learning import GRPOOptions, SelfPlayOptions
@@ -17,7 +18,6 @@ from symphony_fl.data.templates import split_template
 from symphony_fl.learning.skills import get_skill
 from symphony_fl.learning.skills.base import ChatSkill, SkillError
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
-from symphony_fl.toy.symbolic import is_readable
 
 
 def check_rows(recipe: Recipe) -> None:
@@ -134,20 +134,18 @@ def check_tasks(recipe: Recipe) -> None:
     turns = recipe.tasks.turns
     if turns and all(len(recipe.skills_of(agent)) == 1 for agent in range(recipe.agents)):
         raise RecipeError(f"tasks.turns = {turns}: must be 0 where every agent has a single skill")
-    if recipe.model.name != "tiny":
-        return
+    model, field = registry.get_model_spec(recipe.model.name), f"model.name = {recipe.model.name!r}"
     rows = [skill for skill in map(get_skill, recipe.tasks.skills) if isinstance(skill, PromptAnswer)]
-    for task in (*tasks, *(task for skill in rows for task in skill.tasks)):
-        if not is_readable(task.prompt):
-            raise LocalRecipeError(
-                f"model.name = 'tiny': cannot read the tasks of skill {task.skill!r}, such as {task.prompt[-40:]!r}; "
-                "must be a pretrained model, such as smollm2",
-                f"model.name = 'tiny': cannot read the tasks of skill {task.skill!r}",
-            )
-    if rows and isinstance(recipe.selfplay, SelfPlayOptions):
-        raise RecipeError(
-            "model.name = 'tiny': cannot propose rows; name a pretrained model, or set selfplay=none"
-        )
+    if model.can_read is not None:
+        for task in (*tasks, *(task for skill in rows for task in skill.tasks)):
+            if not model.can_read(task.prompt):
+                problem = f"{field}: cannot read the tasks of skill {task.skill!r}"
+                raise LocalRecipeError(
+                    f"{problem}, such as {task.prompt[-40:]!r}; must be a pretrained model, such as smollm2",
+                    problem,
+                )
+    if rows and not model.pretrained and isinstance(recipe.selfplay, SelfPlayOptions):
+        raise RecipeError(f"{field}: cannot propose rows; name a pretrained model, or set selfplay=none")
 
 
 def _check_form(recipe: Recipe) -> None:
@@ -158,8 +156,8 @@ def _check_form(recipe: Recipe) -> None:
             if value:
                 raise RecipeError(f"tasks.{name} = {value!r}: acts only where tasks.prompt is 'chat'")
         return
-    if recipe.model.name == "tiny":
-        raise RecipeError("tasks.prompt = 'chat': must be 'few_shot' for model.name = 'tiny'")
+    if not registry.get_model_spec(recipe.model.name).pretrained:
+        raise RecipeError(f"tasks.prompt = 'chat': must be 'few_shot' for model.name = {recipe.model.name!r}")
     for name in (*tasks.skills, *tasks.unseen, *(level.partition(":")[0] for level in tasks.harder)):
         if not isinstance(get_skill(name), ChatSkill):
             raise RecipeError(

@@ -17,7 +17,7 @@ from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.config.rows import RowsOptions
 
-SHIPPED_MODELS = ("tiny", "smollm2")
+SHIPPED_MODELS = (*registry.list_bundled("models"), "smollm2")
 _PATH_SYNTAX = re.compile(r"[/\\*?]|\.\.")
 
 

@@ -17,7 +17,7 @@ from symphony_fl.config.recipe import recipe_from_json
 from symphony_fl.launch.local_superlink import APP_FOLDER, stop
 from symphony_fl.launch.progress import Progress
 from symphony_fl.learning.model import smollm2
-from symphony_fl.learning.model.model_cache import SHIPPED, models_folder
+from symphony_fl.learning.model.model_cache import list_shipped, models_folder
 from symphony_fl.learning.model.model_check import chosen_device
 
 CODE = (
@@ -26,15 +26,13 @@ CODE = (
 )
 
 
-def missing(name: str, cache: Path | None = None) -> bool:
-    """Whether one of our models is neither here nor in the package. Which ``tiny`` is meant only torch knows."""
-    if name == "smollm2":
-        return not smollm2.is_downloaded()
-    return name == "tiny" and _no_folder(name, cache)
+def missing(name: str) -> bool:
+    """Return whether the model is the pinned one and has yet to be downloaded."""
+    return name == "smollm2" and not smollm2.is_downloaded()
 
 
 def missing_start(recipe: Recipe, cache: Path | None = None) -> bool:
-    """The same of the adapter that the agents of a recipe begin with, where they are taught one."""
+    """Return whether the recipe needs a bootstrapped initial adapter that is neither cached nor shipped."""
     names = {start_name(recipe, agent) for agent in _one_of_each_rank(recipe)} - {""}
     return chosen_device(recipe.model.device) == "cpu" and any(_no_folder(name, cache) for name in names)
 
@@ -95,4 +93,5 @@ def built_meanwhile(recipe: Recipe, environment: dict[str, str], progress: Progr
 
 def _no_folder(name: str, cache: Path | None) -> bool:
     found = (models_folder() if cache is None else cache).glob(f"{name}-*")
-    return not any(path.is_dir() for path in found) and not any(SHIPPED.glob(f"{name}-*.json"))
+    shipped = any(entry.startswith(f"{name}-") for entry in list_shipped())
+    return not shipped and not any(path.is_dir() for path in found)

@@ -4,7 +4,7 @@ orchestrator.py   the whole of it: understand, clarify, answer
 request.py        a request and its bounds
 skill_cards.py    skills as people know them
 interpretation.py  what is made of a request: clauses, which become a graph of subtasks (task_graph.py)
-readers.py        who makes it: parsing/, a pretrained encoder with a small decoder, or phrases/, without torch
+readers.py        the choice of an interpreter, and the plug-in interface of request parsers
 whole_text.py     requests for skills that take free text, which are not parsed
 clarification.py  the question to ask where a request can be understood in several ways, or in none
 execution.py      the steps are solved, those that can at the same time; aggregation.py: several answers become one

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -71,22 +70,6 @@ def graph_of(clauses: Sequence[Clause]) -> TaskGraph:
     """
     steps = tuple(Step(clause.card.skill, clause.question) for clause in clauses if clause.cards)
     return TaskGraph(steps, tuple(clause.text for clause in clauses if not clause.cards))
-
-
-def results_of(steps: Iterable[tuple[str, Sequence[Part]]]) -> Counter[str]:
-    """What the results of steps are made of, for all that no other step uses: what two readings have in common.
-
-    steps : of each its skill, and what that is applied to.
-    """
-    told = list(steps)
-    made: list[str] = []
-    used = {part for _, values in told for part in values if isinstance(part, int)}
-    for skill, values in told:
-        arguments = [made[part] if isinstance(part, int) else part for part in values]
-        if skill == "add" or (skill == "subtract" and not used.intersection(values)):
-            arguments.sort()  # of two numbers, the smaller is taken from the larger
-        made.append(f"{skill}({', '.join(arguments)})")
-    return Counter(one for number, one in enumerate(made) if number not in used)
 
 
 def not_offered(said: str) -> RequestError:

@@ -1,17 +1,18 @@
 """Skills as people know them: what turns "flip abcd" into a task.
 
-The reader knows how people ask for the skills of a `meaning` (`examples.jsonl`). Any other card has phrases that
-requests are compared with. A skill without a card is asked by its name, with the request's words as the question.
+Request parsers register the cards of their skills. A skill without a card is asked by its name, with the request's
+words as the question.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from itertools import permutations
 from typing import Literal
 
+from symphony_fl import registry
 from symphony_fl.learning.skills import get_skill
 from symphony_fl.learning.skills.requested import requested_task
 from symphony_fl.requests.task_graph import Part
@@ -30,7 +31,7 @@ class SkillCard:
     summary : completes the sentence "I can ...".
     takes : what it is applied to.
     forms : how its question is written; `{0}`, `{1}` are what it is applied to, in any order that the skill accepts.
-    meaning : its label in `examples.jsonl`; empty where that has none.
+    meaning : its label in a trained request parser, if any.
     phrases : else ways to ask for it; `{}` stands for what it is applied to.
     """
 
@@ -42,24 +43,8 @@ class SkillCard:
     phrases: tuple[str, ...] = ()
 
 
-def _trained(
-    skill: str, summary: str, takes: Takes, forms: tuple[str, ...] = ("{0}",), meaning: str = ""
-) -> SkillCard:
-    return SkillCard(skill, summary, takes, forms, meaning or skill)
-
-
 CARDS: tuple[SkillCard, ...] = (
-    _trained("reverse", "write a word backwards", "word"),
-    _trained("sort", "put the letters of a word in alphabetical order", "word"),
-    _trained("duplicate", "write every letter of a word twice", "word"),
-    _trained("next", "replace every letter by the one after it", "word"),
-    _trained("swap", "swap neighbouring letters of a word, pair by pair", "word"),
-    _trained("rotate", "move the first letter of a word to its end", "word"),
-    _trained("max", "find the largest digit", "digits"),
-    _trained("min", "find the smallest digit", "digits"),
-    _trained("add", "add two numbers", "numbers", ("{0}+{1}",)),
-    _trained("subtract", "take one number from another", "numbers", ("{0}-{1}",)),
-    _trained("addition", "add two numbers", "numbers", ("{0} + {1}",), "add"),
+    SkillCard("addition", "add two numbers", "numbers", ("{0} + {1}",), "add"),
     SkillCard(
         "larger",
         "say which of two numbers is larger",
@@ -129,15 +114,14 @@ CARDS: tuple[SkillCard, ...] = (
         ),
     ),
 )
-"""Of the skills that ship."""
-
-_KNOWN = {card.skill: card for card in CARDS}
-_STRETCHED = re.compile(r"_(?:long|far)$")
+"""Cards of the built-in skills."""
 
 
 def cards_of(skills: Iterable[str]) -> tuple[SkillCard, ...]:
     """The cards of these skills, in their order."""
-    return tuple(_card_of(skill) for skill in skills)
+    registered = (card for parser, _ in registry.items("request_parsers").values() for card in parser.cards)
+    known = {card.skill: card for card in (*CARDS, *registered)}
+    return tuple(known.get(skill) or _build_default_card(skill) for skill in skills)
 
 
 def question_of(card: SkillCard, values: Sequence[Part]) -> tuple[Part, ...]:
@@ -175,9 +159,6 @@ def _filled(form: str, values: Sequence[Part]) -> tuple[Part, ...]:
     return tuple(parts)
 
 
-def _card_of(skill: str) -> SkillCard:
-    """`reverse_far` is asked for as `reverse` is."""
-    if card := _KNOWN.get(skill) or _KNOWN.get(_STRETCHED.sub("", skill)):
-        return replace(card, skill=skill)
+def _build_default_card(skill: str) -> SkillCard:
     words = skill.replace("_", " ")
     return SkillCard(skill, words, "text", phrases=(words,))

@@ -11,6 +11,7 @@ import random
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
+from symphony_fl import registry
 from symphony_fl.config.explain import did_you_mean
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
@@ -45,7 +46,6 @@ DEVICES = {
 }
 
 PARAMETERS = {
-    "tiny": 189_120,
     "smollm2": 134_515_008,
     "TinyLlama/TinyLlama-1.1B-Chat-v1.0": 1_100_048_384,
     "microsoft/phi-2": 2_779_683_840,
@@ -214,7 +214,7 @@ def speed_of(text: str) -> float:
 
 def weight_bytes(recipe: Recipe) -> float | None:
     """Bytes of the frozen weights alone, the least that a device must hold; None where the model is not known."""
-    parameters = PARAMETERS.get(recipe.model.name)
+    parameters = registry.get_model_spec(recipe.model.name).parameters or PARAMETERS.get(recipe.model.name)
     if parameters is None:
         return None
     return parameters * (0.5 if recipe.model.quantization == "nf4" else BYTES_OF[recipe.model.dtype])

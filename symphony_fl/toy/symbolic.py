@@ -54,6 +54,7 @@ class SymbolicSkill:
     word: str = ""
 
     stop = proposal_stop = ("\n",)
+    cacheable = True
 
     @property
     def computes_answer(self) -> bool:

@@ -11,6 +11,7 @@ The model is never told the rule. It sees pairs, rewards, rankings or ideal answ
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import dataclass
 
 import numpy as np
 
@@ -45,6 +46,23 @@ def feedback(kind: str, count: int, seed: int, *, held_out: bool = False) -> Ite
             continue
         asked.add(prompt)
         yield _judged(kind, prompt, question, rng)
+
+
+@dataclass(frozen=True)
+class TasteRaters:
+    """`Raters` that write `records` training records of each kind."""
+
+    records: int
+    max_new_tokens: int = LONGEST
+
+    def generate(self, kind: str, seed: int) -> Iterator[Content]:
+        return feedback(kind, self.records, seed)
+
+    def generate_held_out(self, count: int, seed: int) -> Iterator[Content]:
+        return feedback("preference", count, seed, held_out=True)
+
+    def score(self, prompt: str, completion: str) -> float:
+        return liking(prompt, completion)
 
 
 def _judged(kind: str, prompt: str, question: str, rng: np.random.Generator) -> Content:

@@ -20,15 +20,6 @@ from symphony_fl.config.reference import json_schema, keys, markdown, matching
 KEYS = keys(Recipe)
 
 
-@pytest.fixture(autouse=True)
-def shipped_components(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Without what plug-ins of other tests have added to this process."""
-    for kind in registry.KINDS:
-        added = [name for name in registry.components(kind) if registry.providers(kind, name) != registry.OWN]
-        for name in added:
-            monkeypatch.delitem(registry._COMPONENTS[kind], name)
-
-
 def test_every_key_and_component_is_named() -> None:
     assert {key.path for key in KEYS if "[]" not in key.path} == set(option_paths(Recipe))
     named = {(key.path, item.name) for key in KEYS for item in key.components}

@@ -15,17 +15,16 @@ from symphony_fl.launch.prebuild import built_meanwhile, missing, missing_start
 from symphony_fl.launch.watchdog import LAUNCHER
 
 
-def test_only_a_model_of_ours_that_was_never_built_is_missing(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    assert not missing("tiny", tmp_path), "it comes with the package"
-    monkeypatch.setattr(prebuild, "SHIPPED", tmp_path)
-    (tmp_path / "tiny-0123.lock").touch()
-    (tmp_path / ".tiny-0123-building-x").mkdir()
-    assert missing("tiny", tmp_path)
-    assert not missing("a/model", tmp_path), "what it is called says nothing"
-    (tmp_path / "tiny-0123").mkdir()
-    assert not missing("tiny", tmp_path)
+def test_only_unshipped_and_unbuilt_parts_are_missing(tmp_path, monkeypatch):
+    recipe = load_recipe("default", ["model.device=cpu"])
+    assert not missing("tiny") and not missing("a/model") and not missing_start(recipe, tmp_path)
+    monkeypatch.setattr(prebuild, "list_shipped", dict)
+    name = f"{prebuild.start_name(recipe)}-0123"
+    (tmp_path / f"{name}.lock").touch()
+    (tmp_path / f".{name}-building-x").mkdir()
+    assert missing_start(recipe, tmp_path)
+    (tmp_path / name).mkdir()
+    assert not missing_start(recipe, tmp_path)
 
 
 @pytest.mark.slow

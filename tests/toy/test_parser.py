@@ -12,11 +12,11 @@ from huggingface_hub import constants
 from pretrained import encoder_or_skip
 
 from symphony_fl.learning.model.modules.hub import NotDownloaded
-from symphony_fl.requests import readers
 from symphony_fl.requests.clarification import clarified, question_about
 from symphony_fl.requests.interpretation import Interpreter, graph_of
 from symphony_fl.requests.readers import interpreter_of
 from symphony_fl.requests.request import MAX_TEXT, RequestError
+from symphony_fl.toy.requests import readers
 from symphony_fl.toy.symbolic import SYMBOLIC
 
 SKILLS = [skill.name for skill in SYMBOLIC]

@@ -9,9 +9,11 @@ from pathlib import Path
 import pytest
 import zstandard
 
+from symphony_fl import ModelSpec, register
 from symphony_fl.build.learners import recipe_policy, recipe_start, start_name
 from symphony_fl.config.recipe import load_recipe
-from symphony_fl.learning.model.model_cache import SHIPPED, build_once, is_shipped, pack, unpack
+from symphony_fl.learning.model.model_cache import build_once, is_shipped, pack, unpack
+from symphony_fl.toy.plugin import SHIPPED
 from symphony_fl.toy.tiny import tiny_digest
 from symphony_fl.toy.warm_start import WarmStart
 
@@ -34,11 +36,11 @@ def test_the_embedded_model_and_the_start_of_the_main_job_are_shipped(
     assert len(list(SHIPPED.iterdir())) == 2, f"nothing else travels: {AGAIN}"
 
 
-def test_a_shipped_folder_takes_the_place_of_a_build(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_shipped_folder_takes_the_place_of_a_build(tmp_path: Path) -> None:
     (tmp_path / "made").mkdir()
     (tmp_path / "made" / "weights").write_bytes(b"\x00\xff")
     (tmp_path / "a-1.json").write_text(pack(tmp_path / "made"), "ascii")
-    monkeypatch.setattr("symphony_fl.learning.model.model_cache.SHIPPED", tmp_path)
+    register("models", ModelSpec(lambda: tmp_path / "made", shipped=tmp_path), name="a")
     found = build_once(tmp_path / "cache", "a-1", lambda _: pytest.fail("built"))
     assert (found / "weights").read_bytes() == b"\x00\xff"
     assert build_once(tmp_path / "cache", "a-2", lambda folder: (folder / "own").touch()) != found

@@ -244,5 +244,5 @@ def test_the_shipped_model_knows_the_form_but_errs(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_a_build_anew_knows_and_errs_as_much(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(model_cache, "SHIPPED", tmp_path / "nothing")
+    monkeypatch.setattr(model_cache, "list_shipped", dict)
     assert 0.30 <= _held_out_accuracy(build_tiny(tmp_path)) < 0.45  # other processors round otherwise

@@ -20,6 +20,7 @@ from symphony_fl.society.matching import HashedNgrams
 from symphony_fl.toy.requests.phrases.decomposition import Decomposer
 from symphony_fl.toy.requests.phrases.reading import Reader
 from symphony_fl.toy.requests.phrases.segmentation import shipped_segmenter
+from symphony_fl.toy.requests.readers import PARSER
 from symphony_fl.toy.requests.words import words_of
 
 SYMBOLIC = ("reverse", "sort", "duplicate", "next", "swap", "rotate", "max", "min", "add", "subtract")
@@ -34,7 +35,7 @@ def _steps(text: str) -> list[tuple[str, tuple[str | int, ...]]]:
 
 
 def test_every_card_is_of_a_skill_that_takes_its_form() -> None:
-    for card in CARDS:
+    for card in (*CARDS, *PARSER.cards):
         assert card.skill in SKILLS
         assert card.phrases or card.meaning in shipped_segmenter().labels
 

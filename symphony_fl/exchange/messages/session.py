@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
+from symphony_fl.aliases import accept_old_keyword, warn_deprecated
 from symphony_fl.exchange.codecs.codec import Codec
 from symphony_fl.exchange.flat import DIGEST_BYTES
 from symphony_fl.exchange.messages.header import HEADER_LIMIT, KINDS, RewardReport
@@ -50,13 +51,14 @@ class Session:
         return LENGTH_BYTES + HEADER_LIMIT + SIGNATURE_BYTES + indices + self.codec.nbytes(size)
 
 
+@accept_old_keyword("terms", "session")
 @dataclass(frozen=True)
 class Expectation:
     """What an agent is ready to open.
 
     Attributes
     ----------
-    terms : of the run.
+    session : of the run.
     senders : the did:keys of the agents from whom updates may come.
     newest : per sender the newest round that was accepted; none yet where absent.
     missing : per sender older rounds that may still come, for rules that forward (empty for the others).
@@ -73,6 +75,12 @@ class Expectation:
     max_round: int = 1 << 20
     mixed: bool = False
     replaced: Mapping[str, tuple[str, int]] = field(default_factory=dict)
+
+    @property
+    def terms(self) -> Session:
+        """Deprecated name of `session`."""
+        warn_deprecated("Expectation.terms", "Expectation.session")
+        return self.session
 
     def accepted(self, update: Update) -> None:
         """Note an update that is not among the newest yet: older ones of its sender may follow in the same mail."""

@@ -5,6 +5,7 @@ records.py     that with its provenance, signed by did:key
 store.py       an agent's feedback, in SQLite
 formats.py     TRL's, Label Studio's and the paper's JSON objects; json_file.py: a file of such
 transfer.py    import and export
+raters.py      the protocol of simulated raters
 elicitation.py which question to ask a person next
 
 learner.py     lessons: how an agent learns from its feedback after its tasks. algorithms/: one file each

@@ -18,6 +18,7 @@ import torch
 from safetensors import SafetensorError
 
 from symphony_fl import registry
+from symphony_fl.aliases import accept_old_keyword
 from symphony_fl.learning.model.llama_weights import LlamaWeights, read_llama
 from symphony_fl.learning.model.model_check import (
     DTYPES,
@@ -44,6 +45,7 @@ logger = logging.getLogger(__name__)
 _LLAMA_FILES = ("config.json", "generation_config.json", "model.safetensors")
 
 
+@accept_old_keyword("model", "loaded")
 @dataclass(eq=False)
 class Base:
     """A frozen model, its tokenizer and the digest of its weights.
@@ -294,10 +296,6 @@ def frozen(model: PreTrainedModel) -> PreTrainedModel:
 
 def _source(name: str) -> str:
     """Folder or hub name to hand to transformers; builds or downloads the shipped models on first use."""
-    if name == "tiny":
-        from symphony_fl.toy.tiny import build_tiny
-
-        return str(build_tiny())
     if name == "smollm2":
         from symphony_fl.learning.model.smollm2 import smollm2_folder
 

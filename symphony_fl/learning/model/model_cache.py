@@ -1,6 +1,6 @@
 """Folders of models this project builds itself: made once, whole or not at all.
 
-What every new machine would build alike travels with the package, in `shipped/`, and is unpacked. It is text, since
+A plug-in can ship packed folders (`ModelSpec.shipped`), which are unpacked instead of built. They are text, since
 Flower bundles no weights with an app. A folder's name has a digest of all that its content follows from. So one whose
 ingredients have changed is built anew, until `scripts/ship_models.py` has packed it again.
 """
@@ -19,7 +19,7 @@ import platformdirs
 import zstandard
 from filelock import FileLock
 
-SHIPPED = Path(__file__).parents[2] / "toy" / "shipped"
+from symphony_fl import registry
 
 
 def models_folder() -> Path:
@@ -47,8 +47,8 @@ def build_once(cache: Path, name: str, build: Callable[[Path], None]) -> Path:
             shutil.rmtree(remains)
         aside = Path(tempfile.mkdtemp(prefix=prefix, dir=cache))
         try:
-            if is_shipped(name):
-                unpack((SHIPPED / f"{name}.json").read_text("ascii"), aside)
+            if packed := list_shipped().get(name):
+                unpack(packed.read_text("ascii"), aside)
             else:
                 build(aside)
             aside.chmod(0o755)  # mkdtemp's folders are their maker's alone
@@ -63,7 +63,13 @@ def build_once(cache: Path, name: str, build: Callable[[Path], None]) -> Path:
 
 def is_shipped(name: str) -> bool:
     """Whether that folder travels with the package."""
-    return (SHIPPED / f"{name}.json").is_file()
+    return name in list_shipped()
+
+
+def list_shipped() -> dict[str, Path]:
+    """Return the packed folders of all registered models, by name."""
+    folders = [registry.get_model_spec(name).shipped for name in registry.items("models")]
+    return {path.stem: path for folder in folders if folder for path in folder.glob("*.json")}
 
 
 def pack(folder: Path) -> str:

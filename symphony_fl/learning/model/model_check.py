@@ -45,7 +45,7 @@ def check_model(name: str, quantization: str = "none", revision: str = "") -> No
         )
     if revision and (not _REVISION.fullmatch(revision) or ".." in revision):
         raise ModelError(f"model.revision = {revision!r}: must be a branch, a tag or a commit hash")
-    if name in ("tiny", "smollm2") or name in registry.items("models"):
+    if name == "smollm2" or name in registry.items("models"):
         return
     if looks_like_folder(name):
         _check_folder(name)
@@ -57,7 +57,7 @@ def check_model(name: str, quantization: str = "none", revision: str = "") -> No
 
 def is_hub_model(name: str) -> bool:
     """Tell a Hugging Face name from a built-in model, a plug-in's model and a folder."""
-    return name not in ("tiny", "smollm2", *registry.items("models")) and not looks_like_folder(name)
+    return name not in ("smollm2", *registry.items("models")) and not looks_like_folder(name)
 
 
 def get_plugin_folder(name: str) -> str:

@@ -16,7 +16,7 @@ from safetensors import safe_open
 
 from symphony_fl import registry
 from symphony_fl.learning.model import smollm2
-from symphony_fl.learning.model.model_cache import SHIPPED, unpack
+from symphony_fl.learning.model.model_cache import list_shipped, unpack
 from symphony_fl.learning.model.model_check import ALL_LINEAR, get_plugin_folder, looks_like_folder
 from symphony_fl.learning.model.modules.hub import CONFIG, hub_folder
 
@@ -59,7 +59,7 @@ def read_model_metadata(name: str, revision: str = "") -> ModelMetadata | None:
 def _read_metadata(name: str, revision: str) -> ModelMetadata:
     if name == "smollm2":
         name, revision = smollm2.REPOSITORY, smollm2.REVISION
-    for packed in SHIPPED.glob("*.json"):
+    for packed in list_shipped().values():
         if packed.stem.rpartition("-")[0] == name:
             with tempfile.TemporaryDirectory() as unpacked:
                 unpack(packed.read_text("ascii"), Path(unpacked))

@@ -21,10 +21,10 @@ import numpy as np
 
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.model.model_cache import build_once, models_folder
+from symphony_fl.learning.model.threads import one_thread
 from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.selfplay.bootstrap import Bootstrap
-from symphony_fl.toy.warm_start import one_thread
 
 logger = logging.getLogger(__name__)
 

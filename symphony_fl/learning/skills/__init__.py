@@ -18,7 +18,9 @@ A new family is a file with a tuple of skills, listed in ``_FAMILIES``.
 from __future__ import annotations
 
 import difflib
-from collections.abc import Sequence
+from collections import UserDict
+from collections.abc import Mapping, Sequence
+from functools import cached_property
 
 from symphony_fl import registry
 from symphony_fl.learning.skills.arithmetic import ARITHMETIC
@@ -31,22 +33,25 @@ from symphony_fl.learning.skills.datasets.sources import Source, parse_source, w
 from symphony_fl.learning.skills.programs.code import CODE
 from symphony_fl.learning.skills.sql.spider import SPIDER_SAMPLE
 from symphony_fl.learning.skills.sql.text2sql import TEXT2SQL
-from symphony_fl.toy.symbolic import FAR, LONG, SYMBOLIC
 
 _SQL: tuple[Skill, ...] = (TEXT2SQL, SPIDER_SAMPLE)
-_FAMILIES: tuple[tuple[Skill, ...], ...] = (
-    SYMBOLIC,
-    LONG,
-    FAR,
-    ARITHMETIC,
-    GSM,
-    MULTIHOP,
-    OPENQA,
-    CODE,
-    _SQL,
-)
+_FAMILIES: tuple[tuple[Skill, ...], ...] = (ARITHMETIC, GSM, MULTIHOP, OPENQA, CODE, _SQL)
 
-SKILLS: dict[str, Skill] = {skill.name: skill for family in _FAMILIES for skill in family}
+
+class _SkillTable(UserDict[str, Skill]):
+    """Skills by name. Filled on first use, because the bundled plug-in imports this package."""
+
+    def __init__(self, skills: Mapping[str, Skill] | None = None) -> None:
+        if skills is not None:
+            super().__init__(skills)
+
+    @cached_property
+    def data(self) -> dict[str, Skill]:  # type: ignore[override]
+        bundled = {name: registry.items("skills")[name][0] for name in registry.list_bundled("skills")}
+        return bundled | {skill.name: skill for family in _FAMILIES for skill in family}
+
+
+SKILLS = _SkillTable()
 
 _MEMBERS = ("name", "difficulties", "max_new_tokens", "stop", "generate", "verify")  # of `Skill`
 _INSTALLED: dict[str, Source] = {}  # skills of this process whose rows are not the shipped ones
@@ -76,6 +81,8 @@ def install_registered() -> None:
         A plug-in's skill lacks what every skill has, or has the name of another one.
     """
     for name, (skill, provider) in registry.items("skills").items():
+        if provider == registry.OWN:
+            continue
         missing = [member for member in _MEMBERS if not hasattr(skill, member)]
         if missing:
             raise SkillError(f"skill {name!r} of {provider}: must have {', '.join(missing)}")

@@ -8,7 +8,7 @@ A skill with test data of its own holds out exactly that data instead.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
 from functools import lru_cache
 from typing import Protocol
 
@@ -19,7 +19,6 @@ from symphony_fl.learning.skills.base import RESERVED_ONE_IN as RESERVED_ONE_IN
 from symphony_fl.learning.skills.base import Skill
 from symphony_fl.learning.skills.base import is_reserved as is_reserved
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
-from symphony_fl.toy.symbolic import SymbolicSkill
 
 _DRAWS_PER_TASK = 1000  # draws before a request is called impossible; a training draw fails 1 in 10
 _HELD_OUT_TAG = 0x48454C44  # keeps the two streams apart when both are given the same seed
@@ -61,16 +60,16 @@ def held_out_level(skill: str, difficulty: int, count: int, seed: int) -> list[T
 
 
 def _held_out_of(skill: Skill, count: int, seed: int, difficulty: int | None = None) -> list[Task]:
-    if isinstance(skill, SymbolicSkill):
+    if getattr(skill, "cacheable", False) and isinstance(skill, Hashable):
         return list(_draw_once(skill, count, seed, difficulty))
     return list(_draw(skill, count, seed, difficulty))
 
 
 @lru_cache(maxsize=256)
-def _draw_once(skill: SymbolicSkill, count: int, seed: int, difficulty: int | None) -> Sequence[Task]:
+def _draw_once(skill: Skill, count: int, seed: int, difficulty: int | None) -> Sequence[Task]:
     """Once per process: the check of a recipe and every evaluation of every agent ask for the same ones.
 
-    What a symbolic skill draws follows from its definition; the rows behind other skills may change.
+    The tasks of a `cacheable` skill depend only on the seed; the rows behind other skills may change.
     """
     return _draw(skill, count, seed, difficulty)
 

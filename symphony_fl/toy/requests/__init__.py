@@ -1,1 +1,8 @@
-"""The request parser of the toy skills. words.py splits a text into words."""
+"""The request parser for the toy skills.
+
+readers.py   the choice between parsing/ (a pretrained encoder with a small decoder) and phrases/ (no torch)
+cards.py     descriptions of the skills
+words.py     tokenization
+results.py   comparison of two readings of a request
+benchmark/   `symphony bench requests`
+"""

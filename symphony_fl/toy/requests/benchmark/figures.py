@@ -25,10 +25,11 @@ from statistics import median, quantiles
 from typing import Any, Literal
 
 from symphony_fl.requests.clarification import question_about
-from symphony_fl.requests.interpretation import Clause, Interpreter, results_of
+from symphony_fl.requests.interpretation import Clause, Interpreter
 from symphony_fl.requests.readers import interpreter_of
 from symphony_fl.requests.request import RequestError
 from symphony_fl.toy.requests.benchmark.rows import Row, read_rows
+from symphony_fl.toy.requests.results import results_of
 from symphony_fl.toy.symbolic import SYMBOLIC
 
 FILES = tuple(f"set_{number}.jsonl" for number in range(1, 9))

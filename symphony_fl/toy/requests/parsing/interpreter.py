@@ -13,7 +13,7 @@ from collections.abc import Sequence
 import numpy as np
 
 from symphony_fl.requests.clarification import question_about
-from symphony_fl.requests.interpretation import Clause, not_offered, results_of
+from symphony_fl.requests.interpretation import Clause, not_offered
 from symphony_fl.requests.request import RequestError
 from symphony_fl.requests.skill_cards import SkillCard, Takes, question_of
 from symphony_fl.requests.task_graph import Part
@@ -27,6 +27,7 @@ from symphony_fl.toy.requests.parsing.programs import (
     ParsedStep,
 )
 from symphony_fl.toy.requests.phrases.decomposition import Decomposer
+from symphony_fl.toy.requests.results import results_of
 from symphony_fl.toy.requests.words import Word, words_of
 
 AGREED = 2.5

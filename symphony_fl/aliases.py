@@ -1,0 +1,155 @@
+"""Import paths of earlier releases. They keep working, with a `DeprecationWarning`.
+
+After moving or removing a public module or name, add it to `ALIASES`. An import hook serves the table, so the old
+files need not exist.
+"""
+
+from __future__ import annotations
+
+import sys
+import warnings
+from collections.abc import Callable, Sequence
+from functools import partial, wraps
+from importlib import import_module
+from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
+from pkgutil import resolve_name
+from types import ModuleType
+from typing import Any, TypeVar, cast
+
+_PREFIX = "symphony_fl."
+_Callable = TypeVar("_Callable", bound=Callable[..., Any])
+
+ALIASES: dict[str, str | int | tuple[str, ...]] = {
+    # 0.1
+    "exchange.coding": "exchange.codecs.codec",
+    "exchange.envelope": "exchange.messages.envelope",
+    "exchange.messages.envelope:Terms": "exchange.messages.session:Session",
+    "exchange.messages.session:Terms": "exchange.messages.session:Session",
+    "exchange.terms": "exchange.messages.session",
+    "learning.model:Base": "learning.model.base_model:Base",
+    "learning.model:ModelError": "learning.model.model_check:ModelError",
+    "learning.model:Policy": "learning.model.adapters:Policy",
+    "learning.model:check_model": "learning.model.model_check:check_model",
+    "learning.model:get_policy": "learning.model.adapters:get_policy",
+    "learning.model:load_base": "learning.model.base_model:load_base",
+    "learning.model:trainable_parameters": "learning.model.modules.adapter_size:trainable_parameters",
+    "recipe": "config.recipe",
+    "tracking:RESULTS": "tracking.tracker:RESULTS",
+    "tracking:Tracker": "tracking.tracker:Tracker",
+    "tracking:flat_items": "tracking.tracker:flat_items",
+    "tracking:log_summary": "tracking.mlflow_store:log_summary",
+    "tracking:run_tags": "tracking.tracker:run_tags",
+    # 0.2
+    "benchmarks.requests": "toy.requests.benchmark",
+    "cli.adapters:ROWS": (".jsonl", ".json", ".parquet"),
+    "cli.requests": "cli",
+    "cli.words": "cli.arguments",
+    "config.recipe:ROW_FILES": (".jsonl", ".json", ".parquet"),
+    "launch.feasible:CONFIG": "learning.model.modules.hub:CONFIG",
+    "launch.feasible:HUB_SECONDS": "learning.model.modules.hub:HUB_SECONDS",
+    "learning.feedback.algorithms.student:READ_AT_ONCE": 256,
+    "learning.feedback.taste": "toy.taste",
+    "learning.model.model_cache:SHIPPED": "toy.plugin:SHIPPED",
+    "learning.model.tiny": "toy.tiny",
+    "learning.model.warm_start": "toy.warm_start",
+    "learning.skills.datasets.prompt_answer:MAX_CASES": "learning.skills.answers:MAX_CASES",
+    "learning.skills.datasets.prompt_answer:TOLERANCE": "learning.skills.answers:TOLERANCE",
+    "learning.skills.symbolic": "toy.symbolic",
+    "requests.interpretation:results_of": "toy.requests.results:results_of",
+    "requests.parsing": "toy.requests.parsing",
+    "requests.phrases": "toy.requests.phrases",
+    "requests.readers:PATIENCE": "toy.requests.readers:PATIENCE",
+    "requests.readers:Preferred": "toy.requests.readers:Preferred",
+    "requests.readers:READING_SIZE": "toy.requests.readers:READING_SIZE",
+    "requests.words": "toy.requests.words",
+}
+"""Old path -> current path, below `symphony_fl`. A package includes its modules.
+
+In `module:name`, the module has its current path. A target that is not a string is the value of a removed constant.
+"""
+
+
+def install_import_hook() -> None:
+    """Serve `ALIASES` in this process."""
+    if not any(isinstance(finder, _AliasFinder) for finder in sys.meta_path):
+        sys.meta_path.insert(0, _AliasFinder())
+
+
+def warn_deprecated(old: str, new: str = "") -> None:
+    """Warn the caller of the calling function."""
+    advice = f"; use {new}" if new else " and has no effect"
+    warnings.warn(f"{old} is deprecated{advice}", DeprecationWarning, stacklevel=3)
+
+
+def accept_old_keyword(old: str, new: str) -> Callable[[_Callable], _Callable]:
+    """Decorate a function or class whose argument was renamed."""
+
+    def decorate(target: _Callable) -> _Callable:
+        if isinstance(target, type):
+            target.__init__ = decorate(target.__init__)  # type: ignore[misc]
+            return cast(_Callable, target)
+
+        @wraps(target)
+        def call(*args: Any, **kwargs: Any) -> Any:
+            if old in kwargs and new not in kwargs:
+                warn_deprecated(f"argument {old!r} of {target.__qualname__}", repr(new))
+                kwargs[new] = kwargs.pop(old)
+            return target(*args, **kwargs)
+
+        vars(call)["old_keywords"] = {new: old}
+        return cast(_Callable, call)
+
+    return decorate
+
+
+class _AliasFinder:
+    def find_spec(
+        self, fullname: str, path: Sequence[str] | None, target: ModuleType | None = None
+    ) -> ModuleSpec | None:
+        if not fullname.startswith(_PREFIX):
+            return None
+        name = fullname.removeprefix(_PREFIX)
+        package, _, child = name.rpartition(".")
+        if name in ALIASES or (package in ALIASES and PathFinder.find_spec(fullname, path)):
+            current = ALIASES.get(name) or f"{ALIASES[package]}.{child}"
+            return ModuleSpec(fullname, cast(Any, _MovedModuleLoader(f"{_PREFIX}{current}")))
+        if any(old.startswith(f"{name}:") for old in ALIASES):
+            spec = PathFinder.find_spec(fullname, path)
+            if spec is not None and isinstance(spec.loader, SourceFileLoader):
+                spec.loader = _MovedNamesLoader(fullname, spec.loader.path)
+                return spec
+        return None
+
+
+class _MovedModuleLoader:
+    """Binds the old path to the current module, so that classes and module state exist once."""
+
+    def __init__(self, current: str) -> None:
+        self._current = current
+
+    def create_module(self, spec: ModuleSpec) -> None:
+        return None
+
+    def exec_module(self, module: ModuleType) -> None:
+        warn_deprecated(module.__name__, self._current)
+        sys.modules[module.__name__] = import_module(self._current)
+
+
+class _MovedNamesLoader(SourceFileLoader):
+    """Gives a module a `__getattr__` for its former names. One in its source would hide typos from type checkers."""
+
+    def create_module(self, spec: ModuleSpec) -> ModuleType:
+        module = ModuleType(spec.name)
+        vars(module)["__getattr__"] = partial(_get_moved_name, spec.name)
+        return module
+
+
+def _get_moved_name(module: str, name: str) -> Any:
+    target = ALIASES.get(f"{module.removeprefix(_PREFIX)}:{name}")
+    if target is None:
+        raise AttributeError(f"module {module!r} has no attribute {name!r}")
+    if not isinstance(target, str):
+        warn_deprecated(f"{module}.{name}")
+        return target
+    warn_deprecated(f"{module}.{name}", _PREFIX + target.replace(":", "."))
+    return resolve_name(_PREFIX + target)
