@@ -20,6 +20,7 @@ from symphony_fl.learning.skills import SkillError
 from symphony_fl.metrics.capabilities import by_did, capability_vectors, network_figures, skill_scores
 from symphony_fl.metrics.history import History
 from symphony_fl.storage.folders import home_folder, write_json
+from symphony_fl.storage.versions import add_version
 from symphony_fl.tracking.tracker import Tracker
 
 
@@ -63,7 +64,7 @@ def publish(
     if error is not None:
         result["error"] = str(error)
     tracker.result(result)
-    tracker.artifact(write_json(folder / "result.json", result))
+    tracker.artifact(write_json(folder / "result.json", add_version(result, "result.json")))
     tracker.artifact(folder / "recipe.json")
     if history.rounds("evaluate"):
         if recipe.tracking.plots:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import numpy as np
 
 from symphony_fl.build.components import largest_step
+from symphony_fl.config.learning import SelfPlayOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.exchange.messages.session import Update
 from symphony_fl.exchange.rules.rule import Offer
@@ -35,10 +36,16 @@ class Bounds:
         self.initial = initial
         self.values = kind == "values"
         self.step = largest_step(recipe)
+        play = recipe.selfplay
+        self.bootstrap = (
+            play.bootstrap * play.bootstrap_rate
+            if isinstance(play, SelfPlayOptions) and play.bootstrap_round
+            else 0.0
+        )
 
     def largest(self, round: int) -> float:
         """How far an entry of an update of this round may be from where it would be without training."""
-        return self.step * (max(OWED, round) if self.values else OWED)
+        return self.bootstrap + self.step * (max(OWED, round) if self.values else OWED)
 
     def kept(self, offer: Offer, round: int) -> Offer:
         """The offer itself, or with the entries beyond the bound at the bound."""

@@ -5,4 +5,5 @@ state_file.py        an agent's state as one file; replicated_file.py: that file
 founding.py          which run and recipe a home belongs to; homes.py: all homes of a device
 pins.py              what the device's owner demands of a run
 inbox.py             mail that neighbours delivered directly
+legacy_state.py     conversion of the state of release 0.1
 """

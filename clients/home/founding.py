@@ -1,6 +1,6 @@
 """What a home was founded for: one run and one recipe, which its state would be misread under any other.
 
-founding.json = {"run": its name, "recipe_json": the recipe received, "sha256": of both}
+founding.json = {"run": its name, "recipe_json": the recipe received, "sha256": of both, "version": of the format}
 """
 
 from __future__ import annotations
@@ -11,10 +11,12 @@ import os
 from collections.abc import Mapping
 from pathlib import Path
 
+from symphony_fl.config.legacy import compute_legacy_digest
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.received import NotPlainError, read_plain
 from symphony_fl.errors import LocalError
 from symphony_fl.storage.folders import read_file, write_atomically
+from symphony_fl.storage.versions import add_version, check_version
 
 FOUNDING = "founding.json"
 NOT_GREETED = "run: none of that name has greeted this agent"
@@ -46,7 +48,22 @@ def found(folder: Path, run: str, recipe_json: str, *, has_state: bool) -> None:
             f"{path}: this home belongs to {what}, not to {run!r} with the recipe received",
             "run: the agent's home of that name belongs to another run or recipe",
         )
-    write_atomically(path, json.dumps(founding | {"sha256": _checksum(founding)}, indent=1).encode())
+    elif _is_translation(recipe_json, ours["recipe_json"]):
+        return  # the owner may have pinned the digest of the original text
+    values = add_version(founding | {"sha256": _checksum(founding)}, FOUNDING)
+    write_atomically(path, json.dumps(values, indent=1).encode())
+
+
+def _is_translation(received: str, stored: str) -> bool:
+    return bool(compute_legacy_digest(stored)) and read_plain(stored, Recipe).to_json() == received
+
+
+def translate_digest(folder: Path, digest: str) -> str:
+    """Return the current digest of a home's recipe if release 0.1 gave it `digest`; otherwise `digest` itself."""
+    if not digest or not os.path.lexists(folder / FOUNDING):
+        return digest
+    stored = read_founding(folder)["recipe_json"]
+    return read_plain(stored, Recipe).digest if compute_legacy_digest(stored) == digest else digest
 
 
 def _can_resume(received: str, stored: str) -> bool:
@@ -69,8 +86,10 @@ def read_founding(folder: Path) -> dict[str, str]:
         raise HomeError(f"{path}: missing; no run has greeted this agent yet", NOT_GREETED)
     try:
         values = json.loads(read_file(path))
+        check_version(values, path, error=HomeError)
         founding = {name: str(values[name]) for name in ("run", "recipe_json")}
-        if values["sha256"] != _checksum(founding):
+        is_legacy = "sha256" not in values and compute_legacy_digest(founding["recipe_json"])
+        if not is_legacy and values["sha256"] != _checksum(founding):
             raise ValueError("its content is not what was written")
     except (OSError, ValueError, KeyError, TypeError, RecursionError) as error:
         raise HomeError(f"{path}: damaged ({error}); {AGAIN}") from None

@@ -27,9 +27,10 @@ import os
 import shutil
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from pathlib import Path
 
-from clients.home.founding import NOT_GREETED, HomeError, found, read_founding
+from clients.home.founding import NOT_GREETED, HomeError, found, read_founding, translate_digest
 from clients.home.pins import Pins, PinsError, read_pins
 from clients.home.replicated_file import ReplicatedFile
 from clients.home.state_file import KeptMail, State, packed, packed_mail, read_mail, read_state
@@ -130,7 +131,8 @@ class Home:
             The file cannot be read, or there was one and is none any more.
         """
         check_pins(self.identity, PinsError)
-        return read_pins(self.identity)
+        pins = read_pins(self.identity)
+        return None if pins is None else replace(pins, recipe=translate_digest(self.folder, pins.recipe))
 
     def check(self, recipe: Recipe) -> None:
         """What can be refused of a recipe before there is a home: that it is not what the owner demands, and that the

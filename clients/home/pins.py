@@ -1,6 +1,7 @@
 """What the owner of a device demands of any run its agent takes part in: `peers.json` in the agent's home.
 
     {"agents": {"0": "did:key:z6Mk...", "1": "did:key:z6Mk..."},    every agent's did:key, its own included
+     "version": 1,                                                 optional: of this format
      "encryption": "edge",                                         optional: runs without it are refused
      "recipe": "0123456789abcdef"}                                 optional: digest of the only recipe that is obeyed
 
@@ -22,8 +23,9 @@ from symphony_fl.identity.did_key import IdentityError, public_key_from_did
 from symphony_fl.identity.key_agreement import agreement_public_key
 from symphony_fl.identity.key_file import PINS_FILE
 from symphony_fl.storage.folders import read_file
+from symphony_fl.storage.versions import check_version
 
-_KEYS = {"agents", "encryption", "recipe"}
+_KEYS = {"agents", "encryption", "recipe", "version"}
 
 
 class PinsError(LocalError, RuntimeError):
@@ -72,6 +74,7 @@ def read_pins(home: Path) -> Pins | None:
         raise PinsError(f"{path}: cannot be read ({error.strerror})") from None
     except (ValueError, RecursionError) as error:
         raise PinsError(f"{path}: not JSON ({error})") from None
+    check_version(values, path, error=PinsError)
     if not isinstance(values, dict) or not set(values) <= _KEYS or "agents" not in values:
         raise PinsError(f"{path}: must be an object with agents, and perhaps encryption and recipe")
     encryption, recipe = values.get("encryption", ""), values.get("recipe", "")

@@ -9,7 +9,6 @@ Both restore every bit. Each array of a loaded state is its own copy: changing o
 
 from __future__ import annotations
 
-import hashlib
 import json
 import os
 from collections.abc import Mapping
@@ -22,9 +21,13 @@ from safetensors import SafetensorError, safe_open
 from safetensors.numpy import save
 
 from clients.home.founding import HomeError
+from clients.home.legacy_state import upgrade_state
+from symphony_fl.storage.checkpoints import compute_checksum, compute_legacy_checksum, hash_array
+from symphony_fl.storage.versions import LEGACY_STATE_VERSION, STATE_VERSION
 
-FORMAT = "symphony-home-8"
-OLDER = ("symphony-home-1", "symphony-home-2", "symphony-home-3", "symphony-home-4")  # had other checksums
+FORMAT = f"symphony-home-{STATE_VERSION}"
+LEGACY_FORMAT = f"symphony-home-{LEGACY_STATE_VERSION}"
+OLDER = ("symphony-home-1", "symphony-home-2", "symphony-home-3")  # never released; had other checksums
 
 
 ENVELOPES = ("relay", "held", "evidence")
@@ -175,14 +178,14 @@ def _file(meta: Mapping[str, Any], tensors: Mapping[str, np.ndarray]) -> tuple[b
     whole = [name for name, tensor in tensors.items() if tensor.dtype == np.int64 and tensor.ndim]
     for name, tensor in tensors.items():
         narrow = _narrowed(tensor) if name in whole else tensor
-        found = _digest(narrow)
+        found = hash_array(narrow)
         if found in first and (name in whole) == (first[found] in whole):
             same[name] = first[found]
             continue
         stored[name], digests[name] = narrow, found
         first.setdefault(found, name)
     text = json.dumps({"format": FORMAT, "same": same, "whole": whole, **meta})
-    checksum = _checksum(text, digests)
+    checksum = compute_checksum(text, digests)
     return save(stored, {"state": text, "sha256": checksum}), checksum
 
 
@@ -197,9 +200,13 @@ def _read(path: Path) -> tuple[dict[str, Any], dict[str, np.ndarray], str]:
         meta: dict[str, Any] = dict(json.loads(text))
     except (SafetensorError, KeyError, TypeError, ValueError, OSError) as error:
         raise DamagedError(f"{path}: damaged ({error})") from None
-    intact = _checksum(text, {name: _digest(array) for name, array in arrays.items()}) == checksum
+    if meta.get("format") == LEGACY_FORMAT and compute_legacy_checksum(text, arrays) == checksum:
+        return *upgrade_state(meta, arrays), checksum
+    intact = compute_checksum(text, {name: hash_array(array) for name, array in arrays.items()}) == checksum
     if meta.get("format") != FORMAT and (intact or str(meta.get("format")) in OLDER):
-        raise HomeError(f"{path}: format {meta['format']!r}, this version reads {FORMAT!r}")
+        raise HomeError(
+            f"{path}: format {meta['format']!r}, this version reads {FORMAT!r}; use the release that wrote it"
+        )
     if not intact:
         raise DamagedError(f"{path}: damaged (its content is not what was committed)")
     arrays |= {name: arrays[other].copy() for name, other in meta["same"].items()}
@@ -226,18 +233,3 @@ def _widened(octets: np.ndarray) -> np.ndarray:
 def _octets(numbers: np.ndarray) -> np.ndarray:
     """A view of int64 [...] as uint8 [..., 8]."""
     return numbers.view(np.uint8).reshape(*numbers.shape, 8)
-
-
-def _digest(tensor: np.ndarray) -> bytes:
-    """SHA-256 of an array with its type and shape."""
-    total = hashlib.sha256(f"{tensor.dtype} {tensor.shape} ".encode())
-    total.update(np.ascontiguousarray(tensor).reshape(-1).view(np.uint8).data)
-    return total.digest()
-
-
-def _checksum(text: str, digests: Mapping[str, bytes]) -> str:
-    """SHA-256 over the metadata and every array, in the order of names."""
-    total = hashlib.sha256(text.encode())
-    for name in sorted(digests):
-        total.update(name.encode() + b"\0" + digests[name])
-    return total.hexdigest()

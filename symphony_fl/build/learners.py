@@ -44,6 +44,7 @@ if TYPE_CHECKING:
     from symphony_fl.learning.rl.grpo_settings import GRPOSettings
     from symphony_fl.learning.rl.probes import Probes
     from symphony_fl.learning.rl.supervised import Supervision
+    from symphony_fl.learning.selfplay.bootstrap import Bootstrap
     from symphony_fl.learning.selfplay.row_selfplay import RowProposer
 
 
@@ -74,24 +75,34 @@ def recipe_start(recipe: Recipe, policy: Policy, agent: int = 0) -> tuple[np.nda
     part of theta_0, once per machine (`common_start.py`).
     Training may round differently on another processor, so the base is then the base model's digest with theta_0's.
     """
-    options = recipe.selfplay
     if recipe.adapter.start:
         policy.initial(recipe.seed)  # draws what stays frozen
         found = adapters_in(Path(recipe.adapter.start).expanduser())
         start = np.stack([load_adapter(folder, policy.layout) for folder in found]).mean(0)
         return start, start_base(policy, start)
-    if not isinstance(options, SelfPlayOptions) or not options.bootstrap or recipe.tasks.rows:
+    bootstrap = _build_bootstrap(recipe, round=0)
+    if bootstrap is None:
         return policy.initial(recipe.seed), policy.base.digest
-    from symphony_fl.learning.selfplay.bootstrap import Bootstrap
     from symphony_fl.learning.selfplay.common_start import common_start
+
+    start = common_start(policy, recipe.seed, bootstrap, grpo_settings(recipe), start_name(recipe, agent))
+    return start, start_base(policy, start)
+
+
+def _build_bootstrap(recipe: Recipe, round: int) -> Bootstrap | None:
+    """Return the bootstrap if the recipe runs it in `round`."""
+    options = recipe.selfplay
+    if not isinstance(options, SelfPlayOptions) or recipe.tasks.rows or recipe.adapter.start:
+        return None
+    if not options.bootstrap or options.bootstrap_round != round:
+        return None
+    from symphony_fl.learning.selfplay.bootstrap import Bootstrap
 
     install_sources(recipe)
     teachers = [skill for skill in map(get_skill, recipe.tasks.skills) if isinstance(skill, TeachableSkill)]
     free = isinstance(options, FreeOptions)
     batch, rate = options.bootstrap_batch, options.bootstrap_rate
-    bootstrap = Bootstrap(teachers, options.bootstrap, batch, recipe.seed, free, rate)
-    start = common_start(policy, recipe.seed, bootstrap, grpo_settings(recipe), start_name(recipe, agent))
-    return start, start_base(policy, start)
+    return Bootstrap(teachers, options.bootstrap, batch, recipe.seed, free, rate)
 
 
 def start_base(policy: Policy, start: np.ndarray) -> bytes:
@@ -105,6 +116,7 @@ def start_name(recipe: Recipe, agent: int = 0) -> str:
     if (
         not isinstance(options, SelfPlayOptions)
         or not options.bootstrap
+        or options.bootstrap_round
         or recipe.adapter.start
         or recipe.tasks.rows
     ):
@@ -305,6 +317,7 @@ def _selfplay(
         parts,
         _probes(recipe, seed),
         start,
+        _build_bootstrap(recipe, round=1),
     )
 
 

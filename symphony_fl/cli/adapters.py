@@ -207,20 +207,35 @@ def export(
     check_folder(str(to))
     if public and hub is None:
         raise typer.BadParameter("needs --push-to-hub", param_hint="--public")
-    ended = run if device else run_of(run)
+    from symphony_fl.serving.run_folder import check_begun, is_completed
+    from symphony_fl.storage.folders import named_run
+
+    source = None if device else check_begun(named_run(run or run_of(None)))
+    if source is not None:
+        _check_agent(source, agent)
     if hub is not None:
         from symphony_fl.serving.hub import check_hub
 
         check_hub(hub)
-    known, chosen = _agent(ended, agent, device)
-    from symphony_fl.serving.export import export as write
+    from symphony_fl.serving import export as exporter
 
-    print(write(known, chosen, folder))
+    if source is None or is_completed(source):
+        exporter.export(*_agent(source or run, agent, device), folder)
+    else:
+        round = exporter.export_checkpoint(source, agent, folder)
+        _print_note(f"the run has not completed; exported its checkpoint after round {round}")
+    print(folder)
     if hub is not None:
         from symphony_fl.serving.hub import push
 
         print(push(folder, hub, public=public))
     return 0
+
+
+def _check_agent(folder: Path, number: int) -> None:
+    agents = len(json.loads((folder / "agents.json").read_text(encoding="utf-8")))
+    if number >= agents:
+        raise typer.BadParameter(f"{number}: must be 0 to {agents - 1}", param_hint="--agent")
 
 
 def _agent(run: Path | None, number: int, device: Path | None) -> tuple[FinishedRun, RunAgent]:
@@ -232,9 +247,7 @@ def _agent(run: Path | None, number: int, device: Path | None) -> tuple[Finished
         local = DeviceRun(device.expanduser().resolve(), "" if run is None else run.name)
         return local, local.agents[0]
     folder = run_of(run)
-    agents = len(json.loads((folder / "agents.json").read_text(encoding="utf-8")))
-    if number >= agents:
-        raise typer.BadParameter(f"{number}: must be 0 to {agents - 1}", param_hint="--agent")
+    _check_agent(folder, number)
     from symphony_fl.serving.finished_run import FinishedRun  # loads torch
 
     known = FinishedRun(folder)

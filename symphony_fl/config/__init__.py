@@ -10,6 +10,7 @@ trl.py               the GRPOConfig settings that a recipe can pass to TRL
 limits.py            timeouts, threads and memory; resources.py: their values on one machine
 adapter_start.py     rank, alpha and targets from a saved adapter
 versions.py          versions of the stored recipe, and options that older recipes lack
+legacy.py            translation of release 0.1's recipes; legacy_layers.py: their detection
 plugins.py           components from outside the package
 explain.py           what is wrong, in one line
 reference.py         every key and component with its meaning: what `symphony options` prints; a JSON schema

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from pathlib import Path
 from types import UnionType
-from typing import Any, Literal, TypeGuard, get_args, get_origin
+from typing import Any, Literal, NamedTuple, TypeGuard, get_args, get_origin
 
 import yaml
 from pydantic.fields import FieldInfo
@@ -27,6 +28,18 @@ class ValueTypeError(ValueError):
 
     def __init__(self, key: str, value: object, wanted: str) -> None:
         super().__init__(f"{key} = {value!r}: must be {wanted}")
+
+
+class Layer(NamedTuple):
+    """The values of a file or of the overrides, and the folder that their relative paths start from."""
+
+    values: Mapping[str, Any]
+    folder: Path
+    version: int | None = None  # of a stored recipe
+    bundled: bool = False
+    file: Path | None = None
+    format: str = ""  # the file's `format` key
+    original: Mapping[str, Any] | None = None  # a recipe that release 0.1 stored, before translation
 
 
 def chosen(field: FieldInfo) -> Chosen | None:

@@ -110,6 +110,12 @@ class Recipe(Options):
     tracking: TrackingOptions = option(TrackingOptions(), "experiment tracking")
     limits: LimitOptions = option(LimitOptions(), "timeouts, concurrency, threads and memory")
     version: SkipJsonSchema[int] = Field(VERSION, exclude=True, description="stored format; not an option")
+    stored_identity: SkipJsonSchema[str] = Field(
+        "",
+        exclude=True,
+        pattern="^([0-9a-f]{16})?$",
+        description="identity of a run that an older release began",
+    )
 
     @property
     def places(self) -> int:
@@ -161,7 +167,8 @@ class Recipe(Options):
         """Canonical text: the same recipe gives the same bytes on every machine."""
         if self.version == 1:
             return _dump_json(dump_stable(self))
-        return _dump_json(self.model_dump() | {"version": self.version})
+        identity = {"stored_identity": self.stored_identity} if self.stored_identity else {}
+        return _dump_json(self.model_dump() | {"version": self.version} | identity)
 
     @property
     def digest(self) -> str:
@@ -173,7 +180,7 @@ class Recipe(Options):
         """Fingerprint of the settings that must match for updates to merge. Agents sign it with the run's name."""
         if self.version == 1:
             return self.digest
-        return _hash_values(
+        return self.stored_identity or _hash_values(
             {
                 "model": self.model.model_dump(include={"name", "revision"}),
                 "adapter": self.adapter.model_dump(include={"kind", "rank", "ranks", "alpha", "targets"}),
@@ -185,7 +192,9 @@ class Recipe(Options):
 
     def can_resume(self, stored: Recipe) -> bool:
         """Return whether this recipe can continue from agent state that was saved under `stored`."""
-        unchanged = self.model_copy(update={"tracking": stored.tracking, "limits": stored.limits})
+        unchanged = self.model_copy(
+            update={"rounds": stored.rounds, "tracking": stored.tracking, "limits": stored.limits}
+        )
         return self.identity == stored.identity and unchanged.digest == stored.digest
 
 

@@ -17,6 +17,7 @@ from pydantic import ValidationError
 
 from symphony_fl.config.explain import explain, shown
 from symphony_fl.config.layers import chosen, is_section
+from symphony_fl.config.legacy import is_stored_legacy, translate_stored
 from symphony_fl.config.option import Options
 from symphony_fl.config.versions import fill_added_options, read_version
 
@@ -62,7 +63,10 @@ def read_plain(text: str, schema: type[T]) -> T:
         raise NotPlainError("not JSON (nested too deeply)") from None
     if isinstance(values, dict) and "version" in schema.model_fields:
         try:
+            if is_stored_legacy(values):
+                values = translate_stored(values)
             values["version"] = read_version(values)
+            values.setdefault("stored_identity", "")
         except ValueError as error:
             raise NotPlainError(str(error)) from None
     fill_added_options(schema, values)

@@ -16,7 +16,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 import yaml
 from omegaconf import OmegaConf
@@ -25,7 +25,9 @@ from pydantic import ValidationError
 
 from symphony_fl.config.adapter_start import resolve_start
 from symphony_fl.config.explain import did_you_mean, explain, idle_option
-from symphony_fl.config.layers import ValueTypeError, merged, typed
+from symphony_fl.config.layers import Layer, ValueTypeError, merged, typed
+from symphony_fl.config.legacy import is_stored_legacy, translate_stored
+from symphony_fl.config.legacy_layers import FORMATS, translate_layers
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.paths import resolve_row_paths
 from symphony_fl.config.plugins import PluginError, activate, needed, resolve
@@ -80,13 +82,17 @@ def load_recipe(name_or_path: str, overrides: Iterable[str] = (), *, common: Ite
         between fields are checked by `components.check_recipe`.
     """
     own = [*_layers(name_or_path, seen=()), Layer(_parse_overrides(overrides), Path.cwd())]
-    layers = [*own, Layer(_parse_overrides(common), Path.cwd())]
+    shared = Layer(_parse_overrides(common), Path.cwd())
+    try:
+        layers = translate_layers([*own, shared], name_or_path)
+    except (ValueError, yaml.YAMLError) as error:
+        raise LocalRecipeError(f"recipe {name_or_path!r}: {_one_line(error)}") from None
     try:
         plugins = _activated(layers)
     except PluginError as error:
         raise LocalRecipeError(f"recipe {name_or_path!r}: {error}") from None
     recipe = _build(layers, name_or_path, plugins)
-    idle = idle_option(recipe.strategy, Recipe, [layer.values for layer in own])
+    idle = idle_option(recipe.strategy, Recipe, [layer.values for layer in layers if layer is not shared])
     if idle is not None:
         raise LocalRecipeError(f"recipe {name_or_path!r}: {idle}")
     used = needed(_components(recipe))
@@ -152,15 +158,6 @@ def _plain(text: str, source: str) -> Recipe:
         raise RecipeError(f"recipe {source!r}: {error}") from None
 
 
-class Layer(NamedTuple):
-    """What a file or the overrides say, and the folder that relative paths in it start from."""
-
-    values: Mapping[str, Any]
-    folder: Path
-    version: int | None = None  # of a stored recipe
-    bundled: bool = False
-
-
 def _layers(name_or_path: str, seen: tuple[Path, ...]) -> list[Layer]:
     path = _find(name_or_path, beside=seen[-1].parent if seen else None)
     if path in seen:
@@ -169,10 +166,19 @@ def _layers(name_or_path: str, seen: tuple[Path, ...]) -> list[Layer]:
         return [stored]
     values = _read_file(path)
     parent = values.pop("extends", None)
+    format = str(values.pop("format", ""))
+    if format and format not in FORMATS:
+        raise LocalRecipeError(
+            f"recipe {str(path)!r}: format = {format!r:.40}: must be {' or '.join(FORMATS)}; "
+            "upgrade symphony-fl to read a newer one"
+        )
     values.setdefault("name", path.stem)
     resolve_row_paths(values, path.parent)
     below = [] if parent is None else _layers(str(parent), (*seen, path))
-    return [*below, Layer(values, path.parent, bundled=path.parent == RECIPES_FOLDER)]
+    return [
+        *below,
+        Layer(values, path.parent, bundled=path.parent == RECIPES_FOLDER, file=path, format=format),
+    ]
 
 
 def _read_stored(path: Path) -> Layer | None:
@@ -185,14 +191,16 @@ def _read_stored(path: Path) -> Layer | None:
         return None  # `_read_file` reports the error
     if not isinstance(values, dict) or "extends" in values:
         return None
-    if "version" not in values and not values.keys() >= _STORED_KEYS:
+    original = values if is_stored_legacy(values) else None
+    if not original and "version" not in values and not values.keys() >= _STORED_KEYS:
         return None
     try:
+        values = translate_stored(original) if original else values
         version = read_version(values)
     except ValueError as error:
         raise LocalRecipeError(f"recipe {str(path)!r}: {error}") from None
     values.pop("version", None)
-    return Layer(values, path.parent, version)
+    return Layer(values, path.parent, version, original=original)
 
 
 def _read_file(path: Path) -> dict[str, Any]:
@@ -324,15 +332,19 @@ def _build(layers: Sequence[Layer], source: str, plugins: Sequence[str]) -> Reci
     values: dict[str, Any] = {}
     try:
         for layer in layers:
-            if "version" in layer.values:
-                raise NotPlainError("unknown key 'version'; only a run's recipe.json has one")
+            for key in ("version", "stored_identity"):
+                if key in layer.values and layer.version is None:
+                    raise NotPlainError(f"unknown key {key!r}; only a run's recipe.json has one")
             if layer.version is not None:
                 fill_added_options(Recipe, layer.values)
             _check_texts(layer.values, prefix="")
             values = merged(Recipe, values, layer.values)
         values["plugins"] = list(plugins)
         # A stored recipe that is extended or overridden describes a new run.
-        values["version"] = next(layer.version for layer in reversed(layers) if layer.values) or VERSION
+        version = next(layer.version for layer in reversed(layers) if layer.values)
+        values["version"] = version or VERSION
+        if version is None:
+            values.pop("stored_identity", None)
         values = typed(Recipe, values)
         own = [
             layer.values

@@ -6,6 +6,7 @@ it, so stored runs, state directories and pins stay valid. tests/config/test_ver
 
 Version 1 has no `version` key, and all of its settings identify the run. Since version 2, only the settings in
 `Recipe.identity` do. Increase `VERSION` when stored values change their meaning, not for a new option.
+Recipes of release 0.1 precede version 1; `legacy.py` translates them.
 """
 
 from __future__ import annotations
@@ -16,12 +17,13 @@ from typing import Any, get_args
 
 from symphony_fl.config.exchange import EpidemicOptions
 from symphony_fl.config.layers import chosen, is_section
-from symphony_fl.config.learning import CellsOptions, GRPOOptions, ModelOptions, TRLOptions
+from symphony_fl.config.learning import CellsOptions, GRPOOptions, ModelOptions, SelfPlayOptions, TRLOptions
 from symphony_fl.config.limits import LimitOptions
 from symphony_fl.config.option import Options
 from symphony_fl.config.rows import RowsOptions
+from symphony_fl.storage.versions import VERSIONS
 
-VERSION = 2
+VERSION = VERSIONS["recipe.json"]
 
 # Append only: stored digests depend on these values.
 ADDED: dict[type[Options], dict[str, Any]] = {
@@ -48,6 +50,7 @@ ADDED: dict[type[Options], dict[str, Any]] = {
         }
     },
     EpidemicOptions: {"decay": 0.0},
+    SelfPlayOptions: {"bootstrap_round": 0},
     CellsOptions: {"agreement": 0.5},
     LimitOptions: {"threads": 0, "memory": "auto"},
     RowsOptions: {

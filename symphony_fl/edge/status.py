@@ -15,6 +15,7 @@ from typing import Any
 from symphony_fl.edge.device import health
 from symphony_fl.edge.refused_runs import read_refused_runs
 from symphony_fl.storage.private import EdgeError
+from symphony_fl.storage.versions import check_file_version
 
 BEST = 3  # skills shown of an agent
 
@@ -57,6 +58,7 @@ def run_status(folder: Path) -> list[AgentStatus]:
     EdgeError
         The folder holds no run that has begun.
     """
+    check_file_version(folder / "history.jsonl")
     try:
         lines = (folder / "history.jsonl").read_text().splitlines()
     except OSError as error:

@@ -10,6 +10,7 @@ problems.py     errors as problem details (RFC 9457); log_lines.py: the log
 
 context.py      what every route needs: the gateway's parts, and who is calling
 
+migrations/     Alembic revisions of the database
 limits/         how much one caller can take up
 routes/         what is offered: for people, for judges, for programs that speak OpenAI's or Google's protocols
 console/        the same for people, in a browser

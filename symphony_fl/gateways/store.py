@@ -11,6 +11,7 @@ from typing import Any, Final, Literal
 import sqlalchemy as sql
 from sqlalchemy.engine import Engine
 
+from symphony_fl.gateways.migrations.upgrade import upgrade_database
 from symphony_fl.requests.request import Request
 from symphony_fl.storage.private import EdgeError
 
@@ -88,7 +89,7 @@ class RequestStore:
     Raises
     ------
     EdgeError
-        It is no such URL, its driver is not installed, or the database cannot be opened.
+        It is no such URL, its driver is not installed, or the database cannot be opened or is too new.
     """
 
     def __init__(self, url: str) -> None:
@@ -96,7 +97,7 @@ class RequestStore:
             self._engine: Engine = sql.create_engine(url)
             if self._engine.dialect.name == "sqlite":
                 sql.event.listen(self._engine, "connect", _prepare)
-            _metadata.create_all(self._engine)
+            upgrade_database(self._engine)
         except ModuleNotFoundError as error:
             raise EdgeError(f"--database: its driver is not installed; pip install {error.name}") from None
         except sql.exc.SQLAlchemyError as error:  # its first line; the URL may hold a password

@@ -38,6 +38,7 @@ from symphony_fl.identity.rotation import (
 )
 from symphony_fl.refusals import Refusal
 from symphony_fl.storage.folders import read_file, secret_file, write_atomically
+from symphony_fl.storage.versions import LEGACY_STATE_VERSION, add_version, check_version, read_state_version
 
 KEY_FILE, RECORD_FILE, PINS_FILE = "key", "identity.json", "peers.json"
 MAGIC = b"SFLKEY1\n"
@@ -114,6 +115,11 @@ def open_key_file(path: Path, *, accept: bool = False) -> KeyFile:
         write_atomically(path, KeyFile(generate_private_key(), b"").to_bytes(), mode=0o600)
     data = secret_file(path, None, _open_to_others)
     found = _read(path, data)
+    if not record.did and not data.startswith(MAGIC) and _has_only_legacy_state(folder):
+        # Release 0.1 kept no record. Write it before converting the key, so that a kill in between is harmless.
+        adopted = replace(record, did=found.did)
+        _remember(folder, record, adopted)
+        record = adopted
     if known and not (record.did and found.has_been(record.did)):
         what = f"is of {record.did}" if record.did else f"has a state and no {RECORD_FILE}"
         raise KeyFileError(
@@ -171,6 +177,7 @@ def read_record(folder: Path) -> Record:
         return Record()
     try:
         values = json.loads(read_file(path))
+        check_version(values, path, error=KeyFileError)
         did, pins = values["did"], values["pins"]
         if not isinstance(did, str) or type(pins) is not bool:
             raise ValueError("did must be text and pins true or false")
@@ -183,7 +190,7 @@ def read_record(folder: Path) -> Record:
 
 def _remember(folder: Path, old: Record, new: Record) -> None:
     if new != old or not (folder / RECORD_FILE).exists():
-        data = json.dumps({"did": new.did, "pins": new.pins}).encode()
+        data = json.dumps(add_version({"did": new.did, "pins": new.pins}, RECORD_FILE)).encode()
         try:
             write_atomically(folder / RECORD_FILE, data, mode=0o600)
         except IsADirectoryError:
@@ -216,6 +223,11 @@ def _read(path: Path, data: bytes) -> KeyFile:
 
 def _has_state(folder: Path) -> bool:
     return any(True for pattern in STATE for _ in folder.glob(pattern))
+
+
+def _has_only_legacy_state(folder: Path) -> bool:
+    versions = {read_state_version(file) for pattern in STATE for file in folder.glob(pattern)}
+    return versions - {0} == {LEGACY_STATE_VERSION}
 
 
 def _open_to_others(why: str) -> KeyFileError:

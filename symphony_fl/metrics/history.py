@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any, TextIO
 
 from symphony_fl.storage.folders import private_opener
+from symphony_fl.storage.versions import add_version, check_version
 
 Metrics = dict[str, float]
 
@@ -72,7 +73,7 @@ class History:
         assert self._file is not None, f"{self.path}: opened for reading"
         self._events[event.kind, event.round, event.agent, event.own] = event
         line = asdict(event) | {"at": round(time.time(), 1)}  # for `symphony status`; no figure depends on it
-        self._file.write(json.dumps(line, separators=(",", ":")) + "\n")
+        self._file.write(json.dumps(add_version(line, "history.jsonl"), separators=(",", ":")) + "\n")
         self._file.flush()
 
     def close(self) -> None:
@@ -199,6 +200,8 @@ class History:
         whole = text[: text.rfind(b"\n") + 1]
         for line in whole.splitlines():
             values: dict[str, Any] = json.loads(line)
+            check_version(values, self.path, "history.jsonl")
+            values.pop("version", None)
             values.pop("at", None)
             event = Event(**values)
             self._events[event.kind, event.round, event.agent, event.own] = event

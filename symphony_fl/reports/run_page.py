@@ -17,6 +17,7 @@ from symphony_fl.reports.pages import render
 from symphony_fl.reports.plots import run_figures, skills_by_round
 from symphony_fl.reports.tables import summary
 from symphony_fl.storage.folders import ORIGIN
+from symphony_fl.storage.versions import read_result
 from symphony_fl.tracking.tracker import flat_items
 
 PROMPT = 300  # characters of a prompt that are shown, its end: examples come first
@@ -36,7 +37,7 @@ def write_run_page(
     folder: Path, recipe: Recipe, agent: int, samples: Mapping[str, Sequence[Shown]], out: Path
 ) -> Path:
     """The page of the run in `folder`, which has ended; `samples`: skill -> what agent number `agent` writes."""
-    result = json.loads((folder / "result.json").read_text(encoding="utf-8"))
+    result = read_result(folder)
     origin = folder / ORIGIN
     history = History(folder / "history.jsonl")
     figures: dict[str, Callable[[], Figure]] = {

@@ -4,15 +4,23 @@ from __future__ import annotations
 
 import json
 import shutil
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 from symphony_fl import __version__
-from symphony_fl.config.recipe import RecipeError
+from symphony_fl.build.components import install_sources
+from symphony_fl.build.learners import recipe_policy
+from symphony_fl.config.options import Recipe
+from symphony_fl.config.recipe import RecipeError, load_recipe
 from symphony_fl.data.templates import parse_template
 from symphony_fl.learning.saved_adapter import CONFIG
 from symphony_fl.serving.card_code import build_card_code
 from symphony_fl.serving.device_run import DeviceRun
 from symphony_fl.serving.finished_run import ADAPTER, FinishedRun, RunAgent
+from symphony_fl.storage.checkpoints import read_committed_adapter
+from symphony_fl.storage.folders import home_folder
+from symphony_fl.storage.versions import read_result
 
 BASE = "base"  # folder of the base model beside the adapter
 
@@ -25,33 +33,53 @@ def export(run: FinishedRun, agent: RunAgent, folder: Path) -> Path:
     RecipeError
         Something is there already.
     """
+    if isinstance(run, DeviceRun):
+        title, origin = (
+            "A device's adapter from",
+            f"Made by Symphony-FL {__version__}, recipe `{run.recipe.digest}`.",
+        )
+    else:
+        title, origin = f"Agent {agent.number} of", _describe_results(run, agent)
+    return _write_export(folder, partial(shutil.copytree, agent.home / ADAPTER), run.recipe, title, origin)
+
+
+def export_checkpoint(run: Path, agent: int, folder: Path) -> int:
+    """Export an agent's last committed adapter from a run that has not completed, and return its round."""
+    recipe = load_recipe(str(run / "recipe.json"))
+    adapter, round = read_committed_adapter(home_folder(run, agent))
+    install_sources(recipe)
+    policy = recipe_policy(recipe, agent)
+    policy.initial(recipe.seed)  # draws the frozen factors
+    policy.set(adapter)
+    origin = f"Checkpoint after round {round} of {recipe.rounds}, recipe `{recipe.digest}`."
+    _write_export(folder, policy.save, recipe, f"Agent {agent} of", origin)
+    return round
+
+
+def _write_export(
+    folder: Path, save: Callable[[Path], object], recipe: Recipe, title: str, origin: str
+) -> Path:
     if folder.exists():
         raise RecipeError(f"--to {folder}: is there already")
     aside = folder.with_name(f".{folder.name}.new")
     shutil.rmtree(aside, ignore_errors=True)  # of an export that was killed
-    shutil.copytree(agent.home / ADAPTER, aside)
+    save(aside)
     config = json.loads((aside / CONFIG).read_text(encoding="utf-8"))
     base = Path(config["base_model_name_or_path"])
     if base.is_dir():
         shutil.copytree(base, aside / BASE)
         config["base_model_name_or_path"] = BASE
         (aside / CONFIG).write_text(json.dumps(config, indent=2, sort_keys=True), encoding="utf-8")
-    (aside / "README.md").write_text(_card(run, agent, config["base_model_name_or_path"]), encoding="utf-8")
+    (aside / "README.md").write_text(
+        _card(recipe, title, origin, config["base_model_name_or_path"]), encoding="utf-8"
+    )
     aside.rename(folder)
     return folder
 
 
-def _card(run: FinishedRun, agent: RunAgent, base: str) -> str:
+def _card(recipe: Recipe, title: str, origin: str, base: str) -> str:
     """A model card as the hub reads it: where the adapter is from, what it can do, how to load it."""
-    recipe = run.recipe
     code = build_card_code(recipe, base, "" if base == BASE else recipe.model.revision)
-    on_device = isinstance(run, DeviceRun)
-    title = "A device's adapter from" if on_device else f"Agent {agent.number} of"
-    origin = (
-        f"Made by Symphony-FL {__version__}, recipe `{recipe.digest}`."
-        if on_device
-        else _describe_results(run, agent)
-    )
     templates = "".join(
         f"\nThe template of `{rows.name}` is `{rows.template!r}`: fill in the text from its first field to its last.\n"
         for rows in recipe.tasks.rows
@@ -81,7 +109,7 @@ Run this code in the adapter's folder and call `answer("your input")`. It uses t
 
 def _describe_results(run: FinishedRun, agent: RunAgent) -> str:
     recipe = run.recipe
-    result = json.loads((run.folder / "result.json").read_text(encoding="utf-8"))
+    result = read_result(run.folder)
     rows = "\n".join(f"| {skill} | {100 * score:.0f} % |" for skill, score in agent.skills.items())
     return f"""| agents | rounds | bytes sent per agent | seed | recipe's digest |
 |---|---|---|---|---|

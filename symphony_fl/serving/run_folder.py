@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from symphony_fl.storage.folders import FolderError
+from symphony_fl.storage.versions import check_run_versions, read_result
 
 ENDED = "capabilities.json"
 
@@ -28,7 +29,14 @@ def check_begun(folder: Path) -> Path:
     for name, lacks in (("recipe.json", "holds no run"), ("agents.json", "its run has not begun")):
         if not (folder / name).is_file():
             raise FolderError(f"{folder}: {lacks} (no {name})")
+    check_run_versions(folder)
     return folder
+
+
+def is_completed(folder: Path) -> bool:
+    """Return whether a run has ended without being interrupted or failing."""
+    has_results = (folder / ENDED).is_file() and (folder / "result.json").is_file()
+    return has_results and read_result(folder).get("status") != "failed"
 
 
 def latest_run(runs: Path) -> Path:

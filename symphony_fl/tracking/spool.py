@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, BinaryIO
 
 from symphony_fl.storage.folders import private_opener, write_atomically
+from symphony_fl.storage.versions import add_version, check_file_version, check_version
 
 ENTRIES, STATE = "tracking.jsonl", "tracking.json"
 PARENT = "parent"  # in entries: the run itself, beside the numbers of its agents as text
@@ -87,6 +88,7 @@ class Spool:
     """
 
     def __init__(self, folder: Path, state: str = STATE) -> None:
+        check_file_version(folder / STATE)
         self.path = folder / ENTRIES
         self._state_path = folder / state
         self._delivered = 0
@@ -128,7 +130,7 @@ class Spool:
 
     def save(self) -> None:
         """Count and state to the disk, both or neither."""
-        values = {"delivered": self._delivered, "state": self.state}
+        values = add_version({"delivered": self._delivered, "state": self.state}, STATE)
         write_atomically(self._state_path, json.dumps(values).encode())
 
     def close(self) -> None:
@@ -138,6 +140,7 @@ class Spool:
     def _read_state(self) -> None:
         try:
             values = json.loads(self._state_path.read_text(encoding="utf-8"))
+            check_version(values, self._state_path, STATE)
             self._delivered, self.state = int(values["delivered"]), dict(values["state"])
         except (ValueError, KeyError, TypeError):
             raise SpoolError(

@@ -18,6 +18,7 @@ from symphony_fl.identity.signatures import SENDER_HINT_BYTES
 from symphony_fl.refusals import Malformed, NotFinite
 
 VERSION = 2
+_VERSION_1 = b"\x9e\x01"  # 14 fields, without `heard`; interrupted runs of release 0.1 hold such envelopes
 HINT_BYTES = 4
 HEADER_LIMIT = 4096
 """Bytes; a header with the most reports fits."""
@@ -116,7 +117,8 @@ def unpack_header(data: bytes) -> Header:
     NotFinite
         A reported reward is.
     """
-    header = _checked(unpack(data, "header", VERSION))
+    fields = [*unpack(data, "header", 1), 0] if data[:2] == _VERSION_1 else unpack(data, "header", VERSION)
+    header = _checked(fields)
     if not all(math.isfinite(report.mean) for report in header.rewards):
         raise NotFinite("a reported reward is not finite")
     return header

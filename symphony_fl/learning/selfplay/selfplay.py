@@ -39,6 +39,7 @@ from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.rl.probes import Probes
 from symphony_fl.learning.rl.rewards import score_groups
 from symphony_fl.learning.rl.sampling import Rollout
+from symphony_fl.learning.selfplay.bootstrap import Bootstrap
 from symphony_fl.learning.selfplay.proposal_stats import ProposalStats
 from symphony_fl.learning.selfplay.proposers import CellProposer, FreeProposer, Proposer
 from symphony_fl.learning.skills import Task
@@ -109,6 +110,7 @@ class SelfPlay:
     emphasis : of the curriculum, by skill, of all of ``skills``; even where there is none.
     probes : what is tried at the beginning of a round, without training on it.
     start : theta_0, float32 [P], to which `play.kl` holds the proposer.
+    bootstrap : runs at the start of round 1.
     """
 
     def __init__(
@@ -125,6 +127,7 @@ class SelfPlay:
         emphasis: Mapping[str, float] | None = None,
         probes: Probes | None = None,
         start: np.ndarray | None = None,
+        bootstrap: Bootstrap | None = None,
     ) -> None:
         if play.group < 2 or settings.prompts % play.group:
             raise ValueError(f"group {play.group}: must be at least 2 and divide prompts, {settings.prompts}")
@@ -138,11 +141,14 @@ class SelfPlay:
         self.received = list(received)
         self.emphasis = emphasis
         self.probes = probes
+        self.bootstrap = bootstrap
         self.anchor = None if start is None or not play.kl else Anchor(play.kl, start)
         self.gradient = PolicyGradient(policy, settings)
 
     def improve(self, round: int, steps: int) -> LearnReport:
         """``steps`` steps of self-play. Deterministic in (adapter, optimizer state, memory, seed, round, steps)."""
+        if round == 1 and self.bootstrap is not None:
+            self.bootstrap.teach(self.gradient)
         meter, stats = Meter(), ProposalStats(len(self.skills))
         probed = None if self.probes is None else self.probes.probe(self.gradient, round, meter)
         self.received = self.gradient.readable(self.received, meter)

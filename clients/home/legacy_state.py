@@ -1,0 +1,39 @@
+"""Conversion of the agent state that release 0.1 stored.
+
+The conversion happens in memory. The original files remain until the next commit replaces them atomically.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+import numpy as np
+
+from symphony_fl.identity.replay_window import ReplayWindow
+
+_OPEN = "rule/pool/open_sizes"
+
+
+def upgrade_state(
+    meta: dict[str, Any], arrays: dict[str, np.ndarray]
+) -> tuple[dict[str, Any], dict[str, np.ndarray]]:
+    """Return the metadata and arrays of a state in the current format."""
+    meta = meta | {"held": [], "evidence": [], "debts": {}, "excluded": {}, "earlier": {}}
+    return meta, arrays | _upgrade_robust_combiner(arrays) if _OPEN in arrays else arrays
+
+
+def _upgrade_robust_combiner(arrays: Mapping[str, np.ndarray]) -> dict[str, np.ndarray]:
+    """Add senders to the updates of incomplete rounds. Their order is unknown, so they are assigned by index."""
+    seen = ReplayWindow(0)
+    seen.load_state(arrays["rule/seen"])
+    updates = arrays[_OPEN].tolist()
+    senders = {
+        round: [sender for sender in sorted(seen.newest) if not seen.is_new(sender, round)]
+        for round, _ in updates
+    }
+    # The last column is 0 because 0.1 added only complete rounds to the total.
+    rows = np.array([(round, senders[round].pop(0), size, 0) for round, size in updates], np.int64).reshape(
+        -1, 4
+    )
+    return {_OPEN: rows, "rule/pool/heard": rows[:, :2].copy()}

@@ -1,0 +1,4 @@
+"""Revisions of the gateway database. Released revisions never change.
+
+r0001_initial.py  the tables of release 0.2
+"""

@@ -1,0 +1,55 @@
+"""Checksums of an agent's state file, and read access to its adapter. `clients/home/state_file.py` writes the file."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+
+import numpy as np
+from safetensors import SafetensorError, safe_open
+
+from symphony_fl.storage.folders import FolderError
+
+
+def hash_array(array: np.ndarray) -> bytes:
+    """Return the SHA-256 of an array with its type and shape."""
+    total = hashlib.sha256(f"{array.dtype} {array.shape} ".encode())
+    total.update(np.ascontiguousarray(array).reshape(-1).view(np.uint8).data)
+    return total.digest()
+
+
+def compute_checksum(text: str, digests: Mapping[str, bytes]) -> str:
+    """Return the SHA-256 of the metadata and the arrays' digests, in the order of names."""
+    total = hashlib.sha256(text.encode())
+    for name in sorted(digests):
+        total.update(name.encode() + b"\0" + digests[name])
+    return total.hexdigest()
+
+
+def compute_legacy_checksum(text: str, arrays: Mapping[str, np.ndarray]) -> str:
+    """Return the checksum that release 0.1 stored with a state."""
+    total = hashlib.sha256(text.encode())
+    for name, array in sorted(arrays.items()):
+        total.update(f"{name} {array.dtype} {array.shape}".encode())
+        total.update(array.tobytes())
+    return total.hexdigest()
+
+
+def read_committed_adapter(home: Path) -> tuple[np.ndarray, int]:
+    """Return the flat adapter and the round of an agent's last commit. Raises FolderError if no copy is intact."""
+    for path in filter(Path.is_file, (home / "state.safetensors", home / "state.copy.safetensors")):
+        with (
+            suppress(SafetensorError, KeyError, TypeError, ValueError),
+            safe_open(path, framework="numpy") as file,
+        ):
+            text, checksum = file.metadata()["state"], file.metadata()["sha256"]
+            arrays = {name: file.get_tensor(name) for name in file.keys()}
+            digests = {name: hash_array(array) for name, array in arrays.items()}
+            if checksum == compute_checksum(text, digests) or checksum == compute_legacy_checksum(
+                text, arrays
+            ):
+                return arrays["adapter"], json.loads(text)["round"]
+    raise FolderError(f"{home}: holds no intact agent state; for a run on devices, export with --device")
