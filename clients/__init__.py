@@ -9,3 +9,7 @@ transport/           ways to an agent beside the SuperLink
 device/              Flower's programs on a device; flower_patches/: where we rely on Flower's internals
 worker_pool.py       processes in which agents answer without Flower (`symphony run --in-process`)
 """
+
+from symphony_fl.environment import merge_package_path
+
+__path__ = merge_package_path(__file__)

@@ -18,3 +18,7 @@ in_process.py        a run without Flower's processes
 superlink/           Flower's SuperLink behind a credential
 rejected_rollouts.py stops a centralized run whose rollouts are mostly rejected
 """
+
+from symphony_fl.environment import merge_package_path
+
+__path__ = merge_package_path(__file__)

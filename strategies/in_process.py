@@ -1,9 +1,9 @@
 """A run without Flower's processes: the same strategies and agents, on a grid in memory and a pool of workers.
 
-    python -m strategies.in_process FOLDER
+    python -m strategies.in_process FOLDER [RECIPE]
 
-FOLDER holds the recipe, as `symphony run --in-process` puts it there; the run can be gone on with in either way. What
-people watch goes to standard output, among the log.
+RECIPE is a stored recipe, by default the one in FOLDER. The run can be resumed with or without Flower. Progress and the
+log go to standard output.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ import threading
 from contextlib import suppress
 from pathlib import Path
 
+from symphony_fl.environment import PYTHON
 from symphony_fl.launch.watchdog import LAUNCHER, die_with_launcher
 
 CLOSE_SECONDS = 5.0
@@ -77,7 +78,7 @@ class Template:
         with theirs:
             self._process = subprocess.Popen(
                 [
-                    sys.executable,
+                    *PYTHON,
                     "-m",
                     "clients.worker_pool",
                     str(theirs.fileno()),
@@ -112,7 +113,7 @@ def main() -> None:
     die_with_launcher(grace=CLOSE_SECONDS)
     template = Template(folder)  # loads its libraries while we load ours
     try:
-        _run(folder, template)
+        _run(folder, sys.argv[2] if len(sys.argv) > 2 else str(folder / "recipe.json"), template)
     except BaseException as error:
         template.kill()
         if isinstance(
@@ -128,18 +129,19 @@ def _leave(number: int, frame: object) -> None:
     sys.exit(0)
 
 
-def _run(folder: Path, template: Template) -> None:
+def _run(folder: Path, recipe_file: str, template: Template) -> None:
     from strategies.grids.in_memory import InMemoryGrid
     from strategies.server_app import Run, claimed, one_node_each, run_rounds
     from symphony_fl.build.checks import check_recipe
     from symphony_fl.config.recipe import load_recipe
     from symphony_fl.config.resources import read_resources
+    from symphony_fl.launch.run_directory import read_run_name
     from symphony_fl.launch.runtime import IN_PROCESS, cores
 
-    recipe = check_recipe(load_recipe(str(folder / "recipe.json")))
+    recipe = check_recipe(load_recipe(recipe_file))
     if recipe.tracking.plots:  # at the end of the run it would be waited for; now workers load for longer
         import symphony_fl.reports.plots  # noqa: F401
-    run = Run(recipe, folder.name, folder, IN_PROCESS)
+    run = Run(recipe, read_run_name(folder), folder, IN_PROCESS)
     nodes = -(-recipe.places // recipe.agents_per_node)
     grid = InMemoryGrid(
         nodes, read_resources(folder).at_once or recipe.limits.at_once or cores(), template.hire

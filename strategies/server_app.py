@@ -29,24 +29,29 @@ from symphony_fl.build.asynchrony import last_round
 from symphony_fl.build.centralized import TRAINER, is_centralized
 from symphony_fl.build.tolerances import derive_mismatch_limit
 from symphony_fl.config.options import Recipe
-from symphony_fl.config.recipe import RecipeError, check_run_folder
+from symphony_fl.launch.run_directory import (
+    AGENTS,
+    RECIPE,
+    check_resumable,
+    check_tracking,
+    create_run,
+    lock_run,
+    read_run_name,
+    reopen_run,
+)
 from symphony_fl.launch.runtime import FLOWER
 from symphony_fl.launch.watchdog import die_with_launcher
 from symphony_fl.metrics.history import History
 from symphony_fl.storage.folders import (
     closed_run_folder,
-    default_tracking_uri,
     keep_private,
-    locked,
     run_folder,
-    write_atomically,
     write_json,
 )
 from symphony_fl.tracking.spool import KILLED
-from symphony_fl.tracking.tracker import Tracker
+from symphony_fl.tracking.tracker import Tracker, open_tracker
 
 ADAPTER_QUERY = "query.adapter"
-CLAIM_SECONDS = 30.0  # a run that was just killed may need some to be gone
 
 app = ServerApp()
 
@@ -60,6 +65,10 @@ class Run:
     folder: Path
     runtime: str = FLOWER
 
+    def build_config(self) -> ConfigRecord:
+        """Return the record that identifies the run in messages."""
+        return ConfigRecord({"run": self.name, "digest": self.recipe.digest})
+
 
 @app.main()
 def main(grid: Grid, context: Context) -> None:
@@ -72,7 +81,7 @@ def main(grid: Grid, context: Context) -> None:
     folder = run_folder(str(config["run-dir"]), context.run_id)
     closed_run_folder(folder)
     die_with_launcher()
-    run = Run(recipe, folder.name, folder)
+    run = Run(recipe, read_run_name(folder), folder)
     with claimed(run):
         if isinstance(
             grid, HttpGrid
@@ -95,12 +104,18 @@ def run_rounds(grid: Grid, run: Run) -> None:
     """All of a run whose folder is claimed, to its result."""
     recipe, folder = run.recipe, run.folder
     log(INFO, "symphony: recipe %s (digest %s), folder %s", recipe.name, recipe.digest, folder)
-    history = History(folder / "history.jsonl", write=True)
-    tracker = Tracker(recipe.tracking.uri or default_tracking_uri(), recipe, run.name, folder)
     greeting = pack_greeting(run.name, recipe)
     roster = Roster(recipe.agents, greeting, last_round(recipe), recipe.places)
     started = time.monotonic()
+    resuming = (folder / AGENTS).exists()
+    if resuming:  # before anything is written, so that a rejected resume leaves the run unchanged
+        _gather_agents(grid, run, roster)
+    history = History(folder / "history.jsonl", write=True)
+    tracker = open_tracker(recipe, run.name, folder)
+    started -= reopen_run(recipe, folder)
     try:
+        if not resuming:
+            _gather_agents(grid, run, roster)
         _rounds(grid, run, roster, history, tracker)
     except BaseException as error:
         if _stopped(error):  # no result: the run can be gone on with
@@ -116,12 +131,15 @@ def _stopped(error: BaseException) -> bool:
     return isinstance(error, KeyboardInterrupt) or (isinstance(error, SystemExit) and not error.code)
 
 
-def _rounds(grid: Grid, run: Run, roster: Roster, history: History, tracker: Tracker) -> None:
+def _gather_agents(grid: Grid, run: Run, roster: Roster) -> None:
     recipe = run.recipe
-    config = ConfigRecord({"run": run.name, "digest": recipe.digest})
     roster.gather(grid, recipe.limits.wait_for_nodes, recipe.async_gossip.start_with)
-    agree_on_start(grid, roster, recipe, config)
-    write_json(run.folder / "agents.json", roster.summary())
+    agree_on_start(grid, roster, recipe, run.build_config())
+
+
+def _rounds(grid: Grid, run: Run, roster: Roster, history: History, tracker: Tracker) -> None:
+    recipe, config = run.recipe, run.build_config()
+    write_json(run.folder / AGENTS, roster.summary())
     for member in roster.members():
         tracker.tag_agent(member.agent, {"did": member.did, "base": member.base})
     recorder = Recorder(
@@ -143,7 +161,7 @@ def _rounds(grid: Grid, run: Run, roster: Roster, history: History, tracker: Tra
         if recorder.first_failure and not history.rounds("evaluate"):
             raise NoEvaluationError(f"every evaluation before round 1 failed; {recorder.first_failure}")
     if finished >= recipe.rounds and _evaluated(history, recipe):
-        log(INFO, "symphony: all %d rounds are already done", recipe.rounds)
+        log(INFO, "symphony: all %d rounds are already done; resume with rounds=N to add more", recipe.rounds)
         return
     # A run stopped between its last training and its last evaluation repeats that round: agents that have
     # finished it answer from their homes without training again.
@@ -233,13 +251,10 @@ def claimed(run: Run) -> Iterator[None]:
     RecipeError
         The folder holds a run of another recipe, or another process works in it.
     """
-    path = run.folder / "recipe.json"
-    with locked(
-        run.folder / "run.lock",
-        CLAIM_SECONDS,
-        RecipeError(f"run-dir = {str(run.folder)!r}: another process works in this folder"),
-    ):
-        if not path.exists():
-            write_atomically(path, run.recipe.to_json().encode())
-        check_run_folder(run.recipe, run.folder)
+    with lock_run(run.folder):
+        if (run.folder / RECIPE).exists():
+            check_resumable(run.recipe, run.folder)
+        else:  # plain `flwr run`
+            check_tracking(run.recipe)
+            create_run(run.recipe, run.folder)
         yield

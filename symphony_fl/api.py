@@ -17,6 +17,7 @@ from symphony_fl.config.recipe import RecipeError, check_common
 from symphony_fl.config.recipe import load_recipe as _load_recipe
 from symphony_fl.launch.feasible import check_feasible
 from symphony_fl.launch.flower import new_run_folder
+from symphony_fl.launch.run_directory import check_tracking, load_resumed_recipe, prepare_folder
 from symphony_fl.launch.runtime import FLOWER, IN_PROCESS, runner
 from symphony_fl.metrics.history import History
 
@@ -142,21 +143,35 @@ def run(
     return _run(checked, place, in_process, progress)
 
 
-def resume(folder: str | Path, *, in_process: bool = False, progress: Progress | None = print) -> Result:
-    """Resume an interrupted run from its agents' saved states.
+def resume(
+    folder: str | Path,
+    overrides: Overrides = (),
+    *,
+    rounds: int | None = None,
+    in_process: bool = False,
+    progress: Progress | None = print,
+) -> Result:
+    """Resume an interrupted run from its agents' saved states, or extend a finished one.
+
+    Parameters
+    ----------
+    overrides : new values for `rounds`, `limits.*` or `tracking.plots`; see `load_recipe`
+    rounds : the new total number of rounds
 
     Raises
     ------
     RecipeError
-        The folder holds no run.
+        The folder holds no run, or a setting cannot change. The run is unchanged.
     LaunchError
         The run did not complete.
     """
     place = Path(folder).expanduser().resolve()
     if not (place / "recipe.json").is_file():
         raise RecipeError(f"folder = {str(place)!r}: holds no run (no recipe.json)")
-    recipe = load_recipe(place / "recipe.json")
-    _check_launch(recipe, in_process, progress, resuming=True)
+    changes = _texts(overrides) + ([] if rounds is None else [f"rounds={rounds}"])
+    recipe = check_recipe(load_resumed_recipe(place, changes))
+    _check_launch(recipe, in_process, progress, resumed=place)
+    prepare_folder(recipe, place)  # rejects before Flower starts
     return _run(recipe, place, in_process, progress)
 
 
@@ -190,10 +205,11 @@ def compare(
 
 
 def _check_launch(
-    recipe: Recipe, in_process: bool, progress: Progress | None, resuming: bool = False
+    recipe: Recipe, in_process: bool, progress: Progress | None, resumed: Path | None = None
 ) -> None:
+    check_tracking(recipe, resumed)
     check_feasible(recipe, in_process)
-    run_preflight(recipe, progress or _log_preflight, local=True, resuming=resuming)
+    run_preflight(recipe, progress or _log_preflight, local=True, resuming=resumed is not None)
 
 
 def _run(recipe: Recipe, folder: Path, in_process: bool, progress: Progress | None) -> Result:

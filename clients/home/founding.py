@@ -1,6 +1,8 @@
 """What a home was founded for: one run and one recipe, which its state would be misread under any other.
 
 founding.json = {"run": its name, "recipe_json": the recipe received, "sha256": of both, "version": of the format}
+
+If the operator changes the rounds or limits of a pinned recipe, "pinned" holds the digest that the owner approved.
 """
 
 from __future__ import annotations
@@ -27,8 +29,10 @@ class HomeError(LocalError, RuntimeError):
     """A home that cannot be opened; the message names the file and what is wrong."""
 
 
-def found(folder: Path, run: str, recipe_json: str, *, has_state: bool) -> None:
+def found(folder: Path, run: str, recipe_json: str, *, has_state: bool, pinned: str = "") -> None:
     """Bind a home to a run and its recipe, or update the recipe if `Recipe.can_resume` allows it.
+
+    `pinned` is the owner's pin, which the caller has checked. It stays valid for the updated recipe.
 
     Raises
     ------
@@ -51,6 +55,8 @@ def found(folder: Path, run: str, recipe_json: str, *, has_state: bool) -> None:
     elif _is_translation(recipe_json, ours["recipe_json"]):
         return  # the owner may have pinned the digest of the original text
     values = add_version(founding | {"sha256": _checksum(founding)}, FOUNDING)
+    if pinned and path.exists():
+        values["pinned"] = pinned
     write_atomically(path, json.dumps(values, indent=1).encode())
 
 
@@ -58,12 +64,16 @@ def _is_translation(received: str, stored: str) -> bool:
     return bool(compute_legacy_digest(stored)) and read_plain(stored, Recipe).to_json() == received
 
 
-def translate_digest(folder: Path, digest: str) -> str:
-    """Return the current digest of a home's recipe if release 0.1 gave it `digest`; otherwise `digest` itself."""
+def continues_pinned_recipe(folder: Path, digest: str, recipe_json: str) -> bool:
+    """Return whether a recipe resumes this home's run, and the owner approved that run by pinning `digest`."""
     if not digest or not os.path.lexists(folder / FOUNDING):
-        return digest
+        return False
     stored = read_founding(folder)["recipe_json"]
-    return read_plain(stored, Recipe).digest if compute_legacy_digest(stored) == digest else digest
+    return _can_resume(recipe_json, stored) and digest in (
+        read_plain(stored, Recipe).digest,
+        compute_legacy_digest(stored),
+        json.loads(read_file(folder / FOUNDING)).get("pinned"),
+    )
 
 
 def _can_resume(received: str, stored: str) -> bool:

@@ -30,7 +30,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from pathlib import Path
 
-from clients.home.founding import NOT_GREETED, HomeError, found, read_founding, translate_digest
+from clients.home.founding import NOT_GREETED, HomeError, continues_pinned_recipe, found, read_founding
 from clients.home.pins import Pins, PinsError, read_pins
 from clients.home.replicated_file import ReplicatedFile
 from clients.home.state_file import KeptMail, State, packed, packed_mail, read_mail, read_state
@@ -131,15 +131,21 @@ class Home:
             The file cannot be read, or there was one and is none any more.
         """
         check_pins(self.identity, PinsError)
-        pins = read_pins(self.identity)
-        return None if pins is None else replace(pins, recipe=translate_digest(self.folder, pins.recipe))
+        return read_pins(self.identity)
+
+    def _check_pins(self, recipe_json: str) -> str:
+        """Raise PinsError if the recipe violates the pins. Return the pinned digest, or "" without one."""
+        pins = self.pins()
+        if pins is None:
+            return ""
+        approved = continues_pinned_recipe(self.folder, pins.recipe, recipe_json)
+        (replace(pins, recipe="") if approved else pins).check(recipe_json)
+        return pins.recipe
 
     def check(self, recipe: Recipe) -> None:
         """What can be refused of a recipe before there is a home: that it is not what the owner demands, and that the
         agent's identity is not whole. Raises PinsError, KeyFileError."""
-        pins = self.pins()
-        if pins is not None:
-            pins.check(recipe.to_json())
+        self._check_pins(recipe.to_json())
         self.key()
 
     def found(self, run: str, recipe_json: str) -> None:
@@ -152,11 +158,9 @@ class Home:
         PinsError
             The recipe does not hold what the home's pins demand.
         """
-        pins = self.pins()
-        if pins is not None:
-            pins.check(recipe_json)
+        pinned = self._check_pins(recipe_json)
         state = any(os.path.lexists(self.folder / name) for name in (STATE, COPY))
-        found(self.folder, run, recipe_json, has_state=state)
+        found(self.folder, run, recipe_json, has_state=state, pinned=pinned)
 
     def founding(self) -> dict[str, str]:
         """{"run": its name, "recipe_json": the resolved recipe}.

@@ -70,7 +70,7 @@ class Endpoint:
             import iroh
         except ImportError:
             raise EndpointError(
-                "exchange.transport = 'iroh': the package iroh is not installed (pip install 'symphony-fl[iroh]')"
+                "exchange.transport = 'iroh': the package iroh is not installed (pip install 'iroh>=1.2,<2')"
             ) from None
         self._iroh: Any = iroh
         self._announce = announce

@@ -54,7 +54,6 @@ class Task(BaseException):
             os.dup2(nowhere, 2)
         for module in [name for name in sys.modules if name.partition(".")[0] in OURS]:
             del sys.modules[module]  # the run brings its own
-        sys.path.pop(0)  # the folder of the executor's program
         sys.argv = self.command
         (found,) = entry_points(group="console_scripts", name=self.command[0])
         found.load()()

@@ -14,6 +14,7 @@ from symphony_fl.config.feedback import (
 )
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import LocalRecipeError, RecipeError
+from symphony_fl.environment import format_install_command
 
 
 def check_feedback(recipe: Recipe) -> None:
@@ -61,7 +62,7 @@ def check_feedback(recipe: Recipe) -> None:
         _check_nothing_else(options, "feedback.preferences = 'private_dpo'")
         if find_spec("dp_accounting") is None:
             raise LocalRecipeError(
-                "feedback.preferences = 'private_dpo': needs dp-accounting: pip install '.[privacy]'"
+                f"feedback.preferences = 'private_dpo': needs dp-accounting: {format_install_command('privacy')}"
             )
     if options.label_epsilon:
         named = f"feedback.label_epsilon = {options.label_epsilon}"

@@ -105,11 +105,20 @@ ResultFile = Annotated[
 StoreUri = Annotated[
     str | None,
     typer.Option(
-        "--uri", metavar="URI", help="MLflow tracking URI (default: the store under ~/.symphony-fl)."
+        "--uri",
+        metavar="URI",
+        help="MLflow tracking URI (default: MLFLOW_TRACKING_URI, or the store under ~/.symphony-fl).",
     ),
 ]
 StoreExperiment = Annotated[
-    str, typer.Option("--experiment", metavar="NAME", help="MLflow experiment name.", show_default=True)
+    str,
+    typer.Option(
+        "--experiment",
+        metavar="NAME",
+        help="MLflow experiment name.",
+        envvar="MLFLOW_EXPERIMENT_NAME",
+        show_default=True,
+    ),
 ]
 PageFile = Annotated[
     str | None,

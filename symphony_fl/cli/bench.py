@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 import typer
 
 from symphony_fl.cli.arguments import ResultFile, write_result
+from symphony_fl.environment import require_gateway_extra
 
 if TYPE_CHECKING:
     from rich.progress import Progress
@@ -137,6 +138,8 @@ def _measure(part: str, file: Path | None) -> Any:
         from symphony_fl.toy.requests.benchmark.figures import run as read_requests
 
         return read_requests(file and file.expanduser())
+    if part == "teaching":
+        require_gateway_extra()
     several = part in ("routing", "refusals")
     return import_module(f"symphony_fl.benchmarks.{part}{'.figures' if several else ''}").run()
 

@@ -15,8 +15,10 @@ from typing import IO
 
 from symphony_fl.cli.arguments import check_writable, with_folder, write_result
 from symphony_fl.edge.addresses import check_free
+from symphony_fl.environment import PYTHON, hide_password
 from symphony_fl.storage.event_files import KINDS
-from symphony_fl.storage.folders import FolderError, default_tracking_uri, sqlite_file
+from symphony_fl.storage.folders import FolderError, sqlite_file
+from symphony_fl.tracking.destination import resolve_tracking_uri
 
 FORMS = (".html", ".md")
 START_SECONDS = 120.0  # MLflow needs some on a busy machine
@@ -24,7 +26,7 @@ START_SECONDS = 120.0  # MLflow needs some on a busy machine
 
 @dataclass(frozen=True)
 class Store:
-    """A tracking store and an experiment of it; `uri` None: the one under the Symphony folder."""
+    """A tracking store and an experiment of it; `uri` None: `MLFLOW_TRACKING_URI` or the default store."""
 
     uri: str | None
     experiment: str
@@ -40,8 +42,11 @@ def serve_page(store: Store, host: str, port: int) -> int:
     LaunchError
         MLflow does not answer.
     """
-    check_free(host, port)
     uri = _mlflow(store)
+    if uri.startswith(("http://", "https://")):
+        print(f"the tracking server has its own dashboard: {hide_password(uri)}")
+        return 0
+    check_free(host, port)
     from symphony_fl.launch.local_superlink import stop
     from symphony_fl.launch.prctl import die_with_parent
     from symphony_fl.tracking.replay import close_killed
@@ -50,9 +55,9 @@ def serve_page(store: Store, host: str, port: int) -> int:
         from symphony_fl.tracking.mlflow_store import make_store  # loads MLflow
 
         make_store(uri)
-    command = [sys.executable, "-m", "mlflow", "ui", "--backend-store-uri", uri]
+    command = [*PYTHON, "-m", "mlflow", "ui", "--backend-store-uri", uri]
     command += ["--host", host, "--port", str(port), "--workers", "1"]
-    print(f"starting MLflow on {uri} ...", flush=True)
+    print(f"starting MLflow on {hide_password(uri)} ...", flush=True)
     with tempfile.TemporaryFile("w+", errors="replace") as log:
         server = subprocess.Popen(
             command,
@@ -75,7 +80,7 @@ def serve_page(store: Store, host: str, port: int) -> int:
 
 def _mlflow(store: Store) -> str:
     """The address of the store, which must be MLflow's to be read."""
-    uri = store.uri or default_tracking_uri()
+    uri = store.uri or resolve_tracking_uri()
     if uri.partition(":")[0] in KINDS:
         raise FolderError(f"--uri {uri}: must be one of MLflow's; other stores have pages of their own")
     return uri
@@ -98,7 +103,7 @@ def _wait_for(server: subprocess.Popen[bytes], address: str, log: IO[str]) -> No
     deadline = time.monotonic() + START_SECONDS
     while server.poll() is None and time.monotonic() < deadline:
         try:
-            if httpx.get(f"{address}/health", timeout=2).is_success:
+            if httpx.get(f"{address}/health", timeout=2, trust_env=False).is_success:
                 return
         except httpx.TransportError:
             time.sleep(0.2)
@@ -117,6 +122,7 @@ def _experiment_page(address: str, experiment: str) -> str:
         f"{address}/api/2.0/mlflow/experiments/get-by-name",
         params={"experiment_name": experiment},
         timeout=30,
+        trust_env=False,
     )
     if not answer.is_success:
         return address

@@ -15,6 +15,7 @@ import typer
 
 from symphony_fl.cli.arguments import check_folder
 from symphony_fl.cli.gateway import Port
+from symphony_fl.environment import require_gateway_extra
 
 if TYPE_CHECKING:
     from symphony_fl.config.options import Recipe
@@ -36,6 +37,7 @@ def demo(
     port: Port = 8470,
 ) -> int:
     """Train five agents and serve the web console while they learn."""
+    require_gateway_extra()
     from symphony_fl.gateways.listening import listen
     from symphony_fl.serving.run_folder import ENDED
     from symphony_fl.storage.folders import symphony_folder

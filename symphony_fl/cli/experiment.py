@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING
 
 from symphony_fl.launch.feasible import check_feasible
 from symphony_fl.launch.runtime import IN_PROCESS, cores
-from symphony_fl.storage.folders import closed_run_folder, default_tracking_uri, symphony_folder
+from symphony_fl.storage.folders import closed_run_folder, symphony_folder
+from symphony_fl.tracking.destination import resolve_tracking_uri
 
 if TYPE_CHECKING:
     from symphony_fl.experiment.paradigms import Planned
@@ -74,7 +75,7 @@ def paper(asked: Asked) -> int:
         report.into_readme(Path(asked.readme), written.tables, written.source)
     from symphony_fl.tracking.mlflow_store import log_summary
 
-    log_summary(default_tracking_uri(), f"paper {asked.model}", written.files, TRACKING)
+    log_summary(resolve_tracking_uri(), f"paper {asked.model}", written.files, TRACKING)
     _say(f"report {written.page}")
     return 1 if failures else 0
 

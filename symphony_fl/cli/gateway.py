@@ -7,6 +7,8 @@ from typing import Annotated, Literal
 
 import typer
 
+from symphony_fl.environment import require_gateway_extra
+
 Reader = Annotated[
     Literal["auto", "model", "phrases"],
     typer.Option(
@@ -51,6 +53,7 @@ def gateway(
     reader: Reader = "auto",
 ) -> int:
     """Serve a run's agents through the web console and the REST, OpenAI and Agent2Agent APIs."""
+    require_gateway_extra()
     folder = run_of(run, under_way=True)
     from symphony_fl.gateways.listening import listen
 
@@ -81,6 +84,7 @@ def token(
     wanted = roles or ["requester"]
     if unknown := [role for role in wanted if role not in ROLES]:
         raise typer.BadParameter(f"{unknown[0]}: must be one of {', '.join(ROLES)}", param_hint="--role")
+    require_gateway_extra()
     folder = run_of(run, under_way=True)
     from symphony_fl.gateways.access import Access
     from symphony_fl.identity.key_file import KEY_FILE, open_key_file

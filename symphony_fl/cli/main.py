@@ -48,6 +48,7 @@ FAILURE = "symphony_fl.launch.local_superlink.LaunchError"
 REFUSALS = {
     "symphony_fl.config.recipe.RecipeError",
     "symphony_fl.data.errors.DataError",
+    "symphony_fl.environment.MissingExtraError",
     "symphony_fl.identity.key_file.KeyFileError",
     "symphony_fl.learning.feedback.contents.FeedbackError",
     "symphony_fl.learning.model.model_check.ModelError",

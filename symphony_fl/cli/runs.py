@@ -71,18 +71,28 @@ def run(
 
 def resume(
     run_folder: Annotated[str, typer.Argument(metavar="DIR", help="Run directory or name.")],
+    settings: Annotated[
+        list[str] | None,
+        typer.Argument(
+            metavar="[key=value]...",
+            help="New values for rounds (the total), limits.* or tracking.plots.",
+            show_default=False,
+        ),
+    ] = None,
     network: OnNetwork = None,
     in_process: InProcess = False,
     json_file: ResultFile = None,
 ) -> int:
-    """Resume an interrupted run."""
+    """Resume an interrupted run, or extend a finished one with rounds=N."""
     from symphony_fl.storage.folders import FolderError, named_run
 
     folder = named_run(run_folder)
     if not (folder / "recipe.json").is_file():
         raise FolderError(f"{folder}: holds no run (no recipe.json)")
     _check_place(network, in_process)
-    recipe = _checked(str(folder / "recipe.json"), (), alone=network is None, in_process=in_process)
+    from symphony_fl.launch.run_directory import load_resumed_recipe
+
+    recipe = _validate_recipe(load_resumed_recipe(folder, settings or ()), network is None, in_process)
     return _run_one(recipe, folder, network, in_process, json_file)
 
 
@@ -185,7 +195,7 @@ def frontier(
     from symphony_fl.experiment import frontier as grid  # loads matplotlib
     from symphony_fl.experiment.attacked import loss_table, losses, with_twins
     from symphony_fl.reports.tables import ways
-    from symphony_fl.storage.folders import default_tracking_uri
+    from symphony_fl.tracking.destination import resolve_destination
     from symphony_fl.tracking.mlflow_store import log_summary
 
     check_writable(str(file.with_suffix(".md")))
@@ -202,7 +212,8 @@ def frontier(
     print(table)
     file.with_suffix(".md").write_text(table + "\n")
     picture = grid.plot_frontier(found, file.with_suffix(".png"))
-    log_summary(default_tracking_uri(), "frontier", [picture, file.with_suffix(".md"), file])
+    uri, experiment_name = resolve_destination()
+    log_summary(uri, "frontier", [picture, file.with_suffix(".md"), file], experiment_name)
     return 1 if grid.still_to_run(wanted, rows) else 0
 
 
@@ -314,9 +325,13 @@ def _checked(
     `alone`: on this machine, not on the devices of a network. `common`: overrides of all recipes that are compared.
     """
     from symphony_fl.config.recipe import load_recipe
+
+    return _validate_recipe(load_recipe(name, overrides, common=common), alone, in_process)
+
+
+def _validate_recipe(recipe: Recipe, alone: bool, in_process: bool) -> Recipe:
     from symphony_fl.launch.feasible import check_simulated
 
-    recipe = load_recipe(name, overrides, common=common)
     if alone:
         check_simulated(recipe, in_process)
     from symphony_fl.build.checks import check_recipe

@@ -12,9 +12,10 @@ from symphony_fl.build.checks import run_preflight
 from symphony_fl.config.options import Recipe
 from symphony_fl.launch.display import Display, display
 from symphony_fl.launch.feasible import check_feasible
-from symphony_fl.launch.flower import new_run_folder, prepare_folder, run_recipe
+from symphony_fl.launch.flower import new_run_folder, run_recipe
 from symphony_fl.launch.local_superlink import LaunchError
 from symphony_fl.launch.progress import counted
+from symphony_fl.launch.run_directory import check_tracking, prepare_folder
 from symphony_fl.launch.runtime import FLOWER, IN_PROCESS, Runner, runner
 
 
@@ -25,6 +26,7 @@ def runtime_of(in_process: bool) -> str:
 
 def run_one(recipe: Recipe, folder: Path, network: str | None, runtime: str) -> dict[str, Any]:
     """On this machine alone, or on the devices of a network; its result."""
+    check_tracking(recipe, folder)
     if network is None:
         check_feasible(recipe, runtime == IN_PROCESS)
     run_preflight(recipe, print, local=network is None, resuming=(folder / "recipe.json").exists())
@@ -60,6 +62,8 @@ def run_each(todo: Sequence[tuple[str, Recipe]], runtime: str) -> Iterator[tuple
     if not todo:
         return
     report = cache(print)  # recipes that share their data report the same lines
+    for recipe in {(one.tracking.uri, one.tracking.experiment): one for _, one in todo}.values():
+        check_tracking(recipe)
     for _, recipe in todo:
         check_feasible(recipe, runtime == IN_PROCESS)
         run_preflight(recipe, report, local=True, resuming=False)

@@ -133,6 +133,8 @@ def _load_file(entry: str) -> None:
     name = f"symphony_plugin_{found}"
     if name in sys.modules:
         return
+    if str(path.parent) not in sys.path:  # it can import the modules next to it
+        sys.path.append(str(path.parent))
     spec = importlib.util.spec_from_file_location(name, path)
     assert spec is not None and spec.loader is not None, path
     module = importlib.util.module_from_spec(spec)

@@ -20,7 +20,6 @@ import shutil
 import socket
 import ssl
 import subprocess
-import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -33,11 +32,11 @@ from symphony_fl.edge.frames import HEALTH, OK, connect, receive_frame, send_fra
 from symphony_fl.edge.keys import identity, node_key
 from symphony_fl.edge.node_log import Connection, last_words, why_node_ended
 from symphony_fl.edge.supervisor import Program, Supervisor, Unit
+from symphony_fl.environment import APP_FOLDER, PYTHON, build_child_environment
 from symphony_fl.learning.model.free_memory import read_free_memory
 from symphony_fl.storage.folders import locked
 from symphony_fl.storage.private import EdgeError, private_folder
 
-CHECKOUT = Path(__file__).resolve().parent.parent.parent
 HEALTH_SECONDS = 5.0  # an agent process must answer within
 GIGABYTE = 1 << 30
 FLOWER = {
@@ -117,7 +116,7 @@ def up(device: Device, needs: Needs, say: Callable[[str], None]) -> int:
         write_resources(folder, Resources(device.threads, device.memory_limit))
         for name, path in device.bindings.data.items():
             say(f"data for {name}: {path}; skipped rows and errors are reported in {logs / 'agent.log'}")
-        supervisor = Supervisor(environment(folder, device.threads), CHECKOUT, logs, say)
+        supervisor = Supervisor(environment(folder, device.threads), APP_FOLDER, logs, say)
         agent = Unit("agent", lambda: [_agent(device, folder)])
         node = Unit("node", lambda: _node(device, folder))
         stopped_by = supervisor.run([agent, node], Connection(logs / "node.log", device.superlink, say).look)
@@ -178,13 +177,9 @@ def health(folder: Path) -> dict[str, object] | None:
 
 def environment(folder: Path, threads: int) -> dict[str, str]:
     """Of all programs of a device or network: this Python's programs first, Flower's files in the folder."""
-    programs = str(Path(sys.executable).parent)
-    paths = [str(CHECKOUT), os.environ.get("PYTHONPATH", "")]
     return {
-        **os.environ,
+        **build_child_environment(),
         **FLOWER,
-        "PATH": programs + os.pathsep + os.environ.get("PATH", ""),
-        "PYTHONPATH": os.pathsep.join(filter(None, paths)),
         "FLWR_HOME": str(folder / "flwr"),
         **({"OMP_NUM_THREADS": str(threads)} if threads else {}),
         "OPENBLAS_NUM_THREADS": os.environ.get("OPENBLAS_NUM_THREADS", str(threads or 1)),
@@ -199,7 +194,7 @@ def free_port() -> int:
 
 
 def _agent(device: Device, folder: Path) -> Program:
-    command = [sys.executable, "-m", "clients.service.agent_process"]
+    command = [*PYTHON, "-m", "clients.service.agent_process"]
     command += ["--device", str(folder), "--number", str(device.number)]
     command += ["--direct", device.direct, "--announce", device.announce]
     command += [f"--model={name}" for name in device.models]
@@ -216,7 +211,7 @@ def _well(word: dict[str, object] | None, longest: float) -> bool:
 def _node(device: Device, folder: Path) -> Sequence[Program]:
     """SuperNode and executor; the secret between them and the node's port are new at every start."""
     address = f"127.0.0.1:{free_port()}"
-    command = [sys.executable, "-m", "clients.device.supernode", "--superlink", device.superlink]
+    command = [*PYTHON, "-m", "clients.device.supernode", "--superlink", device.superlink]
     command += ["--port", address.rpartition(":")[2]]
     command += [
         "--node-config",
@@ -234,7 +229,7 @@ def _node(device: Device, folder: Path) -> Sequence[Program]:
     with os.fdopen(descriptor, "wb") as file:
         file.write(os.urandom(32))
     command += ["--superexec-auth-secret-file", str(secret)]
-    executor = [sys.executable, "-m", "clients.device.warm_executor"]
+    executor = [*PYTHON, "-m", "clients.device.warm_executor"]
     executor += ["--runtime-api-address", address, "--secret-file", str(secret)]
     return [Program("node", command, why_node_ended), Program("executor", executor, last_words)]
 
@@ -253,8 +248,8 @@ def check_flower(program: Sequence[str], surroundings: Mapping[str, str]) -> Non
         It is another one. There is no fallback: Flower's own programs let both in.
     """
     asked = subprocess.run(
-        [sys.executable, "-m", *program],
-        cwd=CHECKOUT,
+        [*PYTHON, "-m", *program],
+        cwd=APP_FOLDER,
         env=surroundings,
         capture_output=True,
         text=True,
@@ -270,7 +265,7 @@ def _accelerator(name: str) -> str:
         "import sys, torch; d = torch.device(sys.argv[1]); torch.zeros(1, device=d);"
         "print(torch.cuda.get_device_name(d) if d.type == 'cuda' else d)"
     )
-    done = subprocess.run([sys.executable, "-c", code, name], capture_output=True, text=True, check=False)
+    done = subprocess.run([*PYTHON, "-c", code, name], capture_output=True, text=True, check=False)
     if done.returncode:
         raise EdgeError(f"--accelerator {name}: not usable here ({last_words(done.stderr)})")
     return done.stdout.strip()

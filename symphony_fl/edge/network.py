@@ -19,7 +19,6 @@ from __future__ import annotations
 import json
 import os
 import subprocess
-import sys
 import time
 import tomllib
 from collections.abc import Callable, Iterator, Sequence
@@ -31,6 +30,7 @@ from symphony_fl.edge.addresses import check_free
 from symphony_fl.edge.device import check_flower, environment, free_port
 from symphony_fl.edge.keys import CA, certificates
 from symphony_fl.edge.supervisor import Program, Supervisor, Unit
+from symphony_fl.environment import PYTHON
 from symphony_fl.launch.credential import credentials, hand_to_flower
 from symphony_fl.launch.local_superlink import SuperLink
 from symphony_fl.storage.folders import locked
@@ -199,7 +199,7 @@ def _superlink(
     local: str, folder: Path, inner: tuple[Path, Path, Path], operator: Path, fleet: Path
 ) -> Program:
     host, _, port = local.rpartition(":")
-    command = [sys.executable, "-m", "strategies.superlink.guard"]
+    command = [*PYTHON, "-m", "strategies.superlink.guard"]
     command += ["--operator", str(operator), "--fleet", str(fleet), "--", "--host", host, "--port", port]
     for name, path in zip(("ca-certfile", "certfile", "keyfile"), inner, strict=True):
         command += [f"--ssl-{name}", str(path)]
@@ -211,7 +211,7 @@ def _superlink(
 def _proxy(
     network: Network, local: str, folder: Path, shown: tuple[Path, Path, Path], inner: Path, fleet: Path
 ) -> Program:
-    command = [sys.executable, "-m", "symphony_fl.edge.fleet_proxy"]
+    command = [*PYTHON, "-m", "symphony_fl.edge.fleet_proxy"]
     command += ["--listen", f"{network.host}:{network.port}"]
     for name, path in zip(("authority", "certificate", "key"), shown, strict=True):
         command += [f"--{name}", str(path)]
@@ -221,7 +221,7 @@ def _proxy(
 
 
 def _executor(local: str, folder: Path, authority: Path) -> Program:
-    command = [sys.executable, "-m", "strategies.superlink.executor"]
+    command = [*PYTHON, "-m", "strategies.superlink.executor"]
     command += ["--runtime-api-address", local, "--root-certificates", str(authority)]
     return Program("server", [*command, "--superexec-auth-secret-file", str(folder / "secret")], _error)
 

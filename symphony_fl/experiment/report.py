@@ -12,12 +12,12 @@ from symphony_fl import __version__
 from symphony_fl.config.learning import EpisodicOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
+from symphony_fl.environment import APP_FOLDER
 from symphony_fl.experiment import figures, heatmaps
 from symphony_fl.experiment.columns import Rows
 from symphony_fl.experiment.paradigms import BY_NAME, Planned, total_samples
 from symphony_fl.experiment.rows import Row, run_row
 from symphony_fl.experiment.tables import all_tables
-from symphony_fl.launch.local_superlink import APP_FOLDER
 from symphony_fl.launch.machine import PACKAGES, machine
 from symphony_fl.reports.drawing import styled, to_svg
 from symphony_fl.reports.pages import render as render_page

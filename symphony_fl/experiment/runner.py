@@ -19,6 +19,7 @@ from symphony_fl.config.recipe import RecipeError
 from symphony_fl.experiment.paradigms import Planned
 from symphony_fl.launch.local_superlink import LaunchError
 from symphony_fl.launch.resources import share_machine
+from symphony_fl.launch.run_directory import check_tracking
 from symphony_fl.launch.runtime import FLOWER, Runner, runner
 from symphony_fl.storage.folders import closed_run_folder, locked
 
@@ -71,6 +72,7 @@ def run_all(
         say(f"{len(planned)} runs, {len(planned) - len(todo)} of them done before, {parallel} at a time")
         if not todo:
             return []
+        check_tracking(todo[0].recipe)
         # The SuperLink, or what runs in-process, stops first: what still runs then ends, and is waited for.
         with (
             share_machine(min(parallel, len(todo))),

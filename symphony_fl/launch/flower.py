@@ -9,36 +9,32 @@ import signal
 import subprocess
 import time
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.plugins import FILE
-from symphony_fl.config.recipe import RecipeError, check_run_folder
+from symphony_fl.config.recipe import RecipeError
+from symphony_fl.environment import APP_FOLDER
 from symphony_fl.launch.failure_causes import ENDED, RAY_LATE, cause
 from symphony_fl.launch.local_superlink import (
-    APP_FOLDER,
     STOP_SECONDS,
     LaunchError,
     SuperLink,
 )
-from symphony_fl.launch.machine import origin
 from symphony_fl.launch.prctl import die_with_parent
 from symphony_fl.launch.prebuild import built_meanwhile
 from symphony_fl.launch.progress import Progress, Step, Steps, no_steps, pass_on
 from symphony_fl.launch.resources import allocate_resources
+from symphony_fl.launch.run_directory import Launch, open_launch
+from symphony_fl.launch.run_directory import prepare_folder as prepare_folder
 from symphony_fl.launch.staging import staged
 from symphony_fl.learning.model.model_check import chosen_device
 from symphony_fl.storage.folders import (
-    ORIGIN,
-    closed_run_folder,
-    home_folder,
     private_opener,
     safe_name,
     symphony_folder,
-    write_atomically,
-    write_json,
 )
 
 LOG = "flower.log"  # in the run's folder
@@ -58,8 +54,8 @@ def run_recipe(
 ) -> dict[str, Any]:
     """One run of a checked recipe in `folder`, new or to be resumed; its result as the ServerApp wrote it.
 
-    `app` is the checkout that is bundled and run. A simulation whose Ray did not start in time is started once more:
-    on a busy machine Ray gives up on a process of its own that would have been there a moment later.
+    `app` is the checkout or installation to bundle. A simulation is retried once if Ray times out while starting,
+    which happens on busy machines.
 
     Raises
     ------
@@ -74,32 +70,32 @@ def run_recipe(
         raise RecipeError(
             "plugins: must be [] on a network: a device loads no code that a recipe names; install it there"
         )
-    if link.connection is not None:
-        status, why = _run_once(link, recipe, folder, progress, app, steps)
-    else:
-        with built_meanwhile(recipe, link.environment, progress):
-            status, why = _run_once(link, recipe, folder, progress, app, steps)
-            if RAY_LATE in why:
-                progress(f"{why[:200]}; starting the run once more")
-                status, why = _run_once(link, recipe, folder, progress, app, steps)
-    result_file = folder / "result.json"
-    if status != COMPLETED or not result_file.exists():
-        raise LaunchError(f"run ended as {status}; {why}; log: {folder / LOG}")
-    result: dict[str, Any] = json.loads(result_file.read_text())
+    with open_launch(recipe, folder) as launch:
+        if link.connection is not None:
+            status, why = _run_once(link, recipe, launch, progress, app, steps)
+        else:
+            with built_meanwhile(recipe, link.environment, progress):
+                status, why = _run_once(link, recipe, launch, progress, app, steps)
+                if RAY_LATE in why:
+                    progress(f"{why[:200]}; starting the run once more")
+                    status, why = _run_once(link, recipe, launch, progress, app, steps)
+        result = launch.read_result()
+        if status != COMPLETED or not result:
+            raise LaunchError(f"run ended as {status}; {why}; log: {folder / LOG}")
     return result
 
 
 def _run_once(
-    link: SuperLink, recipe: Recipe, folder: Path, progress: Progress, app: Path, steps: Steps
+    link: SuperLink, recipe: Recipe, launch: Launch, progress: Progress, app: Path, steps: Steps
 ) -> tuple[str, str]:
-    """(Flower's final word on the run, why it failed if it did)."""
-    recipe_file = prepare_folder(recipe, folder)
-    log = folder / LOG
+    """Start the run, and return Flower's final status and the cause of a failure."""
+    recipe_file = launch.recipe_file
+    log = recipe_file.with_name(LOG)
     before = log.stat().st_size if log.exists() else 0
     steps(Step("app"))
     if link.connection is None:
         run_id = _simulate(link, recipe, recipe_file, app, log, progress, steps)
-        if _completed(folder):  # the log of a simulation ends with it
+        if launch.read_result().get("status") == "completed":  # saves starting `flwr list`
             return COMPLETED, ""
         link.check()
         return _ended(*_status(link, run_id), log, before)
@@ -118,34 +114,6 @@ def _ended(status: str, details: str, log: Path, before: int) -> tuple[str, str]
     if status == COMPLETED:
         return status, ""
     return status, details if details.startswith(ENDED) else last_error(log, before)
-
-
-def prepare_folder(recipe: Recipe, folder: Path) -> Path:
-    """The file of the recipe in the run's folder, new or to be resumed; the result of an earlier start is removed.
-
-    Raises
-    ------
-    RecipeError
-        The folder holds a run of another recipe, or has another name than the run began with.
-    """
-    closed_run_folder(folder)
-    recipe_file = folder / "recipe.json"
-    if not recipe_file.exists():
-        write_json(folder / ORIGIN, origin(APP_FOLDER))
-        write_atomically(recipe_file, recipe.to_json().encode())
-    check_run_folder(recipe, folder)
-    name = _begun_as(folder)
-    if name != folder.name:  # which its agents would refuse
-        raise RecipeError(f"{folder}: its agents know this run as {name!r}; give the folder that name again")
-    (folder / "result.json").unlink(missing_ok=True)
-    return recipe_file
-
-
-def _begun_as(folder: Path) -> str:
-    """The name by which the first agent knows the run in a folder; the folder's own where its home does not say."""
-    with suppress(OSError, ValueError, KeyError, TypeError):
-        return str(json.loads((home_folder(folder, 0) / "founding.json").read_text(encoding="utf-8"))["run"])
-    return folder.name
 
 
 def new_run_folder(recipe: Recipe) -> Path:
@@ -274,15 +242,6 @@ def _flwr_says(link: SuperLink, command: list[str]) -> Iterator[Iterable[str]]:
             yield stream.stdout
         finally:
             stream.terminate()
-
-
-def _completed(folder: Path) -> bool:
-    """Whether the ServerApp has come to its end, at which it writes the result; what is left of an earlier start was
-    removed. Asking Flower takes a process that loads all of its command line."""
-    try:
-        return bool(json.loads((folder / "result.json").read_text())["status"] == "completed")
-    except FileNotFoundError:
-        return False
 
 
 def _status(link: SuperLink, run_id: int) -> tuple[str, str]:

@@ -17,7 +17,6 @@ import secrets
 import signal
 import socket
 import subprocess
-import sys
 import time
 import urllib.error
 import urllib.request
@@ -28,6 +27,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from symphony_fl.environment import APP_FOLDER as APP_FOLDER
+from symphony_fl.environment import PYTHON, build_child_environment
 from symphony_fl.launch.credential import credentials, hand_to_flower
 from symphony_fl.launch.failure_causes import how_ended
 from symphony_fl.launch.prctl import die_with_parent
@@ -35,7 +36,6 @@ from symphony_fl.launch.watchdog import LAUNCHER
 from symphony_fl.storage.private import private_file
 from symphony_fl.storage.temporary import temporary_folder
 
-APP_FOLDER = Path(__file__).resolve().parents[2]
 STARTUP_SECONDS = 60.0
 STOP_SECONDS = 10.0
 LOG = "superlink.log"
@@ -70,7 +70,7 @@ def private_superlink(folder: Path = APP_FOLDER) -> Iterator[SuperLink]:
         hand_to_flower(credential, home, address)
         _configure(home, address)
         environment = _environment(home)
-        command = [sys.executable, "-m", "strategies.superlink.private", "--operator", str(credential)]
+        command = [*PYTHON, "-m", "strategies.superlink.private", "--operator", str(credential)]
         command += ["--secret", str(home / "secret"), "--port", address.rpartition(":")[2]]
         process = _start([*command, "--folder", str(folder)], environment, home / LOG)
         try:
@@ -93,12 +93,10 @@ def _configure(home: Path, address: str) -> None:
 
 
 def _environment(home: Path) -> dict[str, str]:
-    programs = str(Path(sys.executable).parent)  # flwr looks its own programs up on PATH
     # A run of ours is on a Ray of its own, whatever cluster the user works with otherwise.
-    inherited = {name: value for name, value in os.environ.items() if name != "RAY_ADDRESS"}
+    inherited = {name: value for name, value in build_child_environment().items() if name != "RAY_ADDRESS"}
     return {
         **inherited,
-        "PATH": programs + os.pathsep + os.environ.get("PATH", ""),
         "FLWR_HOME": str(home),
         "FLWR_DISABLE_RUNTIME_DEPENDENCY_INSTALLATION": "1",
         "FLWR_DISABLE_UPDATE_CHECK": "1",
@@ -137,11 +135,12 @@ def _free_port() -> int:
 
 
 def _wait_until_healthy(process: subprocess.Popen[bytes], log: Path, address: str) -> None:
+    direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     deadline = time.monotonic() + STARTUP_SECONDS
     while time.monotonic() < deadline:
         _check_runs(process, log)
         try:
-            with urllib.request.urlopen(f"http://{address}/health", timeout=1):
+            with direct.open(f"http://{address}/health", timeout=1):
                 return
         except (urllib.error.URLError, OSError):
             time.sleep(0.2)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import subprocess
-import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -14,7 +13,8 @@ from symphony_fl.build.components import agent_rank
 from symphony_fl.build.learners import recipe_policy, recipe_start, start_name
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import recipe_from_json
-from symphony_fl.launch.local_superlink import APP_FOLDER, stop
+from symphony_fl.environment import APP_FOLDER, PYTHON
+from symphony_fl.launch.local_superlink import stop
 from symphony_fl.launch.progress import Progress
 from symphony_fl.learning.model import smollm2
 from symphony_fl.learning.model.model_cache import list_shipped, models_folder
@@ -77,7 +77,7 @@ def built_meanwhile(recipe: Recipe, environment: dict[str, str], progress: Progr
         file.write(recipe.to_json().encode())
         file.seek(0)
         process = subprocess.Popen(
-            [sys.executable, "-c", CODE],
+            [*PYTHON, "-c", CODE],
             env={**os.environ, **environment},
             cwd=APP_FOLDER,
             stdin=file,

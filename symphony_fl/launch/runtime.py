@@ -6,10 +6,8 @@ is `strategies/in_process.py`, which is started here, never imported.
 
 from __future__ import annotations
 
-import json
 import os
 import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -17,10 +15,12 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from symphony_fl.config.options import Recipe
-from symphony_fl.launch.flower import last_error, prepare_folder, run_recipe
-from symphony_fl.launch.local_superlink import APP_FOLDER, LaunchError, private_superlink, stop
+from symphony_fl.environment import PYTHON, build_child_environment
+from symphony_fl.launch.flower import last_error, run_recipe
+from symphony_fl.launch.local_superlink import LaunchError, private_superlink, stop
 from symphony_fl.launch.progress import Progress, Step, Steps, no_steps, pass_on
 from symphony_fl.launch.resources import allocate_resources
+from symphony_fl.launch.run_directory import Launch, open_launch
 from symphony_fl.launch.watchdog import LAUNCHER
 from symphony_fl.learning.model.free_memory import count_cores
 from symphony_fl.storage.folders import private_opener
@@ -71,12 +71,15 @@ class InProcess:
         RecipeError
             The folder holds a run of another recipe.
         """
-        prepare_folder(recipe, folder)
-        allocate_resources(recipe, folder, progress, in_process=True)
+        with open_launch(recipe, folder) as launch:
+            allocate_resources(recipe, folder, progress, in_process=True)
+            return self._run_process(launch, folder, progress, steps)
+
+    def _run_process(self, launch: Launch, folder: Path, progress: Progress, steps: Steps) -> dict[str, Any]:
         log = folder / LOG
         before = log.stat().st_size if log.exists() else 0
         steps(Step("processes"))
-        process = _start(folder)
+        process = _start(folder, launch.recipe_file)
         self._running.append(process)
         try:
             _follow(process, log, progress, steps)
@@ -84,11 +87,10 @@ class InProcess:
         finally:
             stop(process)
             self._running.remove(process)
-        result_file = folder / "result.json"
-        if status or not result_file.exists():
+        result = launch.read_result()
+        if status or not result:
             why = last_error(log, before) if status else "something stopped it from outside"
             raise LaunchError(f"run ended with status {status}; {why}; log: {log}")
-        result: dict[str, Any] = json.loads(result_file.read_text())
         return result
 
     def stop(self) -> None:
@@ -97,9 +99,9 @@ class InProcess:
             stop(process)
 
 
-def _start(folder: Path) -> subprocess.Popen[str]:
+def _start(folder: Path, recipe_file: Path) -> subprocess.Popen[str]:
     return subprocess.Popen(
-        [sys.executable, "-m", "strategies.in_process", str(folder)],
+        [*PYTHON, "-m", "strategies.in_process", str(folder), str(recipe_file)],
         env=_environment(),
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
@@ -125,10 +127,8 @@ def cores() -> int:
 
 
 def _environment() -> dict[str, str]:
-    known = os.environ.get("PYTHONPATH")
     return {
-        **os.environ,
-        "PYTHONPATH": str(APP_FOLDER) + (os.pathsep + known if known else ""),
+        **build_child_environment(),
         # OpenMP's threads do not survive a fork. Workers raise the count afterwards.
         "OMP_NUM_THREADS": "1",
         "TOKENIZERS_PARALLELISM": "false",

@@ -9,11 +9,13 @@ from __future__ import annotations
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
+from importlib.metadata import distributions
 from pathlib import Path
 
 from symphony_fl.storage.temporary import temporary_folder
 
-FILES = ("pyproject.toml", "LICENSE")
+FILES = {"pyproject.toml": "extra_metadata/pyproject.toml", "LICENSE": "licenses/LICENSE"}
+"""Files of a checkout, and their places in an installed wheel's metadata."""
 PACKAGES = ("symphony_fl", "strategies", "clients", "recipes")
 NAME = "app"  # Flower rejects app folders with underscores in their names, and temporary names may hold some
 
@@ -25,7 +27,14 @@ def staged(app: Path) -> Iterator[Path]:
         copy = folder.path / NAME
         copy.mkdir()
         for name in FILES:
-            shutil.copyfile(app / name, copy / name)
+            (copy / name).write_text(_read_project_file(app, name), encoding="utf-8")
         for name in PACKAGES:
             shutil.copytree(app / name, copy / name, ignore=shutil.ignore_patterns("__pycache__"))
         yield copy
+
+
+def _read_project_file(app: Path, name: str) -> str:
+    for installed in distributions(name="symphony-fl", path=[str(app)]):
+        if text := installed.read_text(FILES[name]):
+            return text
+    return (app / name).read_text(encoding="utf-8")

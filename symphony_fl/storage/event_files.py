@@ -5,6 +5,7 @@ from __future__ import annotations
 import importlib.util
 from pathlib import Path
 
+from symphony_fl.environment import format_install_command
 from symphony_fl.storage.folders import FolderError
 
 KINDS = ("tensorboard", "wandb")
@@ -26,5 +27,5 @@ def event_files(uri: str) -> tuple[str, Path] | None:
     if not folder.is_absolute():  # a ServerApp's working folder is gone after the run
         raise FolderError(f"tracking.uri = {uri!r}: must name an absolute folder, as in {kind}:~/{kind}")
     if importlib.util.find_spec(kind) is None:
-        raise FolderError(f"tracking.uri = {uri!r}: needs {kind}: pip install '.[{kind}]'")
+        raise FolderError(f"tracking.uri = {uri!r}: needs {kind}: {format_install_command(kind)}")
     return kind, folder

@@ -10,7 +10,7 @@ from typing import Any
 from mlflow import MlflowClient
 
 from symphony_fl.storage.folders import sqlite_file
-from symphony_fl.tracking.mlflow_store import RETRIES, TIMEOUT, reaching, search
+from symphony_fl.tracking.mlflow_store import RETRIES, TIMEOUT, create_client, reaching, search
 from symphony_fl.tracking.spool import StoreAway
 
 
@@ -60,11 +60,14 @@ def _reader(uri: str) -> MlflowClient:
     os.environ.setdefault(RETRIES, "1")
     if (file := sqlite_file(uri)) and not file.exists():
         raise StoreAway("there is no such file; the first run makes it")  # MLflow would make an empty one
-    return MlflowClient(tracking_uri=uri)
+    return create_client(uri)
 
 
 def _stored(run: Any) -> StoredRun:
     info, data = run.info, run.data
+    params = dict(data.params)
+    if "rounds" in params:  # a resumed run may have been extended
+        params["rounds"] = data.tags.get("rounds", params["rounds"])
     return StoredRun(
-        info.run_id, info.run_name, info.status, info.start_time, data.tags, data.params, data.metrics
+        info.run_id, info.run_name, info.status, info.start_time, data.tags, params, data.metrics
     )

@@ -15,6 +15,7 @@ from mlflow.entities import LoggedModelOutput, LoggedModelStatus, Metric, Param,
 from mlflow.exceptions import MlflowException
 
 from symphony_fl.config.options import EXPERIMENT
+from symphony_fl.environment import bypass_proxy_for_loopback, hide_password
 from symphony_fl.storage.folders import SQLITE, locked, made, safe_name, sqlite_file
 from symphony_fl.tracking.spool import PARENT, Entry, StoreAway
 
@@ -57,7 +58,7 @@ class MLflowStore:
         if self._client is None:
             with reaching(self.uri):
                 make_store(self.uri)
-                self._client = MlflowClient(tracking_uri=self.uri)
+                self._client = create_client(self.uri)
 
     def apply(self, entries: Sequence[Entry], folder: Path) -> None:
         """Bring one entry, or several that all are metrics.
@@ -76,7 +77,7 @@ class MLflowStore:
         except (MlflowException, OSError) as error:
             status = error.get_http_status_code() if isinstance(error, MlflowException) else 500
             if first["do"] == "create" or not 400 <= status < 500 or status in TRY_AGAIN:
-                raise StoreAway(f"{self.uri}: {' '.join(str(error).split())[:300]}") from None
+                raise _describe_outage(self.uri, error) from None
             if len(entries) == 1:
                 self._refused(first, str(error))
                 return
@@ -158,7 +159,9 @@ class MLflowStore:
         client.log_model_artifacts(model.model_id, str(folder))
         client.finalize_logged_model(model.model_id, LoggedModelStatus.READY)
         for producer in (run, self._state["runs"][PARENT]):  # whose pages list it
-            client.log_outputs(producer, [LoggedModelOutput(model.model_id, entry["step"])])
+            outputs = client.get_run(producer).outputs
+            if not outputs or all(output.model_id != model.model_id for output in outputs.model_outputs):
+                client.log_outputs(producer, [LoggedModelOutput(model.model_id, entry["step"])])
 
     def _refused(self, entry: Entry, why: str) -> None:
         """An entry that no store will ever take must not hold up the others; it stays on disk, and is counted."""
@@ -172,7 +175,33 @@ def reaching(uri: str) -> Iterator[None]:
     try:
         yield
     except Exception as error:
-        raise StoreAway(f"{uri}: {' '.join(str(error).split())[:300]}") from None
+        raise _describe_outage(uri, error) from None
+
+
+def _describe_outage(uri: str, error: Exception) -> StoreAway:
+    return StoreAway(f"{hide_password(uri)}: {' '.join(hide_password(str(error)).split())[:300]}")
+
+
+def create_client(uri: str) -> MlflowClient:
+    """Return a client that reaches a tracking server on loopback without a proxy."""
+    if uri.startswith("http"):
+        bypass_proxy_for_loopback(os.environ)  # MLflow has no other proxy setting
+    return MlflowClient(tracking_uri=uri)
+
+
+def find_deleted_experiment(uri: str, name: str) -> str | None:
+    """Return the experiment's id if it is deleted; None if it is active, missing or unreachable."""
+    limits = {key: value for key, value in ((TIMEOUT, "5"), (RETRIES, "0")) if key not in os.environ}
+    os.environ.update(limits)
+    try:
+        with reaching(uri):
+            experiment = create_client(uri).get_experiment_by_name(name)
+    except StoreAway:
+        return None
+    finally:
+        for key in limits:  # child processes would take them for the user's settings
+            del os.environ[key]
+    return str(experiment.experiment_id) if experiment and experiment.lifecycle_stage == "deleted" else None
 
 
 def make_store(uri: str) -> None:
@@ -208,7 +237,7 @@ def search(client: MlflowClient, experiment: str, where: str) -> list[Any]:
 
 def log_summary(uri: str, name: str, files: Sequence[Path], experiment: str = EXPERIMENT) -> None:
     """A finished MLflow run of its own for what many runs come to together: tables and plots as artifacts."""
-    client = MlflowClient(tracking_uri=uri)
+    client = create_client(uri)
     tags = {"mlflow.runName": name, "kind": "summary"}
     run_id = client.create_run(experiment_id(client, uri, experiment), tags=tags).info.run_id
     for path in files:

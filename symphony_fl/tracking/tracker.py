@@ -98,9 +98,11 @@ from typing import Any
 
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
+from symphony_fl.environment import hide_password
 from symphony_fl.storage.event_files import event_files
-from symphony_fl.storage.folders import ORIGIN, default_tracking_uri, locked, safe_name
+from symphony_fl.storage.folders import ORIGIN, locked, safe_name
 from symphony_fl.tracking.delivery import SpoolDelivery
+from symphony_fl.tracking.destination import resolve_destination
 from symphony_fl.tracking.spool import KILLED, PARENT, Spool, endings
 
 LOG = logging.getLogger("symphony_fl.tracking.tracker")
@@ -131,10 +133,11 @@ class Tracker:
     ----------
     uri : of the store
     recipe, run, folder : what is run, its name, and its folder, where the spool lies
+    experiment : replaces the recipe's experiment
     """
 
-    def __init__(self, uri: str, recipe: Recipe, run: str, folder: Path) -> None:
-        self.uri = uri
+    def __init__(self, uri: str, recipe: Recipe, run: str, folder: Path, experiment: str = "") -> None:
+        self.uri = hide_password(uri)  # for results and messages
         self._run = run
         event_files(uri)  # refuses what cannot be written to
         self._spool = Spool(folder)
@@ -142,8 +145,11 @@ class Tracker:
         self._children = recipe.agents if recipe.tracking.agents else 0
         if self._spool.count:
             self._spool.append({"do": "resume", "runs": self._names()})
+            # MLflow's parameters are immutable, so a tag holds the current number of rounds.
+            tags = {"rounds": str(recipe.rounds), "recipe.digest": recipe.digest}
+            self._spool.append({"do": "tags", "run": PARENT, "tags": tags})
         else:
-            self._create(recipe, run)
+            self._create(recipe, run, experiment or recipe.tracking.experiment)
         self._spool.state["uri"] = uri
         self._spool.save()
         self._deliverer = SpoolDelivery(self._spool, uri, folder)
@@ -237,13 +243,13 @@ class Tracker:
         values = dict(metrics)
         self._spool.append({"do": "metrics", "run": run, "step": round, "at": _now(), "values": values})
 
-    def _create(self, recipe: Recipe, run: str) -> None:
+    def _create(self, recipe: Recipe, run: str, experiment: str) -> None:
         key, at = secrets.token_hex(8), _now()
         params = {name: format_param(value) for name, value in flat_items(recipe.model_dump()).items()}
         # One entry, and so one line: a kill leaves all of it or nothing.
         entry = {
             "do": "create",
-            "experiment": recipe.tracking.experiment,
+            "experiment": experiment,
             "at": at,
             "key": key,
             "params": params,
@@ -261,6 +267,12 @@ class Tracker:
         self._spool.append(entry | {"runs": runs})
 
 
+def open_tracker(recipe: Recipe, run: str, folder: Path) -> Tracker:
+    """Return a tracker that logs to the run's store and experiment."""
+    uri, experiment = resolve_destination(recipe.tracking.uri, recipe.tracking.experiment, folder)
+    return Tracker(uri, recipe, run, folder, experiment)
+
+
 @contextmanager
 def ended_run(recipe: Recipe, folder: Path) -> Iterator[Tracker]:
     """The tracker of the run in `folder`, which has ended, for what is found out later.
@@ -272,7 +284,7 @@ def ended_run(recipe: Recipe, folder: Path) -> Iterator[Tracker]:
     """
     busy = RecipeError(f"{folder}: another process works in this folder")
     with locked(folder / "run.lock", 1.0, busy):
-        tracker = Tracker(recipe.tracking.uri or default_tracking_uri(), recipe, folder.name, folder)
+        tracker = open_tracker(recipe, folder.name, folder)
         yield tracker
         tracker.finish("FINISHED")
 

@@ -11,6 +11,7 @@ from symphony_fl.config.recipe import RecipeError, load_recipe
 from symphony_fl.launch.feasible import check_simulated
 from symphony_fl.launch.flower import _flwr_says, prepare_folder, run_recipe, simulation_of, started
 from symphony_fl.launch.local_superlink import LaunchError, SuperLink
+from symphony_fl.launch.run_directory import open_launch
 
 NOWHERE = SuperLink({}, "a-network")
 
@@ -23,18 +24,17 @@ def test_a_folder_of_another_recipe_is_left_as_it_is(tmp_path: Path) -> None:
     assert (tmp_path / "recipe.json").read_text() == kept
 
 
-def test_a_run_whose_folder_was_renamed_keeps_its_result(tmp_path: Path) -> None:
-    recipe, folder = load_recipe("smoke"), tmp_path / "renamed"
-    prepare_folder(recipe, folder)
-    (folder / "result.json").write_text("{}")
-    (folder / "agents/0000").mkdir(parents=True)
-    (folder / "agents/0000/founding.json").write_text('{"run": "first"}')
-    with pytest.raises(RecipeError, match="know this run as 'first'"):
-        prepare_folder(recipe, folder)
-    assert (folder / "result.json").exists()
-    prepare_folder(recipe, folder.rename(tmp_path / "first"))
-    (tmp_path / "first/agents/0000/founding.json").write_text("damaged")  # which its agent will say
-    prepare_folder(recipe, tmp_path / "first")
+def test_a_failed_launch_keeps_the_previous_result_and_settings(tmp_path: Path) -> None:
+    prepare_folder(load_recipe("smoke"), tmp_path)
+    (tmp_path / "result.json").write_text('{"status": "completed"}')
+    (tmp_path / "resources.json").write_text("{}")
+    before = {file: file.read_bytes() for file in tmp_path.iterdir()}
+    with pytest.raises(LaunchError), open_launch(load_recipe("smoke", ["rounds=9"]), tmp_path) as launch:
+        assert load_recipe(str(launch.recipe_file)).rounds == 9
+        assert launch.read_result() == {}
+        (tmp_path / "resources.json").write_text('{"threads": 2}')
+        raise LaunchError
+    assert {file: file.read_bytes() for file in tmp_path.iterdir()} == before
 
 
 def test_devices_have_an_agent_each(tmp_path: Path) -> None:

@@ -13,6 +13,7 @@ from empty_store import empty_store
 
 from symphony_fl.cli.main import main
 from symphony_fl.config.recipe import load_recipe
+from symphony_fl.environment import format_install_command
 from symphony_fl.tracking.tracker import Tracker
 
 RECIPE = load_recipe("smoke", ["agents=2"])
@@ -102,7 +103,7 @@ def test_weights_and_biases_gets_offline_runs_under_one_id(tmp_path: Path) -> No
     ("uri", "said"),
     [
         ("tensorboard:logs", "must name an absolute folder"),
-        ("wandb:/logs", "needs wandb: pip install '.[wandb]'"),
+        ("wandb:/logs", f"needs wandb: {format_install_command('wandb')}"),
         ("localhost:5000", "must begin as http://HOST:PORT does"),
         ("sqlite:///mlflow.db", "or name a file from / on, as in sqlite:////"),
     ],

@@ -13,6 +13,7 @@ from symphony_fl.benchmarks.feedback.importing import SIZES, imported
 from symphony_fl.benchmarks.feedback.privacy import EPSILONS, labels, records
 from symphony_fl.benchmarks.feedback.together import together
 from symphony_fl.config.recipe import RecipeError
+from symphony_fl.environment import format_install_command
 from symphony_fl.metrics.statistics import estimate
 from symphony_fl.reports.privacy import plot_privacy
 from symphony_fl.reports.tables import Table
@@ -58,7 +59,9 @@ def _few() -> list[dict[str, Figures]]:
 def _privacy() -> dict[str, dict[str, list[float]]]:
     """Mechanism -> epsilon -> agreement with each seed."""
     if find_spec("dp_accounting") is None:  # else minutes pass before that is noticed
-        raise RecipeError("symphony bench feedback-privacy: needs dp-accounting: pip install '.[privacy]'")
+        raise RecipeError(
+            f"symphony bench feedback-privacy: needs dp-accounting: {format_install_command('privacy')}"
+        )
     return {
         name: {str(epsilon): [measure(epsilon, seed) for seed in SEEDS] for epsilon in EPSILONS}
         for name, measure in MECHANISMS.items()

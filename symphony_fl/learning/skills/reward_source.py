@@ -25,6 +25,8 @@ from typing import Any
 
 import numpy as np
 
+from symphony_fl.environment import APP_PACKAGES
+
 _Definition = ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda
 
 
@@ -215,7 +217,7 @@ def _find_constructor(value: Any) -> tuple[Any, ...] | None:
 
 def _is_importable(module: ModuleType) -> bool:
     package = module.__name__.partition(".")[0]
-    if package in ("__main__", "__mp_main__"):
+    if package in ("__main__", "__mp_main__", *APP_PACKAGES):  # other modules have these names in an agent
         return False
     return package in sys.stdlib_module_names or _find_import_root(module) is not None
 

@@ -20,7 +20,7 @@ from strategies.server_app import Run, claimed, one_node_each, run_rounds
 from symphony_fl.build.checks import check_recipe
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import load_recipe
-from symphony_fl.launch.flower import prepare_folder
+from symphony_fl.launch.run_directory import prepare_folder, read_run_name
 
 
 def run_here(
@@ -46,7 +46,7 @@ def play(recipe: Recipe, folder: Path, handler: Handler | None = None) -> dict[s
     loop = Loopback(handler or real_agents(folder))
     for node in range(-(-recipe.agents // recipe.agents_per_node)):
         loop.join(node)
-    run = Run(recipe, folder.name, folder)
+    run = Run(recipe, read_run_name(folder), folder)
     with loop.working() as grid, claimed(run):
         run_rounds(one_node_each(grid, recipe), run)
     result: dict[str, Any] = json.loads((folder / "result.json").read_text())

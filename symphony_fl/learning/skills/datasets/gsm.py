@@ -18,6 +18,7 @@ from collections.abc import Sequence
 
 import numpy as np
 
+from symphony_fl.environment import format_install_command
 from symphony_fl.learning.skills.answers import extract_number
 from symphony_fl.learning.skills.base import After, ProposalError, SkillError
 from symphony_fl.learning.skills.datasets.loaders import Row
@@ -82,7 +83,7 @@ def draw_symbolic(rng: np.random.Generator, difficulty: int) -> tuple[str, str]:
         from reasoning_gym import create_dataset  # imports sympy and more, two seconds
     except ImportError as error:
         raise SkillError(
-            f"skill 'gsm_symbolic': needs reasoning-gym: pip install '.[gsm]' ({error})"
+            f"skill 'gsm_symbolic': needs reasoning-gym: {format_install_command('gsm')} ({error})"
         ) from None
 
     for _ in range(_DRAWS):
