@@ -93,6 +93,7 @@ def _killed_and_resumed(
 
 
 @pytest.mark.slow  # in test_killed.py agents are killed at any write, and in test_async_gossip.py the server stops
+@pytest.mark.integration
 def test_server_and_agents_killed_between_rounds_and_resumed(play: Run, tmp_path: Path) -> None:
     """All in one process, which is really killed; the tests below kill those of Flower and Ray."""
     overrides = (
@@ -127,6 +128,7 @@ def test_server_and_agents_killed_between_rounds_and_resumed(play: Run, tmp_path
 
 
 @pytest.mark.slow
+@pytest.mark.integration
 def test_killed_once_between_rounds_and_resumed(run: Run, tmp_path: Path) -> None:
     _killed_and_resumed(run, tmp_path, kills=1, rounds=8)
 

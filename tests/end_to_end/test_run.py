@@ -40,6 +40,7 @@ def test_a_run_that_cannot_work_is_booked_as_failed(play: Run, tmp_path: Path) -
 
 
 @pytest.mark.slow
+@pytest.mark.integration
 def test_a_run_that_cannot_work_is_reported_as_failed(run: Run) -> None:
     with pytest.raises(LaunchError, match="failed"):
         run("smoke", *UNABLE)

@@ -44,6 +44,7 @@ def test_examples_build_without_changing_the_root_app(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.integration
 def test_cnn_learns_from_sparse_updates(flower: StockFlower, tmp_path: Path) -> None:
     output = flower.run_app(CNN, "--run-config", f'output-dir="{tmp_path}"')
     print(output)

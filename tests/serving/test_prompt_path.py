@@ -152,6 +152,7 @@ def test_run_eval_and_plain_peft_agree(run: Trained, tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.integration
 def test_run_eval_and_plain_peft_agree_on_smollm2(tmp_path: Path) -> None:
     smollm2_or_skip()
     assert_same_accuracy(train(tmp_path, "smollm2", steps=10, learning_rate=0.002), tmp_path)
@@ -249,6 +250,7 @@ def test_a_device_evaluates_and_exports_its_adapter(run: Trained, tmp_path: Path
 
 
 @pytest.mark.slow
+@pytest.mark.integration
 def test_devices_answer_each_other_with_the_run_prompts(tmp_path: Path) -> None:
     pytest.importorskip("iroh")
     words = ["abc", "hgfe", "cab", "bead"]
