@@ -82,12 +82,14 @@ class Request:
 
     kind: str
     body: bytes
-    connection: socket.socket
+    gone: bool = False
     answer: queue.Queue[tuple[str, bytes]] = field(default_factory=lambda: queue.Queue(1))
+    connection: socket.socket | None = None
 
-    @property
-    def gone(self) -> bool:
+    def is_abandoned(self) -> bool:
         """Whether the requester has disconnected. It sends one frame, so a readable connection has ended."""
+        if self.gone or self.connection is None:
+            return self.gone
         try:
             return bool(select.select([self.connection], [], [], 0)[0])
         except (OSError, ValueError):  # the connection's thread has closed it
@@ -171,7 +173,7 @@ class AgentProcess:
         if isinstance(request, Work):
             self._solve()
             return
-        if request.gone:
+        if request.is_abandoned():
             return
         self._busy = (request.kind, time.monotonic())
         try:
@@ -267,7 +269,7 @@ class AgentProcess:
                     send_frame(connection, *self._asked(kind, receive_body(connection, size)))
                     return
                 with self._places:
-                    request = Request(kind, receive_body(connection, size), connection)
+                    request = Request(kind, receive_body(connection, size), connection=connection)
                     self._requests.put(request)
                     send_frame(connection, *_awaited(request))
         except (
@@ -291,7 +293,7 @@ def _awaited(request: Request) -> tuple[str, bytes]:
         try:
             return request.answer.get(timeout=LOOK_SECONDS)
         except queue.Empty:
-            if request.gone:
+            if request.is_abandoned():
                 request.body = b""
                 raise FrameError(f"the node that asked to {request.kind} is gone") from None
 

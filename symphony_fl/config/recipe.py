@@ -315,7 +315,7 @@ def _activated(layers: Sequence[Layer]) -> list[str]:
 
 def _components(recipe: Recipe) -> list[tuple[str, str]]:
     """(kind, name) of every component the recipe uses that plug-ins may provide."""
-    exchange = recipe.exchange
+    exchange, source = recipe.exchange, getattr(recipe.feedback, "source", None)
     return [
         ("strategies", recipe.strategy.name),
         ("learners", recipe.learner.name),
@@ -323,6 +323,7 @@ def _components(recipe: Recipe) -> list[tuple[str, str]]:
         ("rules", exchange.rule.name),
         ("selections", exchange.selection.name),
         ("codecs", exchange.codec.name),
+        *([("feedback_sources", source.name)] if source else []),
         ("models", recipe.model.name),
         *(("skills", name) for name in recipe.tasks.skills),
     ]

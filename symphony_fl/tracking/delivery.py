@@ -51,14 +51,16 @@ class SpoolDelivery:
             self._asked += 1
             self._change.notify_all()
 
-    def settle(self) -> None:
+    def settle(self, seconds: float | None = None) -> None:
         """Wait until the store has all that was written, is away, or takes too long."""
         with self._change:
             self._asked += 1
             self._hurry = True
             self._change.notify_all()
             wanted = self._asked
-            self._change.wait_for(lambda: self._done >= wanted or self._failure, SECONDS)
+            self._change.wait_for(
+                lambda: self._done >= wanted or self._failure, SECONDS if seconds is None else seconds
+            )
             self._raise()
 
     def close(self, patient: bool = True) -> None:

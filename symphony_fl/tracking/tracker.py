@@ -96,6 +96,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+from symphony_fl.aliases import warn_deprecated
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.environment import hide_password
@@ -235,6 +236,11 @@ class Tracker:
     def settle(self) -> None:
         """Wait for the store to have everything, a minute at most; one that is away is not waited for."""
         self._deliverer.settle()
+
+    def deliver(self, seconds: float, patience: int) -> None:
+        """Wait up to `seconds + patience` for the store. Deprecated: use `settle`."""
+        warn_deprecated("Tracker.deliver", "Tracker.settle")
+        self._deliverer.settle(seconds + patience)
 
     def _names(self) -> list[str]:
         return [*map(str, range(self._children)), PARENT]
