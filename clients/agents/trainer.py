@@ -135,7 +135,7 @@ class Trainer(RolloutAgent):
             raise refusals.FromTheFuture(
                 f"step {rollouts.step} of version {rollouts.version}, step {step} is next"
             )
-        if rollouts.step < step or step - 1 - rollouts.version > oldest_age(self.recipe):
+        if rollouts.step < step or rollouts.version < self._find_oldest_version(step - 1):
             raise refusals.TooStale(
                 f"step {rollouts.step} of version {rollouts.version}, step {step} is next"
             )
@@ -151,6 +151,16 @@ class Trainer(RolloutAgent):
         if weights is None or digest(weights) != rollouts.policy:
             raise refusals.WrongPolicy(f"version {rollouts.version} was never sent out so")
         return rollouts
+
+    def _find_oldest_version(self, finished: int) -> int:
+        """Return the oldest version whose rollouts are accepted after `finished` steps.
+
+        The last steps of a run are not published. When it is extended, the version before that gap stands in for them.
+        """
+        oldest = finished - oldest_age(self.recipe)
+        if self.recipe.centralized.bandwidth:  # slow links skip versions too, and `slack` must bound those
+            return oldest
+        return max((version for version in self.versions if version <= oldest), default=oldest)
 
     def _prompts(self, step: int, part: int) -> list[Prompt]:
         """What each completion of a part goes on from."""
@@ -225,7 +235,7 @@ class Trainer(RolloutAgent):
         sent = self.publisher.publish(self.state.adapter, step)
         copy = self.publisher.copy
         self.versions[copy.version] = copy.policy
-        least = step - oldest_age(self.recipe)
+        least = self._find_oldest_version(step)
         self.versions = {version: array for version, array in self.versions.items() if version >= least}
         self.keep(BROADCAST, self.publisher.arrays())
         self.keep(VERSIONS, {str(version): array for version, array in self.versions.items()})

@@ -56,7 +56,7 @@ def test_a_renamed_and_extended_run_equals_an_uninterrupted_one(play, tmp_path):
 
 @pytest.mark.parametrize("name", ["async_gossip", "sync_centralized", "async2_decentralized"])
 def test_other_strategies_can_be_extended(play, tmp_path, name):
-    play(name, *SMALL, "tracking.agents=false", "rounds=4")
+    play(name, *SMALL, "agents=4", "learner.samples=2", "tracking.agents=false", "rounds=4")
     result = resume(tmp_path / "run", "rounds=8")
     history = History(tmp_path / "run/history.jsonl")
     assert (result["status"], history.rounds("evaluate")[-1]) == ("completed", 8)
