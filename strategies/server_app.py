@@ -31,6 +31,7 @@ from symphony_fl.build.tolerances import derive_mismatch_limit
 from symphony_fl.config.options import Recipe
 from symphony_fl.launch.run_directory import (
     AGENTS,
+    LOCK_SECONDS,
     RECIPE,
     check_resumable,
     check_tracking,
@@ -52,6 +53,7 @@ from symphony_fl.tracking.spool import KILLED
 from symphony_fl.tracking.tracker import Tracker, open_tracker
 
 ADAPTER_QUERY = "query.adapter"
+CLAIM_SECONDS = LOCK_SECONDS  # its name in release 0.2
 
 app = ServerApp()
 

@@ -60,6 +60,7 @@ def build_child_environment() -> dict[str, str]:
     """Return variables under which `PYTHON` imports this installation and reaches loopback without a proxy."""
     variables = dict(os.environ)
     bypass_proxy_for_loopback(variables)
+    variables.setdefault("MLFLOW_DISABLE_TELEMETRY", "true")
     # Flower finds its own programs on PATH.
     variables["PATH"] = str(Path(sys.executable).parent) + os.pathsep + variables.get("PATH", "")
     # Children run in other working directories.
