@@ -1,7 +1,7 @@
 """Fits the reader of requests to its examples: `python scripts/reader/train.py`, about two minutes on one core.
 
-Composes requests of the phrases in `symphony_fl/requests/examples.jsonl` and the structures in `structures.txt`, and
-writes `symphony_fl/requests/reader.npz`. The weights that ship are what this command writes, without options: all is
+Composes requests of the phrases in `toy/requests/phrases/examples.jsonl` and the structures in `structures.txt`, and
+writes `toy/requests/phrases/reader.npz`. The weights that ship are what this command writes, without options: all is
 drawn from one seed, and one thread computes it. `validate.py` tells how well the reader does on phrases left out.
 """
 
