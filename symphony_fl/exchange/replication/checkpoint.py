@@ -1,0 +1,48 @@
+"""The combined updates of all rounds up to one, byte-identical on agents that had the same updates."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+import numpy as np
+
+from symphony_fl.exchange.replication.packets import CheckpointInfo, hash_blob
+from symphony_fl.identity.canonical import pack, unpack
+from symphony_fl.refusals import Malformed
+
+VERSION = 1
+MAX_HEADER_BYTES = 1 << 20
+TOTAL, HEARD = "pool/total", "pool/heard"  # the state that a combiner retains of closed rounds
+
+
+@dataclass(frozen=True)
+class Checkpoint:
+    """A serialized checkpoint. The default is the empty one before round 1."""
+
+    info: CheckpointInfo = field(default_factory=CheckpointInfo)
+    data: bytes = b""
+
+    @classmethod
+    def parse(cls, data: bytes, size: int) -> Checkpoint:
+        """Validate a checkpoint for an adapter of `size` parameters. Raises Refusal."""
+        fields = unpack(data, "checkpoint", VERSION)
+        if list(map(type, fields)) != [int, int, int, bytes, bytes, bytes]:
+            raise Malformed("checkpoint: unexpected fields")
+        _, round, updates, parent, heard, total = fields
+        if len(total) != 8 * size or len(heard) % 16:
+            raise Malformed(f"checkpoint: must hold {size} parameters")
+        return cls(CheckpointInfo(round, updates, hash_blob(data), parent), data)
+
+    def extend(self, round: int, updates: int, state: Mapping[str, np.ndarray]) -> Checkpoint:
+        """Return the next checkpoint, from the state of a rule that merged `updates` more and closed their rounds."""
+        arrays = [state.get(name, np.zeros(0)).astype("<i8").tobytes() for name in (HEARD, TOTAL)]
+        data = pack([VERSION, round, self.info.updates + updates, self.info.digest, *arrays])
+        return Checkpoint.parse(data, state[TOTAL].size)
+
+    def read_arrays(self) -> dict[str, np.ndarray]:
+        """Return the entries of `Epidemic.state` that the checkpoint sets."""
+        if not self.data:
+            return {}
+        heard, total = unpack(self.data, "checkpoint", VERSION)[-2:]
+        return {HEARD: np.frombuffer(heard, "<i8").reshape(-1, 2), TOTAL: np.frombuffer(total, "<i8")}

@@ -1,0 +1,90 @@
+"""An agent's view of the other agents, from gossiped heartbeats.
+
+An agent is alive while the counter in its signed status keeps rising, whichever path the status takes. No clocks are
+compared. For the first timeout, agents that have not been heard are presumed alive.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Collection, Sequence
+from typing import NamedTuple
+
+from symphony_fl.exchange.replication.packets import CheckpointInfo, Status
+
+
+class Heartbeat(NamedTuple):
+    """A status, its signed form, and the local time of its arrival."""
+
+    status: Status
+    signed: bytes
+    time: float
+
+
+class Membership:
+    """Track which agents are alive and which are reachable without an intermediary.
+
+    Parameters
+    ----------
+    number : this agent's number
+    neighbours : maps an agent to its neighbours in the recipe's graph
+    timeout : seconds of silence after which an agent counts as lost
+    now : the current time, in seconds
+    """
+
+    def __init__(
+        self, number: int, neighbours: Callable[[int], Sequence[int]], timeout: float, now: float
+    ) -> None:
+        self.number = number
+        self.timeout = timeout
+        self.started = now
+        self.heartbeats: dict[int, Heartbeat] = {}
+        self.contacts: dict[int, float] = {}  # arrival of each agent's last packet
+        self._neighbours = neighbours
+
+    def record(self, agent: int, status: Status, signed: bytes, now: float) -> None:
+        """Store a status if it is newer than the known one."""
+        if agent not in self.heartbeats or status.counter > self.heartbeats[agent].status.counter:
+            self.heartbeats[agent] = Heartbeat(status, signed, now)
+
+    def list_alive(self, agents: Collection[int], now: float) -> dict[int, Status]:
+        """Return the statuses of those `agents` that are alive."""
+        presumed = Heartbeat(Status(), b"", self.started)
+        beats = {agent: self.heartbeats.get(agent, presumed) for agent in agents}
+        return {agent: beat.status for agent, beat in beats.items() if now - beat.time < self.timeout}
+
+    def is_reachable(self, agent: int, now: float) -> bool:
+        """Return whether the agent sent this one a packet within the timeout."""
+        return now - self.contacts.get(agent, self.started) < self.timeout
+
+    def select_peers(self, now: float) -> set[int]:
+        """Return the graph neighbours and, recursively, the neighbours of those that are unreachable.
+
+        Unreachable agents stay in the set, so that a healed link is noticed.
+        """
+        peers, pending = {self.number}, [self.number]
+        while pending:
+            for agent in set(self._neighbours(pending.pop())) - peers:
+                peers.add(agent)
+                if not self.is_reachable(agent, now):
+                    pending.append(agent)
+        return peers - {self.number}
+
+
+def elect_checkpoint(own: CheckpointInfo, others: Sequence[CheckpointInfo]) -> CheckpointInfo:
+    """Return the checkpoint to continue from, given those of the other live agents.
+
+    The one that most agents hold wins; ties go to the later round, then to more updates. A single agent cannot
+    overrule two that agree, even while one of them is a checkpoint ahead.
+    """
+    votes = Counter([own, *others])
+    winner = max(votes, key=lambda info: (votes[info], info))
+    supported = any(_are_related(own, other) for other in others)
+    if (supported and votes[winner] == 1) or (winner.round < own.round and _are_related(own, winner)):
+        return own
+    return winner
+
+
+def _are_related(first: CheckpointInfo, second: CheckpointInfo) -> bool:
+    earlier, later = sorted((first, second))
+    return earlier.digest in (later.digest, later.parent)

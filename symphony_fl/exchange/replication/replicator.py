@@ -1,0 +1,294 @@
+"""Anti-entropy between agents: announce the blobs held, and fetch each missing one from one peer.
+
+An agent sends its peers the changes to its inventory, with a digest that reveals a lost packet. Nothing is
+acknowledged: after a crash or a partition, the inventories differ and the difference is fetched again. Heartbeats and
+the operator's stop order travel in the same packets.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from symphony_fl.exchange.replication import packets
+from symphony_fl.exchange.replication.downloads import Downloads
+from symphony_fl.exchange.replication.membership import Membership, elect_checkpoint
+from symphony_fl.exchange.replication.packets import CHECKPOINT, BlobId, CheckpointInfo, Chunk, Packet, Status
+from symphony_fl.refusals import Misdirected, Refusal, TooMany, UnknownSender
+
+HEARTBEATS_PER_TIMEOUT = 4
+MIN_CHUNK_BYTES = 8 << 10
+MAX_UNMERGED_BYTES = 128 << 20
+
+
+@dataclass(frozen=True)
+class Terms:
+    """The constants of a run's replication."""
+
+    run: bytes  # 16-byte digest
+    operator: str  # did:key that may stop the run
+    span: int  # rounds after the checkpoint of which updates are stored
+    max_update_bytes: int
+    max_checkpoint_bytes: int
+
+
+@dataclass
+class _Peer:
+    offered: set[BlobId] = field(default_factory=set)  # the peer's inventory
+    announced: set[BlobId] | None = None  # our inventory as the peer knows it
+    counters: dict[int, int] = field(default_factory=dict)  # of the statuses that the peer has
+    requests: list[tuple[BlobId, int]] = field(default_factory=list)  # ours, unanswered
+    response: list[Chunk] = field(default_factory=list)  # to the peer's last request
+    budget: int = packets.MAX_CHUNK_BYTES
+    failures: int = 0  # requests that it answered badly or not at all
+    resend: bool = False
+    stopped: bool = False
+    requested_at: float = -math.inf
+    subscribed_until: float = -math.inf
+    suspended_until: float = -math.inf
+
+
+class Replicator:
+    """One agent's side of the protocol. Not thread-safe.
+
+    Parameters
+    ----------
+    key : the agent's private key
+    roster : did:key by agent number
+    counter : above that of any status that this agent signed before
+
+    Attributes
+    ----------
+    status : this agent's own, set by the caller
+    stop : the operator's verified stop order, or empty
+    received : downloaded blobs, until the caller passes them to `publish` as merged
+    rejections : counts by reason
+    """
+
+    def __init__(
+        self,
+        key: bytes,
+        terms: Terms,
+        roster: Mapping[int, str],
+        members: Membership,
+        downloads: Downloads,
+        counter: int,
+    ) -> None:
+        self.terms = terms
+        self.roster = roster
+        self.members = members
+        self.status = Status()
+        self.stop = b""
+        self.received: dict[BlobId, bytes] = {}
+        self.rejections: Counter[str] = Counter()
+        self._key = key
+        self._downloads = downloads
+        self._counter = counter
+        self._blobs: Mapping[BlobId, bytes] = {}
+        self._rejected: set[BlobId] = set()
+        self._peers: dict[int, _Peer] = {}
+
+    def publish(self, blobs: Mapping[BlobId, bytes], checkpoint: CheckpointInfo, merged: set[BlobId]) -> None:
+        """Replace the inventory. Blobs in `merged` that it lacks were invalid, and are not fetched again."""
+        self._blobs = blobs
+        self.received = {blob: data for blob, data in self.received.items() if blob not in merged}
+        offered = set().union(*(peer.offered for peer in self._peers.values()))
+        self._rejected = (self._rejected | merged).difference(blobs) & offered
+        if checkpoint != self.status.checkpoint:
+            self.status = self.status._replace(checkpoint=checkpoint)
+            self._rejected.clear()
+            self._downloads.discard_before(checkpoint.round)
+
+    def accept_stop(self, order: bytes) -> None:
+        """Verify a stop order and start forwarding it. Raises Refusal."""
+        packets.check_stop(order, self.terms.run, self.terms.operator)
+        self.stop = order
+
+    def list_alive(self, now: float) -> dict[int, Status]:
+        """Return the statuses of the other live agents."""
+        return self.members.list_alive(self.roster.keys() - {self.members.number}, now)
+
+    def elect(self, now: float) -> CheckpointInfo:
+        """Return the network's checkpoint. The vote waits until each agent was heard or has timed out."""
+        own, alive = self.status.checkpoint, self.list_alive(now)
+        if alive.keys() - self.members.heartbeats.keys():
+            return own
+        infos = [status.checkpoint for status in alive.values()]
+        return elect_checkpoint(own, [info for info in infos if info.blob not in self._rejected])
+
+    def list_missing(self, now: float) -> set[BlobId]:
+        """Return the blobs that reachable peers offer and this agent needs."""
+        offers = [
+            peer.offered for agent, peer in self._peers.items() if self.members.is_reachable(agent, now)
+        ]
+        unknown = set().union(*offers).difference(self._blobs, self.received, self._rejected)
+        if not unknown:
+            return unknown
+        first, elected = self.status.checkpoint.round, self.elect(now).blob
+        return {
+            blob
+            for blob in unknown
+            if blob == elected
+            or (blob.author in self.roster and first < blob.round <= first + self.terms.span)
+        }
+
+    def receive(self, data: bytes, now: float) -> int | None:
+        """Process a packet and return its sender, or None if it was rejected."""
+        numbers = {did: agent for agent, did in self.roster.items()}
+        try:
+            did, packet = packets.open_packet(data, self.terms.run)
+            if numbers.get(did) in (None, self.members.number):
+                raise UnknownSender(f"{did} is not a peer in this run")
+            if packet.recipient != self.members.number:
+                raise Misdirected(f"a packet for agent {packet.recipient}")
+            peer = self._peers.setdefault(numbers[did], _Peer())
+            self.members.contacts[numbers[did]] = now
+            self._read_inventory(peer, packet)
+            self._read_statuses(peer, packet, numbers, now)
+            if packet.subscribe:
+                peer.subscribed_until = now + self.members.timeout
+            if packet.stop and not self.stop:
+                self.accept_stop(packet.stop)
+            if packet.requests:
+                peer.response = self._cut_chunks(packet)
+            self._read_chunks(peer, packet.chunks, now)
+        except Refusal as error:
+            self.rejections[error.name] += 1
+            return None
+        return numbers[did]
+
+    def poll(self, now: float) -> dict[int, bytes]:
+        """Return the packets that are due, by recipient."""
+        self._renew_status(now)
+        selected = self.members.select_peers(now) & self.roster.keys()
+        for agent in selected:
+            self._peers.setdefault(agent, _Peer())
+        requests, due = self._assign_requests(now), {}
+        for agent, peer in self._peers.items():
+            if agent in selected or now < peer.subscribed_until or peer.response or agent in requests:
+                packet = self._compose(agent, peer, agent in selected, requests.get(agent, []), now)
+                if packet is not None:
+                    due[agent] = packets.seal_packet(self._key, self.terms.run, packet)
+        return due
+
+    def _read_inventory(self, peer: _Peer, packet: Packet) -> None:
+        offered = (set() if packet.reset else peer.offered).difference(packet.removed).union(packet.added)
+        if len(offered) > 2 * self.terms.span * len(self.roster) + 1 + packets.MAX_CHANGES:
+            raise TooMany(f"an inventory of {len(offered)} blobs")
+        peer.offered = offered
+        peer.resend = packets.hash_inventory(offered) != packet.inventory
+        if packet.resend:
+            peer.announced, peer.counters = None, {}
+
+    def _read_statuses(self, peer: _Peer, packet: Packet, numbers: Mapping[str, int], now: float) -> None:
+        for signed in packet.statuses:
+            did, status = packets.open_status(signed, self.terms.run)
+            agent = numbers.get(did)  # the peer may know of a newer roster
+            if agent is not None and agent != self.members.number:
+                self.members.record(agent, status, signed, now)
+                peer.counters[agent] = max(status.counter, peer.counters.get(agent, 0))
+
+    def _cut_chunks(self, packet: Packet) -> list[Chunk]:
+        chunks, budget = [], min(packet.budget, packets.MAX_CHUNK_BYTES)
+        for blob, offset in packet.requests:
+            data = self._blobs.get(blob, b"")
+            chunks.append(Chunk(blob, offset, len(data), data[offset : offset + budget]))
+            budget -= len(chunks[-1].data)
+            if not budget:
+                break
+        return chunks
+
+    def _read_chunks(self, peer: _Peer, chunks: list[Chunk], now: float) -> None:
+        expected = [chunk for chunk in chunks if (chunk.blob, chunk.offset) in peer.requests]
+        if not expected:
+            return
+        # A peer that sends corrupt data, or less than it could, is passed over for a while.
+        peer.suspended_until, peer.failures = now + self.members.timeout, peer.failures + 1
+        pending, peer.requests = {blob for blob, _ in peer.requests}, []
+        for chunk in expected:
+            if chunk.size:
+                is_checkpoint = chunk.blob.author == CHECKPOINT
+                limit = self.terms.max_checkpoint_bytes if is_checkpoint else self.terms.max_update_bytes
+                if (data := self._downloads.add(chunk, limit)) is not None:
+                    self.received[chunk.blob] = data
+                    pending.discard(chunk.blob)
+        if not pending & peer.offered or sum(len(chunk.data) for chunk in expected) >= peer.budget:
+            peer.suspended_until, peer.failures = -math.inf, peer.failures - 1
+        if now - peer.requested_at < self.members.timeout / 8:
+            peer.budget = min(2 * peer.budget, packets.MAX_CHUNK_BYTES)
+
+    def _assign_requests(self, now: float) -> dict[int, list[tuple[BlobId, int]]]:
+        """Ask each idle peer for missing blobs that no other peer was asked for, oldest first."""
+        missing, assigned = self.list_missing(now), {}
+        for peer in self._peers.values():
+            if peer.requests and now - peer.requested_at > self.members.timeout / 2:
+                peer.requests, peer.budget = [], max(peer.budget // 4, MIN_CHUNK_BYTES)
+                peer.failures += 1
+            missing.difference_update(blob for blob, _ in peer.requests)
+        if not missing or sum(map(len, self.received.values())) > MAX_UNMERGED_BYTES:
+            return {}
+        # Reliable peers go first, and a download stays with its peer.
+        for agent, peer in sorted(
+            self._peers.items(), key=lambda item: (item[1].failures, -item[1].requested_at)
+        ):
+            if peer.requests or now < peer.suspended_until or not self.members.is_reachable(agent, now):
+                continue
+            if blobs := sorted(missing & peer.offered)[: packets.MAX_REQUESTS]:
+                missing.difference_update(blobs)
+                peer.requests = assigned[agent] = [
+                    (blob, self._downloads.read_offset(blob)) for blob in blobs
+                ]
+                peer.requested_at = now
+        return assigned
+
+    def _renew_status(self, now: float) -> None:
+        """Sign a heartbeat when one is due, or when more than the round has changed."""
+        last = self.members.heartbeats.get(self.members.number)
+        if last is not None and now - last.time < self.members.timeout / HEARTBEATS_PER_TIMEOUT:
+            if self.status._replace(counter=last.status.counter, round=last.status.round) == last.status:
+                return
+        self._counter += 1
+        status = self.status._replace(counter=self._counter)
+        self.members.record(
+            self.members.number, status, packets.seal_status(self._key, self.terms.run, status), now
+        )
+
+    def _compose(
+        self, agent: int, peer: _Peer, subscribe: bool, requests: list[tuple[BlobId, int]], now: float
+    ) -> Packet | None:
+        """Build the next packet for a peer, or None if there is no news. An unreachable peer gets only heartbeats."""
+        reachable = self.members.is_reachable(agent, now)
+        beats = [
+            (author, beat)
+            for author, beat in self.members.heartbeats.items()
+            if (author != agent if reachable else author == self.members.number)
+            and beat.status.counter > peer.counters.get(author, 0)
+            and now - beat.time < self.members.timeout
+        ][: packets.MAX_STATUSES]
+        reset, announced = peer.announced is None, peer.announced or set()
+        current = self._blobs.keys() if reachable else announced
+        added = sorted(current - announced)[: packets.MAX_CHANGES]
+        removed = sorted(announced.difference(current))[: packets.MAX_CHANGES]
+        stop = bool(self.stop) and not peer.stopped
+        if not (beats or added or removed or requests or peer.response or peer.resend or reset or stop):
+            return None
+        peer.announced = announced.difference(removed).union(added)
+        peer.counters |= {author: beat.status.counter for author, beat in beats}
+        packet = Packet(
+            recipient=agent,
+            subscribe=subscribe,
+            resend=peer.resend,
+            reset=reset,
+            inventory=packets.hash_inventory(peer.announced),
+            added=added,
+            removed=removed,
+            statuses=[beat.signed for _, beat in beats],
+            requests=requests,
+            budget=peer.budget if requests else 0,
+            chunks=peer.response,
+            stop=self.stop,
+        )
+        peer.response, peer.resend, peer.stopped = [], False, bool(self.stop)
+        return packet
