@@ -25,6 +25,7 @@ nav:
       - Serve and export: requests.md
       - Console tour: tour.md
       - Train on feedback: feedback.md
+      - Upgrading: upgrading.md
       - Troubleshooting: troubleshooting.md
   - Reference:
       - Concepts: concepts.md

@@ -33,6 +33,7 @@ from symphony_fl.launch.run_directory import (
     AGENTS,
     LOCK_SECONDS,
     RECIPE,
+    adopt_stored_recipe,
     check_resumable,
     check_tracking,
     create_run,
@@ -83,7 +84,7 @@ def main(grid: Grid, context: Context) -> None:
     folder = run_folder(str(config["run-dir"]), context.run_id)
     closed_run_folder(folder)
     die_with_launcher()
-    run = Run(recipe, read_run_name(folder), folder)
+    run = Run(adopt_stored_recipe(recipe, folder), read_run_name(folder), folder)
     with claimed(run):
         if isinstance(
             grid, HttpGrid

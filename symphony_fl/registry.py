@@ -47,12 +47,15 @@ PLAIN = ("skills", "models", "request_parsers")
 """The kinds to which plug-ins can add components that have a name and no options."""
 
 BUNDLED = {
-    "models": "symphony_fl.toy.plugin:register_model",
-    "skills": "symphony_fl.toy.plugin:register_skills",
-    "request_parsers": "symphony_fl.toy.plugin:register_parser",
-    "feedback_sources": "symphony_fl.toy.plugin:register_raters",
+    "models": [
+        "symphony_fl.toy.plugin:register_model",
+        "symphony_fl.learning.model.smollm2:register_converted_smollm2",
+    ],
+    "skills": ["symphony_fl.toy.plugin:register_skills"],
+    "request_parsers": ["symphony_fl.toy.plugin:register_parser"],
+    "feedback_sources": ["symphony_fl.toy.plugin:register_raters"],
 }
-"""Entry points of the bundled plug-in, loaded on first use. A Flower app bundle has no package metadata for them."""
+"""Entry points of the bundled plug-ins, loaded on first use. A Flower app bundle has no package metadata for them."""
 
 
 class RegistryError(ValueError):
@@ -175,9 +178,9 @@ def get_model_spec(name: str) -> ModelSpec:
 
 @cache
 def _load_bundled(kind: str) -> None:
-    if kind in BUNDLED:
+    for entry in BUNDLED.get(kind, ()):
         with providing(OWN):
-            resolve_name(BUNDLED[kind])()
+            resolve_name(entry)()
 
 
 def builder(kind: str, name: str) -> Callable[..., Any]:

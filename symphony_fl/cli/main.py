@@ -11,6 +11,7 @@ import importlib.metadata
 import signal
 import sys
 import threading
+import warnings
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from types import FrameType
@@ -113,7 +114,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     keep_private()
     words = sys.argv[1:] if arguments is None else list(arguments)
     try:
-        with _heeding_signals():
+        with _heeding_signals(), _shorten_warnings():
             status = typer.main.get_command(_app()).main(words, prog_name="symphony", standalone_mode=False)
     except (KeyboardInterrupt, click.Abort):
         _complain("interrupted")
@@ -145,6 +146,25 @@ def _heeding_signals() -> Iterator[None]:
     finally:
         for number in heeded:
             signal.signal(number, signal.SIG_DFL)
+
+
+@contextmanager
+def _shorten_warnings() -> Iterator[None]:
+    """Print this package's own warning categories as one line, without a source location."""
+    default = warnings.formatwarning
+
+    def format_warning(
+        message: Warning | str, category: type[Warning], filename: str, lineno: int, line: str | None = None
+    ) -> str:
+        if category.__module__.startswith("symphony_fl."):
+            return f"symphony: warning: {message}\n"
+        return default(message, category, filename, lineno, line)
+
+    warnings.formatwarning = format_warning
+    try:
+        yield
+    finally:
+        warnings.formatwarning = default
 
 
 def _stop(number: int, frame: FrameType | None) -> None:

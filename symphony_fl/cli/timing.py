@@ -12,6 +12,7 @@ from symphony_fl.config.recipe import RecipeError, load_recipe
 from symphony_fl.metrics.history import History
 from symphony_fl.simulation.device_profiles import Fleet, recipe_fleet
 from symphony_fl.storage.folders import named_run
+from symphony_fl.storage.versions import check_run_versions
 
 Row = dict[str, float | str | None]
 
@@ -98,6 +99,7 @@ def _run(folder: Path) -> tuple[Recipe, History]:
     for name in ("recipe.json", "history.jsonl", "result.json"):
         if not (folder / name).is_file():
             raise RecipeError(f"{folder}: holds no run that is done (no {name})")
+    check_run_versions(folder)
     return load_recipe(str(folder / "recipe.json")), History(folder / "history.jsonl")
 
 

@@ -13,11 +13,13 @@ from dataclasses import dataclass, field
 from symphony_fl import registry
 from symphony_fl.config.bindings import Bindings
 from symphony_fl.config.feedback import FileOptions, RunSourceOptions
+from symphony_fl.config.legacy import LEGACY_SMOLLM2
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.config.rows import RowsOptions
 
 SHIPPED_MODELS = (*registry.list_bundled("models"), "smollm2")
+_SUGGESTED_MODELS = [name for name in SHIPPED_MODELS if name != LEGACY_SMOLLM2]
 _PATH_SYNTAX = re.compile(r"[/\\*?]|\.\.")
 
 
@@ -56,7 +58,7 @@ class Allowed:
                 )
         elif recipe.model.name not in {*SHIPPED_MODELS, *self.models, *installed}:
             raise RecipeError(
-                f"model.name = {recipe.model.name!r}: must be {' or '.join(SHIPPED_MODELS)} on a device whose owner "
+                f"model.name = {recipe.model.name!r}: must be {' or '.join(_SUGGESTED_MODELS)} on a device whose owner "
                 "allows no other (symphony up --model NAME)"
             )
         for rows in recipe.tasks.rows:

@@ -22,6 +22,7 @@ from symphony_fl.config.options import Recipe
 from symphony_fl.config.versions import fill_added_options
 
 Settings = dict[str, Any]
+LEGACY_SMOLLM2 = "smollm2-gguf"
 
 
 def _move_keys(source: str, target: str, names: str) -> dict[str, str]:
@@ -113,7 +114,7 @@ def translate_stored(values: Mapping[str, Any]) -> dict[str, Any]:
     """Translate a stored recipe. The run keeps its identity, so its signed updates stay valid."""
     settings = flatten_sections(values)
     if settings["model.name"] == "smollm2":  # the adapters were trained on other weights than today's
-        settings["model.name"] = "smollm2-gguf"
+        settings["model.name"] = LEGACY_SMOLLM2
     return translate_settings(settings) | {
         "version": 2,
         "stored_identity": compute_legacy_digest(json.dumps(values)),
@@ -175,6 +176,8 @@ def _drop_ineffective_settings(new: Settings) -> None:
         use = new["reward.use"] = {"both": "baseline", "proposer": "off"}.get(use, use)
     shares = use != "off" and new["strategy"] in ("gossip", "async_gossip") and new["learner"] == "grpo"
     new["reward"] = "shared" if shares else "local"
+    if new["strategy.send"] == "weights":
+        del new["strategy.whole_every"]
     if new["learner.ratio"] != "truncated":
         del new["learner.ratio_cap"]
     if new["exchange.rule"] != "epidemic":

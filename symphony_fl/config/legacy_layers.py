@@ -13,8 +13,9 @@ from pathlib import Path
 from typing import Any
 
 import yaml
+from pydantic import ValidationError
 
-from symphony_fl.config.layers import Layer, named
+from symphony_fl.config.layers import Layer, merged, named, typed
 from symphony_fl.config.legacy import (
     RENAMED,
     Settings,
@@ -25,6 +26,7 @@ from symphony_fl.config.legacy import (
     read_release,
     translate_settings,
 )
+from symphony_fl.config.options import Recipe
 
 FORMATS = ("0.1", "0.2")
 # Bundled recipes whose meaning changed in 0.2.
@@ -43,6 +45,7 @@ class RecipeWarning(FutureWarning):
 
 def translate_layers(layers: Sequence[Layer], source: str) -> list[Layer]:
     """Replace the layers in the format of 0.1 by their translation. Raises ValueError for an invalid value."""
+    layers = list(map(_extract_format, layers))
     if layers[0].original and any(
         flatten_sections(layer.values).keys() & RENAMED.keys() for layer in layers[1:]
     ):
@@ -62,17 +65,10 @@ def translate_layers(layers: Sequence[Layer], source: str) -> list[Layer]:
         end, is_legacy = first, False
     if any(layer.format == "0.1" for layer in layers[end:]):
         raise ValueError("format = 0.1: cannot extend a recipe in a newer format")
+    files = [layer for layer in layers if layer.file]
+    if not is_legacy and first < len(files) <= end:
+        is_legacy = _compare_meanings(files, source, parent)
     if not is_legacy:
-        if (
-            parent in CHANGED
-            and end > first
-            and layers[first].file
-            and not any(layer.file for layer in layers[end:])
-        ):
-            _warn(
-                f"recipe {source!r} extends {parent!r}, which uses {CHANGED[parent]} since release 0.2. "
-                "Add `format: 0.1` for the former meaning, or `format: 0.2` to silence this warning."
-            )
         return list(layers)
     inherited = _resolve_bundled(parent)
     values = translate_settings(inherited | settings)
@@ -82,6 +78,29 @@ def translate_layers(layers: Sequence[Layer], source: str) -> list[Layer]:
     _warn(_describe_translation(source, parent, inherited, settings))
     folder = layers[end - 1].folder
     return [Layer(values, folder, bundled=True), Layer(remainder, folder), *layers[end:]]
+
+
+def _compare_meanings(files: Sequence[Layer], source: str, parent: str) -> bool:
+    """Return whether only release 0.1 accepts the files' keys. Warn if both formats do, with different meanings."""
+    settings = _resolve_bundled(parent)
+    values: dict[str, Any] = {}
+    try:
+        for layer in files:
+            settings |= {} if layer.bundled else flatten_sections(layer.values)
+            values = merged(Recipe, values, layer.values)
+        old = translate_settings(settings)
+        new = Recipe.model_validate(typed(Recipe, values)).model_dump()
+    except ValidationError as error:
+        return all(problem["type"] == "extra_forbidden" for problem in error.errors())
+    except ValueError:  # reported when the recipe is built
+        return False
+    if changed := [key for key in new if key != "description" and new[key] != old[key]]:
+        cause = f" {parent!r} uses {CHANGED[parent]} since release 0.2." if parent in CHANGED else ""
+        _warn(
+            f"recipe {source!r} had other settings for {', '.join(changed)} in release 0.1.{cause} "
+            "Add `format: 0.1` for the former meaning, or `format: 0.2` to silence this warning."
+        )
+    return False
 
 
 def _split_layer(values: Mapping[str, Any]) -> tuple[Settings, dict[str, Any]]:
@@ -99,6 +118,18 @@ def _split_layer(values: Mapping[str, Any]) -> tuple[Settings, dict[str, Any]]:
     return old, new
 
 
+def _extract_format(layer: Layer) -> Layer:
+    if "format" not in layer.values:
+        return layer
+    values = dict(layer.values)
+    format = str(values.pop("format"))
+    if format not in FORMATS:
+        raise ValueError(
+            f"format = {format!r:.40}: must be {' or '.join(FORMATS)}; upgrade symphony-fl to read a newer one"
+        )
+    return layer._replace(values=values, format=format)
+
+
 def _is_mapping(value: Any) -> bool:
     return isinstance(value, Mapping) or (isinstance(value, str) and value.startswith("{"))
 
@@ -111,7 +142,8 @@ def _is_marked(layers: Sequence[Layer], index: int, old: Settings) -> bool:
     if "memory.capacity" in old and "memory.name" not in flatten_sections(layer.values):
         memories = [named(below.values.get("memory")) for below in layers[:index]]
         has_memory = any(isinstance(memory, Mapping) and "name" in memory for memory in memories)
-        return not has_memory or str(old["memory.capacity"]) == "0"
+        if not has_memory or str(old["memory.capacity"]) == "0":
+            return True
     return layer.file is not None and layers[0].bundled and _is_released_copy(layer, layers[0].folder)
 
 

@@ -27,7 +27,7 @@ from symphony_fl.config.adapter_start import resolve_start
 from symphony_fl.config.explain import did_you_mean, explain, idle_option
 from symphony_fl.config.layers import Layer, ValueTypeError, merged, typed
 from symphony_fl.config.legacy import is_stored_legacy, translate_stored
-from symphony_fl.config.legacy_layers import FORMATS, translate_layers
+from symphony_fl.config.legacy_layers import translate_layers
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.paths import resolve_row_paths
 from symphony_fl.config.plugins import PluginError, activate, needed, resolve
@@ -166,18 +166,12 @@ def _layers(name_or_path: str, seen: tuple[Path, ...]) -> list[Layer]:
         return [stored]
     values = _read_file(path)
     parent = values.pop("extends", None)
-    format = str(values.pop("format", ""))
-    if format and format not in FORMATS:
-        raise LocalRecipeError(
-            f"recipe {str(path)!r}: format = {format!r:.40}: must be {' or '.join(FORMATS)}; "
-            "upgrade symphony-fl to read a newer one"
-        )
     values.setdefault("name", path.stem)
     resolve_row_paths(values, path.parent)
     below = [] if parent is None else _layers(str(parent), (*seen, path))
     return [
         *below,
-        Layer(values, path.parent, bundled=path.parent == RECIPES_FOLDER, file=path, format=format),
+        Layer(values, path.parent, bundled=path.parent == RECIPES_FOLDER, file=path),
     ]
 
 

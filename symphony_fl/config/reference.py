@@ -142,6 +142,10 @@ def json_schema(schema: type[Options]) -> dict[str, Any]:
     found["title"] = "Symphony-FL recipe"
     found["properties"] = {
         "extends": {"type": "string", "description": "the recipe that this one changes: a name or a file"},
+        "format": {
+            "enum": [0.1, 0.2, "0.1", "0.2"],
+            "description": "the release whose recipe format the file uses",
+        },
         **found["properties"],
     }
     return found

@@ -60,6 +60,12 @@ def load_resumed_recipe(folder: Path, overrides: Sequence[str] = ()) -> Recipe:
     return recipe
 
 
+def adopt_stored_recipe(recipe: Recipe, folder: Path) -> Recipe:
+    """Return the directory's recipe if it has the same settings, so that an older release's run keeps its identity."""
+    stored = _read_stored_recipe(recipe, folder) if (folder / RECIPE).exists() else recipe
+    return stored if stored.digest == recipe.digest else recipe
+
+
 def check_resumable(recipe: Recipe, folder: Path) -> None:
     """Raise RecipeError unless `recipe` can continue the run in `folder`."""
     check_run_versions(folder)

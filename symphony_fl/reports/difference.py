@@ -14,6 +14,7 @@ from symphony_fl.config.recipe import RecipeError, load_recipe
 from symphony_fl.metrics.history import History, mcnemar
 from symphony_fl.reports.tables import Table
 from symphony_fl.storage.folders import ORIGIN, symphony_folder
+from symphony_fl.storage.versions import check_run_versions
 from symphony_fl.tracking.tracker import flat_items
 
 FIGURES = {
@@ -46,6 +47,7 @@ def read_run(named: str) -> Compared:
     """The run of that folder, or of that name under the Symphony folder. Raises RecipeError."""
     for folder in (Path(named).expanduser(), symphony_folder() / "runs" / named):
         if (folder / "recipe.json").is_file() and (folder / "history.jsonl").is_file():
+            check_run_versions(folder)
             recipe = load_recipe(str(folder / "recipe.json"))
             history = History(folder / "history.jsonl")
             origin = folder / ORIGIN

@@ -2,5 +2,5 @@
 
 upgrade.py  applies the pending revisions
 env.py      Alembic's entry point
-versions/   one file per revision; add one for every change to the tables in `store.py`
+versions/   one file per revision; add one for every change to the tables
 """

@@ -1,0 +1,203 @@
+"""Runs and agent state of earlier releases open, export and resume; those of later releases are rejected."""
+
+import json
+import shutil
+import signal
+import subprocess
+import sys
+
+import numpy as np
+import pytest
+from in_this_process import run_here
+from safetensors.numpy import load_file
+
+from clients.home.founding import HomeError
+from clients.home.home import Home
+from clients.home.homes import Homes
+from clients.home.pins import PinsError
+from symphony_fl.cli.main import main
+from symphony_fl.config.recipe import load_recipe
+from symphony_fl.identity.key_file import KeyFileError, open_key_file
+from symphony_fl.metrics.history import History
+from symphony_fl.storage.versions import STATE_VERSION, VERSIONS, FormatError, read_result, read_state_version
+from symphony_fl.tracking.spool import Spool
+
+RELEASES = ["0.1", "0.2"]
+INTEGRATION = [pytest.mark.slow, pytest.mark.integration]
+# Converts a home as an agent's first commit does, and is killed before the nth rename.
+KILLED_MIGRATION = """
+import itertools, os, signal, sys
+from pathlib import Path
+from clients.home.home import Home
+
+renames = itertools.count()
+
+def kill(event, arguments):
+    if event == "os.rename" and str(arguments[0]).endswith(".new") and next(renames) == int(sys.argv[2]):
+        os.kill(os.getpid(), signal.SIGKILL)
+
+sys.addaudithook(kill)
+home = Home(Path(sys.argv[1]))
+with home.locked():
+    home.key()
+    home.commit(home.open()[0])
+"""
+
+
+@pytest.fixture(autouse=True)
+def skip_plots(monkeypatch):
+    monkeypatch.setattr("symphony_fl.reports.plots.plot_run", lambda *arguments: [])
+
+
+def read_files(folder):
+    return {file: file.read_bytes() for file in folder.rglob("*") if file.is_file()}
+
+
+def read_adapter(folder):
+    tensors = load_file(folder / "adapter_model.safetensors")
+    return np.concatenate([tensors[name].ravel() for name in sorted(tensors)])
+
+
+def check_resumed(run, finished):
+    """Compare a resumed run with the one that the old release finished from the same state."""
+    result, expected = read_result(run), read_result(finished)
+    assert (result["status"], result["rounds"]) == ("completed", 3)
+    # A resumed trainer is sent its last rollouts again.
+    assert set(result["refused"]) <= ({"too_stale"} if result["strategy"] == "centralized" else set())
+    assert result["accuracy_before"] == expected["accuracy_before"]
+    ours, theirs = (History(folder / "history.jsonl") for folder in (run, finished))
+    assert ours.mean("evaluate", "merged") == theirs.mean("evaluate", "merged")
+    assert read_state_version(run / "agents/0000/state.safetensors") == STATE_VERSION
+    resumed, reference = (read_adapter(folder / "agents/0000/adapter") for folder in (run, finished))
+    np.testing.assert_allclose(resumed, reference, atol=1e-5)
+
+
+@pytest.mark.parametrize(
+    ("release", "name"),
+    [
+        ("0.2", "default"),
+        ("0.1", "selfplay"),
+        *(pytest.param("0.1", name, marks=INTEGRATION) for name in ("clip", "choco", "async", "centralized")),
+    ],
+)
+def test_an_interrupted_run_resumes(unpack, release, name):
+    run = unpack(release, f"interrupted/{name}")
+    run_here(str(run / "recipe.json"), [], run)
+    check_resumed(run, unpack(release, f"finished/{name}"))
+
+
+def test_a_run_resumes_after_a_kill_at_every_step_of_its_migration(unpack):
+    run = unpack("0.1", "interrupted/default")
+    agents = json.loads((run / "agents.json").read_text())
+    for step, home in enumerate(sorted(run.glob("agents/*"))):  # identity record, key, state and its copy
+        child = subprocess.run([sys.executable, "-c", KILLED_MIGRATION, home, str(step)], check=False)
+        assert child.returncode == -signal.SIGKILL
+        assert Home(home).load().round == 2
+    run_here(str(run / "recipe.json"), [], run)
+    check_resumed(run, unpack("0.1", "finished/default"))
+    for number, agent in json.loads((run / "agents.json").read_text()).items():
+        assert agent["did"] == agents[number]["did"]
+
+
+@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("state", ["finished", "interrupted"])
+def test_a_run_opens_and_exports_unchanged(unpack, tmp_path, release, state):
+    run = unpack(release, f"{state}/default")
+    before = read_files(run)
+    assert main(["export", "--run", str(run), "--to", str(tmp_path / "export")]) == 0
+    exported = read_adapter(tmp_path / "export")
+    np.testing.assert_array_equal(np.sort(exported), np.sort(Home(run / "agents/0000").load().adapter))
+    assert (tmp_path / "export/base/config.json").is_file()
+    assert main(["diff", str(run), str(run)]) == 0
+    assert main(["status", "--run", str(run)]) == 0
+    if state == "finished":
+        assert main(["timing", str(run)]) == 0
+    assert read_files(run) == before
+
+
+@pytest.mark.slow
+@pytest.mark.integration
+@pytest.mark.parametrize(("release", "flags"), [("0.1", []), ("0.2", ["--in-process"])])
+def test_a_finished_run_reports_and_extends(unpack, release, flags):
+    run = unpack(release, "finished/default")
+    assert main(["report", "--run", str(run)]) == 0
+    assert "<svg" in (run / "report.html").read_text()
+    assert main(["resume", str(run), "rounds=4", *flags]) == 0
+    result = read_result(run)
+    assert (result["status"], result["rounds"], result["refused"]) == ("completed", 4, {})
+
+
+def test_an_interrupted_fedavg_run_exports(unpack, tmp_path):
+    run = unpack("0.1", "interrupted/fedavg")
+    assert main(["export", "--run", str(run), "--to", str(tmp_path / "export")]) == 0
+    assert "after round 2 of 3" in (tmp_path / "export/README.md").read_text()
+
+
+def test_a_translated_bootstrap_runs_in_round_1(unpack, tmp_path):
+    file = unpack("0.1", "interrupted/selfplay") / "recipe.json"
+    result = run_here(str(file), ["rounds=1", "selfplay.bootstrap=30"], tmp_path / "new")
+    assert result["refused"] == {}
+    assert Home(tmp_path / "new/agents/0000").load().arrays["optimizer/step"] >= 30
+
+
+def test_a_device_keeps_its_key_and_pinned_recipe(unpack, tmp_path):
+    run, device = unpack("0.1", "finished/default"), tmp_path / "device"
+    device.mkdir(mode=0o700)
+    shutil.copytree(run / "agents/0000", device / "homes/default")
+    (device / "homes/default/key").rename(device / "key")
+    dids = {number: agent["did"] for number, agent in json.loads((run / "agents.json").read_text()).items()}
+    (device / "peers.json").write_text(
+        json.dumps({"agents": dids, "recipe": read_result(run)["recipe_digest"]})
+    )
+    recipe, home = load_recipe(str(run / "recipe.json")), Homes(device).home_of("default")
+    for _ in range(2):
+        home.check(recipe)
+        home.found("default", recipe.to_json())
+    assert open_key_file(device / "key").did == dids["0"]
+    with pytest.raises(PinsError):  # claiming the old identity is not enough
+        home.check(recipe.model_copy(update={"seed": 1}))
+
+
+def test_a_corrupt_old_state_is_restored_from_its_copy(unpack):
+    home = Home(unpack("0.1", "interrupted/default") / "agents/0000")
+    file = home.folder / "state.safetensors"
+    original = file.read_bytes()
+    file.write_bytes(original[:-1] + bytes([original[-1] ^ 1]))
+    state, damage = home.open()
+    assert state.round == 2 and "damaged" in damage and file.read_bytes() == original
+
+
+@pytest.mark.parametrize("name", [*VERSIONS, "state.safetensors"])
+def test_newer_data_is_rejected_untouched(unpack, tmp_path, capsys, monkeypatch, name):
+    run = unpack("0.2", "finished/default")
+    home = Home(run / "agents/0000")
+    if name == "state.safetensors":
+        state = home.load()
+        with monkeypatch.context() as patch:
+            patch.setattr("clients.home.state_file.FORMAT", "symphony-home-99")
+            home.commit(state)
+    else:
+        ((run if (run / name).exists() else home.folder) / name).write_text('{"version": 99}\n')
+    before = read_files(run)
+    for command in (
+        ["resume"],
+        ["report", "--run"],
+        ["timing"],
+        ["diff", str(run)],
+        ["export", "--to", str(tmp_path / "out"), "--run"],
+    ):
+        assert main([*command, str(run)]) == 2, command
+        assert f"{name}: has version 99" in capsys.readouterr().err
+    readers = {
+        "history.jsonl": lambda: History(run / name, write=True),
+        "tracking.json": lambda: Spool(run),
+        "result.json": lambda: read_result(run),
+        "peers.json": home.pins,
+        "identity.json": home.key,
+        "founding.json": home.founding,
+        "state.safetensors": home.open,
+    }
+    assert read_files(run) == before
+    if name in readers:
+        with pytest.raises((FormatError, HomeError, PinsError, KeyFileError), match=r"version 99|home-99"):
+            readers[name]()
