@@ -3,6 +3,7 @@
 client_app.py        Flower's messages in, answers out
 service/             answers the four messages for one agent
 agents/              what an agent does; exchange/: what it shares, and what it makes of its neighbours' mail
+autonomy/            an agent's own loop in autonomous runs
 home/                what it keeps on disk
 protocol/            what travels between node and server
 transport/           ways to an agent beside the SuperLink

@@ -72,6 +72,18 @@ def adapter(message: Message, context: Context) -> Message:
     return _answer("adapter", message, context)
 
 
+@app.query("launch")
+def launch(message: Message, context: Context) -> Message:
+    """Start the agent's own loop in an autonomous run."""
+    return _answer("launch", message, context)
+
+
+@app.query("sync")
+def sync(message: Message, context: Context) -> Message:
+    """Return an autonomous agent's reports, and exchange the packets that need the mailbox."""
+    return _answer("sync", message, context)
+
+
 @app.train()
 def train(message: Message, context: Context) -> Message:
     """One round: merge the mail received, train, and return what is shared."""

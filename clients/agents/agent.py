@@ -18,6 +18,7 @@ from clients.agents.task_sharing import TaskSharing, compared, sort_mail, waitin
 from clients.agents.trace import Trace
 from clients.exchange.edge_encryption import EdgeEncryption
 from clients.exchange.exchange import DENSITY, PREFIX, Exchange
+from clients.exchange.replicated import CHECKPOINT_ARRAY, ReplicatedExchange
 from clients.home.home import Home
 from clients.home.state_file import KeptMail, State
 from clients.protocol.report import AgentError, Report
@@ -50,7 +51,8 @@ class Agent(BaseAgent):
     def __init__(self, home: Home, number: int, recipe: Recipe, run: str) -> None:
         super().__init__(home, number, recipe, kept_outboxes(recipe))
         begun = self.base, self.policy.layout, self.initial
-        self.exchange = Exchange(self.key, number, recipe, run, *begun, self.state.arrays)
+        exchange = ReplicatedExchange if recipe.autonomous else Exchange
+        self.exchange = exchange(self.key, number, recipe, run, *begun, self.state.arrays)
         self.letters = TaskSharing(self.key, self.exchange.session.run, recipe)
         self.encryption = EdgeEncryption(self.exchange) if recipe.exchange.encryption == "edge" else None
         self.shared: tuple[Proposal, ...] = ()  # of this round's own tasks, what the neighbours are shown
@@ -244,7 +246,7 @@ class Agent(BaseAgent):
     def _go_back(self, earlier: State | None) -> None:
         """Take adapter, optimizer and exchange of an earlier state, or those of the beginning."""
         state = earlier or State(adapter=self.initial)
-        taken_back = ("optimizer/", PREFIX, DENSITY)
+        taken_back = ("optimizer/", PREFIX, DENSITY, CHECKPOINT_ARRAY)
         kept = {name: array for name, array in self.state.arrays.items() if not name.startswith(taken_back)}
         brought = {name: array for name, array in state.arrays.items() if name.startswith(taken_back)}
         self.state.arrays = kept | brought

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -32,7 +31,7 @@ from symphony_fl.exchange.flat import Layout, digest
 from symphony_fl.exchange.messages.countersigned import open_countersigned
 from symphony_fl.exchange.messages.envelope import open_envelope, said_by, seal
 from symphony_fl.exchange.messages.header import RewardReport
-from symphony_fl.exchange.messages.session import Expectation, Session, Update
+from symphony_fl.exchange.messages.session import Expectation, Session, Update, hash_run
 from symphony_fl.exchange.rules.epidemic import Epidemic
 from symphony_fl.exchange.rules.rule import Received
 from symphony_fl.exchange.selection.density import Adaptive
@@ -99,7 +98,7 @@ class Exchange:
         self.restore(arrays)
         self.bounds = Bounds(recipe, initial, self.rule.kind)
         self.session = Session(
-            run=hashlib.sha256(f"{run}\0{recipe.identity}".encode()).digest()[:16],
+            run=hash_run(run, recipe.identity),
             base=base,
             layout=layout.digest,
             kind=self.rule.kind,
@@ -107,7 +106,7 @@ class Exchange:
             codec=recipe_codec(recipe),
         )
         self.forwarding = None
-        if isinstance(rule, EpidemicOptions) and self.topology is not None:
+        if isinstance(rule, EpidemicOptions) and self.topology is not None and not recipe.autonomous:
             along_tree, window = rule.forwarding == "tree", min(rule.window, rule.hops)
             self.forwarding = Forwarding(
                 number, key, self.topology, self.session, along_tree, self.in_step, window

@@ -37,8 +37,10 @@ from typing import Any
 
 from flwr.common import log
 
+from clients.autonomy.assignment import read_active_run
 from clients.home.founding import HomeError
 from clients.home.homes import Homes
+from clients.protocol.autonomy import SYNC
 from clients.protocol.content import from_bytes, to_bytes
 from clients.service.service import Service
 from clients.transport.endpoint import Endpoint
@@ -73,6 +75,7 @@ HEAD_SECONDS = 2.0  # within which one must say what it wants
 FRAME_SECONDS = 60.0  # for a piece of a frame to arrive or leave
 LOCK_SECONDS = 10.0  # a predecessor may still be on its way out
 LOOK_SECONDS = 1.0  # between two checks whether the requester is still connected
+RESUME_SECONDS = 10.0  # between attempts to reopen an autonomous run that failed
 IDLE_SECONDS = 0.5  # how often an idle agent looks whether there is something to work ahead
 
 
@@ -112,7 +115,7 @@ class AgentProcess:
     ) -> None:
         self.device = device
         homes = Homes(device)
-        self._requests: queue.Queue[Request | Work] = queue.Queue()  # those of lost requesters are empty
+        self._requests: queue.Queue[Request | Work | None] = queue.Queue()  # None only wakes the thread
         self.service = Service(
             number,
             homes.home_of,
@@ -120,7 +123,10 @@ class AgentProcess:
             endpoint=endpoint,
             allowed=allowed,
             take=self._requests.put,
+            wake=partial(self._requests.put, None),
         )
+        self._idle_seconds = 0.0  # to wait for a message before working ahead
+        self._resume_at = 0.0
         self._asking = threading.BoundedSemaphore(ASKING)
         self._places = threading.BoundedSemaphore(CONNECTIONS)
         self._open = threading.BoundedSemaphore(OPEN)
@@ -152,7 +158,7 @@ class AgentProcess:
 
     def health(self) -> dict[str, Any]:
         """What a watchdog and `symphony status` want to know."""
-        busy = self._busy
+        busy, autonomous = self._busy, self.service.autonomous
         return {
             "pid": os.getpid(),
             "agent": self.service.number,
@@ -162,13 +168,17 @@ class AgentProcess:
             "busy_seconds": 0.0 if busy is None else round(time.monotonic() - busy[1], 1),
             **self._counts,
             **self._agent,
+            **({} if autonomous is None else {"autonomous": autonomous.describe().model_dump()}),
         }
 
     def _work(self) -> None:
         try:
-            request = self._requests.get(timeout=IDLE_SECONDS)
+            request = self._requests.get(timeout=self._idle_seconds)
         except queue.Empty:
             self._work_ahead()
+            return
+        if request is None:
+            self._idle_seconds = 0.0
             return
         if isinstance(request, Work):
             self._solve()
@@ -176,16 +186,19 @@ class AgentProcess:
         if request.is_abandoned():
             return
         self._busy = (request.kind, time.monotonic())
-        try:
-            request.answer.put((OK, to_bytes(self.service.answer(request.kind, from_bytes(request.body)))))
-        except Exception as error:  # every message gets an answer; the next one may well be answerable
-            reference = new_reference()
-            log(ERROR, "agent process: %s refused (%s)", request.kind, reference, exc_info=error)
-            self._counts["errors"] += 1
-            request.answer.put((REFUSED, told(error, reference).encode()))
+        request.answer.put(self._answer(request.kind, request.body))
         self._counts["messages"] += 1
         log(INFO, "agent process: %s answered in %.2f s", request.kind, time.monotonic() - self._busy[1])
         self._describe()
+
+    def _answer(self, kind: str, body: bytes) -> tuple[str, bytes]:
+        try:
+            return OK, to_bytes(self.service.answer(kind, from_bytes(body)))
+        except Exception as error:  # every message gets an answer; the next one may well be answerable
+            reference = new_reference()
+            log(ERROR, "agent process: %s refused (%s)", kind, reference, exc_info=error)
+            self._counts["errors"] += 1
+            return REFUSED, told(error, reference).encode()
 
     @property
     def _society(self) -> RequestService | None:
@@ -221,9 +234,16 @@ class AgentProcess:
 
     def _work_ahead(self) -> None:
         self._busy = ("ahead", time.monotonic())
+        self._idle_seconds = IDLE_SECONDS
         try:
-            self._counts["rounds_ahead"] += self.service.ahead()
-        except Exception as error:  # the server will ask for this round, and be told
+            if self.service.agent is None and time.monotonic() >= self._resume_at:
+                self._resume_at = time.monotonic() + RESUME_SECONDS
+                if run := read_active_run(self.device):
+                    self.service.resume(run)
+            if self.service.ahead():
+                self._counts["rounds_ahead"] += 1
+                self._idle_seconds = 0.0
+        except Exception as error:  # the round is repeated from the last commit
             log(ERROR, "agent process: working ahead failed", exc_info=error)
             self._counts["errors"] += 1
         self._describe()
@@ -269,6 +289,9 @@ class AgentProcess:
                     send_frame(connection, *self._asked(kind, receive_body(connection, size)))
                     return
                 with self._places:
+                    if kind == SYNC:
+                        send_frame(connection, *self._answer(kind, receive_body(connection, size)))
+                        return
                     request = Request(kind, receive_body(connection, size), connection=connection)
                     self._requests.put(request)
                     send_frame(connection, *_awaited(request))

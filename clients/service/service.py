@@ -1,4 +1,4 @@
-"""Six messages and their answers: what an agent does when the server asks, without Flower's processes around it.
+"""Messages and their answers: what an agent does when the server asks, without Flower's processes around it.
 
 hello      agent number, did:key, base model, common start, rounds finished, and envelopes a stopped server lost
 start      the adapter that the agent begins with; or the server brings a neighbour's
@@ -6,6 +6,7 @@ state      what the agents have in common, for one that joins them; or the serve
 adapter    the agent's adapter as it stands: FedAvg's starting point
 train      one round: merge the mail, train, return what is shared; see `Agent` for the steps
 evaluate   merge the mail, then answer the held-out tasks of all skills
+launch     start an autonomous run; sync: collect its reports (`protocol/autonomy.py`)
 """
 
 from __future__ import annotations
@@ -23,9 +24,12 @@ from flwr.common import log
 from clients.agents.agent import Agent
 from clients.agents.common_start import answer_start
 from clients.agents.joining import answer_state
+from clients.autonomy.assignment import Assignment, read_assignment, write_active_run
+from clients.autonomy.driver import AutonomousRun, accept_launch
 from clients.home.home import Home
 from clients.home.homes import locate_node_home
 from clients.home.inbox import Name
+from clients.protocol.autonomy import LAUNCH, SYNC
 from clients.protocol.greeting import Greeting, read_greeting
 from clients.protocol.messages import (
     ADDRESSES,
@@ -69,6 +73,7 @@ class Service:
         reached between two messages
     allowed : what a recipe may name of this machine; None where its author is this machine's user
     take : is given the requests that the agent is to answer, on another thread; `RequestService.solve` ends them
+    wake : called from another thread when `ahead` has updates to merge
     """
 
     def __init__(
@@ -80,13 +85,16 @@ class Service:
         endpoint: Callable[[bytes], Endpoint] | None = None,
         allowed: Allowed | None = None,
         take: Callable[[Work], None] | None = None,
+        wake: Callable[[], None] = lambda: None,
     ) -> None:
         self.number = number
         self.home_of = home_of
         self.lasting = lasting
         self.agent: Resident | None = None
         self.peer_to_peer: PeerToPeer | None = None  # of the agent, where the recipe wants it
+        self.autonomous: AutonomousRun | None = None  # once the server has launched it
         self.allowed = allowed
+        self._wake = wake
         self._endpoint_of = endpoint
         self._take = take
         self._endpoint: Endpoint | None = None  # outlives runs
@@ -101,6 +109,8 @@ class Service:
             "adapter": self._adapter,
             "train": self._train,
             "evaluate": self._evaluate,
+            LAUNCH: self._launch,
+            SYNC: self._sync,
         }
 
     @classmethod
@@ -134,6 +144,9 @@ class Service:
         agent = self.agent
         if agent is None:
             return False
+        if self.autonomous is not None:
+            with self._undone_on_failure():
+                return self.autonomous.step()
         allowed = min(self.fetched + rounds_ahead(agent.recipe), last_round(agent.recipe))
         if not self.fetched or agent.state.round >= allowed:
             return False
@@ -141,6 +154,11 @@ class Service:
             agent.begin()
             agent.train(agent.state.round + 1)
         return True
+
+    def resume(self, run: str) -> None:
+        """Reopen an autonomous run without a message from the server."""
+        self.close()
+        self._open(run)
 
     def stop(self) -> None:
         """Let go of everything."""
@@ -151,7 +169,10 @@ class Service:
     def close(self) -> None:
         """Let go of the agent and its home."""
         agent, peer_to_peer = self.agent, self.peer_to_peer
-        self.agent = self.peer_to_peer = None
+        autonomous = self.autonomous
+        self.agent = self.peer_to_peer = self.autonomous = None
+        if autonomous is not None:
+            autonomous.close()
         if peer_to_peer is not None:
             peer_to_peer.close()
         if agent is not None:
@@ -222,8 +243,34 @@ class Service:
     def _adapter(self, content: RecordDict) -> RecordDict:
         return self._ask(lambda agent, _: RecordDict({ARRAYS: pack_adapter(agent.give())}), content)
 
+    def _launch(self, content: RecordDict) -> RecordDict:
+        with self._opened(content) as agent:
+            if not isinstance(agent, Agent) or not agent.recipe.autonomous or self.peer_to_peer is None:
+                raise MessageError(
+                    f"{LAUNCH}: strategy {agent.recipe.strategy.name!r} is driven by the server"
+                )
+            assignment = accept_launch(agent, content)
+            self.autonomous = self.autonomous or self._start_loop(assignment)
+            self.autonomous.refresh(content)
+            return RecordDict({CONFIG: ConfigRecord({ADDRESSES: self.peer_to_peer.addresses()})})
+
+    def _start_loop(self, assignment: Assignment) -> AutonomousRun:
+        assert isinstance(self.agent, Agent) and self._endpoint is not None and self.peer_to_peer is not None
+        run = AutonomousRun(self.agent, assignment, self._endpoint, self.peer_to_peer, self._wake)
+        write_active_run(self.agent.home.identity, self.run)
+        return run
+
+    def _sync(self, content: RecordDict) -> RecordDict:
+        """Answer on any thread, without opening the agent."""
+        autonomous = self.autonomous
+        if autonomous is None or config_value(content, "run", str) != self.run:
+            return RecordDict({CONFIG: ConfigRecord()})
+        return autonomous.answer_sync(content)
+
     def _train(self, content: RecordDict) -> RecordDict:
         with self._opened(content) as agent:
+            if agent.recipe.autonomous:
+                raise MessageError("train: agents of an autonomous run schedule their own rounds")
             round = config_value(content, ROUND, int)
             brought: list[Name] = []
             # Where the round is finished already, its adapter is not to be replaced by the server's (FedAvg).
@@ -264,6 +311,8 @@ class Service:
 
     def _left(self, round: int, outbox: Mapping[str, bytes]) -> Mapping[str, bytes]:
         """What of a round's outbox goes by the mailbox."""
+        if self.autonomous is not None:
+            return {}
         return outbox if self.peer_to_peer is None else self.peer_to_peer.left(round, outbox)
 
     def _receive(self, agent: Resident, content: RecordDict, before: int, *, keep: bool) -> list[Name]:
@@ -335,11 +384,15 @@ class Service:
                 assert self._endpoint_of is not None  # or the greeting was refused
                 self._endpoint = self._endpoint or self._endpoint_of(home.key())
                 self.peer_to_peer = PeerToPeer(self.agent, self._endpoint, self._take)
+            self.run, self.fetched = founding["run"], 0
+            if recipe.autonomous and (assignment := read_assignment(home.folder)) is not None:
+                self.autonomous = self._start_loop(assignment)
+            elif self.lasting:
+                write_active_run(home.identity, "")
         except BaseException:
             self.close()
             home.release()
             raise
-        self.run, self.fetched = founding["run"], 0
         if self.agent.damage:
             log(WARNING, "agent %d: HomeError: %s; restored from its copy", self.number, self.agent.damage)
         return self.agent

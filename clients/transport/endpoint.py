@@ -21,7 +21,7 @@ from typing import Any, TypeVar
 from flwr.common import log
 
 from clients.protocol.addresses import MAX_ADDRESSES, AddressError, checked_address
-from clients.transport.links import SOCIETY, Links
+from clients.transport.links import REPLICATION, SOCIETY, Links
 from clients.transport.loop_thread import LoopThread
 from clients.transport.mail_handler import Destination, MailHandler
 from symphony_fl import refusal_order, refusals
@@ -79,6 +79,7 @@ class Endpoint:
         self._tasks: set[asyncio.Task[None]] = set()
         self.loop = LoopThread("endpoint")
         self.links = Links(partial(self._connect, protocol=SOCIETY), self._iroh.IrohError)
+        self.replication = Links(partial(self._connect, protocol=REPLICATION), self._iroh.IrohError)
         try:
             self._endpoint = self._wait(self._bind(key, bind), STEP_SECONDS)
         except BaseException:
@@ -186,7 +187,8 @@ class Endpoint:
             incoming = await self._endpoint.accept_next()
             if incoming is None:
                 return
-            crowded = len(self._tasks) - len(self._busy) - self.links.accepted >= HANDSHAKES
+            established = len(self._busy) + self.links.accepted + self.replication.accepted
+            crowded = len(self._tasks) - established >= HANDSHAKES
             task = asyncio.create_task(self._guarded(incoming, crowded))
             if not crowded:
                 self._tasks.add(task)
@@ -216,7 +218,8 @@ class Endpoint:
         connection.set_max_concurrent_uni_streams(0)
         connection.set_max_concurrent_bi_streams(1)
         connection.set_receive_window(WINDOW)
-        take = self.links.accept if connection.alpn() == SOCIETY else self._deliver
+        links = {SOCIETY: self.links, REPLICATION: self.replication}.get(connection.alpn())
+        take = self._deliver if links is None else links.accept
         try:
             await take(connection, did_from_public_key(connection.remote_id().to_bytes()))
         except Refusal as error:
@@ -298,7 +301,7 @@ class Endpoint:
             preset=iroh.preset_minimal(),
             relay_mode=iroh.RelayMode.disabled(),
             secret_key=key,
-            alpns=[ALPN, CHALLENGE, SOCIETY],
+            alpns=[ALPN, CHALLENGE, SOCIETY, REPLICATION],
             bind_addr=bind or None,
         )
         try:
@@ -308,6 +311,7 @@ class Endpoint:
 
     async def _close(self) -> None:
         self.links.close()
+        self.replication.close()
         await self._endpoint.close()
         for task in self._tasks:
             task.cancel()

@@ -23,6 +23,7 @@ from symphony_fl import refusals
 from symphony_fl.refusals import Refusal
 
 SOCIETY = b"symphony-fl/society/1"
+REPLICATION = b"symphony-fl/replication/1"
 MESSAGE_LIMIT = (1 << 20) + 64  # bytes
 MESSAGE_SECONDS = 10.0  # for one to arrive, or to leave
 WINDOW = 2 << 20  # bytes that a peer may send before they are read
@@ -120,6 +121,11 @@ class Links:
                 handler.receive(did, *await self._message(stream))
         finally:
             self._forget(did, connection)
+
+    def disconnect(self, did: str) -> None:
+        """Close the connections to one agent, so that the next message dials again."""
+        for connection in self._open.pop(did, []):
+            connection.close(0, b"silent")
 
     def close(self) -> None:
         """End all connections."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from typing import Any, TypeVar
 
@@ -22,6 +22,10 @@ class LoopThread:
     def start(self, work: Coroutine[Any, Any, T]) -> Future[T]:
         """Have the loop do that."""
         return asyncio.run_coroutine_threadsafe(work, self._loop)
+
+    def call(self, function: Callable[[], object]) -> None:
+        """Schedule a function on the loop."""
+        self._loop.call_soon_threadsafe(function)
 
     def wait(self, work: Coroutine[Any, Any, T], seconds: float | None) -> T:
         """Its result. Raises TimeoutError, and cancels it, if there is none in time."""

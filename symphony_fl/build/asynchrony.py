@@ -8,7 +8,8 @@ from __future__ import annotations
 from symphony_fl.config.exchange import EpidemicOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
-from symphony_fl.config.strategy import VirtualClockOptions
+from symphony_fl.config.strategy import AutonomousOptions, VirtualClockOptions
+from symphony_fl.exchange.messages.header import ROUND_LIMIT
 from symphony_fl.exchange.topology import Topology
 from symphony_fl.simulation.device_profiles import check_hardware
 
@@ -22,6 +23,8 @@ AHEAD = 1  # rounds finished and not yet fetched; the backpressure of a slow net
 
 def last_round(recipe: Recipe) -> int:
     """The highest round an agent of the run can reach: in the extreme one does the work of all."""
+    if isinstance(recipe.strategy, AutonomousOptions) and recipe.strategy.open_ended:
+        return ROUND_LIMIT - 1
     return recipe.rounds * recipe.agents if recipe.asynchronous else recipe.rounds
 
 

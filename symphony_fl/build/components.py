@@ -34,6 +34,7 @@ from symphony_fl.config.network import (
 )
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.rows import RowsOptions
+from symphony_fl.config.strategy import AutonomousOptions
 from symphony_fl.exchange.codecs.codec import CODECS, Codec, build_codec
 from symphony_fl.exchange.flat import Layout
 from symphony_fl.exchange.guests import with_guests
@@ -250,6 +251,8 @@ def recipe_rule(recipe: Recipe, size: int, agent: int) -> Rule:
     if isinstance(robust, ClipOptions):
         defence["agreement"] = robust.agreement - SPECIALISTS * (recipe.tasks.split == "disjoint")
     arguments = options.model_dump(exclude={"forwarding"})
+    if isinstance(recipe.strategy, AutonomousOptions):  # see clients/exchange/replicated.py
+        arguments["window"] = arguments["hops"] = 3 * recipe.strategy.window
     return build_rule(size=size, number=agent, agents=len(same_rank(recipe, agent)), **arguments, **defence)
 
 

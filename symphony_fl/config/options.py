@@ -27,6 +27,7 @@ from symphony_fl.config.network import AdversaryOptions, GuestOptions, RingOptio
 from symphony_fl.config.option import Chosen, ComponentOptions, Options, option
 from symphony_fl.config.strategy import (
     AsyncGossipOptions,
+    AutonomousOptions,
     CentralizedOptions,
     GossipOptions,
     VirtualClockOptions,
@@ -125,7 +126,12 @@ class Recipe(Options):
     @property
     def gossips(self) -> bool:
         """True where agents exchange envelopes with their neighbours."""
-        return isinstance(self.strategy, GossipOptions | AsyncGossipOptions)
+        return isinstance(self.strategy, GossipOptions | AsyncGossipOptions | AutonomousOptions)
+
+    @property
+    def autonomous(self) -> bool:
+        """Whether agents drive their own rounds."""
+        return isinstance(self.strategy, AutonomousOptions)
 
     @property
     def asynchronous(self) -> bool:

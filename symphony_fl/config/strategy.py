@@ -41,6 +41,31 @@ class AsyncGossipOptions(ComponentOptions):
     start_with: int = option(0, "agents required to start; others may join later; 0: all", low=0, high=100000)
 
 
+class AutonomousOptions(ComponentOptions):
+    """Devices drive their own rounds; the server starts the run and collects metrics (sections 3, 5.1)."""
+
+    name: Literal["autonomous"] = "autonomous"
+    open_ended: bool = option(
+        False, "train until strategy.seconds or `symphony stop`, instead of for `rounds`"
+    )
+    seconds: float = option(0.0, "time after which no further round starts; 0: no limit", low=0, high=1e9)
+    max_wait: float = option(
+        30.0, "seconds to wait before a round for the live peers' last updates", low=0, high=86400
+    )
+    peer_timeout: float = option(
+        30.0, "seconds of silence after which a peer is routed around", low=2, high=3600
+    )
+    window: int = option(
+        32,
+        "rounds by which an update may be late; a longer absence ends in a state transfer",
+        low=2,
+        high=1000,
+    )
+    max_backlog: int = option(
+        10000, "reports stored while the server is away; the oldest are dropped first", low=1, high=1000000
+    )
+
+
 class FedAvgOptions(ComponentOptions):
     """Flower's own FedAvg, the baseline."""
 
@@ -115,7 +140,15 @@ class CentralizedOptions(ComponentOptions):
 
 
 registry.add(
-    "strategies", (GossipOptions, AsyncGossipOptions, FedAvgOptions, IsolatedOptions, CentralizedOptions)
+    "strategies",
+    (
+        GossipOptions,
+        AsyncGossipOptions,
+        AutonomousOptions,
+        FedAvgOptions,
+        IsolatedOptions,
+        CentralizedOptions,
+    ),
 )
 
 

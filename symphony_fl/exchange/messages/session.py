@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 
@@ -15,6 +16,11 @@ from symphony_fl.exchange.selection.selection import Selection
 from symphony_fl.identity.signatures import SIGNATURE_BYTES
 
 LENGTH_BYTES = 2
+
+
+def hash_run(name: str, identity: str) -> bytes:
+    """Return the digest that binds signatures to a run, from its name and its recipe's identity."""
+    return hashlib.sha256(f"{name}\0{identity}".encode()).digest()[:DIGEST_BYTES]
 
 
 @dataclass(frozen=True)

@@ -18,7 +18,7 @@ Bytes per agent grow with N, since every agent receives every update; with the n
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 import numpy as np
 
@@ -156,7 +156,7 @@ class Epidemic:
         self._start = self._beginning()
         return self._start.copy()
 
-    def merge(self, theta: np.ndarray, received: Sequence[Received], round: int) -> np.ndarray:
+    def merge(self, theta: np.ndarray, received: Iterable[Received], round: int) -> np.ndarray:
         self._begin(theta)
         for update in received:
             self._take(update.sender, update.round, update.indices, to_grid(update.values))
@@ -168,6 +168,10 @@ class Epidemic:
         if self.seen.add(sender, round) and indices.size:
             self._pool.add(round, Taken(sender, indices, units))
             self._pool.close(max(self.seen.newest.values()) - self.seen.window)
+
+    def close_rounds(self, before: int) -> None:
+        """Finalize the rounds before `before`, even if updates are missing."""
+        self._pool.close(before)
 
     def passes_on(self, update_round: int, round: int) -> bool:
         """Whether an update that was new to this agent goes on to its neighbours."""

@@ -1,0 +1,59 @@
+"""The launch order of an autonomous run, stored in its state directory so that a restarted device needs no server."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Literal
+
+from pydantic import BaseModel, ValidationError
+
+from clients.home.founding import HomeError
+from clients.home.homes import Homes
+from symphony_fl.storage.folders import write_atomically
+
+ASSIGNMENT = "assignment.json"
+ACTIVE_RUN = "active-run"  # in the device's folder: the name of the run to resume
+
+
+class Assignment(BaseModel):
+    """The facts about a run that its recipe and the agent's state do not hold."""
+
+    version: Literal[1] = 1
+    operator: str  # did:key that may stop the run
+    deadline: float | None = None  # Unix time on this device
+    stop: str = ""  # the operator's stop order, hexadecimal
+    starts: int = 0  # keeps heartbeat counters rising across restarts
+    addresses: dict[int, tuple[str, ...]] = {}
+
+    def save(self, folder: Path) -> None:
+        """Write the assignment atomically."""
+        write_atomically(folder / ASSIGNMENT, self.model_dump_json().encode())
+
+
+def write_active_run(device: Path, run: str) -> None:
+    """Record the run that the device resumes by itself after a restart; empty for none."""
+    if run:
+        write_atomically(device / ACTIVE_RUN, run.encode())
+    else:
+        (device / ACTIVE_RUN).unlink(missing_ok=True)
+
+
+def read_active_run(device: Path) -> str:
+    """Return the name of the run to resume; empty if there is none or the owner has deleted it."""
+    path = device / ACTIVE_RUN
+    run = path.read_text().strip() if path.exists() else ""
+    return run if run and (Homes(device).home_of(run).folder / ASSIGNMENT).exists() else ""
+
+
+def read_assignment(folder: Path) -> Assignment | None:
+    """Return a state directory's assignment, or None if its run has not been launched. Raises HomeError."""
+    path = folder / ASSIGNMENT
+    try:
+        return Assignment.model_validate_json(path.read_bytes())
+    except FileNotFoundError:
+        return None
+    except ValidationError:
+        raise HomeError(
+            f"{path}: is corrupt or from a newer release; upgrade symphony-fl, or delete the file and resume the run "
+            "on the server"
+        ) from None

@@ -1,0 +1,48 @@
+"""Validation of recipes with the `autonomous` strategy."""
+
+from __future__ import annotations
+
+from operator import attrgetter
+
+from symphony_fl.config.exchange import EpidemicOptions, SparseOptions
+from symphony_fl.config.learning import GRPOOptions
+from symphony_fl.config.options import Recipe
+from symphony_fl.config.recipe import RecipeError
+from symphony_fl.config.strategy import AutonomousOptions
+
+_RULE = EpidemicOptions()
+_REQUIRED: dict[str, tuple[object, str]] = {
+    "exchange.transport": ("iroh", "agents must reach each other without the server"),
+    "exchange.rule.name": ("epidemic", "only its state can be reconciled after a partition"),
+    "exchange.rule.combine": ("agents", "'senders' stores a dense copy of each incomplete round"),
+    "exchange.rule.window": (_RULE.window, "set strategy.window instead"),
+    "exchange.rule.hops": (_RULE.hops, "set strategy.window instead"),
+    "exchange.rule.forwarding": (_RULE.forwarding, "agents fetch each update from any peer that has it"),
+    "exchange.encryption": ("none", "QUIC encrypts direct traffic, and mailbox packets are only signed"),
+    "adapter.ranks": ([], "all agents share one state"),
+}
+
+
+def check_autonomous(recipe: Recipe) -> None:
+    """Raise RecipeError for an option that an autonomous run cannot honour."""
+    if not isinstance(recipe.strategy, AutonomousOptions):
+        return
+    if recipe.agents < 2:
+        raise RecipeError(f"agents = {recipe.agents}: must be at least 2 for strategy 'autonomous'")
+    for field, (required, reason) in _REQUIRED.items():
+        if (value := attrgetter(field)(recipe)) != required:
+            raise RecipeError(
+                f"{field} = {value!r}: must be {required!r} for strategy 'autonomous'; {reason}"
+            )
+    if not recipe.strategy.open_ended:
+        return
+    learner, selection = recipe.learner, recipe.exchange.selection
+    for field, linear in (
+        ("learner.schedule", isinstance(learner, GRPOOptions) and learner.schedule == "linear"),
+        (
+            "exchange.selection.schedule",
+            isinstance(selection, SparseOptions) and selection.schedule.name == "linear",
+        ),
+    ):
+        if linear:
+            raise RecipeError(f"{field} = 'linear': an open-ended run has no last round; use 'constant'")

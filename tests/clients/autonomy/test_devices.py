@@ -1,0 +1,98 @@
+"""Agent processes over QUIC on loopback. The test plays the server."""
+
+import json
+import time
+from contextlib import ExitStack
+
+import pytest
+from device import RUN, fork_agent, greeting, health
+from flwr.app import ConfigRecord, RecordDict
+
+from clients.protocol.autonomy import CONFIRMED, FINAL, LAUNCH, OPERATOR, REPORTS, SYNC
+from clients.protocol.messages import ADDRESSES, CONFIG, MAIL, OUTBOX, pack_envelopes, unpack_envelopes
+from clients.transport.agent_client import call_agent
+from symphony_fl.config.recipe import load_recipe
+from symphony_fl.identity.did_key import did_from_public_key, public_key_of
+
+pytest.importorskip("iroh")
+SMALL = "agents=3 rounds=6 strategy.peer_timeout=6 learner.steps=1 learner.samples=4 tasks.held_out=2".split()
+
+
+@pytest.fixture
+def start(tmp_path):
+    with ExitStack() as stack:
+
+        def start_device(number):
+            process = fork_agent(tmp_path / str(number), number, "--direct", "127.0.0.1:0")
+            stack.callback(process.kill)
+            return process
+
+        yield start_device
+
+
+def call(folder, number, kind, config, mail=None):
+    content = RecordDict({CONFIG: ConfigRecord({"run": RUN, **config}), MAIL: pack_envelopes(mail or {})})
+    return call_agent(folder / str(number) / "agent.sock", kind, content)
+
+
+def launch(folder, *overrides, with_addresses=True):
+    recipe = load_recipe("autonomous", [*SMALL, *overrides])
+    hellos = [call_agent(folder / str(n) / "agent.sock", "hello", greeting(recipe))[CONFIG] for n in range(3)]
+    config = {
+        "digest": recipe.digest,
+        "roster": json.dumps({hello["agent"]: hello["did"] for hello in hellos}),
+        OPERATOR: did_from_public_key(public_key_of(bytes(32))),
+    }
+    if with_addresses:
+        config[ADDRESSES] = json.dumps({hello["agent"]: json.loads(hello[ADDRESSES]) for hello in hellos})
+    for number in range(3):
+        call(folder, number, LAUNCH, config)
+
+
+def wait_for(folder, condition, meanwhile=lambda: None):
+    deadline = time.monotonic() + 300
+    while True:
+        states = [health(folder / str(number)).get("autonomous") for number in range(3)]
+        if all(states) and condition(states):
+            return
+        assert time.monotonic() < deadline, (states, (folder / "0" / "agent.log").read_text()[-2000:])
+        meanwhile()
+        time.sleep(0.1)
+
+
+def are_finished(states):
+    return {(state["phase"], state["state"]) for state in states} == {("finished", states[0]["state"])}
+
+
+@pytest.mark.slow
+@pytest.mark.integration
+def test_restarted_device_rejoins_without_the_server(tmp_path, start):
+    processes = [start(number) for number in range(3)]
+    launch(tmp_path, "ledger=true", "requests=true", "selfplay.share=2")
+    wait_for(tmp_path, lambda states: states[1]["round"] >= 2)
+    processes[1].kill()
+    processes[1].wait()
+    start(1)
+    wait_for(tmp_path, are_finished)
+    replies = [call(tmp_path, number, SYNC, {CONFIRMED: 0})[CONFIG] for number in range(3)]
+    assert len({json.loads(reply[FINAL])["adapter"] for reply in replies}) == 1
+    for number, reply in enumerate(replies):
+        reports = [json.loads(text) for text in reply[REPORTS]]
+        assert [report["round"] for report in reports if report["kind"] == "train"] == [1, 2, 3, 4, 5, 6]
+        assert health(tmp_path / str(number))["errors"] == 0
+    assert "received/tasks" in "".join(text for reply in replies for text in reply[REPORTS])
+    assert not call(tmp_path, 0, SYNC, {CONFIRMED: 12})[CONFIG][REPORTS]
+
+
+def test_devices_without_addresses_meet_through_the_mailbox(tmp_path, start):
+    def carry_mail(number=None, mail=None):
+        for sender in range(3) if number is None else [number]:
+            outbox = unpack_envelopes(call(tmp_path, sender, SYNC, {CONFIRMED: 0}, mail), OUTBOX)
+            for label, data in outbox.items():
+                carry_mail(int(label.partition(">")[2]), {label: data})
+
+    for number in range(3):
+        start(number)
+    launch(tmp_path, "rounds=2", with_addresses=False)
+    wait_for(tmp_path, are_finished, carry_mail)
+    wait_for(tmp_path, lambda states: all(peer["route"] == "direct" for peer in states[0]["peers"].values()))
