@@ -9,6 +9,7 @@ gossip.py            rounds of gossip between neighbours; isolated.py: without a
 mail_router.py       posts what replies bring, and builds the messages that deliver it
 mailbox.py           holds envelopes between two deliveries and opens none
 async_gossip.py      gossip without a round barrier (asynchrony/)
+autonomous.py        devices drive their own rounds, and the server collects reports (autonomy/)
 fedavg.py            Flower's FedAvg on the same agents: the baseline
 centralized.py       one trainer, the others sample for it
 build.py             from a recipe to its strategy

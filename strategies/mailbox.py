@@ -20,7 +20,8 @@ MAX_WAITING_BYTES = 768 << 20  # of all of them; a device takes messages of at m
 class _Box:
     """Envelopes waiting for one recipient, by delivering agent, each oldest first."""
 
-    def __init__(self) -> None:
+    def __init__(self, max_bytes: int) -> None:
+        self._max_bytes = max_bytes
         # bearer -> label -> (when it came among all, envelope)
         self._heaps: dict[str, dict[str, tuple[int, bytes]]] = defaultdict(dict)
         self._sizes: Counter[str] = Counter()
@@ -37,7 +38,7 @@ class _Box:
         self._count(bearer, 1, len(data))
         while self._number > MAX_WAITING:
             self._drop_oldest(max(self._heaps, key=lambda name: len(self._heaps[name])))
-        while self._size > MAX_WAITING_BYTES:
+        while self._size > self._max_bytes:
             self._drop_oldest(max(self._heaps, key=lambda name: self._sizes[name]))
 
     def take(self, label: str) -> bytes | None:
@@ -65,8 +66,8 @@ class Mailbox:
     """Envelopes by recipient. Mail stays until its delivery is confirmed, since merging twice is harmless
     (a receiver refuses what it has seen) and losing mail is not."""
 
-    def __init__(self) -> None:
-        self._boxes: dict[int, _Box] = defaultdict(_Box)
+    def __init__(self, max_bytes: int | None = None) -> None:
+        self._boxes: dict[int, _Box] = defaultdict(lambda: _Box(max_bytes or MAX_WAITING_BYTES))
 
     def post(self, sender: int, round: int, neighbours: Sequence[int], outbox: Mapping[str, bytes]) -> int:
         """Put a copy of every envelope of `sender` before each neighbour it is meant for.

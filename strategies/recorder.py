@@ -16,7 +16,7 @@ from clients.protocol.messages import MessageError, array_bytes, content_bytes, 
 from strategies.grids.progress import tell
 from symphony_fl.errors import printable
 from symphony_fl.launch.failure_causes import said
-from symphony_fl.launch.progress import Step
+from symphony_fl.launch.progress import Step, format_round
 from symphony_fl.learning.model.free_memory import read_peak_memory
 from symphony_fl.metrics.capabilities import agent_figures, network_figures, skill_scores
 from symphony_fl.metrics.history import Event, History
@@ -46,6 +46,7 @@ class Recorder:
 
     With `direct`, agents exchange mail that the server does not see; its bytes are recorded as the receivers report
     them. `places`: agents and guests. A `mismatch` metric above `mismatch_limit` causes one warning.
+    `rounds` is 0 for an open-ended run.
     """
 
     def __init__(
@@ -114,38 +115,53 @@ class Recorder:
             return None
         self.message(agent, message)
         try:
-            details = unpack_details(message.content)
-            metrics = _checked(details.get("metrics", {}))
-            if kind == "evaluate":
-                _check_accuracies(metrics, self._skills)
-                _check_solved(details.get("solved", ""))
-            direct = _direct_bytes(metrics, self._places) if self._direct else {}
+            report = self.validate(kind, unpack_details(message.content))
         except MessageError as error:
             self.refused(round, agent, error)
             return None
+        direct = _direct_bytes(report.metrics, self._places) if self._direct else {}
         for sender, size in direct.items():
             self.edge(sender, agent, size)
             self._bytes[agent]["bytes/direct"] += size
         fallen = [
             f"{name.removeprefix(FALLBACK)}: {count:.0f}"
-            for name, count in metrics.items()
+            for name, count in report.metrics.items()
             if name.startswith(FALLBACK)
         ]
         if fallen:
             log(INFO, "agent %d, round %d: edges by the mailbox (%s)", agent, round, ", ".join(fallen))
-        return Report(metrics, str(details.get("adapter", ""))[:64], str(details.get("solved", "")))
+        return report
+
+    def validate(self, kind: str, details: Mapping[str, object]) -> Report:
+        """Return the report in an agent's untrusted details. Raises MessageError."""
+        metrics, solved = _checked(details.get("metrics", {})), details.get("solved", "")
+        if kind == "evaluate":
+            _check_accuracies(metrics, self._skills)
+            _check_solved(solved)
+        if self._direct:
+            _direct_bytes(metrics, self._places)
+        return Report(metrics, str(details.get("adapter", ""))[:64], str(solved))
 
     def book(
-        self, kind: str, round: int, agent: int, report: Report, own: int = 0, clock: float = 0.0
+        self,
+        kind: str,
+        round: int,
+        agent: int,
+        report: Report,
+        own: int = 0,
+        clock: float = 0.0,
+        key: str = "",
     ) -> None:
         """Add a report to the history and the agent's MLflow run.
 
         Without a round barrier, `own` is the agent's own round and the step of its MLflow run, and `clock` the run's
-        clock in seconds. With one, `own` is 0.
+        clock in seconds. With one, `own` is 0. With a `key`, repeating the call adds nothing.
         """
         metrics = report.metrics | ({"own_round": float(own), "clock": clock} if own else {})
-        self.history.add(Event(kind, round, agent, metrics, report.adapter, report.solved, own))
-        self._tracker.agent(agent, own or round, metrics)
+        event = Event(kind, round, agent, metrics, report.adapter, report.solved, own)
+        if not key or self.history.get(kind, round, agent) != event:
+            self.history.add(event)
+        self._tracker.agent(agent, own or round, metrics, key)
         if metrics.get("mismatch", 0.0) > self._mismatch_limit:
             self._warn_once(
                 "mismatch",
@@ -175,12 +191,16 @@ class Recorder:
             self.history.add(Event("bytes", round, agent, dict(counts)))
             self._tracker.agent(agent, round, counts)
         self._bytes.clear()
+        self.record_server(round)
+
+    def record_server(self, round: int) -> None:
+        """Record the server's time and memory at the end of a round."""
         elapsed = time.monotonic() - self._started
         self.history.add(
             Event("server", round, 0, {"seconds": elapsed, "peak_bytes": float(read_peak_memory())})
         )
 
-    def log_figures(self, round: int) -> None:
+    def log_figures(self, round: int, key: str = "") -> None:
         """Write the network's figures of a round whose bytes are recorded to MLflow and the log."""
         agents, scores_NS = skill_scores(self.history, round, self._skills)
         figures = self._figures(round)
@@ -189,8 +209,8 @@ class Recorder:
             means = zip(self._skills, scores_NS.mean(axis=0).tolist(), strict=True)
             figures |= {f"accuracy_skill/{skill}": mean for skill, mean in means}
             for agent, own in zip(agents, agent_figures(scores_NS, self._skills), strict=True):
-                self._tracker.agent(agent, round, own)
-        self._tracker.run(round, figures)
+                self._tracker.agent(agent, round, own, key)
+        self._tracker.run(round, figures, key)
         log(INFO, "%s", self._progress(round, figures))
         shown = {short: figures[name] for short, name in SHOWN.items() if name in figures}
         tell(Step("figures", round=round, rounds=self._rounds, figures=shown))
@@ -198,12 +218,12 @@ class Recorder:
 
     def summarize_training(self, round: int) -> MetricRecord | None:
         """Return a round's mean reward for Flower's `Result`, or None if no agent reported one."""
-        reward = self.history.mean("train", "reward/local").get(round)
+        reward = self.history.mean("train", "reward/local", round).get(round)
         return None if reward is None else MetricRecord({"reward": reward})
 
     def summarize_evaluation(self, round: int) -> MetricRecord | None:
         """Return a finished round's mean accuracy and cumulative bytes per agent, or None if it was not evaluated."""
-        accuracy = self.history.mean("evaluate", "accuracy/mean").get(round)
+        accuracy = self.history.mean("evaluate", "accuracy/mean", round).get(round)
         if accuracy is None:
             return None
         sent = sum(self.history.total("bytes/sent", round).values()) / self._agents
@@ -242,11 +262,10 @@ class Recorder:
     def _average_reward_metrics(self, round: int) -> dict[str, float]:
         """Return the means over agents of the metrics that reward functions logged in a round."""
         values: dict[str, list[float]] = defaultdict(list)
-        for event in self.history.events("train"):
-            if event.round == round:
-                for name, value in event.metrics.items():
-                    if name.startswith(REWARD_PREFIXES):
-                        values[name].append(value)
+        for event in self.history.events("train", round):
+            for name, value in event.metrics.items():
+                if name.startswith(REWARD_PREFIXES):
+                    values[name].append(value)
         return {name: sum(values[name]) / len(values[name]) for name in sorted(values)[:MAX_METRICS]}
 
     def _figures(self, round: int) -> dict[str, float]:
@@ -260,10 +279,10 @@ class Recorder:
             ("evaluate", ("accuracy/mean", "drift", "reward/held_out", "reward/clipped")),
         ):
             for name in names:
-                value = self.history.mean(kind, name).get(round)
+                value = self.history.mean(kind, name, round).get(round)
                 if value is not None:
                     figures.setdefault(name, value)
-        accuracies = [e.metrics["accuracy/mean"] for e in self.history.events("evaluate") if e.round == round]
+        accuracies = [e.metrics["accuracy/mean"] for e in self.history.events("evaluate", round)]
         if accuracies:
             figures["accuracy/min"] = min(accuracies)
         sent = sum(self.history.total("bytes/sent", round).values()) / self._agents
@@ -273,13 +292,13 @@ class Recorder:
             ("accuracy_per_kilobyte", "evaluate", "accuracy/mean"),
             ("reward_per_kilobyte", "train", "reward/local"),
         ):
-            values = self.history.mean(kind, name)
-            if sent and round in values:
-                figures[gain] = (values[round] - values[min(values)]) / (sent / 1000)
+            if sent and name in figures:
+                first = next(event.round for event in self.history.events(kind) if name in event.metrics)
+                figures[gain] = (figures[name] - self.history.mean(kind, name, first)[first]) / (sent / 1000)
         return figures
 
     def _progress(self, round: int, figures: Mapping[str, float]) -> str:
-        parts = [f"round {round}/{self._rounds}"]
+        parts = [format_round(round, self._rounds)]
         if "reward/local" in figures:
             parts.append(f"reward {figures['reward/local']:.3f}")
         if "accuracy/mean" in figures:

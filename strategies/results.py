@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from logging import WARNING
 from pathlib import Path
 from typing import Any
@@ -33,11 +34,12 @@ def publish(
     tracker: Tracker,
     seconds: float,
     error: BaseException | None = None,
+    outcome: Mapping[str, Any] | None = None,
 ) -> None:
     """Result and capabilities into the run's folder; these, plots and adapters into MLflow. Closes the history.
 
     `runtime`: the way the run went, here to its end; `seconds`: since this server began; `error`: what the run failed
-    with.
+    with; `outcome`: the strategy's additional fields.
     """
     tell(Step("results"))
     history.close()
@@ -49,6 +51,7 @@ def publish(
         **history.summary(recipe.agents),
         **_rollout_figures(recipe, history),
         **_honest_accuracy(recipe, history),
+        **(outcome or {}),
         "parts": parts(recipe, history),
         "seconds": round(seconds, 3),
         "runtime": runtime,
@@ -92,7 +95,7 @@ def _honest_accuracy(recipe: Recipe, history: History) -> dict[str, float]:
         if event.round == evaluated[-1] and event.agent in honest
         for skill in sorted(skills)
     ]
-    return {"accuracy_honest": sum(found) / len(found)}
+    return {"accuracy_honest": sum(found) / len(found)} if found else {}
 
 
 def _rollout_figures(recipe: Recipe, history: History) -> dict[str, float]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from logging import INFO, WARNING
 
@@ -32,6 +32,7 @@ from symphony_fl.launch.progress import MARK, Step
 from symphony_fl.refusals import BadSignature
 
 HELLO = "query.hello"
+NO_NODE = -1  # of a restored member that has not reconnected
 POLL_SECONDS = 0.5
 AGAIN_SECONDS = 15.0  # before a node that could not introduce its agent is greeted again
 GREETING_TIMEOUT = 600.0  # seconds; the first greeting loads the base model
@@ -105,13 +106,13 @@ class Roster:
         wanted = least or self.agents
         idle, told, seen = 0.0, 0.0, -1
         last = came = time.monotonic()
-        while len(self.members()) < wanted:
+        while len(self._list_introduced()) < wanted:
             self.refresh(grid)
             now = time.monotonic()
             idle += 0.0 if self._at_work() else now - last
             last = now
-            if len(self.members()) > seen:
-                idle, told, came, seen = 0.0, 0.0, now, len(self.members())
+            if len(self._list_introduced()) > seen:
+                idle, told, came, seen = 0.0, 0.0, now, len(self._list_introduced())
                 tell(Step("agents", seen, wanted))
             if seen >= wanted:
                 break
@@ -129,6 +130,15 @@ class Roster:
             named = ", ".join(f"agent {m.agent}: {m.base}" for m in self.members())
             raise RosterError(f"the agents hold different base models ({named})")
         self._base = found.pop()
+
+    def restore(self, members: Iterable[Member]) -> None:
+        """Add the members of an earlier server. They must return with the same key, base model and initial adapter."""
+        for member in members:
+            self._members[member.agent], self._starts[member.agent] = member, member.start
+            self._base = member.base
+
+    def _list_introduced(self) -> list[int]:
+        return [member.agent for member in self.members() if member.node != NO_NODE]
 
     def begin_with(self, starts: Mapping[int, str]) -> None:
         """From now on an agent that begins with another adapter than this, by its digest, takes no part."""
@@ -291,7 +301,7 @@ class Roster:
 
     def _who(self) -> str:
         """Who has come and who has not, such as `1 of 3 agents here: 0; missing 1, 2`."""
-        members = [member.agent for member in self.members()]
+        members = self._list_introduced()
         here = ", ".join(map(str, members)) or "none"
         missing = ", ".join(str(agent) for agent in range(self.agents) if agent not in members)
         reasons = "; ".join(sorted(set(self._faults.values())))

@@ -16,6 +16,7 @@ from symphony_fl.build.checks import check_recipe, run_preflight
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.paths import resolve_data_path
 from symphony_fl.config.recipe import RecipeError, load_recipe, recipe_names
+from symphony_fl.launch.feasible import check_needs_no_devices
 
 RECIPE_OPTIONS = {
     "num-server-rounds": "rounds",
@@ -46,6 +47,8 @@ def resolve_recipe(config: Mapping[str, object], grid: Grid, *, on_devices: bool
     # With `data`, only the size of the network is known before the model is loaded.
     sizing = [item for item in overrides if not data or item.startswith(("agents", "limits.", "strategy"))]
     draft = load_recipe(name, sizing)
+    if not on_devices:
+        check_needs_no_devices(draft)
     agents = draft.agents
     if name in recipe_names() and _find_override(overrides, "agents") is None:
         agents = _count_agents(grid, draft, draft.agents, on_devices)

@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from logging import INFO, WARNING
 from pathlib import Path
+from typing import Any
 
 from flwr.app import ArrayRecord, ConfigRecord, Context, Message, MessageType, RecordDict
 from flwr.common import log
@@ -15,6 +16,7 @@ from flwr.serverapp import Grid, ServerApp
 
 from clients.flower_patches.tls_retry import patient
 from clients.protocol.messages import ARRAYS, CONFIG, NEWEST, ROUND, pack_greeting
+from strategies.autonomous import Autonomous, restore_roster
 from strategies.build import build_strategy
 from strategies.common_start import agree_on_start
 from strategies.grids.multiplex import MultiplexGrid
@@ -119,14 +121,16 @@ def run_rounds(grid: Grid, run: Run) -> None:
     try:
         if not resuming:
             _gather_agents(grid, run, roster)
-        _rounds(grid, run, roster, history, tracker)
+        outcome = _rounds(grid, run, roster, history, tracker)
     except BaseException as error:
         if _stopped(error):  # no result: the run can be gone on with
             tracker.finish(KILLED)
             raise
         publish(run.runtime, recipe, folder, roster, history, tracker, time.monotonic() - started, error)
         raise
-    publish(run.runtime, recipe, folder, roster, history, tracker, time.monotonic() - started)
+    publish(
+        run.runtime, recipe, folder, roster, history, tracker, time.monotonic() - started, outcome=outcome
+    )
 
 
 def _stopped(error: BaseException) -> bool:
@@ -136,11 +140,15 @@ def _stopped(error: BaseException) -> bool:
 
 def _gather_agents(grid: Grid, run: Run, roster: Roster) -> None:
     recipe = run.recipe
+    if recipe.autonomous and restore_roster(roster, run.folder):
+        roster.gather(grid, recipe.limits.wait_for_nodes, least=1)
+        return
     roster.gather(grid, recipe.limits.wait_for_nodes, recipe.async_gossip.start_with)
     agree_on_start(grid, roster, recipe, run.build_config())
 
 
-def _rounds(grid: Grid, run: Run, roster: Roster, history: History, tracker: Tracker) -> None:
+def _rounds(grid: Grid, run: Run, roster: Roster, history: History, tracker: Tracker) -> dict[str, Any]:
+    """Run the strategy, and return its additional fields of the result."""
     recipe, config = run.recipe, run.build_config()
     write_json(run.folder / AGENTS, roster.summary())
     for member in roster.members():
@@ -149,13 +157,34 @@ def _rounds(grid: Grid, run: Run, roster: Roster, history: History, tracker: Tra
         history,
         tracker,
         agents=recipe.agents,
-        rounds=recipe.rounds,
+        rounds=0 if recipe.open_ended else recipe.rounds,
         evaluate_every=recipe.tasks.evaluate_every,
         skills=recipe.tasks.skills,
         direct=recipe.exchange.transport != "superlink",
         places=recipe.places,
         mismatch_limit=derive_mismatch_limit(recipe),
     )
+    if not recipe.autonomous:
+        _drive_rounds(grid, run, roster, recorder)
+        return {}
+    strategy = Autonomous(recipe, run.folder, config, roster, recorder, tracker)
+    if not strategy.launched:
+        replies = _request_first_evaluations(grid, roster, config, recipe)
+        reports = {
+            agent: report
+            for agent, reply in replies
+            if (report := recorder.read("evaluate", 0, agent, reply))
+        }
+        if not reports:
+            raise NoEvaluationError(
+                f"every evaluation before round 1 failed; {recorder.first_failure or 'no reply'}"
+            )
+        strategy.begin(reports)
+    return strategy.follow(grid)
+
+
+def _drive_rounds(grid: Grid, run: Run, roster: Roster, recorder: Recorder) -> None:
+    recipe, config, history = run.recipe, run.build_config(), recorder.history
     finished = _finished(recipe, roster, history)
     if finished:
         log(INFO, "symphony: resuming after round %d", finished)
@@ -216,6 +245,14 @@ def _evaluate_before(
     grid: Grid, roster: Roster, recorder: Recorder, config: ConfigRecord, recipe: Recipe
 ) -> None:
     """Held-out accuracy of the starting point of every agent that trains, recorded as round 0."""
+    for agent, reply in _request_first_evaluations(grid, roster, config, recipe):
+        recorder.report("evaluate", 0, agent, reply)
+    recorder.round_finished(0)
+
+
+def _request_first_evaluations(
+    grid: Grid, roster: Roster, config: ConfigRecord, recipe: Recipe
+) -> Iterator[tuple[int, Message]]:
     config = ConfigRecord({**config, ROUND: 0, NEWEST: 0, **roster.introduction()})
     messages = [
         Message(RecordDict({CONFIG: config}), member.node, MessageType.EVALUATE)
@@ -225,8 +262,7 @@ def _evaluate_before(
     for reply in grid.send_and_receive(messages, timeout=recipe.limits.round_timeout):
         agent = roster.agent_of(reply.metadata.src_node_id)
         if agent is not None:
-            recorder.report("evaluate", 0, agent, reply)
-    recorder.round_finished(0)
+            yield agent, reply
 
 
 def _initial_arrays(grid: Grid, roster: Roster, recipe: Recipe, config: ConfigRecord) -> ArrayRecord:

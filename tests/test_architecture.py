@@ -76,7 +76,7 @@ MAY_IMPORT = {
         "tracking": {"config"},
         "reports": {"config", "metrics", "tracking"},
         "launch": {"build", "config", "data", "learning", "metrics", "tracking"},
-        "edge": {"config", "identity", "launch", "learning", "society"},
+        "edge": {"config", "exchange", "identity", "launch", "learning", "society"},
         "experiment": {"build", "config", "launch", "learning", "metrics", "reports", "simulation"},
         "toy": {"config", "learning", "requests", "society"},
         "benchmarks": {

@@ -129,6 +129,11 @@ class Recipe(Options):
         return isinstance(self.strategy, GossipOptions | AsyncGossipOptions | AutonomousOptions)
 
     @property
+    def open_ended(self) -> bool:
+        """Whether the run has no last round."""
+        return isinstance(self.strategy, AutonomousOptions) and self.strategy.open_ended
+
+    @property
     def autonomous(self) -> bool:
         """Whether agents drive their own rounds."""
         return isinstance(self.strategy, AutonomousOptions)

@@ -11,6 +11,7 @@ addresses.py      addresses that people name, checked before anything starts
 keys.py           the device's identity and its key towards the SuperLink; a network's certificates
 society.py        a device's user asks the other devices
 frames.py         how the ClientApp, the agent process and health checks talk
+stop_order.py     the signed order that ends an autonomous run
 status.py         `symphony status`; refused_runs.py: runs that were refused, counted
 
 Flower is used as programs here, never imported.

@@ -4,6 +4,7 @@ runtime.py           the two ways a run can go: Flower's processes (flower.py) o
 local_superlink.py   a private SuperLink; credential.py: what its users must show; watchdog.py: ends with its launcher;
                      prctl.py: so do programs
 run_directory.py     creates a run directory, and checks that a run can resume
+autonomous_state.py  the server's knowledge of an autonomous run
 feasible.py          what is refused before Flower is started
 staging.py           a copy of the app for `flwr run`; prebuild.py: the model is built meanwhile
 machine.py           on what a run goes, and where it comes from

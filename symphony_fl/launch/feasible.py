@@ -42,6 +42,7 @@ def check_simulated(recipe: Recipe, in_process: bool) -> None:
     RecipeError, FolderError
         Names the field, its value and what is allowed.
     """
+    check_needs_no_devices(recipe)
     if not event_files(recipe.tracking.uri):
         _check_address(recipe.tracking.uri)
     if recipe.exchange.transport != "superlink":
@@ -68,6 +69,15 @@ def check_simulated(recipe: Recipe, in_process: bool) -> None:
             f"agents = {recipe.agents}: {nodes} SuperNodes with agents_per_node = {recipe.agents_per_node}, at most "
             f"{MAX_NODES} can be simulated (Flower's time per round grows with their square); say "
             f"agents_per_node={least} or more, or --in-process"
+        )
+
+
+def check_needs_no_devices(recipe: Recipe) -> None:
+    """Raise RecipeError for a strategy that cannot be simulated."""
+    if recipe.autonomous:
+        raise RecipeError(
+            "strategy = 'autonomous': needs devices; start them with `symphony network` and `symphony up`, then pass "
+            "--network DIR. To simulate the same learning, use strategy 'gossip', as the default recipe does"
         )
 
 

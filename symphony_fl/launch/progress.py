@@ -179,6 +179,11 @@ class Watch:
         return f"about {duration(left)} left" if left else ""
 
 
+def format_round(round: int, rounds: int) -> str:
+    """Return `round 3/10`, or `round 3` if `rounds` is 0."""
+    return f"round {round}/{rounds}" if rounds else f"round {round}"
+
+
 def duration(seconds: float) -> str:
     """For people: seconds, from two minutes on minutes."""
     return f"{seconds:.0f} s" if seconds < 120 else f"{seconds / 60:.0f} min"

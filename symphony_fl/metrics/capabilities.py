@@ -29,7 +29,7 @@ def skill_scores(history: History, round: int, skills: Sequence[str]) -> tuple[l
     ValueError
         An agent's report lacks a skill.
     """
-    events = [event for event in history.events("evaluate") if event.round == round]
+    events = list(history.events("evaluate", round))
     names = [f"accuracy/{skill}" for skill in skills]
     for event in events:
         missing = [name for name in names if name not in event.metrics]

@@ -9,6 +9,7 @@ import json
 import math
 import os
 import time
+from bisect import bisect_right, insort
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass, field
@@ -61,6 +62,9 @@ class History:
     def __init__(self, path: Path, write: bool = False) -> None:
         self.path = path
         self._events: dict[tuple[str, int, int, int], Event] = {}
+        self._by_round: dict[tuple[str, int], dict[tuple[int, int], Event]] = {}
+        self._rounds: dict[str, list[int]] = defaultdict(list)  # sorted, by kind
+        self._totals: dict[str, tuple[float, dict[int, float]]] = {}  # each metric's last result of `total`
         whole = self._read() if path.exists() else 0
         self._file: TextIO | None = None
         if write:
@@ -71,10 +75,23 @@ class History:
     def add(self, event: Event) -> None:
         """Remember and append to the file."""
         assert self._file is not None, f"{self.path}: opened for reading"
-        self._events[event.kind, event.round, event.agent, event.own] = event
+        self._index(event)
         line = asdict(event) | {"at": round(time.time(), 1)}  # for `symphony status`; no figure depends on it
         self._file.write(json.dumps(add_version(line, "history.jsonl"), separators=(",", ":")) + "\n")
         self._file.flush()
+
+    def _index(self, event: Event) -> None:
+        self._events[event.kind, event.round, event.agent, event.own] = event
+        if (event.kind, event.round) not in self._by_round:
+            insort(self._rounds[event.kind], event.round)
+        self._by_round.setdefault((event.kind, event.round), {})[event.agent, event.own] = event
+        if event.kind == "bytes":
+            self._totals = {name: total for name, total in self._totals.items() if total[0] < event.round}
+
+    def sync(self) -> None:
+        """Make the added events survive a power cut."""
+        assert self._file is not None, f"{self.path}: opened for reading"
+        os.fsync(self._file.fileno())
 
     def close(self) -> None:
         """Of one that events were added to: they are on disk when this returns."""
@@ -86,32 +103,42 @@ class History:
         """All events as they came."""
         return iter(self._events.values())
 
-    def events(self, kind: str) -> Iterator[Event]:
-        """Events of a kind in the order of rounds and agents."""
-        return (self._events[key] for key in sorted(self._events) if key[0] == kind)
+    def events(self, kind: str, round: int | None = None) -> Iterator[Event]:
+        """Yield the events of a kind, or only those of one round, ordered by round and agent."""
+        for number in self._rounds[kind] if round is None else [round]:
+            events = self._by_round.get((kind, number), {})
+            yield from (events[key] for key in sorted(events))
+
+    def get(self, kind: str, round: int, agent: int) -> Event | None:
+        """Return an event of a run whose agents number their rounds alike, or None."""
+        return self._events.get((kind, round, agent, 0))
 
     def metrics(self, kind: str, round: int, agent: int) -> Metrics:
         """Figures of one event of a run with a round barrier; empty where there is no such event."""
-        event = self._events.get((kind, round, agent, 0))
+        event = self.get(kind, round, agent)
         return {} if event is None else event.metrics
 
     def rounds(self, kind: str) -> list[int]:
-        return sorted({event.round for event in self.events(kind)})
+        return list(self._rounds[kind])
 
-    def mean(self, kind: str, metric: str) -> dict[int, float]:
+    def mean(self, kind: str, metric: str, round: int | None = None) -> dict[int, float]:
         """Round -> mean over the reports of it that have the metric."""
         values: dict[int, list[float]] = defaultdict(list)
-        for event in self.events(kind):
+        for event in self.events(kind, round):
             if metric in event.metrics:
                 values[event.round].append(event.metrics[metric])
         return {number: sum(found) / len(found) for number, found in sorted(values.items())}
 
     def total(self, metric: str, up_to: int | None = None) -> dict[int, float]:
-        """Agent -> sum of a metric of the `bytes` events over the rounds up to `up_to`."""
-        sums: dict[int, float] = defaultdict(float)
-        for event in self.events("bytes"):
-            if up_to is None or event.round <= up_to:
-                sums[event.agent] += event.metrics.get(metric, 0.0)
+        """Sum each agent's metric of the `bytes` events up to a round. Calls with rising rounds are incremental."""
+        rounds, end = self._rounds["bytes"], math.inf if up_to is None else up_to
+        start, sums = self._totals.get(metric, (-1, {}))
+        if start > end:
+            start, sums = -1, {}
+        for round in rounds[bisect_right(rounds, start) : bisect_right(rounds, end)]:
+            for event in self.events("bytes", round):
+                sums[event.agent] = sums.get(event.agent, 0.0) + event.metrics.get(metric, 0.0)
+        self._totals[metric] = end, sums
         return dict(sums)
 
     def refused(self) -> dict[str, int]:
@@ -204,7 +231,7 @@ class History:
             values.pop("version", None)
             values.pop("at", None)
             event = Event(**values)
-            self._events[event.kind, event.round, event.agent, event.own] = event
+            self._index(event)
         return len(whole)
 
 

@@ -21,6 +21,7 @@ VERSIONS = {
     "history.jsonl": 1,  # in every line
     "result.json": 1,
     "tracking.json": 1,  # also covers the entries in tracking.jsonl
+    "autonomous.json": 1,
     "peers.json": 1,
     "identity.json": 1,
     "founding.json": 1,

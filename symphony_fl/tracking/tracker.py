@@ -43,6 +43,8 @@ Metric names (the paper, section 6.4, in the field's words):
                                                     by the receiver's word; part of bytes/received
     delivered, fallback/<why>                       edges on which the round's mail was accepted directly; edges on
                                                     which it went by the mailbox instead
+    bytes/mailbox, mailbox/<i>                      autonomous: bytes that came through the server, from agent i
+    carried/{flower,superlink}                      autonomous: the server's byte counts since the agent's last report
     bytes/flower                                    bytes of the whole Flower message contents, both directions
     drift                                           distance to the neighbours' values (where changes travel: to what
                                                     they know of this agent's) / distance moved since the start
@@ -93,6 +95,7 @@ import secrets
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
@@ -156,14 +159,19 @@ class Tracker:
         self._deliverer = SpoolDelivery(self._spool, uri, folder)
         self._deliverer.ask()
 
-    def agent(self, agent: int, round: int, metrics: Mapping[str, float]) -> None:
-        """Metrics of one agent at a round, to its child run."""
+    def agent(self, agent: int, round: int, metrics: Mapping[str, float], key: str = "") -> None:
+        """Log an agent's metrics to its child run. A `key` is logged once per round, also across restarts."""
         if agent < self._children:
-            self._metrics(str(agent), round, metrics)
+            self._metrics(str(agent), round, metrics, key)
 
-    def run(self, round: int, metrics: Mapping[str, float]) -> None:
-        """Metrics of the network as a whole at a round, to the parent run; also the time for deliveries."""
-        self._metrics(PARENT, round, metrics)
+    def run(self, round: int, metrics: Mapping[str, float], key: str = "") -> None:
+        """Log the network's metrics to the parent run, and start a delivery. `key` works as in `agent`."""
+        self._metrics(PARENT, round, metrics, key)
+        self._deliverer.ask()
+
+    def sync(self) -> None:
+        """Make the logged entries survive a power cut, and start a delivery."""
+        self._spool.sync()
         self._deliverer.ask()
 
     def tag_agent(self, agent: int, tags: Mapping[str, str]) -> None:
@@ -245,9 +253,22 @@ class Tracker:
     def _names(self) -> list[str]:
         return [*map(str, range(self._children)), PARENT]
 
-    def _metrics(self, run: str, round: int, metrics: Mapping[str, float]) -> None:
-        values = dict(metrics)
-        self._spool.append({"do": "metrics", "run": run, "step": round, "at": _now(), "values": values})
+    def _metrics(self, run: str, round: int, metrics: Mapping[str, float], key: str = "") -> None:
+        entry = {"do": "metrics", "run": run, "step": round, "at": _now(), "values": dict(metrics)}
+        if not key:
+            self._spool.append(entry)
+        elif (run, round, key) not in self._logged_keys:
+            self._spool.append(entry | {"once": key})
+            self._logged_keys.add((run, round, key))
+
+    @cached_property
+    def _logged_keys(self) -> set[tuple[str, int, str]]:
+        with self._spool.path.open("rb") as file:
+            return {
+                (entry["run"], entry["step"], entry["once"])
+                for entry in map(json.loads, file)
+                if "once" in entry
+            }
 
     def _create(self, recipe: Recipe, run: str, experiment: str) -> None:
         key, at = secrets.token_hex(8), _now()

@@ -1,0 +1,237 @@
+"""Autonomous runs (the paper, sections 3 and 5.1): devices drive their own rounds, and the server only observes.
+
+The server evaluates the common start, launches the agents and collects their reports. It may be killed and resumed at
+any time. This is not a Flower `Strategy`, whose hooks are called round by round.
+"""
+
+from __future__ import annotations
+
+import json
+import time
+from collections import Counter
+from collections.abc import Mapping
+from logging import INFO, WARNING
+from pathlib import Path
+from typing import Any
+
+from flwr.app import ConfigRecord
+from flwr.common import log
+from flwr.serverapp import Grid
+
+from clients.protocol.autonomy import LAUNCH, OPERATOR, SECONDS, STOP, Progress
+from strategies.autonomy.collector import Collector
+from strategies.autonomy.poller import Link, Poller
+from strategies.members.introduction import Member
+from strategies.recorder import Recorder, Report
+from strategies.roster import NO_NODE, Roster, RosterError
+from symphony_fl.build.asynchrony import last_round
+from symphony_fl.config.options import Recipe
+from symphony_fl.config.strategy import AutonomousOptions
+from symphony_fl.edge.stop_order import load_operator_key
+from symphony_fl.identity.did_key import did_from_public_key, public_key_of
+from symphony_fl.launch.autonomous_state import STOP_FILE, AgentState, AutonomousState, read_autonomous_state
+from symphony_fl.launch.run_directory import AGENTS
+from symphony_fl.storage.folders import write_json
+from symphony_fl.tracking.tracker import Tracker
+
+PAUSE_SECONDS = 0.5
+BLOCKED_SECONDS = 10.0
+RECONNECT_SECONDS = 30.0  # a SuperNode retries its connection at least every 20 s
+
+
+def restore_roster(roster: Roster, folder: Path) -> bool:
+    """Pin the keys of a launched run's agents, so that it can resume without some. Return whether it was launched."""
+    state = read_autonomous_state(folder)
+    if state is None:
+        return False
+    stored = {int(agent): facts for agent, facts in json.loads((folder / AGENTS).read_bytes()).items()}
+    roster.restore(
+        Member(
+            agent,
+            NO_NODE,
+            facts["did"],
+            0,
+            facts["base"],
+            {},
+            version=facts["version"],
+            start=state.agents[agent].start,
+        )
+        for agent, facts in stored.items()
+    )
+    return True
+
+
+class Autonomous:
+    """Follow an autonomous run to its end.
+
+    Parameters
+    ----------
+    config : identifies the run in messages
+    """
+
+    def __init__(
+        self,
+        recipe: Recipe,
+        folder: Path,
+        config: ConfigRecord,
+        roster: Roster,
+        recorder: Recorder,
+        tracker: Tracker,
+    ) -> None:
+        assert isinstance(recipe.strategy, AutonomousOptions)
+        self._options, self._limits, self._last_round = recipe.strategy, recipe.limits, last_round(recipe)
+        self._folder, self._config, self._roster, self._history = folder, config, roster, recorder.history
+        self._collector = Collector(recorder, tracker, self._last_round)
+        self._operator = did_from_public_key(public_key_of(load_operator_key(folder)))
+        self._state = read_autonomous_state(folder) or AutonomousState(agents={})
+        self._identities = roster.summary()
+
+    @property
+    def launched(self) -> bool:
+        """Whether devices may already be training."""
+        return bool(self._state.agents)
+
+    def begin(self, evaluations: Mapping[int, Report]) -> None:
+        """Store the evaluations of round 0, and start the run's time limit."""
+        self._collector.store_evaluations(0, evaluations)
+        self._state = AutonomousState(
+            deadline=time.time() + self._options.seconds if self._options.seconds else None,
+            agents={member.agent: AgentState(start=member.start) for member in self._roster.members()},
+        )
+        self._state.save(self._folder)
+
+    def follow(self, grid: Grid) -> dict[str, Any]:
+        """Poll the agents until the run ends, and return the additional fields of its result.
+
+        Raises
+        ------
+        RosterError
+            No agent has replied for `limits.round_timeout` seconds.
+        """
+        changed = time.monotonic()
+        poller = Poller(grid, self._roster, self._collector, self._build_config, changed)
+        links, timeout = poller.links, self._limits.round_timeout
+        while True:
+            now = time.monotonic()
+            replied = poller.poll(now)
+            if replied and self._update_state({agent: links[agent] for agent in replied}):
+                changed = now
+            awaited = self._select_awaited(links, now)
+            if replied:
+                self._collector.close_rounds(awaited)
+            if any(link.final for link in awaited.values()):
+                if self._is_over(awaited):
+                    return self._conclude(links)
+                if now - changed > timeout:
+                    log(WARNING, "symphony: warning: no progress for %.0f s (limits.round_timeout)", timeout)
+                    return self._conclude(links)
+            if now - max(link.contact for link in links.values()) > timeout:
+                failure = next(
+                    (f"; agent {n}: {link.failure}" for n, link in links.items() if link.failure), ""
+                )
+                raise RosterError(
+                    f"no device has replied for {timeout:.0f} s (limits.round_timeout); they may still be training, "
+                    f"so resume the run when they are reachable{failure}"
+                )
+            time.sleep(PAUSE_SECONDS)
+            # Flower's calls block while the SuperLink is down. That time is no agent's silence.
+            if (blocked := time.monotonic() - now) > BLOCKED_SECONDS:
+                changed += blocked
+                for link in links.values():
+                    link.contact += blocked
+
+    def _build_config(self, kind: str) -> ConfigRecord:
+        config = ConfigRecord(dict(self._config))
+        if kind == LAUNCH:
+            config[OPERATOR] = self._operator
+            if self._state.deadline is not None:
+                config[SECONDS] = max(0.0, self._state.deadline - time.time())
+        elif (self._folder / STOP_FILE).exists():
+            config[STOP] = (self._folder / STOP_FILE).read_bytes()
+        return config
+
+    def _update_state(self, replied: Mapping[int, Link]) -> bool:
+        """Persist the agents' progress, and return whether any has changed."""
+        changed = False
+        for agent, link in replied.items():
+            known = self._state.agents[agent]
+            known.contact = time.time()
+            if link.progress is None:
+                continue
+            if (lost := link.progress.dropped - known.dropped) > 0:
+                log(
+                    WARNING,
+                    "symphony: warning: agent %d dropped %d reports; raise strategy.max_backlog in future runs",
+                    agent,
+                    lost,
+                )
+            self._state.agents[agent] = known.model_copy(
+                update=link.progress.model_dump(include={"phase", "round", "backlog", "dropped"})
+            )
+            changed |= self._state.agents[agent] != known
+        self._state.save(self._folder)
+        if self._identities != self._roster.summary():
+            self._identities = self._roster.summary()
+            write_json(self._folder / AGENTS, self._identities)
+        return changed
+
+    def _select_awaited(self, links: Mapping[int, Link], now: float) -> dict[int, Link]:
+        """Return the agents that replied recently, and for longer those that Flower or a peer considers alive."""
+        recent = {agent for agent, link in links.items() if now - link.contact < RECONNECT_SECONDS}
+        alive = {member.agent for member in self._roster.present()}
+        for agent in recent:
+            if (progress := links[agent].progress) is not None:
+                alive |= {number for number, peer in progress.peers.items() if peer.alive}
+        return {
+            agent: link
+            for agent, link in links.items()
+            if agent in recent or (agent in alive and now - link.contact < self._limits.wait_for_nodes)
+        }
+
+    def _is_over(self, awaited: Mapping[int, Link]) -> bool:
+        states = set()
+        for link in awaited.values():
+            progress = link.progress
+            if progress is None or progress.backlog:
+                return False
+            if (
+                progress.phase == "paused" and progress.ended_by
+            ):  # it evaluates only when its owner resumes it
+                continue
+            if link.final is None or progress.missing or self._has_training_peer(progress):
+                return False
+            states.add(progress.state)
+        return len(states) == 1
+
+    def _has_training_peer(self, progress: Progress) -> bool:
+        """Return whether a live peer has rounds left. A time limit or stop order ends all agents alike."""
+        deadline = self._state.deadline
+        if (
+            progress.ended_by != "rounds"
+            or (self._folder / STOP_FILE).exists()
+            or (deadline and time.time() > deadline)
+        ):
+            return False
+        return any(peer.alive and peer.round < self._last_round for peer in progress.peers.values())
+
+    def _conclude(self, links: Mapping[int, Link]) -> dict[str, Any]:
+        """Record the final evaluations under the run's highest round; agents may have ended in different ones."""
+        finals = {agent: link.final for agent, link in links.items() if link.final}
+        ended = [link.progress for link in links.values() if link.final and link.progress]
+        last = max([round for round, _ in finals.values()] + self._history.rounds("train"))
+        self._collector.store_evaluations(last, {agent: report for agent, (_, report) in finals.items()})
+        evaluated = {event.agent for event in self._history.events("evaluate", last)}
+        agents = self._state.agents
+        missing = sorted(
+            agent for agent in agents if agent not in evaluated or agents[agent].phase != "finished"
+        )
+        if missing:
+            log(INFO, "symphony: finished without agents %s; resume the run if they return", missing)
+        return {
+            "ended_by": Counter(progress.ended_by for progress in ended).most_common(1)[0][0],
+            "missing_agents": missing,
+            "states_agree": len({progress.state for progress in ended}) == 1,
+            "dropped_reports": {
+                str(agent): state.dropped for agent, state in agents.items() if state.dropped
+            },
+        }

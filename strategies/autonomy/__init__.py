@@ -1,0 +1,1 @@
+"""Parts of `strategies/autonomous.py`: poller.py exchanges the messages, and collector.py stores the reports."""

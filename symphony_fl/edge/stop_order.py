@@ -1,0 +1,61 @@
+"""The operator's key of an autonomous run, and the signed order that ends the run."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from symphony_fl.config.recipe import load_recipe
+from symphony_fl.edge.frames import OK, connect, receive_frame, send_frame
+from symphony_fl.errors import printable
+from symphony_fl.exchange.messages.session import hash_run
+from symphony_fl.exchange.replication.packets import seal_stop
+from symphony_fl.identity.did_key import KEY_BYTES, generate_private_key
+from symphony_fl.launch.autonomous_state import STATE_FILE, STOP_FILE
+from symphony_fl.launch.run_directory import RECIPE, read_run_name
+from symphony_fl.storage.folders import write_atomically
+from symphony_fl.storage.private import EdgeError, private_file
+
+OPERATOR_KEY = "operator.key"
+DEVICE_SECONDS = 30.0
+
+
+def load_operator_key(folder: Path) -> bytes:
+    """Return the run's private key. It is created only before the launch, because devices accept no other later."""
+    path = folder / OPERATOR_KEY
+    lost = not path.exists() and (folder / STATE_FILE).exists()
+    key = b"" if lost else private_file(path, generate_private_key())
+    if len(key) != KEY_BYTES:
+        raise EdgeError(f"{path}: is missing or corrupt; restore it from a backup")
+    return key
+
+
+def issue_stop(folder: Path) -> str:
+    """Sign the stop order and store it for the server. Return it as a token. Raises EdgeError."""
+    if not (folder / RECIPE).is_file():
+        raise EdgeError(f"{folder}: holds no run (no {RECIPE})")
+    recipe = load_recipe(str(folder / RECIPE))
+    if not recipe.autonomous:
+        raise EdgeError(
+            f"{folder}: only autonomous runs take a stop order; a {recipe.strategy.name} run stops with its server"
+        )
+    if not (folder / OPERATOR_KEY).exists() and not (folder / STATE_FILE).exists():
+        raise EdgeError(f"{folder}: has not gathered its devices yet, so none is training")
+    order = seal_stop(load_operator_key(folder), hash_run(read_run_name(folder), recipe.identity))
+    write_atomically(folder / STOP_FILE, order)
+    return order.hex()
+
+
+def deliver_stop(device: Path, token: str) -> None:
+    """Hand a token to a device on this machine, which verifies and forwards it. Raises EdgeError."""
+    try:
+        order = bytes.fromhex("".join(token.split()))
+    except ValueError:
+        raise EdgeError("--token: is malformed; copy the whole token from `symphony stop RUN`") from None
+    try:
+        with connect(device / "agent.sock", DEVICE_SECONDS) as connection:
+            send_frame(connection, "stop", order)
+            word, body = receive_frame(connection)
+    except (OSError, ValueError):
+        raise EdgeError(f"{device}: the device is not running; start it with: symphony up") from None
+    if word != OK:
+        raise EdgeError(f"{device}: rejected the token: {printable(body.decode(errors='replace'))}")

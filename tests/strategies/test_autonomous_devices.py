@@ -1,0 +1,72 @@
+"""The ServerApp with real agent processes, which exchange updates over QUIC on loopback."""
+
+import json
+from contextlib import closing
+
+import pytest
+from devices_on_grid import Devices
+from mlflow import MlflowClient
+
+from strategies import autonomous, server_app
+from strategies.autonomy import poller
+from strategies.autonomy.collector import Collector
+from symphony_fl.config.recipe import load_recipe
+from symphony_fl.launch.run_directory import load_resumed_recipe, prepare_folder
+from symphony_fl.metrics.history import History
+
+pytest.importorskip("iroh")
+pytestmark = pytest.mark.slow
+SMALL = (
+    "strategy.peer_timeout=6 learner.steps=1 learner.samples=4 tasks.held_out=2 tracking.plots=false".split()
+)
+
+
+@pytest.fixture
+def devices(tmp_path, monkeypatch):
+    monkeypatch.setattr(poller, "SYNC_SECONDS", 0.5)
+    monkeypatch.setattr(autonomous, "RECONNECT_SECONDS", 2.0)
+    with closing(Devices(tmp_path, 2)) as devices:
+        yield devices
+
+
+def serve(devices, recipe):
+    folder = devices.folder / "run"
+    prepare_folder(recipe, folder)
+    with devices.loop.working() as grid:
+        server_app.run_rounds(grid, server_app.Run(recipe, "run", folder))
+    return json.loads((folder / "result.json").read_text())
+
+
+def interrupt_after_first_report(devices, recipe):
+    store = Collector.store
+
+    def store_and_exit(self, agent, texts):
+        store(self, agent, texts)
+        if texts:
+            raise KeyboardInterrupt
+
+    with pytest.MonkeyPatch.context() as patch, pytest.raises(KeyboardInterrupt):
+        patch.setattr(Collector, "store", store_and_exit)
+        serve(devices, recipe)
+
+
+@pytest.mark.integration
+def test_resume_completes_the_history_and_extends_without_a_dead_device(devices, uri):
+    folder = devices.folder / "run"
+    recipe = load_recipe("autonomous", [*SMALL, "agents=2", "rounds=3", f"tracking.uri={uri}"])
+    interrupt_after_first_report(devices, recipe)
+    result = serve(devices, recipe)
+    assert (result["rounds"], result["ended_by"], result["missing_agents"]) == (3, "rounds", [])
+    assert result["adapter_digests"]["0"] == result["adapter_digests"]["1"]
+    assert result["bytes_sent_per_agent"] == result["bytes_received_per_agent"] > 0
+    devices.loop.leave(1)
+    devices.kill(1)
+    result = serve(devices, load_resumed_recipe(folder, ["rounds=4"]))
+    assert (result["rounds"], result["missing_agents"]) == (4, [1])
+    runs = json.loads((folder / "tracking.json").read_text())["state"]["runs"]
+    steps = {
+        name: sorted(point.step for point in MlflowClient(uri).get_metric_history(run, "reward/local"))
+        for name, run in runs.items()
+    }
+    assert steps == {"parent": [1, 2, 3, 4], "0": [1, 2, 3, 4], "1": [1, 2, 3]}
+    assert len(list(History(folder / "history.jsonl").events("train"))) == 7
