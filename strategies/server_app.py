@@ -31,6 +31,7 @@ from symphony_fl.build.asynchrony import last_round
 from symphony_fl.build.centralized import TRAINER, is_centralized
 from symphony_fl.build.tolerances import derive_mismatch_limit
 from symphony_fl.config.options import Recipe
+from symphony_fl.launch.reachability import record_contact
 from symphony_fl.launch.run_directory import (
     AGENTS,
     LOCK_SECONDS,
@@ -92,8 +93,9 @@ def main(grid: Grid, context: Context) -> None:
             grid, HttpGrid
         ):  # devices; the grid of a simulation has neither connections nor uploads
             patient(grid._retry_invoker)  # noqa: SLF001
-            watched = ProgressGrid(PerMessageGrid(grid), recipe.rounds)
-            run_rounds(RetryGrid(watched, most=recipe.limits.round_timeout), run)
+            watched = ProgressGrid(PerMessageGrid(grid), 0 if recipe.open_ended else recipe.rounds)
+            with record_contact(folder, grid.get_node_ids):
+                run_rounds(RetryGrid(watched, most=recipe.limits.round_timeout), run)
         else:
             run_rounds(one_node_each(grid, recipe), run)
 

@@ -237,7 +237,14 @@ def status(
     json_file: ResultFile = None,
 ) -> int:
     """Show the status of this device and of a run's agents."""
-    from symphony_fl.edge.status import device_lines, device_status, newest_run, run_status, run_table
+    from symphony_fl.edge.status import (
+        describe_server,
+        device_lines,
+        device_status,
+        newest_run,
+        run_status,
+        run_table,
+    )
     from symphony_fl.storage.folders import named_run, symphony_folder
     from symphony_fl.storage.private import EdgeError
 
@@ -250,9 +257,9 @@ def status(
         print(f"device {folder}\n{device_lines(found['device'])}")
     if run is not None or (not asked and runs.exists()):
         where = newest_run(runs) if run in (None, "newest") else named_run(str(run))
-        agents = run_status(where)
-        found |= {"run": str(where), "agents": [asdict(agent) for agent in agents]}
-        print(f"run {where}\n{run_table(agents, time.time())}")
+        agents, server = run_status(where), describe_server(where, time.time())
+        found |= {"run": str(where), "server": server, "agents": [asdict(agent) for agent in agents]}
+        print(f"run {where}\n  server: {server}\n{run_table(agents, time.time())}")
     if not found:
         raise EdgeError(f"{symphony_folder()}: neither a device nor a run is here; see --device and --run")
     write_result(json_file, found)

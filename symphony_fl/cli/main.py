@@ -62,7 +62,7 @@ REFUSALS = {
 """Errors that refuse what was asked for, by name: importing them all would take longer than the refusal."""
 NAMED_WRONGLY = (FileNotFoundError, FileExistsError, IsADirectoryError, NotADirectoryError, PermissionError)
 PANELS = {
-    "Runs": (train.train, runs.run, runs.resume, runs.compare, runs.frontier, runs.experiment),
+    "Runs": (train.train, runs.run, runs.resume, runs.stop, runs.compare, runs.frontier, runs.experiment),
     "Recipes": (recipes.recipes, recipes.options, data.data),
     "Requests": (ask.ask, routing.routing, gateway.gateway, gateway.token, teach.teach, demo.demo),
     "Results": (results.report, results.diff, results.dashboard, results.timing, results.replay),

@@ -39,29 +39,33 @@ def report(
     folder = run_of(run)
     page = folder / "report.html" if out is None else out.expanduser()
     check_writable(str(page), "--out")
-    from symphony_fl.config.recipe import RecipeError  # the rest loads torch
+    from symphony_fl.config.recipe import RecipeError, load_recipe
     from symphony_fl.reports.run_page import Shown, write_run_page
-    from symphony_fl.serving.finished_run import FinishedRun
-    from symphony_fl.serving.samples import sample
     from symphony_fl.tracking.tracker import ended_run
 
-    finished = FinishedRun(folder)
-    if agent >= len(finished.agents):
-        raise RecipeError(f"--agent {agent}: must be 0 to {len(finished.agents) - 1}")
-    written = {
-        skill: [
-            Shown(
-                each.task.prompt,
-                each.task.answer,
-                *((said.text, said.reward) for said in (each.base, each.agent)),
-            )
-            for each in found
-        ]
-        for skill, found in sample(finished, finished.agents[agent], samples).items()
-    }
-    write_run_page(folder, finished.recipe, agent, written, with_folder(page))
+    recipe = load_recipe(str(folder / "recipe.json"))
+    written: dict[str, list[Shown]] = {}
+    if (folder / "agents").is_dir():
+        from symphony_fl.serving.finished_run import FinishedRun  # loads torch
+        from symphony_fl.serving.samples import sample
+
+        finished = FinishedRun(folder)
+        if agent >= len(finished.agents):
+            raise RecipeError(f"--agent {agent}: must be 0 to {len(finished.agents) - 1}")
+        for skill, pairs in sample(finished, finished.agents[agent], samples).items():
+            written[skill] = [
+                Shown(
+                    pair.task.prompt,
+                    pair.task.answer,
+                    *((said.text, said.reward) for said in (pair.base, pair.agent)),
+                )
+                for pair in pairs
+            ]
+    else:
+        print("the adapters are on the devices, so the report has no completions (--agent, --samples)")
+    write_run_page(folder, recipe, agent, written, with_folder(page))
     if (folder / "tracking.json").is_file():
-        with ended_run(finished.recipe, folder) as tracker:
+        with ended_run(recipe, folder) as tracker:
             tracker.artifact(page)
     print(page)
     return 0

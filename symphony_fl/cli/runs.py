@@ -1,8 +1,9 @@
-"""Commands that start runs: `run`, `resume`, `compare`, `frontier` and `experiment`."""
+"""Commands that start and stop runs: `run`, `resume`, `stop`, `compare`, `frontier` and `experiment`."""
 
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal
@@ -64,7 +65,7 @@ def run(
     folder = new_run_folder(checked) if run_dir is None else Path(run_dir).expanduser().resolve()
     if (folder / "recipe.json").exists():
         raise RecipeError(
-            f"--run-dir {folder}: holds a run already; go on with it by: symphony resume {folder}"
+            f"--run-dir {folder}: holds a run already; continue it with: symphony resume {folder}"
         )
     return _run_one(checked, folder, network, in_process, json_file)
 
@@ -94,6 +95,44 @@ def resume(
 
     recipe = _validate_recipe(load_resumed_recipe(folder, settings or ()), network is None, in_process)
     return _run_one(recipe, folder, network, in_process, json_file)
+
+
+def stop(
+    run_folder: Annotated[str | None, typer.Argument(metavar="[DIR]", help="Run directory or name.")] = None,
+    device: Annotated[
+        str | None,
+        typer.Option("--device", metavar="DIR", help="Device on this machine that receives the token."),
+    ] = None,
+    token: Annotated[
+        str | None,
+        typer.Option("--token", metavar="TOKEN", help="Stop token printed by `symphony stop DIR`."),
+    ] = None,
+) -> int:
+    """End an autonomous run for good. Devices finish their round and export their adapters."""
+    if (run_folder is None) == (token is None):
+        raise typer.BadParameter("give either a run directory or --token")
+    from symphony_fl.edge.stop_order import deliver_stop, issue_stop
+    from symphony_fl.launch.reachability import find_server_problem, is_served
+    from symphony_fl.storage.folders import named_run, symphony_folder
+
+    if run_folder is not None:
+        folder = named_run(run_folder)
+        token = issue_stop(folder)
+        if device is None:
+            if is_served(folder) and not find_server_problem(folder, time.time()):
+                print(
+                    "The server is sending the stop order. If it cannot reach the devices, run this on any of them:"
+                )
+            else:
+                print(
+                    "The server is down, so the order was not sent. Resume the run, or run this on any device:"
+                )
+            print(f"  symphony stop --device DIR --token {token}")
+            return 0
+    assert token is not None
+    deliver_stop(Path(device or symphony_folder() / "device").expanduser(), token)
+    print("The device accepted the stop order and forwards it to its peers.")
+    return 0
 
 
 def compare(

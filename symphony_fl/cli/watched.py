@@ -32,7 +32,8 @@ def run_one(recipe: Recipe, folder: Path, network: str | None, runtime: str) -> 
     run_preflight(recipe, print, local=network is None, resuming=(folder / "recipe.json").exists())
     prepare_folder(recipe, folder)  # refused before anything starts where it cannot be made
     what = "Flower" if runtime == FLOWER else "agents in-process"
-    size = f"{counted(recipe.agents, 'agent')}, {counted(recipe.rounds, 'round')}"
+    length = "open-ended" if recipe.open_ended else counted(recipe.rounds, "round")
+    size = f"{counted(recipe.agents, 'agent')}, {length}"
     print(f"recipe {recipe.name}, seed {recipe.seed}: {size}; starting {what} ...")
     print(f"folder {folder}", flush=True)
     try:
@@ -42,9 +43,17 @@ def run_one(recipe: Recipe, folder: Path, network: str | None, runtime: str) -> 
             with runner(runtime, shown.step) as run_it:
                 return run_it(recipe, folder, shown.line, steps=shown.step)
     except KeyboardInterrupt:
-        if recipe.strategy.name != "fedavg":  # whose state is lost with its server
+        if recipe.autonomous:
+            print(
+                "symphony: the devices continue training, and the network keeps collecting their metrics\n"
+                f"  progress:              symphony status --run {folder}\n"
+                f"  end the run:           symphony stop {folder}\n"
+                f"  after a server outage: symphony resume {folder} --network {network}",
+                file=sys.stderr,
+            )
+        elif recipe.strategy.name != "fedavg":  # whose state is lost with its server
             there = "" if network is None else f" --network {network}"
-            print(f"symphony: go on with this run by: symphony resume {folder}{there}", file=sys.stderr)
+            print(f"symphony: continue this run with: symphony resume {folder}{there}", file=sys.stderr)
         raise
 
 

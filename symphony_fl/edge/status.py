@@ -1,8 +1,4 @@
-"""`symphony status`: how a device is, by its agent process's own word, and how a run is, by the books of its server.
-
-A device's word is asked for over its socket; a run's agents, their skills, bytes, versions and when the server last
-heard of them are read from the run's folder. Nothing here talks to Flower.
-"""
+"""`symphony status`: a device's state from its agent process, and a run's from its directory. Needs no server."""
 
 from __future__ import annotations
 
@@ -13,16 +9,28 @@ from pathlib import Path
 from typing import Any
 
 from symphony_fl.edge.device import health
+from symphony_fl.edge.node_log import START, is_connected
 from symphony_fl.edge.refused_runs import read_refused_runs
+from symphony_fl.edge.supervisor import tail
+from symphony_fl.launch.autonomous_state import STOP_FILE, read_autonomous_state
+from symphony_fl.launch.progress import counted, format_age
+from symphony_fl.launch.reachability import find_server_problem
 from symphony_fl.storage.private import EdgeError
-from symphony_fl.storage.versions import check_file_version
+from symphony_fl.storage.versions import check_file_version, read_result
 
 BEST = 3  # skills shown of an agent
 
 
 @dataclass
 class AgentStatus:
-    """What the server's books say of one agent. seen: Unix time, 0 for never; skills: accuracy when last evaluated."""
+    """The server's record of one agent.
+
+    Attributes
+    ----------
+    seen : Unix time of the last contact; 0 if there was none
+    skills : accuracy at the last evaluation
+    phase, backlog, dropped : of an autonomous agent, as of the last contact
+    """
 
     agent: int
     did: str = ""
@@ -33,10 +41,13 @@ class AgentStatus:
     received: float = 0.0
     refused: int = 0
     skills: dict[str, float] = field(default_factory=dict)
+    phase: str = ""
+    backlog: int = 0
+    dropped: int = 0
 
 
 def device_status(folder: Path) -> dict[str, Any]:
-    """The agent process's word, and how many messages of runs the device refused.
+    """Return the agent process's health, the connection to the server and the counts of rejected runs.
 
     Raises
     ------
@@ -45,9 +56,28 @@ def device_status(folder: Path) -> dict[str, Any]:
     """
     word = health(folder)
     if word is None:
-        raise EdgeError(f"{folder}: no agent process answers; start it by: symphony up")
+        raise EdgeError(f"{folder}: no agent process answers; start it with: symphony up")
     refused = read_refused_runs(folder)
-    return word | ({"refused_runs": refused} if refused else {})
+    return word | {"server": _describe_connection(folder)} | ({"refused_runs": refused} if refused else {})
+
+
+def _describe_connection(device: Path) -> str:
+    """Read the connection's state from the SuperNode's log, in which an outage is always the latest entry."""
+    log = device / "logs" / "node.log"
+    text = tail(log) if log.exists() else ""
+    since_start = text.rpartition(START)[2]
+    connected = is_connected(text)
+    if connected is False or "Exit Code:" in since_start:
+        return "unreachable"
+    return "connected" if connected or "Receiving:" in since_start else "not connected"
+
+
+def describe_server(folder: Path, now: float) -> str:
+    """Return whether a run's server is running, unreachable or finished."""
+    if (folder / "result.json").exists():
+        return f"finished; the run {read_result(folder)['status']}"
+    state = find_server_problem(folder, now) or "running"
+    return f"stop requested; {state}" if (folder / STOP_FILE).exists() else state
 
 
 def run_status(folder: Path) -> list[AgentStatus]:
@@ -78,9 +108,16 @@ def run_status(folder: Path) -> list[AgentStatus]:
             event  # repeated after a resume
         )
     for event in events.values():
+        if event["kind"] == "server":  # stored under agent 0, but not a contact with it
+            continue
         if event["agent"] not in agents:
             agents[event["agent"]] = AgentStatus(event["agent"])
         _book(agents[event["agent"]], event)
+    if state := read_autonomous_state(folder):
+        for number, known in state.agents.items():
+            agent = agents.setdefault(number, AgentStatus(number))
+            agent.seen, agent.round = known.contact or agent.seen, known.round
+            agent.phase, agent.backlog, agent.dropped = known.phase, known.backlog, known.dropped
     return [agents[number] for number in sorted(agents)]
 
 
@@ -99,20 +136,46 @@ def newest_run(runs: Path) -> Path:
 
 
 def device_lines(word: dict[str, Any]) -> str:
-    """The agent process's word, for a terminal."""
-    rows = [(name.replace("_", " "), value) for name, value in word.items()]
+    """Format a device's status for a terminal."""
+    rows = [
+        (name.replace("_", " "), value)
+        for name, value in word.items()
+        if name not in ("autonomous", "control")
+    ]
+    if control := word.get("control"):
+        rows += [(name.replace("_", " "), value) for name, value in control.items()]
+    if progress := word.get("autonomous"):
+        rows += _describe_autonomy(progress)
     width = max(len(name) for name, _ in rows)
     return "\n".join(f"  {name:<{width}}  {_shown(value)}" for name, value in rows)
 
 
+def _describe_autonomy(progress: dict[str, Any]) -> list[tuple[str, str]]:
+    ended = f" (ended by {progress['ended_by']})" if progress["ended_by"] else ""
+    rows = [
+        ("phase", progress["phase"] + ended),
+        ("shared state", f"{progress['state'][:16]}, {counted(progress['missing'], 'update')} to fetch"),
+        ("server contact", format_age(progress["server_seconds"])),
+        ("backlog", f"{counted(progress['backlog'], 'report')} waiting, {progress['dropped']} dropped"),
+    ]
+    for number, peer in progress["peers"].items():
+        route = peer["route"] if peer["alive"] else "unreachable"
+        rows.append(
+            (f"peer {number}", f"{route}, round {peer['round']}, seen {format_age(peer['contact_seconds'])}")
+        )
+    return rows
+
+
 def run_table(agents: Sequence[AgentStatus], now: float) -> str:
     """One line per agent, for a terminal."""
+    autonomous = any(agent.phase for agent in agents)
     head = (
         "agent",
         "did",
         "version",
         "round",
         "last seen",
+        *(("phase", "backlog", "dropped") if autonomous else ()),
         "kB sent",
         "kB received",
         "refused",
@@ -127,7 +190,8 @@ def run_table(agents: Sequence[AgentStatus], now: float) -> str:
                 f"...{one.did[-8:]}" if one.did else "-",
                 one.version or "-",
                 str(one.round),
-                f"{now - one.seen:.0f} s ago" if one.seen else "never",
+                format_age(now - one.seen if one.seen else None),
+                *((one.phase, str(one.backlog), str(one.dropped)) if autonomous else ()),
                 f"{one.sent / 1000:.1f}",
                 f"{one.received / 1000:.1f}",
                 str(one.refused),
@@ -159,6 +223,8 @@ def _book(agent: AgentStatus, event: dict[str, Any]) -> None:
 
 
 def _shown(value: Any) -> str:
+    if isinstance(value, bool):
+        return "yes" if value else "no"
     if isinstance(value, dict):
         return ", ".join(f"{name} {count}" for name, count in value.items())
     return ", ".join(map(str, value)) if isinstance(value, list) else str(value)

@@ -9,5 +9,6 @@ feasible.py          what is refused before Flower is started
 staging.py           a copy of the app for `flwr run`; prebuild.py: the model is built meanwhile
 machine.py           on what a run goes, and where it comes from
 progress.py          where a run is, from its logs; display.py: on a terminal; failure_causes.py: why it failed
+reachability.py      whether the server and the devices of a network run respond
 resources.py         cores and memory divided among simulated agents
 """

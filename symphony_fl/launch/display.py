@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from rich.console import Console
 
 SILENCE = 2.0  # seconds
+DETAILS_SECONDS = 15.0  # between two lists of agents in a log
 TICK = 0.1
 
 
@@ -61,7 +62,7 @@ class Lines:
         self._write = write or _print
         self._clock = clock
         self._watch = Watch(clock())
-        self._last = clock()
+        self._last = self._details_due = clock()
         self._lock = threading.Lock()
         self._done = threading.Event()
         self._thread = threading.Thread(target=self._beat, name="display", daemon=True)
@@ -87,6 +88,10 @@ class Lines:
         with self._lock:
             if self._watch.hear(step, self._clock()) and not step.round:
                 self._put(f"  {self._watch.what()}")
+            if step.details and self._clock() >= self._details_due:
+                self._details_due = self._clock() + DETAILS_SECONDS
+                for line in step.details:
+                    self._put(f"    {line}")
 
     def tick(self) -> None:
         """Print where the run is if nothing has been printed for `SILENCE`."""
@@ -136,6 +141,7 @@ class Bar:
         self._watch.hear(step, time.monotonic())
 
     def _drawn(self) -> Any:
+        from rich.console import Group
         from rich.progress_bar import ProgressBar
         from rich.spinner import Spinner
         from rich.table import Table
@@ -143,13 +149,16 @@ class Bar:
 
         now, watch = time.monotonic(), self._watch
         table = Table.grid(padding=(0, 1))
-        cells: list[Any] = [Spinner("line"), Text(watch.status(now), no_wrap=True, overflow="ellipsis")]
-        if watch.rounds:
+        cells: list[Any] = [
+            Spinner("line"),
+            Text(watch.status(now), no_wrap=not watch.network.problem, overflow="ellipsis"),
+        ]
+        if watch.rounds and not watch.network.problem:
             cells.append(ProgressBar(total=1.0, completed=watch.share(), width=20))
             cells.append(Text(f"{watch.round}/{watch.rounds}", no_wrap=True))
             cells.append(Text(figures_line(watch.figures), no_wrap=True, overflow="ellipsis"))
         table.add_row(*cells)
-        return table
+        return Group(table, *(Text(f"  {line}") for line in watch.network.details))
 
 
 def _print(text: str) -> None:

@@ -26,6 +26,7 @@ from symphony_fl.launch.local_superlink import (
 from symphony_fl.launch.prctl import die_with_parent
 from symphony_fl.launch.prebuild import built_meanwhile
 from symphony_fl.launch.progress import Progress, Step, Steps, no_steps, pass_on
+from symphony_fl.launch.reachability import watch_network
 from symphony_fl.launch.resources import allocate_resources
 from symphony_fl.launch.run_directory import Launch, open_launch
 from symphony_fl.launch.run_directory import prepare_folder as prepare_folder
@@ -72,7 +73,8 @@ def run_recipe(
         )
     with open_launch(recipe, folder) as launch:
         if link.connection is not None:
-            status, why = _run_once(link, recipe, launch, progress, app, steps)
+            with watch_network(folder, 0 if recipe.open_ended else recipe.rounds, steps):
+                status, why = _run_once(link, recipe, launch, progress, app, steps)
         else:
             with built_meanwhile(recipe, link.environment, progress):
                 status, why = _run_once(link, recipe, launch, progress, app, steps)

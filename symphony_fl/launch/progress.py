@@ -1,7 +1,7 @@
-"""Where a run is, for people: what its processes say of it in their logs, and how that reads.
+"""Progress of a run, parsed from its log.
 
-The ServerApp logs two kinds of lines. What follows `MARK` is for people as it stands. What follows `STEP` is a `Step`:
-the launcher keeps the newest in a `Watch`, of which `display.py` makes a bar or a line now and then.
+The ServerApp logs two kinds of lines: text after `MARK` is printed as it is, and JSON after `STEP` is a `Step`. The
+launcher tracks the steps in a `Watch`, which `display.py` renders.
 """
 
 from __future__ import annotations
@@ -30,6 +30,7 @@ STARTING = {
     "stop": "stopping",
 }
 AGENTS, FIGURES_STAGE = "agents", "figures"
+NETWORK = "network"  # observed by the launcher (`reachability.py`), never logged
 ROUND = {"train": "have trained", "evaluate": "are evaluated"}
 
 
@@ -47,6 +48,8 @@ class Step:
         The round it belongs to, 0 before the first, and how many there are.
     figures
         By names of `FIGURES`.
+    problem, details
+        For `NETWORK`: why the server is unavailable, and lines about autonomous agents.
     """
 
     stage: str
@@ -55,6 +58,8 @@ class Step:
     round: int = 0
     rounds: int = 0
     figures: Mapping[str, float] = field(default_factory=dict)
+    problem: str = ""
+    details: tuple[str, ...] = ()
 
     def line(self) -> str:
         """What is logged."""
@@ -109,10 +114,11 @@ def pass_on(line: str, progress: Progress, steps: Steps) -> None:
 
 
 class Watch:
-    """The newest of what was heard of a run; times are seconds on the caller's clock."""
+    """A run's latest progress. Times are seconds on the caller's clock."""
 
     def __init__(self, now: float) -> None:
         self.step: Step | None = None
+        self.network = Step(NETWORK)
         self.figures: dict[str, float] = {}
         self.round = 0  # that is over
         self.rounds = 0
@@ -121,12 +127,19 @@ class Watch:
         self._newest = now  # when the newest was
 
     def hear(self, step: Step, now: float) -> bool:
-        """Take note; whether it begins another stage or round."""
+        """Record a step, and return whether it begins another stage or round."""
+        if step.stage == NETWORK:
+            self.network = step
+            if step.details:
+                self._advance(step, now)
+            return False
         if step.stage == FIGURES_STAGE:
             self.figures |= step.figures
-            self.round, self.rounds, self._newest = step.round, step.rounds, now
-            self._began = self._began or (now, step.round)
+            if not self.network.details:  # autonomous agents are ahead of their metrics
+                self._advance(step, now)
             return False
+        if step.stage in ("app", "processes"):  # a display may show several runs
+            self._began, self.round = None, 0
         known = self.step
         self.step = step
         self.rounds = step.rounds or self.rounds
@@ -135,23 +148,42 @@ class Watch:
             self._since = now
         return new
 
+    def _advance(self, step: Step, now: float) -> None:
+        # Without a round barrier, an evaluated round's metrics may follow those of later rounds.
+        if self._began is None or step.round > self.round:
+            self.round, self.rounds, self._newest = step.round, step.rounds, now
+            self._began = self._began or (now, step.round)
+            if self._is_step_outdated():
+                self._since = now
+
+    def _is_step_outdated(self) -> bool:
+        """Return whether the last step's round is over. Runs without a round barrier report no further steps."""
+        step = self.step
+        if step is None or self._began is None:
+            return False
+        return (
+            step.done >= step.of if step.stage == AGENTS else step.stage in ROUND and step.round <= self.round
+        )
+
     def status(self, now: float) -> str:
-        """What goes on, in one line."""
+        """Describe the current activity and its timing in one line."""
+        if self.network.problem:
+            return f"last known: {self.what()}; server {self.network.problem}"
         return ", ".join(
             part for part in (self.what(), f"{now - self._since:.0f} s", self._left(now)) if part
         )
 
     def what(self) -> str:
-        """The same without times."""
+        """Describe the current activity."""
         step = self.step
         if step is None:
             return "starting"
         if step.stage == AGENTS and step.done < step.of:
             return f"{STARTING[AGENTS]}: {step.done} of {step.of} are ready"
-        if step.stage == AGENTS:  # the newest step of a lone agent, and of agents without a common round
-            return (
-                f"round {min(self.round + 1, self.rounds)}/{self.rounds}" if self._began else "before round 1"
-            )
+        if self._is_step_outdated():
+            return format_round(min(self.round + 1, self.rounds or MOST), self.rounds)
+        if step.stage == AGENTS:
+            return "before round 1"
         if step.stage in STARTING:
             return STARTING[step.stage]
         where = f"round {step.round}/{step.rounds}" if step.round else "before round 1"
@@ -167,8 +199,13 @@ class Watch:
         return min(1.0, (self.round + part) / self.rounds)
 
     def left(self, now: float) -> float | None:
-        """Seconds that the other rounds may take, from those that are over; None before the first is."""
-        if self._began is None or self.round <= self._began[1]:
+        """Estimate the remaining seconds. Return None unless the server is driving rounds and has finished one."""
+        if (
+            self._began is None
+            or self.round <= self._began[1]
+            or self.network.problem
+            or self.network.details
+        ):
             return None
         began, before = self._began
         each = (self._newest - began) / (self.round - before)
@@ -182,6 +219,11 @@ class Watch:
 def format_round(round: int, rounds: int) -> str:
     """Return `round 3/10`, or `round 3` if `rounds` is 0."""
     return f"round {round}/{rounds}" if rounds else f"round {round}"
+
+
+def format_age(seconds: float | None) -> str:
+    """Return `5 s ago`, or `never` for None."""
+    return "never" if seconds is None else f"{duration(max(0.0, seconds))} ago"
 
 
 def duration(seconds: float) -> str:

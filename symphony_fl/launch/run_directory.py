@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import secrets
+import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -19,6 +20,7 @@ from symphony_fl.config.recipe import RecipeError, check_run_folder, load_recipe
 from symphony_fl.config.resources import RESOURCES_FILE
 from symphony_fl.config.versions import VERSION
 from symphony_fl.environment import APP_FOLDER
+from symphony_fl.launch.autonomous_state import STOP_FILE, read_autonomous_state
 from symphony_fl.launch.local_superlink import LaunchError
 from symphony_fl.launch.machine import origin
 from symphony_fl.metrics.history import History
@@ -73,6 +75,8 @@ def check_resumable(recipe: Recipe, folder: Path) -> None:
     same_store = stored.tracking == recipe.tracking.model_copy(update={"plots": stored.tracking.plots})
     if not (same_store and recipe.can_resume(stored)):
         check_run_folder(recipe, folder)
+    if recipe.autonomous and recipe.rounds != stored.rounds:
+        _check_extension(recipe, stored, folder)
     if recipe.rounds >= stored.rounds and recipe.strategy.name != "fedavg":
         return
     history = History(folder / "history.jsonl")
@@ -86,6 +90,21 @@ def check_resumable(recipe: Recipe, folder: Path) -> None:
             "strategy = 'fedavg': cannot be resumed, because its global adapter is not saved; "
             f"start a new run with: symphony run {folder / RECIPE} rounds={recipe.rounds}"
         )
+
+
+def _check_extension(recipe: Recipe, stored: Recipe, folder: Path) -> None:
+    """Raise RecipeError if an autonomous run's devices would not honour the new number of rounds."""
+    state = read_autonomous_state(folder)
+    expired = state is not None and state.deadline is not None and state.deadline <= time.time()
+    if expired or (folder / STOP_FILE).exists():
+        problem = f"a stop order or time limit is final; start a new run with: symphony run {folder / RECIPE}"
+    elif recipe.open_ended:
+        problem = f"an open-ended run has no last round; end it with: symphony stop {folder}"
+    elif state is not None and recipe.rounds < stored.rounds:
+        problem = f"devices may be past that round; end the run with: symphony stop {folder}"
+    else:
+        return
+    raise RecipeError(f"rounds = {recipe.rounds}: {problem}")
 
 
 def check_tracking(recipe: Recipe, folder: Path | None = None) -> None:

@@ -74,12 +74,12 @@ _PARTS = {
 
 
 def summary_table(result: Mapping[str, Any]) -> str:
-    """What a run came to, for a terminal."""
+    """Format a run's result for a terminal."""
     return Table("summary", "", ("", ""), tuple(summary(result))).text()
 
 
 def summary(result: Mapping[str, Any]) -> list[tuple[str, str]]:
-    """What a run came to: names and values for people."""
+    """Return a run's result as labelled lines."""
     return [
         ("status", result["status"]),
         ("accuracy before", _number(result["accuracy_before"], ".3f")),
@@ -94,12 +94,31 @@ def summary(result: Mapping[str, Any]) -> list[tuple[str, str]]:
         *((part, _PARTS[part].format(**figures)) for part, figures in result.get("parts", {}).items()),
         ("refused", ", ".join(f"{name} {count}" for name, count in result["refused"].items()) or "nothing"),
         ("rounds", str(result["rounds"])),
+        *_describe_autonomy(result),
         ("seconds", f"{result['seconds']:.0f}"),
         ("run", ways([result])),
         ("folder", result["folder"]),
         *([("plots", f"{result['folder']}/plots")] if Path(result["folder"], "plots").is_dir() else []),
         tracked_at(result),
     ]
+
+
+def _describe_autonomy(result: Mapping[str, Any]) -> list[tuple[str, str]]:
+    if "ended_by" not in result:
+        return []
+    lines = [
+        ("ended by", result["ended_by"]),
+        (
+            "shared state",
+            "identical on the finished agents" if result["states_agree"] else "differs between agents",
+        ),
+        ("missing agents", ", ".join(map(str, result["missing_agents"]))),
+        (
+            "dropped reports",
+            ", ".join(f"agent {agent}: {n}" for agent, n in result["dropped_reports"].items()),
+        ),
+    ]
+    return [line for line in lines if line[1]]
 
 
 def _describe_held_out(result: Mapping[str, Any]) -> list[tuple[str, str]]:

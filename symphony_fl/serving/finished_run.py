@@ -106,7 +106,10 @@ class FinishedRun:
         )
         for agent in self.agents:
             if not (agent.home / ADAPTER).is_dir():
-                raise RecipeError(f"{agent.home}: has no adapter; agents answer after a run that kept theirs")
+                raise RecipeError(
+                    f"{agent.home}: has no adapter; a network run leaves its adapters on the devices, so run "
+                    "chat, eval or export there with --device DIR"
+                )
 
     @property
     def progress(self) -> str:

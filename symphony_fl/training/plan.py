@@ -19,6 +19,7 @@ from symphony_fl.config.options import Recipe
 from symphony_fl.config.paths import resolve_row_paths
 from symphony_fl.config.recipe import LocalRecipeError, dump_yaml, load_recipe
 from symphony_fl.data.tables import DataError
+from symphony_fl.launch.feasible import check_needs_no_devices
 from symphony_fl.learning.skills import SKILLS, Task
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.storage.folders import closed_run_folder, write_atomically
@@ -69,7 +70,11 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
     overrides = [item for item in request.overrides if not item.startswith(_ROW_KEY)]
     values = _build_defaults(request, given)
     draft = _load(values, overrides)
-    if draft.agents == 1 and draft.gossips:  # a single agent has no neighbours
+    if not request.on_devices:
+        check_needs_no_devices(draft)
+    if draft.autonomous:
+        values["exchange"]["transport"] = "iroh"
+    elif draft.agents == 1 and draft.gossips:  # a single agent has no neighbours
         overrides.insert(0, "strategy=isolated")
         draft = _load(values, overrides)
     rows = draft.tasks.rows[0]
@@ -216,7 +221,11 @@ def _choose_learner(draft: Recipe, rows: Mapping[str, Any], uneven: bool, keys: 
         return learner
     if "learner.supervised" in keys and not draft.learner.supervised:
         return learner
-    learner |= {"prompts": 2, "supervised": 8 if short else 4, "schedule": "linear"}
+    learner |= {
+        "prompts": 2,
+        "supervised": 8 if short else 4,
+        "schedule": "constant" if draft.open_ended else "linear",
+    }
     return learner | {"learning_rate": 1e-3, "adjust_logits": uneven} if rows.get("labels") else learner
 
 

@@ -31,7 +31,7 @@ def test_the_command_refuses_in_one_line(tmp_path: Path, capsys: pytest.CaptureF
         capsys.readouterr().err == f"symphony: {tmp_path}: mode 0755 lets others in; chmod 700 {tmp_path}\n"
     )
     assert main(["status", "--device", str(tmp_path)]) == 2
-    assert "start it by: symphony up" in capsys.readouterr().err
+    assert "start it with: symphony up" in capsys.readouterr().err
     assert main(["run", "smoke", "--network", str(tmp_path), "--run-dir", str(tmp_path / "run")]) == 2
     assert "no network here; start it by: symphony network" in capsys.readouterr().err
     assert main(["network", str(tmp_path / "net"), "--key", "x.key"]) == 2

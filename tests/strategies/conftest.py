@@ -39,7 +39,9 @@ def play(tmp_path: Path, uri: str) -> Play:
         greeting = pack_greeting(name, recipe)
         with loop.working() as grid:
             roster = Roster(recipe.agents, greeting)
-            server_app._rounds(around(grid), server_app.Run(recipe, name, folder), roster, history, tracker)
+            wrapped, run = around(grid), server_app.Run(recipe, name, folder)
+            server_app._gather_agents(wrapped, run, roster)
+            server_app._rounds(wrapped, run, roster, history, tracker)
         return history
 
     return rounds

@@ -79,5 +79,7 @@ class Devices:
         self.uploaded = {}
         with self.loop.working() as grid:
             roster = Roster(recipe.agents, greeting)
-            server_app._rounds(grid, server_app.Run(recipe, name, folder), roster, history, tracker)
+            run = server_app.Run(recipe, name, folder)
+            server_app._gather_agents(grid, run, roster)
+            server_app._rounds(grid, run, roster, history, tracker)
         return history

@@ -1,0 +1,123 @@
+"""Reachability of a network run's server, read from the run directory because Flower's log stops with the SuperLink."""
+
+from __future__ import annotations
+
+import fcntl
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from statistics import median_high
+
+from symphony_fl.launch.autonomous_state import STOP_FILE, AutonomousState, read_autonomous_state
+from symphony_fl.launch.progress import NETWORK, Step, Steps, duration, format_age
+
+CONTACT_FILE = "superlink.contact"  # touched whenever the SuperLink answers the ServerApp
+PROBE_SECONDS = 3.0
+STALE_SECONDS = 15.0
+MAX_LISTED = 8
+
+
+@contextmanager
+def record_contact(folder: Path, probe: Callable[[], object]) -> Iterator[None]:
+    """Record each return of `probe`, which blocks or raises while the SuperLink is down."""
+    path = folder / CONTACT_FILE
+
+    def touch() -> None:
+        with suppress(BaseException):  # the run's own calls get the same error, or Flower's stop signal
+            probe()
+            path.touch(0o600)
+
+    path.touch(0o600)
+    with _repeat(touch):
+        yield
+
+
+def is_served(folder: Path) -> bool:
+    """Return whether a process holds the run's lock. Writes nothing."""
+    try:
+        with (folder / "run.lock").open("rb") as file:
+            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except OSError as error:
+        return isinstance(error, BlockingIOError)
+    return False
+
+
+def find_server_problem(folder: Path, now: float) -> str:
+    """Return why an unfinished run's server cannot reach its agents, or an empty string."""
+    if (folder / "result.json").exists():
+        return ""
+    contact = _read_contact(folder)
+    if not is_served(folder):
+        return f"not running; continue with: symphony resume {folder}" + (" --network DIR" if contact else "")
+    if contact and now - contact > STALE_SECONDS:
+        return f"unreachable; the SuperLink last answered {format_age(now - contact)}"
+    return ""
+
+
+@contextmanager
+def watch_network(folder: Path, rounds: int, steps: Steps) -> Iterator[None]:
+    """Report the state of the server and the devices periodically, once a new ServerApp has started."""
+    previous = _read_contact(folder)
+
+    def report() -> None:
+        if _read_contact(folder) != previous:
+            steps(describe_network(folder, rounds, time.time()))
+
+    with _repeat(report):
+        yield
+
+
+def describe_network(folder: Path, rounds: int, now: float) -> Step:
+    """Return the server's problem, if any, and the progress of an autonomous run's agents."""
+    problem, state = find_server_problem(folder, now), read_autonomous_state(folder)
+    if state is None:
+        return Step(NETWORK, problem=problem)
+    details = _list_agents(state, now)
+    if (folder / STOP_FILE).exists():
+        details.insert(0, "stop requested")
+    elif state.deadline is not None:
+        details.insert(0, f"time limit in {duration(max(0.0, state.deadline - now))}")
+    newest = max(agent.contact for agent in state.agents.values())
+    round = median_high(agent.round for agent in state.agents.values() if newest - agent.contact < 60)
+    return Step(NETWORK, round=round, rounds=rounds, problem=problem, details=tuple(details))
+
+
+def _list_agents(state: AutonomousState, now: float) -> list[str]:
+    """Describe the agents; in a large network, those that have been silent longest."""
+    listed = sorted(state.agents, key=lambda number: state.agents[number].contact)[:MAX_LISTED]
+    lines = []
+    for number in sorted(listed):
+        agent = state.agents[number]
+        seen = format_age(now - agent.contact if agent.contact else None)
+        lines.append(
+            f"agent {number}: {agent.phase}, round {agent.round}, backlog {agent.backlog}, seen {seen}"
+        )
+    if others := len(state.agents) - len(listed):
+        lines.append(f"{others} more in `symphony status`")
+    return lines
+
+
+def _read_contact(folder: Path) -> float:
+    try:
+        return (folder / CONTACT_FILE).stat().st_mtime
+    except FileNotFoundError:
+        return 0.0
+
+
+@contextmanager
+def _repeat(action: Callable[[], None]) -> Iterator[None]:
+    done = threading.Event()
+
+    def work() -> None:
+        while not done.wait(PROBE_SECONDS):
+            action()
+
+    thread = threading.Thread(target=work, name="reachability", daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        done.set()
+        thread.join(1.0)  # a probe may be blocked
