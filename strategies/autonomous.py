@@ -61,6 +61,12 @@ def restore_roster(roster: Roster, folder: Path) -> bool:
     return True
 
 
+def _is_idle(link: Link) -> bool:
+    """Return whether an agent has delivered its reports and is writing no more."""
+    progress = link.progress
+    return progress is not None and not progress.backlog and progress.phase in ("paused", "finished")
+
+
 class Autonomous:
     """Follow an autonomous run to its end.
 
@@ -118,7 +124,7 @@ class Autonomous:
                 changed = now
             awaited = self._select_awaited(links, now)
             if replied:
-                self._collector.close_rounds(awaited)
+                self._collector.close_rounds([agent for agent, link in awaited.items() if not _is_idle(link)])
             if any(link.final for link in awaited.values()):
                 if self._is_over(awaited):
                     return self._conclude(links)

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from symphony_fl.build.checks import run_preflight
+from symphony_fl.cli.devices import network_folder
 from symphony_fl.config.options import Recipe
 from symphony_fl.launch.display import Display, display
 from symphony_fl.launch.feasible import check_feasible
@@ -29,6 +30,10 @@ def run_one(recipe: Recipe, folder: Path, network: str | None, runtime: str) -> 
     check_tracking(recipe, folder)
     if network is None:
         check_feasible(recipe, runtime == IN_PROCESS)
+    else:
+        from symphony_fl.edge.stop_order import reserve_network
+
+        reserve_network(network_folder(network), folder, recipe.autonomous)
     run_preflight(recipe, print, local=network is None, resuming=(folder / "recipe.json").exists())
     prepare_folder(recipe, folder)  # refused before anything starts where it cannot be made
     what = "Flower" if runtime == FLOWER else "agents in-process"
@@ -59,7 +64,6 @@ def run_one(recipe: Recipe, folder: Path, network: str | None, runtime: str) -> 
 
 def _run_on(network: str, recipe: Recipe, folder: Path, shown: Display) -> dict[str, Any]:
     """On the devices of that network."""
-    from symphony_fl.cli.devices import network_folder
     from symphony_fl.edge.network import network_superlink
 
     with network_superlink(network_folder(network)) as link:

@@ -11,11 +11,13 @@ from symphony_fl.exchange.messages.session import hash_run
 from symphony_fl.exchange.replication.packets import seal_stop
 from symphony_fl.identity.did_key import KEY_BYTES, generate_private_key
 from symphony_fl.launch.autonomous_state import STATE_FILE, STOP_FILE
-from symphony_fl.launch.run_directory import RECIPE, read_run_name
+from symphony_fl.launch.reachability import is_served
+from symphony_fl.launch.run_directory import RECIPE, RESULT, read_run_name
 from symphony_fl.storage.folders import write_atomically
 from symphony_fl.storage.private import EdgeError, private_file
 
 OPERATOR_KEY = "operator.key"
+ACTIVE_RUN = "autonomous-run"  # in a network's directory: the path of its last autonomous run
 DEVICE_SECONDS = 30.0
 
 
@@ -29,6 +31,19 @@ def load_operator_key(folder: Path) -> bytes:
     return key
 
 
+def reserve_network(network: Path, folder: Path, autonomous: bool) -> None:
+    """Raise EdgeError while the network serves an autonomous run, which would keep taking the devices back."""
+    marker = network / ACTIVE_RUN
+    if marker.exists() and is_served(active := Path(marker.read_text())) and not (active / RESULT).exists():
+        if (active / STOP_FILE).exists():
+            fix = "wait until it has stopped, or restart `symphony network`"
+        else:
+            fix = f"watch it with `symphony status`, or end it with: symphony stop {active}"
+        raise EdgeError(f"--network {network}: is still serving the autonomous run {active.name}; {fix}")
+    if autonomous:
+        write_atomically(marker, bytes(folder))
+
+
 def issue_stop(folder: Path) -> str:
     """Sign the stop order and store it for the server. Return it as a token. Raises EdgeError."""
     if not (folder / RECIPE).is_file():
@@ -38,8 +53,6 @@ def issue_stop(folder: Path) -> str:
         raise EdgeError(
             f"{folder}: only autonomous runs take a stop order; a {recipe.strategy.name} run stops with its server"
         )
-    if not (folder / OPERATOR_KEY).exists() and not (folder / STATE_FILE).exists():
-        raise EdgeError(f"{folder}: has not gathered its devices yet, so none is training")
     order = seal_stop(load_operator_key(folder), hash_run(read_run_name(folder), recipe.identity))
     write_atomically(folder / STOP_FILE, order)
     return order.hex()

@@ -162,7 +162,9 @@ class Watch:
         if step is None or self._began is None:
             return False
         return (
-            step.done >= step.of if step.stage == AGENTS else step.stage in ROUND and step.round <= self.round
+            step.done >= step.of
+            if step.stage == AGENTS
+            else step.stage in ROUND and step.round < max(1, self.round)
         )
 
     def status(self, now: float) -> str:

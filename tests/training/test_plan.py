@@ -110,6 +110,14 @@ def test_the_main_recipe_takes_rows_and_warns_of_its_learning_rate(chat_model, w
     assert any("learner.learning_rate = 0.003 suits the bundled toy model" in line for line in lines)
 
 
+def test_autonomous_training_gets_a_direct_transport_and_no_schedule(chat_model, write_tickets):
+    overrides = ["strategy=autonomous", "strategy.open_ended=true"]
+    recipe = plan_training(
+        TrainRequest([write_tickets()], chat_model, overrides=overrides, on_devices=True), print
+    )
+    assert (recipe.exchange.transport, recipe.learner.schedule) == ("iroh", "constant")
+
+
 def test_a_recipe_for_devices_names_no_file(chat_model, write_tickets):
     recipe = plan_training(TrainRequest([write_tickets()], chat_model, on_devices=True), print)
     assert "tickets.csv" not in recipe.to_json()
