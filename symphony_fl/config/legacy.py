@@ -150,7 +150,7 @@ def translate_settings(settings: Settings) -> dict[str, Any]:
 
 def convert_value(key: str, value: Any) -> Any:
     """Convert a value to its key's type as leniently as release 0.1 did."""
-    kind = type(get_defaults()[key])
+    kind: Any = type(get_defaults()[key])
     if key == "reward.shared" and value is False:  # YAML's reading of `off`
         return "off"
     try:
