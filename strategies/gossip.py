@@ -57,7 +57,7 @@ class Gossip(Strategy):
         self.patience = patience
         self.silence = silence
         self.router = MailRouter(topology, roster, recorder, everybody=everybody, finished=finished)
-        self.guests = Guests(roster, self.router, recorder, guests_after)
+        self.guests = Guests(roster, self.router, recorder, guests_after, silence)
         self._took_part = {member.agent for member in roster.members()}  # in the last round
         for member in roster.members():  # mail on its way when the last run stopped
             self.router.post(member.agent, finished, member.outbox.get(finished, {}))

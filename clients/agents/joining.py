@@ -4,6 +4,8 @@ The server carries the messages and decides nothing. Each agent signs the digest
 others (`clients/exchange/joining.py`); one of them gives the state itself. A newcomer needs the word of more than half
 of the recipe's agents, by the keys that it knows. So fewer than half of them cannot give it another state, and neither
 can the server.
+
+A large state travels in chunks. The newcomer stores them on disk and names the offset from which to continue.
 """
 
 from __future__ import annotations
@@ -18,10 +20,16 @@ from clients.agents.base_agent import BaseAgent
 from clients.exchange.joining import go_on_from, shared_state
 from clients.protocol.addressing import mail_label
 from clients.protocol.messages import (
+    CHECKSUM,
+    CHUNK,
     CONFIG,
+    LENGTH,
     MAIL,
+    MAX_ENVELOPES,
+    OFFSET,
     OUTBOX,
     ROUND,
+    SIZE,
     VOUCH,
     WHOLE,
     config_value,
@@ -31,10 +39,16 @@ from clients.protocol.messages import (
     unpack_rotations,
 )
 from clients.protocol.report import AgentError
+from symphony_fl.exchange.messages.bundle import pack_bundle, unpack_bundle
 from symphony_fl.exchange.messages.state_message import open_vouch, read_digest, read_state, seal_vouch
+from symphony_fl.exchange.replication.downloads import Downloads
+from symphony_fl.exchange.replication.packets import CHECKPOINT, BlobId, Chunk, hash_blob
 from symphony_fl.refusals import Refusal, WrongState
+from symphony_fl.storage.folders import write_atomically
 
 STATE, LATER = "state", "later"  # what labels begin with
+SNAPSHOT = "state-transfer"  # file in the sender's state directory
+MAX_TRANSFER_BYTES = 1 << 30
 
 
 def answer_state(agent: BaseAgent, content: RecordDict) -> RecordDict:
@@ -53,10 +67,41 @@ def answer_state(agent: BaseAgent, content: RecordDict) -> RecordDict:
     round = config_value(content, ROUND, int)
     agent.admit(unpack_roster(content), unpack_rotations(content), round)
     brought = unpack_envelopes(content, MAIL)
+    if CHUNK in brought:
+        blob = BlobId(round, CHECKPOINT, config_value(content, CHECKSUM, bytes)[:20])
+        chunk = Chunk(
+            blob, config_value(content, OFFSET, int), config_value(content, SIZE, int), brought.pop(CHUNK)
+        )
+        downloads = Downloads(agent.home.folder / "downloads")
+        downloads.discard_before(round)
+        data = downloads.add(chunk, MAX_TRANSFER_BYTES)
+        if data is None:
+            return RecordDict({CONFIG: ConfigRecord({OFFSET: downloads.read_offset(blob)})})
+        brought = unpack_bundle(data, MAX_ENVELOPES) | brought
+    elif OFFSET in content.config_records[CONFIG]:
+        return _send_chunk(
+            agent, round, config_value(content, OFFSET, int), config_value(content, LENGTH, int)
+        )
     if brought:
         take_state(agent, brought, round)
         return RecordDict({CONFIG: ConfigRecord({"adapter": agent.adapter_digest()})})
     return RecordDict({OUTBOX: pack_envelopes(show_state(agent, round, config_value(content, WHOLE, bool)))})
+
+
+def _send_chunk(agent: Agent, round: int, offset: int, length: int) -> RecordDict:
+    """Return a part of the state, or all of it if it fits. The request for offset 0 takes the snapshot."""
+    path = agent.home.folder / SNAPSHOT
+    if offset <= 0 or not path.exists():
+        parts = show_state(agent, round, whole=True)
+        data = pack_bundle(parts)
+        if len(data) <= length:
+            return RecordDict({OUTBOX: pack_envelopes(parts)})
+        write_atomically(path, data)
+    data = path.read_bytes()
+    if offset + length >= len(data):
+        path.unlink()
+    config = ConfigRecord({SIZE: len(data), CHECKSUM: hash_blob(data)})
+    return RecordDict({CONFIG: config, OUTBOX: pack_envelopes({CHUNK: data[offset : offset + length]})})
 
 
 def show_state(agent: Agent, round: int, whole: bool) -> dict[str, bytes]:

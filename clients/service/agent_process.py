@@ -43,7 +43,7 @@ from clients.home.homes import Homes
 from clients.protocol.autonomy import SYNC
 from clients.protocol.content import from_bytes, to_bytes
 from clients.service.service import Service
-from clients.transport.endpoint import Endpoint
+from clients.transport.endpoint import Endpoint, open_device_endpoint
 from clients.transport.request_service import RequestService, RequestServiceError
 from symphony_fl import __version__
 from symphony_fl.build.local_data import set_bindings
@@ -111,7 +111,7 @@ class AgentProcess:
     """
 
     def __init__(
-        self, device: Path, number: int, endpoint: Callable[[bytes], Endpoint], allowed: Allowed
+        self, device: Path, number: int, endpoint: Callable[..., Endpoint], allowed: Allowed
     ) -> None:
         self.device = device
         homes = Homes(device)
@@ -341,7 +341,7 @@ def main() -> None:
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, _stop)
     options.device.mkdir(parents=True, exist_ok=True, mode=0o700)
-    endpoint = partial(Endpoint, bind=options.direct, announce=options.announce)
+    endpoint = partial(open_device_endpoint, options.device, bind=options.direct, announce=options.announce)
     bindings = read_bindings(options.device)
     set_bindings(bindings)
     set_local_resources(replace(read_resources(options.device), at_once=1), private=True)

@@ -82,7 +82,7 @@ class Service:
         home_of: Callable[[str], Home],
         *,
         lasting: bool,
-        endpoint: Callable[[bytes], Endpoint] | None = None,
+        endpoint: Callable[..., Endpoint] | None = None,
         allowed: Allowed | None = None,
         take: Callable[[Work], None] | None = None,
         wake: Callable[[], None] = lambda: None,
@@ -382,7 +382,11 @@ class Service:
             if recipe.exchange.transport == "iroh":
                 assert isinstance(self.agent, Agent)  # check_recipe sees to it
                 assert self._endpoint_of is not None  # or the greeting was refused
-                self._endpoint = self._endpoint or self._endpoint_of(home.key())
+                if self._endpoint is not None and self._endpoint.relay != recipe.exchange.relay:
+                    self._endpoint.close()
+                    self._endpoint = None
+                relay = {"relay": recipe.exchange.relay} if recipe.exchange.relay else {}
+                self._endpoint = self._endpoint or self._endpoint_of(home.key(), **relay)
                 self.peer_to_peer = PeerToPeer(self.agent, self._endpoint, self._take)
             self.run, self.fetched = founding["run"], 0
             if recipe.autonomous and (assignment := read_assignment(home.folder)) is not None:

@@ -1,4 +1,4 @@
-"""A QUIC endpoint under the agent's own key: mail goes straight to neighbours, relays off. The only importer of iroh.
+"""A QUIC endpoint under the agent's own key: mail goes straight to neighbours. The only importer of iroh.
 
 iroh's peers prove an Ed25519 key in the TLS handshake, and an agent's did:key is such a key: who is at the other end is
 known before a byte is read. Runs on a thread of its own, since neighbours deliver while the agent learns.
@@ -16,6 +16,7 @@ import re
 from collections.abc import Coroutine, Mapping
 from functools import partial
 from logging import WARNING
+from pathlib import Path
 from typing import Any, TypeVar
 
 from flwr.common import log
@@ -28,9 +29,11 @@ from symphony_fl import refusal_order, refusals
 from symphony_fl.exchange.messages.direct_message import ACCEPTED, HEAD_BYTES
 from symphony_fl.identity.did_key import IdentityError, did_from_public_key, public_key_from_did
 from symphony_fl.refusals import Refusal
+from symphony_fl.storage.folders import write_atomically
 
 ALPN = b"symphony-fl/delivery/1"
 CHALLENGE = b"symphony-fl/challenge/1"  # protocol of questions that are answered at once
+PORT_FILE = "direct-port"
 HANDSHAKES = 16  # under way at a time
 DELIVERIES = 8  # sent at a time
 CONNECT_SECONDS = 3.0
@@ -58,6 +61,7 @@ class Endpoint:
     key : the agent's Ed25519 private key, 32 raw bytes
     bind : ip:port to listen on, port 0 for any; empty for all interfaces
     announce : ip:port under which others reach this one, as behind a router that forwards a port; empty for none
+    relay : URL of the iroh relay that all peers use; empty to contact none
 
     Raises
     ------
@@ -65,7 +69,7 @@ class Endpoint:
         iroh is not installed, or cannot bind.
     """
 
-    def __init__(self, key: bytes, bind: str = "", announce: str = "") -> None:
+    def __init__(self, key: bytes, bind: str = "", announce: str = "", relay: str = "") -> None:
         try:
             import iroh
         except ImportError:
@@ -74,6 +78,7 @@ class Endpoint:
             ) from None
         self._iroh: Any = iroh
         self._announce = announce
+        self.relay = relay
         self._desk: MailHandler | None = None
         self._busy: set[str] = set()  # neighbours that are delivering now
         self._tasks: set[asyncio.Task[None]] = set()
@@ -100,6 +105,11 @@ class Endpoint:
             except AddressError:
                 continue  # of no use to others
         return list(dict.fromkeys(found))[:MAX_ADDRESSES]
+
+    def find_port(self, *, ipv6: bool) -> int:
+        """Return the UDP port bound for an address family, or 0."""
+        sockets = [text for text in self._endpoint.bound_sockets() if text.startswith("[") == ipv6]
+        return int(sockets[0].rpartition(":")[2]) if sockets else 0
 
     def hand_over(self, letters: Mapping[int, Destination]) -> dict[int, str]:
         """Deliver to all at once; agent -> why not, "" where it was accepted. Returns within the slowest's deadline."""
@@ -135,7 +145,7 @@ class Endpoint:
         """The connection; None if there is none in time."""
         try:
             key = self._iroh.EndpointId.from_bytes(public_key_from_did(to.did))
-            address = self._iroh.EndpointAddr(key, None, list(to.addresses))
+            address = self._iroh.EndpointAddr(key, self.relay or None, list(to.addresses))
             async with asyncio.timeout(CONNECT_SECONDS):
                 return await self._endpoint.connect(address, protocol)
         except (self._iroh.IrohError, IdentityError, TimeoutError):
@@ -159,7 +169,7 @@ class Endpoint:
             connection.close(0, b"done")
 
     async def _send(self, letter: Destination) -> str:
-        if not letter.addresses:
+        if not letter.addresses and not self.relay:
             return NO_ADDRESS
         connection = await self._connect(letter, ALPN)
         if connection is None:
@@ -297,14 +307,16 @@ class Endpoint:
 
     async def _bind(self, key: bytes, bind: str) -> Any:
         iroh = self._iroh
-        options = iroh.EndpointOptions(
-            preset=iroh.preset_minimal(),
-            relay_mode=iroh.RelayMode.disabled(),
-            secret_key=key,
-            alpns=[ALPN, CHALLENGE, SOCIETY, REPLICATION],
-            bind_addr=bind or None,
-        )
         try:
+            options = iroh.EndpointOptions(
+                preset=iroh.preset_minimal(),
+                relay_mode=iroh.RelayMode.custom_from_urls([self.relay])
+                if self.relay
+                else iroh.RelayMode.disabled(),
+                secret_key=key,
+                alpns=[ALPN, CHALLENGE, SOCIETY, REPLICATION],
+                bind_addr=bind or None,
+            )
             return await iroh.Endpoint.bind(options)
         except iroh.IrohError as error:
             raise EndpointError(f"endpoint: cannot bind {bind or 'any port'}: {_brief(error)}") from None
@@ -322,6 +334,20 @@ class Endpoint:
             return self.loop.wait(work, seconds)
         except TimeoutError:
             raise EndpointError(f"endpoint: no answer within {seconds} seconds") from None
+
+
+def open_device_endpoint(
+    device: Path, key: bytes, bind: str = "", announce: str = "", relay: str = ""
+) -> Endpoint:
+    """Bind a device's endpoint. Without a given port it reuses its last one, so that peers find it after a restart."""
+    host, _, port = (bind or "0.0.0.0:0").rpartition(":")
+    if port != "0":
+        return Endpoint(key, bind, announce, relay)
+    with contextlib.suppress(OSError, ValueError, EndpointError):
+        return Endpoint(key, f"{host}:{int((device / PORT_FILE).read_text())}", announce, relay)
+    endpoint = Endpoint(key, bind, announce, relay)
+    write_atomically(device / PORT_FILE, str(endpoint.find_port(ipv6=host.startswith("["))).encode())
+    return endpoint
 
 
 def _patience(size: int) -> float:

@@ -8,6 +8,7 @@ may have taken back what its state has in it (`clients/exchange/forwarding.py`).
 
 from __future__ import annotations
 
+import time
 from collections.abc import Mapping, Sequence
 from logging import INFO, WARNING
 
@@ -16,13 +17,19 @@ from flwr.common import log
 from flwr.serverapp import Grid
 
 from clients.protocol.messages import (
+    CHECKSUM,
+    CHUNK,
     CONFIG,
+    LENGTH,
     MAIL,
+    OFFSET,
     OUTBOX,
     ROUND,
+    SIZE,
     VOUCH,
     WHOLE,
     MessageError,
+    config_value,
     pack_envelopes,
     unpack_envelopes,
 )
@@ -35,7 +42,9 @@ from symphony_fl.launch.failure_causes import said
 
 STATE_QUERY = "query.state"
 HOSTS = 3  # agents that are asked for the state itself, one after the other, before a guest has to wait
-SECONDS = 120.0  # for an answer, since a round waits for it
+SECONDS = 120.0  # for one reply
+CHUNK_BYTES = 2 << 20  # halved after each timeout
+ATTEMPTS = 3  # consecutive timeouts that end a transfer
 
 
 class Guests:
@@ -45,9 +54,13 @@ class Guests:
     ----------
     roster, router, recorder : of the run
     after : rounds that are over before the first guest is let in
+    timeout : seconds for which a round waits for a whole transfer
     """
 
-    def __init__(self, roster: Roster, router: MailRouter, recorder: Recorder, after: int) -> None:
+    def __init__(
+        self, roster: Roster, router: MailRouter, recorder: Recorder, after: int, timeout: float = 3600.0
+    ) -> None:
+        self._timeout = timeout
         self._roster = roster
         self._router = router
         self._recorder = recorder
@@ -83,26 +96,94 @@ class Guests:
         hosts = [member for member in self._roster.present() if member.agent < self._roster.agents]
         hosts.sort(key=lambda member: (member.agent not in near, member.agent))
         vouches: dict[str, bytes] = {}
-        for agent, pieces in self._ask(grid, hosts, ConfigRecord({**told, WHOLE: False})).items():
-            vouches |= {f"{VOUCH}/{agent}": data for label, data in (pieces or {}).items() if label == VOUCH}
-        for host in hosts[:HOSTS]:
-            shown = self._ask(grid, [host], ConfigRecord({**told, WHOLE: True})).get(host.agent)
-            if not shown:
+        for agent, reply in self._ask(grid, hosts, ConfigRecord({**told, WHOLE: False})).items():
+            try:
+                parts = unpack_envelopes(_read_content(reply), OUTBOX)
+            except MessageError as error:
+                log(WARNING, "agent %d, shared state: %s", agent, printable(str(error)))
                 continue
-            brought = shown | vouches
-            taken = self._ask(grid, [guest], told, brought)
-            size = sum(map(len, brought.values()))
-            self._recorder.edge(host.agent, guest.agent, size)
-            if taken.get(guest.agent) is not None:
-                log(INFO, "agent %d joins after round %d: %d bytes of state", guest.agent, number - 1, size)
-                guest.outbox = {}  # of rounds that the state has, or that count no more
-                self._roster.guests.add(guest.agent)
-                self._router.mailbox.copy(host.agent, [guest.agent])  # what the host has not heard yet
-                return True
-            log(WARNING, "agent %d does not take the state of agent %d", guest.agent, host.agent)
-            if not taken:  # no answer: the round waits no longer
-                break
+            vouches |= {f"{VOUCH}/{agent}": data for label, data in parts.items() if label == VOUCH}
+        deadline = time.monotonic() + self._timeout
+        for host in hosts[:HOSTS]:
+            try:
+                size = self._transfer(grid, host, guest, told, vouches, deadline)
+            except (MessageError, TimeoutError) as error:
+                reason = printable(str(error))
+                log(
+                    WARNING,
+                    "agent %d does not take the state of agent %d: %s",
+                    guest.agent,
+                    host.agent,
+                    reason,
+                )
+                if isinstance(error, TimeoutError):  # another host would not help
+                    break
+                continue
+            log(INFO, "agent %d joins after round %d: %d bytes of state", guest.agent, number - 1, size)
+            self._find_member(guest).outbox = {}  # of rounds that the state has, or that count no more
+            self._roster.guests.add(guest.agent)
+            self._router.mailbox.copy(host.agent, [guest.agent])  # what the host has not heard yet
+            return True
         return False
+
+    def _transfer(
+        self,
+        grid: Grid,
+        host: Member,
+        guest: Member,
+        config: ConfigRecord,
+        vouches: Mapping[str, bytes],
+        deadline: float,
+    ) -> int:
+        """Relay the host's state chunk by chunk, from the offset that the guest names. Return the bytes relayed.
+
+        Raises
+        ------
+        MessageError
+            The host failed, or the guest rejected the state.
+        TimeoutError
+            The guest stopped answering, or the deadline passed.
+        """
+        offset = total = timeouts = 0
+        length = CHUNK_BYTES
+        while time.monotonic() < deadline:
+            request = ConfigRecord({**config, WHOLE: True, OFFSET: offset, LENGTH: length})
+            sent, received = self._ask(grid, [host], request).get(host.agent), None
+            if sent is not None:
+                content, header = _read_content(sent), ConfigRecord({**config})
+                parts = unpack_envelopes(content, OUTBOX)
+                if not parts:
+                    raise MessageError("the state is empty")
+                if CHUNK in parts:
+                    size = config_value(content, SIZE, int)
+                    header.update(
+                        {OFFSET: offset, SIZE: size, CHECKSUM: config_value(content, CHECKSUM, bytes)}
+                    )
+                    log(INFO, "agent %d: received %d of %d bytes of state", guest.agent, offset, size)
+                parts |= vouches
+                relayed = sum(map(len, parts.values()))
+                self._recorder.edge(host.agent, guest.agent, relayed)
+                total += relayed
+                received = self._ask(grid, [guest], header, parts).get(guest.agent)
+            if received is None:
+                timeouts, length = timeouts + 1, max(length // 2, CHUNK_BYTES // 32)
+                if timeouts == ATTEMPTS:
+                    raise (MessageError if sent is None else TimeoutError)(f"no reply in {ATTEMPTS} attempts")
+                self._roster.refresh(grid)
+                host, guest = self._find_member(host), self._find_member(guest)
+                continue
+            content = _read_content(received)
+            if OFFSET not in content.config_records.get(CONFIG, ()):
+                return total
+            previous, offset, timeouts = offset, config_value(content, OFFSET, int), 0
+            if offset <= previous:
+                raise MessageError("the transfer makes no progress")
+        raise TimeoutError("the transfer exceeds limits.round_timeout")
+
+    def _find_member(self, member: Member) -> Member:
+        """Return the roster's current entry for an agent, whose node changes when it restarts."""
+        current = [*self._roster.present(), *self._roster.newcomers()]
+        return next((other for other in current if other.agent == member.agent), member)
 
     def _ask(
         self,
@@ -110,22 +191,21 @@ class Guests:
         members: Sequence[Member],
         config: ConfigRecord,
         mail: Mapping[str, bytes] | None = None,
-    ) -> dict[int, dict[str, bytes] | None]:
-        """Agent -> what it answers, None where that is an error."""
+    ) -> dict[int, Message]:
+        """Return the replies that arrive in time, by agent."""
         content = RecordDict({CONFIG: config})
         if mail is not None:
             content[MAIL] = pack_envelopes(mail)
         messages = [Message(content, member.node, STATE_QUERY) for member in members]
-        found: dict[int, dict[str, bytes] | None] = {}
-        for reply in grid.send_and_receive(messages, timeout=SECONDS):
-            agent = self._roster.agent_of(reply.metadata.src_node_id)
-            if agent is None:
-                continue
-            try:
-                if reply.has_error():
-                    raise MessageError(said(str(reply.error.reason)))
-                found[agent] = unpack_envelopes(reply.content, OUTBOX)
-            except MessageError as error:
-                found[agent] = None
-                log(WARNING, "agent %d, shared state: %s", agent, printable(str(error)))
-        return found
+        replies = grid.send_and_receive(messages, timeout=SECONDS)
+        return {
+            agent: reply
+            for reply in replies
+            if (agent := self._roster.agent_of(reply.metadata.src_node_id)) is not None
+        }
+
+
+def _read_content(reply: Message) -> RecordDict:
+    if reply.has_error():
+        raise MessageError(said(str(reply.error.reason)))
+    return reply.content

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Callable
 from pathlib import Path
 
@@ -199,6 +200,11 @@ def _check_transport(recipe: Recipe) -> None:
         )
     if recipe.offers != "none" and not recipe.ledger:
         raise RecipeError(f"offers = {recipe.offers!r}: must be 'none' without ledger = true")
+    if relay := recipe.exchange.relay:
+        if not re.fullmatch(r"https://([a-zA-Z0-9.-]{1,253}|\[[0-9a-fA-F:]{2,39}\])(:[0-9]{1,5})?/?", relay):
+            raise RecipeError(f"exchange.relay = {relay!r:.80}: must be https://HOST or https://HOST:PORT")
+        if recipe.exchange.transport != "iroh":
+            raise RecipeError("exchange.relay: requires exchange.transport = 'iroh'")
     if recipe.exchange.transport == "superlink":
         return
     named = f"exchange.transport = {recipe.exchange.transport!r}"

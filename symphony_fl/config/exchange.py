@@ -272,3 +272,7 @@ class ExchangeOptions(Options):
         "superlink relays updates through the server; iroh sends them directly over QUIC and falls back "
         "to the server (devices only)",
     )
+    relay: str = option(
+        "",
+        "https URL of an iroh relay for devices that cannot connect directly (iroh); empty: contact no relay",
+    )

@@ -15,7 +15,7 @@ from copy import deepcopy
 from functools import cache
 from typing import Any, get_args
 
-from symphony_fl.config.exchange import EpidemicOptions
+from symphony_fl.config.exchange import EpidemicOptions, ExchangeOptions
 from symphony_fl.config.layers import chosen, is_section
 from symphony_fl.config.learning import CellsOptions, GRPOOptions, ModelOptions, SelfPlayOptions, TRLOptions
 from symphony_fl.config.limits import LimitOptions
@@ -49,6 +49,7 @@ ADDED: dict[type[Options], dict[str, Any]] = {
             "gradient_checkpointing": False,
         }
     },
+    ExchangeOptions: {"relay": ""},
     EpidemicOptions: {"decay": 0.0},
     SelfPlayOptions: {"bootstrap_round": 0},
     CellsOptions: {"agreement": 0.5},

@@ -27,7 +27,7 @@ from clients.protocol.messages import (
 from strategies.build import build_strategy
 from strategies.common_start import agree_on_start
 from strategies.gossip import Gossip
-from strategies.members.guests import STATE_QUERY
+from strategies.members.guests import STATE_QUERY, Guests
 from strategies.recorder import Recorder
 from strategies.roster import Roster
 from symphony_fl.build.checks import check_recipe
@@ -246,3 +246,23 @@ def test_places_that_stay_empty_change_nothing(tmp_path: Path) -> None:
 def test_runs_that_cannot_take_guests_refuse_the_option(overrides: tuple[str, ...]) -> None:
     with pytest.raises(RecipeError, match=overrides[0].partition("=")[0]):
         check_recipe(load_recipe("given_tasks", ("guests.most=1", *overrides)))
+
+
+def test_large_state_travels_in_chunks_and_resumes_after_a_lost_reply(tmp_path, monkeypatch):
+    ask, offsets = Guests._ask, []
+
+    def lose_second_reply(self, grid, members, config, mail=None):
+        replies = ask(self, grid, members, config, mail)
+        if mail is None:
+            return replies
+        offsets.append(config["offset"])
+        return {} if len(offsets) == 2 else replies
+
+    monkeypatch.setattr(Guests, "_ask", lose_second_reply)
+    monkeypatch.setattr("strategies.members.guests.CHUNK_BYTES", 1000)
+    network = Network(tmp_path, "guests.most=1", "guests.after=2")
+    network.join()
+    network.play(6)
+    assert offsets[:5] == [0, 1000, 1000, 2000, 2500]
+    assert network.roster.guests == {GUEST} and network.states(*range(5)) == 1
+    assert not [*tmp_path.rglob("state-transfer"), *tmp_path.rglob("downloads/*")]

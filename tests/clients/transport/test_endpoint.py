@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 import threading
 import time
 from collections.abc import Awaitable, Callable, Iterator
@@ -11,7 +12,7 @@ from typing import Any
 import pytest
 
 from clients.transport import endpoint as module
-from clients.transport.endpoint import ALPN, Endpoint, EndpointError
+from clients.transport.endpoint import ALPN, Endpoint, EndpointError, open_device_endpoint
 from clients.transport.mail_handler import Destination
 from symphony_fl import refusals
 from symphony_fl.exchange.messages.direct_message import (
@@ -253,3 +254,26 @@ def test_addresses_announced_come_first_and_a_port_that_is_taken_is_said(
     here = Endpoint(bytes([9]) * 32, "127.0.0.1:0", "203.0.113.5:4433")
     assert here.addresses()[0] == "203.0.113.5:4433" and len(here.addresses()) >= 2
     here.close()
+
+
+def test_device_reuses_its_port_unless_it_is_taken(tmp_path):
+    with socket.socket(type=socket.SOCK_DGRAM) as probe:
+        probe.bind(("127.0.0.1", 0))
+        port = probe.getsockname()[1]
+    (tmp_path / "direct-port").write_text(str(port))
+    first, second = (open_device_endpoint(tmp_path, key, "127.0.0.1:0") for key in (KEYS["ann"], KEYS["bob"]))
+    ports = first.find_port(ipv6=False), second.find_port(ipv6=False)
+    first.close()
+    second.close()
+    assert port == ports[0] != ports[1] == int((tmp_path / "direct-port").read_text())
+
+
+def test_named_relay_is_contacted_over_tls():
+    with socket.create_server(("127.0.0.1", 0)) as relay:
+        relay.settimeout(60)
+        endpoint = Endpoint(KEYS["ann"], "127.0.0.1:0", relay=f"https://127.0.0.1:{relay.getsockname()[1]}")
+        try:
+            with relay.accept()[0] as connection:
+                assert connection.recv(2) == b"\x16\x03"
+        finally:
+            endpoint.close()
