@@ -144,7 +144,7 @@ class Guests:
         TimeoutError
             The guest stopped answering, or the deadline passed.
         """
-        offset = total = timeouts = 0
+        offset = total = timeouts = restarts = 0
         length = CHUNK_BYTES
         while time.monotonic() < deadline:
             request = ConfigRecord({**config, WHOLE: True, OFFSET: offset, LENGTH: length})
@@ -176,7 +176,8 @@ class Guests:
             if OFFSET not in content.config_records.get(CONFIG, ()):
                 return total
             previous, offset, timeouts = offset, config_value(content, OFFSET, int), 0
-            if offset <= previous:
+            restarts += offset <= previous  # as when the reply to the last chunk was lost
+            if restarts == ATTEMPTS:
                 raise MessageError("the transfer makes no progress")
         raise TimeoutError("the transfer exceeds limits.round_timeout")
 

@@ -259,10 +259,10 @@ def test_large_state_travels_in_chunks_and_resumes_after_a_lost_reply(tmp_path, 
         return {} if len(offsets) == 2 else replies
 
     monkeypatch.setattr(Guests, "_ask", lose_second_reply)
-    monkeypatch.setattr("strategies.members.guests.CHUNK_BYTES", 1000)
+    monkeypatch.setattr("strategies.members.guests.CHUNK_BYTES", 400)
     network = Network(tmp_path, "guests.most=1", "guests.after=2")
     network.join()
     network.play(6)
-    assert offsets[:5] == [0, 1000, 1000, 2000, 2500]
+    assert offsets[:5] == [0, 400, 400, 800, 1000]
     assert network.roster.guests == {GUEST} and network.states(*range(5)) == 1
     assert not [*tmp_path.rglob("state-transfer"), *tmp_path.rglob("downloads/*")]
