@@ -9,7 +9,7 @@ import hashlib
 import json
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
@@ -20,6 +20,7 @@ from symphony_fl.config.learning import (
     CellsOptions,
     EpisodicOptions,
     FreeOptions,
+    GroundedOptions,
     GRPOOptions,
     LearnabilityOptions,
     SelfPlayOptions,
@@ -40,12 +41,12 @@ if TYPE_CHECKING:
     from symphony_fl.learning.model.adapters import Policy
     from symphony_fl.learning.prompts.task_form import TaskForm
     from symphony_fl.learning.report import Learner
-    from symphony_fl.learning.rl.grpo import Baseline
+    from symphony_fl.learning.rl.grpo import Baseline, TaskProposer
     from symphony_fl.learning.rl.grpo_settings import GRPOSettings
     from symphony_fl.learning.rl.probes import Probes
     from symphony_fl.learning.rl.supervised import Supervision
     from symphony_fl.learning.selfplay.bootstrap import Bootstrap
-    from symphony_fl.learning.selfplay.row_selfplay import RowProposer
+    from symphony_fl.learning.selfplay.grounded.warm_start import WarmStart
 
 
 def recipe_policy(recipe: Recipe, agent: int = 0) -> Policy:
@@ -80,7 +81,7 @@ def recipe_start(recipe: Recipe, policy: Policy, agent: int = 0) -> tuple[np.nda
         found = adapters_in(Path(recipe.adapter.start).expanduser())
         start = np.stack([load_adapter(folder, policy.layout) for folder in found]).mean(0)
         return start, start_base(policy, start)
-    bootstrap = _build_bootstrap(recipe, round=0)
+    bootstrap = _build_bootstrap(recipe, round=0) or _build_warm_start(recipe)
     if bootstrap is None:
         return policy.initial(recipe.seed), policy.base.digest
     from symphony_fl.learning.selfplay.common_start import common_start
@@ -105,6 +106,17 @@ def _build_bootstrap(recipe: Recipe, round: int) -> Bootstrap | None:
     return Bootstrap(teachers, options.bootstrap, batch, recipe.seed, free, rate)
 
 
+def _build_warm_start(recipe: Recipe) -> WarmStart | None:
+    options = recipe.selfplay
+    if not isinstance(options, GroundedOptions) or not options.bootstrap:
+        return None
+    from symphony_fl.learning.selfplay.grounded.warm_start import WarmStart
+
+    install_sources(recipe)
+    skill, batch, rate = recipe.tasks.skills[0], options.bootstrap_batch, options.bootstrap_rate
+    return WarmStart(skill, options.bootstrap, batch, recipe.seed, rate)
+
+
 def start_base(policy: Policy, start: np.ndarray) -> bytes:
     """What envelopes name as the base of changes to a theta_0 that was trained."""
     return hashlib.sha256(policy.base.digest + digest(start)).digest()[:DIGEST_BYTES]
@@ -118,7 +130,7 @@ def start_name(recipe: Recipe, agent: int = 0) -> str:
         or not options.bootstrap
         or options.bootstrap_round
         or recipe.adapter.start
-        or recipe.tasks.rows
+        or (recipe.tasks.rows and not isinstance(options, GroundedOptions))
     ):
         return ""
     taught = [options.name, options.bootstrap, options.bootstrap_batch, options.bootstrap_rate]
@@ -182,8 +194,9 @@ def recipe_learner(
         learner: Learner = build(options=recipe.learner, policy=policy, sampler=sampler, seed=seed)
         return learner
     from symphony_fl.learning.rl.grpo import GRPO
+    from symphony_fl.learning.selfplay.grounded.learner import GroundedSelfPlay
 
-    return GRPO(
+    return (GroundedSelfPlay if isinstance(recipe.selfplay, GroundedOptions) else GRPO)(
         policy,
         sampler,
         settings,
@@ -217,25 +230,28 @@ def _build_row_proposer(
     seed: int,
     shared: Mapping[str, float],
     start: np.ndarray | None,
-) -> RowProposer | None:
+) -> TaskProposer | None:
     options = recipe.selfplay
-    if not isinstance(options, CellsOptions):
+    if not isinstance(options, CellsOptions | GroundedOptions):
         return None
     from symphony_fl.learning.rl.batches import Anchor
+    from symphony_fl.learning.selfplay.grounded.learner import GroundedProposer
     from symphony_fl.learning.selfplay.row_selfplay import DEFAULT_EXAMPLES, RowProposer
 
-    return RowProposer(
-        recipe_sampler(recipe, agent, memory, seed, shared),
-        seeds=max(1, round(options.most * recipe.learner.prompts / options.group)),
-        group=options.group,
-        examples=options.examples or DEFAULT_EXAMPLES,
-        agreement=options.agreement,
-        weight=options.weight,
-        anchor=Anchor(options.kl, start) if options.kl else None,
-        shared=shared,
-        shared_weight=_get_proposer_shared_weight(recipe),
-        seed=seed,
-    )
+    common: dict[str, Any] = {
+        "sampler": recipe_sampler(recipe, agent, memory, seed, shared),
+        "group": options.group,
+        "agreement": options.agreement,
+        "weight": options.weight,
+        "anchor": Anchor(options.kl, start) if options.kl else None,
+        "shared": shared,
+        "shared_weight": _get_proposer_shared_weight(recipe),
+        "seed": seed,
+    }
+    if isinstance(options, GroundedOptions):
+        return GroundedProposer(passages=options.passages, checks=options.checks, **common)
+    seeds = max(1, round(options.most * recipe.learner.prompts / options.group))
+    return RowProposer(seeds=seeds, examples=options.examples or DEFAULT_EXAMPLES, **common)
 
 
 def _get_proposer_shared_weight(recipe: Recipe) -> float:

@@ -6,6 +6,7 @@ from symphony_fl.config.learning import (
     CellsOptions,
     EpisodicOptions,
     FreeOptions,
+    GroundedOptions,
     GRPOOptions,
     LearnabilityOptions,
     NoMemoryOptions,
@@ -46,7 +47,9 @@ def check_selfplay(recipe: Recipe) -> None:
         raise RecipeError(
             f"tasks.turns = {recipe.tasks.turns}: must be 0 for {named}, whose curriculum chooses"
         )
-    if recipe.tasks.rows:
+    if isinstance(options, GroundedOptions):
+        _check_grounded_proposer(recipe, options, named)
+    elif recipe.tasks.rows:
         _check_row_proposer(recipe, named)
     else:
         _check_skill_proposer(recipe, options, named)
@@ -88,6 +91,17 @@ def _check_skill_proposer(recipe: Recipe, options: SelfPlayOptions, named: str) 
         )
     if isinstance(options, CellsOptions) and options.agreement != CellsOptions().agreement:
         raise RecipeError(f"selfplay.agreement = {options.agreement}: applies only to tasks.rows")
+
+
+def _check_grounded_proposer(recipe: Recipe, options: GroundedOptions, named: str) -> None:
+    rows = recipe.tasks.rows
+    if len(rows) != len(recipe.tasks.skills) or not all(entry.documents for entry in rows):
+        raise RecipeError(f"{named}: every skill must be in tasks.rows, with documents: true")
+    if any(entry.rewards for entry in rows):
+        raise RecipeError(f"{named}: proposals have no columns for reward functions; set selfplay=none")
+    for field in ("most", "examples", "bootstrap_round", *(() if options.checks else ("agreement",))):
+        if getattr(options, field) != getattr(GroundedOptions(), field):
+            raise RecipeError(f"selfplay.{field}: has no effect with these settings of {named}; remove it")
 
 
 def _check_row_proposer(recipe: Recipe, named: str) -> None:

@@ -249,7 +249,24 @@ class FreeOptions(SelfPlayOptions):
     name: Literal["free"] = "free"
 
 
-registry.add("proposers", (NoSelfPlayOptions, CellsOptions, FreeOptions))
+class GroundedOptions(SelfPlayOptions):
+    """The model writes and checks questions about the passages of `tasks.rows` documents."""
+
+    name: Literal["grounded"] = "grounded"
+    bootstrap: int = option(52, "supervised steps on the bundled seed questions, before round 1", low=0)
+    bootstrap_batch: int = option(6, "seed questions per bootstrap step", low=1, high=4096)
+    bootstrap_rate: float = option(1e-3, "initial bootstrap learning rate; decays to 0", above=0, high=1)
+    passages: int = option(8, "passages per round", low=1, high=4096)
+    group: int = option(4, "proposals per passage", low=2, high=256)
+    checks: bool = option(
+        True, "reject questions that leak their answer, fail the round trip or need no passage"
+    )
+    agreement: float = option(
+        0.5, "share of the solver's samples that must give the proposed answer", above=0, high=1
+    )
+
+
+registry.add("proposers", (NoSelfPlayOptions, CellsOptions, FreeOptions, GroundedOptions))
 
 
 class LocalRewardOptions(ComponentOptions):

@@ -111,6 +111,7 @@ class Meter:
         self.tokens = 0
         self.metrics: dict[str, float] = {}  # reported as they are
         self.attempts: list[Attempt] = []
+        self.verdicts: list[tuple[str, str, str]] = []
         self.skips: Counter[str] = Counter()  # steps and tasks that were not learnt from, by why
 
     @contextmanager
@@ -134,6 +135,11 @@ class Meter:
         slash; its mean is reported."""
         self.sums[name] += total
         self.counts[name] += count
+
+    def record_verdict(self, prompt: str, answer: str, fault: str) -> None:
+        """Record a checked proposal. `fault` names the reason for its rejection, and is empty if it was accepted."""
+        self.verdicts.append((prompt, answer, fault))
+        self.add("proposals/accepted", float(not fault))
 
     def sampled(
         self, skills: Sequence[str], rewards_NG: torch.Tensor, advantages_NG: torch.Tensor, tokens: int

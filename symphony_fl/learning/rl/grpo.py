@@ -95,11 +95,18 @@ class GRPO:
             with meter.skipping():
                 proposals, drafts = self.proposer.propose(self.gradient, round, meter)
         for step in range(steps):
-            mixed_in = proposals[step::steps][: self.settings.prompts // 2]
-            tasks = self.sampler.sample(self.settings.prompts - len(mixed_in), round, step) + mixed_in
+            tasks, targets = self.compose_step(proposals[step::steps], round, step)
             with meter.skipping():
-                self._step(tasks, drafts if step == 0 else [], round, step, steps, meter)
+                self._step(tasks, targets, drafts if step == 0 else [], round, step, steps, meter)
         return meter.report(steps, probed=probed)
+
+    def compose_step(self, proposals: Sequence[Task], round: int, step: int) -> tuple[list[Task], list[Task]]:
+        """Return a step's GRPO prompts, of which up to half are `proposals`, and its supervised targets."""
+        mixed_in = list(proposals[: self.settings.prompts // 2])
+        tasks = self.sampler.sample(self.settings.prompts - len(mixed_in), round, step) + mixed_in
+        if self.supervision is None:
+            return tasks, []
+        return tasks, self.supervision.sampler.sample(self.supervision.rows, round, step)
 
     def state(self) -> dict[str, np.ndarray]:
         """The optimizer's state, see `PolicyGradient.state`."""
@@ -110,7 +117,14 @@ class GRPO:
         self.gradient.load_state(state)
 
     def _step(
-        self, tasks: list[Task], drafts: list[Scored], round: int, step: int, steps: int, meter: Meter
+        self,
+        tasks: list[Task],
+        targets: list[Task],
+        drafts: list[Scored],
+        round: int,
+        step: int,
+        steps: int,
+        meter: Meter,
     ) -> None:
         tasks = self.gradient.readable(tasks, meter)
         if not tasks:
@@ -130,10 +144,8 @@ class GRPO:
         meter.attempted(tasks, rollout.texts, scores_NG, policy)
         scored = Scored(rollout, policy, advantages_NG.reshape(-1), self.settings.samples)
         losses = None
-        if self.supervision is not None:
-            targets = self.supervision.sampler.sample(self.supervision.rows, round, step)
-            if targets := self.gradient.readable(targets, meter):
-                losses = partial(self.supervision.compute_losses, self.gradient, targets, meter)
+        if self.supervision is not None and (targets := self.gradient.readable(targets, meter)):
+            losses = partial(self.supervision.compute_losses, self.gradient, targets, meter)
         self.gradient.update([scored, *drafts], int(seeds[1]), meter, extra_losses=losses)
 
 

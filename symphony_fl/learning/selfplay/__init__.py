@@ -3,5 +3,6 @@
 selfplay.py          the loop: propose, solve, judge, learn; proposers.py: who decides what a proposal is about
 bootstrap.py         how a model learns the form of a proposal; common_start.py: what all agents begin with after it
 row_selfplay.py      new inputs for the answers of a user's rows
+grounded/            questions about a user's documents
 proposal_stats.py    what it wrote, counted
 """

@@ -21,7 +21,9 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from symphony_fl.learning.model.base_model import Base
 from symphony_fl.learning.prompts.prompt import Prompt, proposal_prompt, task_prompt
+from symphony_fl.learning.prompts.task_form import TaskForm
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.selfplay.proposers import free_prompt
 from symphony_fl.learning.skills.base import ProposalError, Task, TeachableSkill
@@ -48,6 +50,13 @@ class Bootstrap:
     seed: int
     free: bool = False
     rate: float = 0.01
+
+    def describe(self, base: Base, form: TaskForm) -> dict[str, object]:
+        """Return everything that determines the steps, for the cache key."""
+        return {
+            "skills": [[skill.name, list(skill.difficulties)] for skill in self.skills],
+            "bootstrap": [self.steps, self.batch, self.seed, self.free, self.rate],
+        }
 
     def teach(self, gradient: PolicyGradient) -> None:
         """Train the adapter in place, with the optimizer of ``gradient``, whose rate is as before afterwards."""

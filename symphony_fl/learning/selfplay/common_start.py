@@ -25,6 +25,7 @@ from symphony_fl.learning.model.threads import one_thread
 from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.selfplay.bootstrap import Bootstrap
+from symphony_fl.learning.selfplay.grounded.warm_start import WarmStart
 
 logger = logging.getLogger(__name__)
 
@@ -36,7 +37,7 @@ _SETTINGS = ("betas", "weight_decay", "max_grad_norm", "max_new_tokens", "temper
 def common_start(
     policy: Policy,
     seed: int,
-    bootstrap: Bootstrap,
+    bootstrap: Bootstrap | WarmStart,
     settings: GRPOSettings,
     name: str = "start",
     cache: Path | None = None,
@@ -85,15 +86,16 @@ def common_start(
     return start
 
 
-def start_digest(policy: Policy, initial: np.ndarray, bootstrap: Bootstrap, settings: GRPOSettings) -> str:
+def start_digest(
+    policy: Policy, initial: np.ndarray, bootstrap: Bootstrap | WarmStart, settings: GRPOSettings
+) -> str:
     """24 hexadecimal digits over everything that theta_0 depends on but the processor's rounding."""
     recipe = {
         "version": VERSION,
         "base": policy.base.digest.hex(),
         "layout": policy.layout.digest.hex(),
         "adapter": [policy.kind, policy.alpha, hashlib.sha256(initial.tobytes()).hexdigest()],
-        "skills": [[skill.name, list(skill.difficulties)] for skill in bootstrap.skills],
-        "bootstrap": [bootstrap.steps, bootstrap.batch, bootstrap.seed, bootstrap.free, bootstrap.rate],
+        **bootstrap.describe(policy.base, settings.form),
         "settings": {name: getattr(settings, name) for name in _SETTINGS},
     }
     return hashlib.sha256(json.dumps(recipe, sort_keys=True).encode()).hexdigest()[:24]

@@ -1,0 +1,165 @@
+"""A round of self-play on documents (eq. 5 to 7), with one adapter in three roles.
+
+ 1. Proposer. The curriculum draws passages. For each, the model picks answer spans and writes their questions.
+ 2. Judge. A question is accepted if it passes the text checks, the model recovers the span from the passage
+    (round-trip consistency), and it does not recover the span without the passage.
+ 3. Solver. Accepted questions are the round's supervised targets, and the hardest are its GRPO prompts. Cloze
+    questions fill the remaining places.
+
+The proposer is rewarded for acceptance and for learnability, in the round's first optimizer step. Labels are spans of
+the user's text, never the model's own words. Questions stay in the agent's memory and are not shared.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+import numpy as np
+import torch
+
+from symphony_fl.learning.prompts.context import readable
+from symphony_fl.learning.report import Meter
+from symphony_fl.learning.rl.batches import Anchor, Scored
+from symphony_fl.learning.rl.grpo import GRPO
+from symphony_fl.learning.rl.grpo_loss import group_advantages
+from symphony_fl.learning.rl.policy_gradient import PolicyGradient
+from symphony_fl.learning.rl.rewards import score_groups
+from symphony_fl.learning.selfplay.grounded.questions import (
+    MAX_PROPOSAL_TOKENS,
+    Question,
+    build_proposer_prompt,
+    find_text_fault,
+    parse_proposal,
+)
+from symphony_fl.learning.selfplay.proposal_stats import ProposalStats
+from symphony_fl.learning.skills import Task
+from symphony_fl.learning.skills.datasets.reading import format_question
+from symphony_fl.learning.skipped import TooLong
+from symphony_fl.learning.tasks.task_sampler import Sampler
+
+MATCH = 0.8  # F1 from which a sample counts as the proposed answer
+NO_CONTEXT = "(none)"
+_STREAM = 0x444F4353  # separates this random stream from others of the same seed
+
+
+@dataclass(frozen=True)
+class GroundedProposer:
+    """Write and check questions about an agent's passages.
+
+    Attributes
+    ----------
+    sampler : draws the cloze tasks whose passages are used.
+    passages, group : passages per round, and proposals per passage.
+    checks : whether questions are judged; otherwise every answer that is a span is accepted.
+    agreement : share of the solver's samples that must give the answer.
+    weight, anchor : of the proposer's loss, and its KL term.
+    shared, shared_weight : the shared reward by skill, and its weight in a question's success rate.
+    """
+
+    sampler: Sampler
+    passages: int
+    group: int
+    checks: bool
+    agreement: float
+    weight: float
+    anchor: Anchor | None
+    shared: Mapping[str, float]
+    shared_weight: float
+    seed: int
+
+    def propose(self, gradient: PolicyGradient, round: int, meter: Meter) -> tuple[list[Task], list[Scored]]:
+        """Return the accepted questions, hardest first, and the proposer's rollout if it is trained."""
+        write_seed, solve_seed = (
+            np.random.SeedSequence([self.seed, _STREAM, round]).generate_state(2).tolist()
+        )
+        base, drawn = gradient.policy.base, self.sampler.sample(self.passages, round, 0)
+        sources = [(task, str(task.example.columns["context"])) for task in drawn if task.example is not None]
+        prompts = [build_proposer_prompt(base, gradient.settings.form, context) for _, context in sources]
+        fitting = readable(prompts, base.tokenizer, base.context, MAX_PROPOSAL_TOKENS)
+        if not fitting:
+            raise TooLong("the passages exceed the model's context; lower tasks.rows.passage_words")
+        with meter.clock("generate"):
+            rollout = gradient.sample(
+                [prompts[i] for i in fitting], self.group, write_seed, MAX_PROPOSAL_TOKENS
+            )
+        meter.tokens += int(rollout.completion_mask.sum())
+        written: list[Task | None] = []
+        questions: dict[Task, Question] = {}
+        for row, text in enumerate(rollout.texts):
+            source, context = sources[fitting[row // self.group]]
+            if (question := parse_proposal(context, text)) is None:
+                meter.record_verdict(format_question(context, text), "", "no_span")
+                written.append(None)
+                continue
+            task = _build_task(source, question)
+            questions[task] = question
+            written.append(task)
+        rates, faults = dict.fromkeys(questions, 1.0), dict.fromkeys(questions, "")
+        if self.checks:
+            rates, faults = judge_questions(gradient, questions, self.agreement, solve_seed, meter)
+        for task in filter(None, written):
+            meter.record_verdict(task.prompt, task.answer, faults[task])
+        stats = ProposalStats(len({task.skill for task in drawn}))
+        stats.proposed(written)
+        meter.metrics |= stats.figures()
+        accepted = sorted(rates, key=rates.__getitem__)
+        if not self.weight:
+            return accepted, []
+        advantages = group_advantages(self.compute_rewards(written, rates).view(-1, self.group)).flatten()
+        return accepted, [
+            Scored(rollout, gradient.digest(), advantages, self.group, self.weight, self.anchor)
+        ]
+
+    def compute_rewards(self, written: Sequence[Task | None], rates: Mapping[Task, float]) -> torch.Tensor:
+        """Return 0 for a rejected proposal, else 0.5 plus half its learnability, over the root of its repetitions."""
+        times, rewards = Counter(written), []
+        for task in written:
+            if task is None or task not in rates:
+                rewards.append(0.0)
+                continue
+            rate = rates[task] + self.shared_weight * (self.shared.get(task.skill, rates[task]) - rates[task])
+            rewards.append((0.5 + 2 * rate * (1 - rate)) / times[task] ** 0.5)
+        return torch.tensor(rewards)
+
+
+def judge_questions(
+    gradient: PolicyGradient, questions: Mapping[Task, Question], agreement: float, seed: int, meter: Meter
+) -> tuple[dict[Task, float], dict[Task, str]]:
+    """Return the solver's success rate on each accepted question, and every question's fault (empty if none)."""
+
+    def measure_success(tasks: Sequence[Task]) -> list[float]:
+        if not tasks:
+            return []
+        with meter.clock("generate"):
+            rollout = gradient.answers(tasks, gradient.settings.samples, seed)
+        meter.tokens += int(rollout.completion_mask.sum())
+        return list((score_groups(tasks, rollout.texts)[1] >= MATCH).double().mean(dim=1).tolist())
+
+    faults = {task: find_text_fault(question) for task, question in questions.items()}
+    clean = [task for task in questions if not faults[task]]
+    fitting = gradient.readable(clean, meter)
+    rates = {
+        task: rate for task, rate in zip(fitting, measure_success(fitting), strict=True) if rate >= agreement
+    }
+    faults |= {task: "round_trip" for task in clean if task not in rates}
+    blind = [_build_task(task, questions[task]._replace(context=NO_CONTEXT)) for task in rates]
+    for task, rate in zip(list(rates), measure_success(blind), strict=True):
+        if rate >= agreement:
+            faults[task] = "needs_no_passage"
+            del rates[task]
+    return rates, faults
+
+
+class GroundedSelfPlay(GRPO):
+    """GRPO and supervised targets on the proposer's questions."""
+
+    def compose_step(self, proposals: Sequence[Task], round: int, step: int) -> tuple[list[Task], list[Task]]:
+        others, cloze = super().compose_step([], round, step)
+        return [*proposals, *others][: len(others)], [*reversed(proposals), *cloze][: len(cloze)]
+
+
+def _build_task(source: Task, question: Question) -> Task:
+    prompt = format_question(question.context, question.question)
+    return Task(source.skill, prompt, question.answer, source.difficulty, "proposed")
