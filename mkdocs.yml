@@ -21,6 +21,7 @@ nav:
       - Train on your data: train.md
       - Use in your Flower app: flower.md
       - Run on devices: devices.md
+      - Run without the server: autonomous.md
       - Compare recipes in MLflow: tracking.md
       - Serve and export: requests.md
       - Console tour: tour.md

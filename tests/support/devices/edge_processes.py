@@ -22,6 +22,7 @@ class Loopback:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
+        self.prefix: list[str] = []  # of every command
         self.port = free_port()
         self.network = folder / "net"
         self.commands: dict[str, subprocess.Popen[bytes]] = {}
@@ -33,7 +34,7 @@ class Loopback:
         """One `symphony` command under a name; `extra` goes into its environment."""
         with (self.folder / f"{name}.txt").open("ab") as output:
             self.commands[name] = subprocess.Popen(
-                [sys.executable, "-m", "symphony_fl.cli.main", *arguments],
+                [*self.prefix, sys.executable, "-m", "symphony_fl.cli.main", *arguments],
                 env=self.environment | dict(extra or {}),
                 stdout=output,
                 stderr=subprocess.STDOUT,
