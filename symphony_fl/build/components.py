@@ -58,7 +58,9 @@ from symphony_fl.learning.skills import (
     install_registered,
     install_rows,
 )
+from symphony_fl.learning.skills.datasets.documents import DocumentSkill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer, stop_of
+from symphony_fl.learning.skills.datasets.reading import TEMPLATE
 from symphony_fl.learning.skills.datasets.row_sets import Partition
 from symphony_fl.learning.skills.reward_functions import RewardFunctions
 from symphony_fl.learning.tasks.task_sampler import held_out
@@ -74,7 +76,8 @@ def build_row_skill(recipe: Recipe, options: RowsOptions, agent: int = 0) -> Pro
     owners = list_owners(recipe, rows.name)
     partition = Partition(rows.partition, rows.partition_by, rows.concentration, len(owners), recipe.seed)
     weights = tuple(rows.reward_weights) or (1.0,) * len(rows.rewards)
-    return PromptAnswer(
+    build = partial(DocumentSkill, passage_words=rows.passage_words) if rows.documents else PromptAnswer
+    return build(
         rows.name,
         rows.source,
         rows.split,
@@ -88,7 +91,7 @@ def build_row_skill(recipe: Recipe, options: RowsOptions, agent: int = 0) -> Pro
         config=rows.config,
         test=rows.test,
         test_split=rows.test_split,
-        template=rows.template,
+        template=rows.template or (TEMPLATE if rows.documents else ""),
         labels=tuple(rows.labels),
         has_levels=rows.levels == "auto",
         partition=Partition() if rows.partition == "none" else partition,
@@ -114,7 +117,8 @@ def count_partitions(recipe: Recipe) -> dict[str, list[dict[str, int]]]:
             counts[options.name] = [{} for _ in range(recipe.places)]
             for agent in list_owners(recipe, options.name):
                 skill = build_row_skill(recipe, options, agent)
-                values = skill.load_rows().list_values(options.partition_by)
+                column = options.partition_by or ("kind" if options.documents else "")
+                values = skill.load_rows().list_values(column)
                 counts[options.name][agent] = Counter(values[index] for index in skill.own_rows)
     return counts
 

@@ -18,6 +18,7 @@ from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import LocalRecipeError
 from symphony_fl.learning.memory.episodes import SOLVED
 from symphony_fl.learning.skills import SkillError, Task
+from symphony_fl.learning.skills.datasets.documents import DocumentSkill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.skills.datasets.sources import describe_test_splits
 from symphony_fl.learning.tasks.task_sampler import held_out
@@ -121,7 +122,11 @@ def _report_rows(recipe: Recipe, skill: PromptAnswer, report: Report) -> None:
     spread = f" ({min(sizes):,} to {max(sizes):,} per agent)" if len(sizes) > 1 else ""
     report(f"{skill.name}: {sum(sizes):,} training rows{spread}, {evaluated:,} evaluation rows")
     excluded = sum(len(rows.examples) for rows in sources.values()) - sum(sizes)
-    if test is not None and excluded:
+    if isinstance(skill, DocumentSkill):
+        for agent, path in enumerate(skill.files or [skill.source]):
+            for line in replace(skill, agent=agent).describe_split():
+                report(f"{Path(path).name}: {line}")
+    elif test is not None and excluded:
         report(f"{skill.name}: {excluded:,} rows also occur in the test data and are not trained on")
     if test is not None and evaluated > recipe.tasks.held_out:
         report(f"{skill.name}: tasks.held_out does not limit test data; a smaller test file evaluates faster")

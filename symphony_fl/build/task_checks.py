@@ -14,7 +14,7 @@ from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import LocalRecipeError, RecipeError
 from symphony_fl.config.rows import MAX_LABELS, RowsOptions
 from symphony_fl.data.tables import DataError
-from symphony_fl.data.templates import split_template
+from symphony_fl.data.templates import parse_template
 from symphony_fl.learning.skills import get_skill
 from symphony_fl.learning.skills.base import ChatSkill, SkillError
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
@@ -66,6 +66,13 @@ def _check_row_options(recipe: Recipe, rows: RowsOptions) -> None:
             len(labels) == len(rows.labels) <= MAX_LABELS,
             f"must be at most {MAX_LABELS} distinct labels",
         ),
+        ("labels", not rows.documents, "cannot be combined with documents"),
+        (
+            "answer",
+            not rows.documents or rows.test or not (rows.source or rows.files),
+            "documents have no answers; it needs test data",
+        ),
+        ("passage_words", rows.documents, "needs documents"),
         ("labels", rows.levels == "auto", "needs levels auto"),
         ("reward_range", len(bounds) == 2 and bounds[0] < bounds[1], "must be [low, high] with low < high"),
         ("reward_range", rows.metric == "reward", "needs metric reward"),
@@ -74,7 +81,9 @@ def _check_row_options(recipe: Recipe, rows: RowsOptions) -> None:
             raise RecipeError(f"tasks.rows.{key} = {getattr(rows, key)!r:.200}: {fix}")
     try:
         if rows.template:
-            split_template(rows.template)
+            template = parse_template(rows.template)
+            if rows.documents and (template.fields != ("context", "question") or not template.literals[1]):
+                raise DataError("the template of documents must have {context}, a separator, then {question}")
     except DataError as error:
         raise RecipeError(f"tasks.rows: {error}") from None
 

@@ -19,7 +19,7 @@ def train(
         list[str],
         typer.Argument(
             metavar="DATA... [key=value]...",
-            help="A data file, folder or hub dataset, or one file per agent; then recipe changes, such as rounds=10.",
+            help="A dataset or a folder of documents, or one per agent; then recipe changes, such as rounds=10.",
         ),
     ],
     model: Annotated[
@@ -35,7 +35,12 @@ def train(
         str | None,
         typer.Option(metavar="METHOD", help="iid (default), dirichlet:ALPHA, column:NAME or none."),
     ] = None,
-    prompt: Annotated[str, typer.Option(metavar="COLUMN", help="Prompt column. Default: inferred.")] = "",
+    prompt: Annotated[
+        str,
+        typer.Option(
+            metavar="COLUMN", help="Prompt column, or text column with --documents. Default: inferred."
+        ),
+    ] = "",
     answer: Annotated[str, typer.Option(metavar="COLUMN", help="Answer column. Default: inferred.")] = "",
     template: Annotated[
         str, typer.Option(metavar="TEXT", help="Prompt template over columns, such as 'Summarize: {text}'.")
@@ -71,6 +76,9 @@ def train(
         ),
     ] = None,
     json_file: ResultFile = None,
+    documents: Annotated[
+        bool, typer.Option("--documents", help="Read DATA as unlabelled text. Default: if it holds no table.")
+    ] = False,
 ) -> int:
     """Train a model on your data with gossiping agents."""
     if dry_run and json_file:
@@ -94,6 +102,7 @@ def train(
         "rewards": reward,
         "split": split,
         "config": config,
+        "documents": documents,
     }
     report = partial(print, flush=True)
     recipe = plan_training(

@@ -12,7 +12,9 @@ from typing import Any
 import yaml
 
 _HUB_NAME = re.compile(r"\w[\w.-]*/\w[\w.-]*")
-_DATA_FILE = re.compile(r"\.(csv|tsv|txt|xls[xm]?|jsonl?|ndjson|parquet|arrow|gz|bz2|xz|zst|zip)$", re.I)
+_DATA_FILE = re.compile(
+    r"\.(csv|tsv|txt|xls[xm]?|jsonl?|ndjson|parquet|arrow|gz|bz2|xz|zst|zip|md|html?|pdf)$", re.I
+)
 
 
 def resolve_data_path(source: str, folder: Path) -> str:

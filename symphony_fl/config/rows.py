@@ -56,3 +56,14 @@ class RowsOptions(Options):
     reward_range: list[float] = option(
         [0.0, 1.0], "total rewards that count as accuracy 0 and 1 (metric=reward); training uses raw rewards"
     )
+    documents: bool = option(
+        False,
+        "the training data is unlabelled text, Markdown, HTML or PDF, or a table whose text column `prompt` names; "
+        "`test` holds questions about passages",
+    )
+    passage_words: int = option(
+        60,
+        "words up to which a document's sentences are joined into a passage; 1: one sentence each",
+        low=1,
+        high=300,
+    )

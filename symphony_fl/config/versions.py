@@ -69,6 +69,8 @@ ADDED: dict[type[Options], dict[str, Any]] = {
         "rewards": [],
         "reward_weights": [],
         "reward_range": [0.0, 1.0],
+        "documents": False,
+        "passage_words": 60,
     },
 }
 

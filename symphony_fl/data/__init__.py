@@ -6,5 +6,7 @@ examples.py     `load_examples`: rows as prompts and answers
 columns.py      choice of the prompt and answer columns; values.py: cells as text, answers and messages
 templates.py    prompt templates over columns
 partitions.py   division of rows among agents
+documents.py    `read_documents`: a folder tree or a text column; document_formats.py: text, Markdown, HTML, PDF
+passages.py     chunking and overlap; cloze.py: rule-made questions; questions.py: SQuAD and tabular questions
 errors.py       the errors of this package
 """

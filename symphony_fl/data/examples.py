@@ -121,6 +121,7 @@ def load_examples(
     template: str = "",
     require_answer: bool = True,
     deduplicate: bool = True,
+    compare_labels: bool = True,
     check_answer: Callable[[str], str | None] | None = None,
     progress: Progress | None = None,
 ) -> Examples:
@@ -133,6 +134,7 @@ def load_examples(
     template : prompt template with column names in braces
     require_answer : skip rows without an answer
     deduplicate : keep only the first row with each prompt
+    compare_labels : report answers that differ only in spelling
     check_answer : returns an answer's problem, or None; a row is skipped if none of its answers passes
 
     Raises
@@ -194,7 +196,8 @@ def load_examples(
             same = columns.read_answers(table[index]) == columns.read_answers(table[original])
             reason = "duplicate prompt" if same else "duplicate prompt with a different answer"
             skipped.append((table.numbers[index], reason))
-    notes = table.notes + (_describe_spellings(table, labels) if len(labels) <= _LABELS else [])
+    are_labels = compare_labels and len(labels) <= _LABELS
+    notes = table.notes + (_describe_spellings(table, labels) if are_labels else [])
     return Examples(
         table, columns, indices[keep], hashes[keep], np.asarray(lengths)[keep], sorted(skipped), notes
     )

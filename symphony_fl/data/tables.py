@@ -18,7 +18,7 @@ from symphony_fl.data.sheets import Records
 from symphony_fl.data.text_files import check_size
 from symphony_fl.data.values import to_text
 
-__all__ = ["HUB_NAME", "PROGRESS_ROWS", "DataError", "Progress", "Table", "read_table"]
+__all__ = ["HUB_NAME", "PROGRESS_ROWS", "DataError", "Progress", "Table", "is_dataset_folder", "read_table"]
 
 Progress = Callable[[str], None]
 
@@ -85,6 +85,22 @@ class Table:
         """Name a row for a message, with its file if the source is a folder."""
         start, name = next(entry for entry in reversed(self._files) if entry[0] < number)
         return f"{name}, row {number - start}" if name else f"row {number}"
+
+    def map_rows(self, convert: Callable[[dict[str, Any]], dict[str, Any]]) -> Table:
+        """Return a table of converted rows with the same numbers. A `RowError` skips its row."""
+
+        def convert_all() -> Records:
+            for number, row in zip(self.numbers, self, strict=True):
+                try:
+                    yield number, convert(row)
+                except RowError as error:
+                    yield number, error
+
+        table = Table(self.source)
+        table.notes, table.skipped = list(self.notes), list(self.skipped)
+        table.extend(convert_all())
+        table._files = list(self._files)
+        return table
 
     def extend(self, records: Records, name: str = "", progress: Progress | None = None) -> None:
         """Append the rows of one file."""
@@ -167,6 +183,13 @@ def read_table(
     return table
 
 
+def is_dataset_folder(folder: Path, ignore: str = "") -> bool:
+    """Return whether a folder holds data for `read_table`, other than the file `ignore`."""
+    tables = {os.path.realpath(folder / file) for file in _list_data_files(folder)}
+    tables.discard(os.path.realpath(os.path.expanduser(ignore)))
+    return bool(tables) or _is_saved_dataset(folder) or _needs_builder(folder)
+
+
 def _is_saved_dataset(folder: Path) -> bool:
     """Recognize the output of `save_to_disk`."""
     if os.path.isfile(folder / "state.json"):
@@ -186,10 +209,9 @@ def _needs_builder(folder: Path) -> bool:
     return any(file.suffix in archives for file in files) and not any(map(get_format, files))
 
 
-def _find_files(folder: Path, split: str, notes: list[str]) -> list[Path]:
-    """Return the files of a split, or all data files if no path names a split."""
+def _list_data_files(folder: Path) -> list[Path]:
     paths = (file.relative_to(folder) for depth in ("*", "*/*", "*/*/*") for file in folder.glob(depth))
-    files = sorted(
+    return sorted(
         path
         for path in paths
         if get_format(path)
@@ -198,6 +220,11 @@ def _find_files(folder: Path, split: str, notes: list[str]) -> list[Path]:
         and not any(part.startswith((".", "~$", "__")) for part in path.parts)
         and os.path.isfile(folder / path)
     )
+
+
+def _find_files(folder: Path, split: str, notes: list[str]) -> list[Path]:
+    """Return the files of a split, or all data files if no path names a split."""
+    files = _list_data_files(folder)
 
     def select(*words: str) -> list[Path]:
         pattern = re.compile(rf"(?<![a-z])({'|'.join(map(re.escape, words))})(?![a-z])", re.IGNORECASE)

@@ -123,7 +123,15 @@ def _asked(recipe: Recipe) -> tuple[object, ...]:
     data = [
         (rows.test, rows.test_split, rows.config)
         if rows.test
-        else (rows.source, rows.files, rows.split, rows.config, rows.prompt, rows.template)
+        else (
+            rows.source,
+            rows.files,
+            rows.split,
+            rows.config,
+            rows.prompt,
+            rows.template,
+            rows.documents and rows.passage_words,
+        )
         for rows in tasks.rows
     ]
     whole = set(tasks.skills) == {rows.name for rows in tasks.rows if rows.test}

@@ -34,6 +34,7 @@ def train(
     answer: str = "",
     template: str = "",
     metric: str = "",
+    documents: bool = False,
     reward: Reward | Sequence[Reward] = (),
     reward_weights: Sequence[float] = (),
     rounds: int | None = None,
@@ -56,6 +57,7 @@ def train(
     agents : number of agents; by default 4, or one per item of `data`.
     partition : "iid" (default), "dirichlet[:ALPHA[:COLUMN]]", "column:NAME" or "none".
     prompt, answer, template, metric : options of `tasks.rows`; inferred by default.
+    documents : read `data` as unlabelled text even if it holds a table; `prompt` names the text column.
     reward, reward_weights : TRL reward functions, as callables or "file.py:function", and their weights.
     rounds, seed, in_process, folder, progress : as for `run`.
 
@@ -79,6 +81,7 @@ def train(
         "answer": answer,
         "template": template,
         "metric": metric,
+        "documents": documents,
         "rewards": [
             one if isinstance(one, str) else save_reward(one, _make_inputs_folder()) for one in rewards
         ],

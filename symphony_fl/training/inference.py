@@ -14,10 +14,12 @@ from symphony_fl.data.examples import Example, Examples, load_examples
 from symphony_fl.data.templates import escape
 from symphony_fl.learning.model.tokenizer import Tokenizer
 from symphony_fl.learning.skills.answers import infer_metric
+from symphony_fl.learning.skills.datasets.reading import TEMPLATE
 
 ROWS_PER_LABEL = 4  # on average, at least
 MAX_LABEL_LENGTH = 64
 MAX_LISTED_LABELS = 20  # a longer list costs more compute than the inputs
+SPAN_TOKENS = 24
 OPEN_ENDED_TOKENS = 128  # where no answer shows the length of a completion
 
 
@@ -101,6 +103,12 @@ def infer_row_options(
         options |= {"answer": first.answer_column, "template": template}
         return options | given | {"prompt": "" if template else first.prompt_column}
     return options | given
+
+
+def infer_document_options(given: dict[str, Any], *, chat: bool) -> dict[str, Any]:
+    """Return the options of `tasks.rows` for documents. None depends on their text, since devices receive them."""
+    template = TEMPLATE if chat else f"{TEMPLATE}\nAnswer:"
+    return {"metric": "f1", "max_new_tokens": SPAN_TOKENS, "template": template} | given
 
 
 def _build_template(examples: Examples, labels: Sequence[str], chat: bool, has_rewards: bool) -> str:

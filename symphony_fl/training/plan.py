@@ -6,6 +6,7 @@ import re
 import tempfile
 import textwrap
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -18,6 +19,8 @@ from symphony_fl.config.option import ComponentOptions, Options
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.paths import resolve_row_paths
 from symphony_fl.config.recipe import LocalRecipeError, dump_yaml, load_recipe
+from symphony_fl.config.rows import RowsOptions
+from symphony_fl.data.documents import has_prose_files, holds_documents
 from symphony_fl.data.tables import DataError
 from symphony_fl.launch.feasible import check_needs_no_devices
 from symphony_fl.learning.skills import SKILLS, Task
@@ -79,27 +82,30 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
         draft = _load(values, overrides)
     rows = draft.tasks.rows[0]
     from symphony_fl.learning.model.text_model import load_text_model  # loads torch
-    from symphony_fl.training.inference import infer_row_options, profile_data
+    from symphony_fl.training.inference import infer_document_options, infer_row_options
 
-    try:
-        profile = profile_data(rows, report)
-    except DataError as error:
-        raise LocalRecipeError(str(error)) from None
+    profile = None if rows.documents else _profile_rows(rows, report)
     report(f"loading {draft.model.name} ...")
     model = load_text_model(draft.model.name, draft.model.revision)
     keys = {item.partition("=")[0] for item in overrides}
     chat = (
         draft.tasks.prompt == "chat" if "tasks.prompt" in keys else model.tokenizer.chat_template is not None
     )
-    if profile.first.conversational and not chat:
+    if profile and profile.first.conversational and not chat:
         raise LocalRecipeError("the rows are lists of messages, which need a model with a chat template")
-    options = infer_row_options(profile, rows.model_dump(include=set(given)), model.tokenizer, chat=chat)
+    chosen = rows.model_dump(include=set(given))
+    if profile is None:
+        system, options = "", infer_document_options(chosen, chat=chat)
+    else:
+        system, options = profile.system, infer_row_options(profile, chosen, model.tokenizer, chat=chat)
     if "learner.max_new_tokens" in keys:
         options["max_new_tokens"] = min(options["max_new_tokens"], draft.learner.max_new_tokens)
-    values["tasks"] |= {"prompt": "chat" if chat else "few_shot", "system": profile.system, "rows": [options]}
+    values["tasks"] |= {"prompt": "chat" if chat else "few_shot", "system": system, "rows": [options]}
     uneven = request.on_devices or bool(rows.files) or rows.partition in ("dirichlet", "column")
     values["learner"] = _choose_learner(draft, options, uneven, keys)
     _adapt_defaults(values, draft, keys)
+    if rows.documents:
+        _adapt_document_defaults(values, draft, keys)
     recipe = check_recipe(_load(values, overrides))
     example = build_row_skill(recipe, recipe.tasks.rows[0]).get_task(0)
     for line in _describe(recipe, profile, model, example):
@@ -164,10 +170,41 @@ def _collect_row_options(request: TrainRequest) -> dict[str, Any]:
             raise LocalRecipeError(f"{key}: train defines it; change one option with {_ROW_KEY}OPTION=VALUE")
         if key.startswith(_ROW_KEY):
             options[key.removeprefix(_ROW_KEY)] = value
-    if options.get("prompt") and options.get("template"):
-        raise LocalRecipeError("give either a prompt column or a template, not both")
     resolve_row_paths({"tasks": {"rows": [options]}}, Path.cwd())
+    if "documents" not in options and _detect_documents(request.data, options.get("test", "")):
+        options["documents"] = True
+    if options.get("prompt") and options.get("template") and not options.get("documents"):
+        raise LocalRecipeError("give either a prompt column or a template, not both")
     return options
+
+
+def _detect_documents(sources: Sequence[str], test: str) -> bool:
+    try:
+        documents = [source for source in sources if holds_documents(source, test)]
+    except DataError as error:
+        raise LocalRecipeError(str(error)) from None
+    if 0 < len(documents) < len(sources):
+        other = next(source for source in sources if source not in documents)
+        raise LocalRecipeError(
+            f"{documents[0]} holds documents, but {other} is a table, empty or missing; fix it or add --documents"
+        )
+    return bool(documents)
+
+
+def _profile_rows(rows: RowsOptions, report: Report) -> DataProfile:
+    from symphony_fl.training.inference import profile_data
+
+    for source in rows.files or [rows.source]:
+        with suppress(DataError):  # too many files to be documents
+            if has_prose_files(source):
+                report(
+                    f"{Path(source).name}: read as a dataset; to train on its plain text instead, add --documents"
+                )
+    try:
+        return profile_data(rows, report)
+    except DataError as error:
+        hint = ". For unlabelled text, add --documents" if "found no " in str(error) else ""
+        raise LocalRecipeError(f"{error}{hint}") from None
 
 
 def _name_skill(source: str) -> str:
@@ -250,6 +287,11 @@ def _adapt_defaults(values: dict[str, Any], draft: Recipe, keys: set[str]) -> No
             values.pop(section, None)
 
 
+def _adapt_document_defaults(values: dict[str, Any], draft: Recipe, keys: set[str]) -> None:
+    """Set the learner and self-play defaults for documents."""
+    values.pop("selfplay", None)
+
+
 def _load(values: Mapping[str, Any], overrides: Sequence[str]) -> Recipe:
     with tempfile.TemporaryDirectory(prefix="symphony-train-") as folder:
         path = Path(folder) / RECIPE_FILE
@@ -272,10 +314,16 @@ def _dump_changes(value: Any) -> Any:
     return changes
 
 
-def _describe(recipe: Recipe, profile: DataProfile, model: TextModel, example: Task) -> list[str]:
+def _describe(recipe: Recipe, profile: DataProfile | None, model: TextModel, example: Task) -> list[str]:
     rows, learner = recipe.tasks.rows[0], recipe.learner
-    settings = {
-        "columns": f"prompt: {profile.first.prompt_column or 'template'}, answer: {profile.first.answer_column or '-'}",
+    if profile is None:
+        settings = {"documents": f"passages of up to {rows.passage_words} words, or one sentence"}
+    else:
+        first = profile.first
+        settings = {
+            "columns": f"prompt: {first.prompt_column or 'template'}, answer: {first.answer_column or '-'}"
+        }
+    settings |= {
         "metric": rows.metric + (f", {len(rows.labels)} labels" if rows.labels else ""),
         "reward": ", ".join(rows.rewards) or "the metric",
         "format": "chat template" if recipe.tasks.prompt == "chat" else "plain text",

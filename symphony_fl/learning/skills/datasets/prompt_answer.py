@@ -241,7 +241,10 @@ class PromptAnswer:
         config = self.config if not self.path or Path(path).suffix == Path(self.path).suffix else ""
         mapping = self.prompt, self.answer, self.template
         with self._naming_errors():
-            return load_row_set(RowSource(path, split, config, *mapping, self.metric, deduplicate), progress)
+            return self._read(RowSource(path, split, config, *mapping, self.metric, deduplicate), progress)
+
+    def _read(self, source: RowSource, progress: Progress | None) -> RowSet:
+        return load_row_set(source, progress)
 
     @contextmanager
     def _naming_errors(self, where: str = "") -> Iterator[None]:

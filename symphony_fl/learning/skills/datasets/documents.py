@@ -1,0 +1,113 @@
+"""A skill defined by unlabelled documents: answer a question with a span of a passage.
+
+Training rows are rule-made cloze questions with the columns `context`, `question`, `answer`, `kind` and `document`.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from functools import cached_property
+from typing import cast
+
+import numpy as np
+
+from symphony_fl.data.examples import Example
+from symphony_fl.data.passages import OverlapIndex
+from symphony_fl.data.templates import parse_template
+from symphony_fl.learning.skills.base import Task, check_difficulty
+from symphony_fl.learning.skills.datasets.document_sets import (
+    ClozeSet,
+    Passage,
+    index_held_out,
+    load_cloze_set,
+    load_question_set,
+    split_documents,
+)
+from symphony_fl.learning.skills.datasets.prompt_answer import Progress, PromptAnswer
+from symphony_fl.learning.skills.datasets.reading import TEMPLATE
+from symphony_fl.learning.skills.datasets.row_sets import RowSet, RowSource
+
+
+@dataclass(frozen=True)
+class DocumentSkill(PromptAnswer):
+    """Questions about passages. `prompt` names a table's text column, and `answer` the test data's answer column."""
+
+    template: str = TEMPLATE
+    passage_words: int = 60
+
+    @property
+    def cloze(self) -> ClozeSet:
+        """The passages and cloze rows of the training source, held-out ones included."""
+        return cast(ClozeSet, self._rows)
+
+    @cached_property
+    def _held_out(self) -> OverlapIndex:
+        if self._test is not None:
+            return index_held_out((self._test,))
+        # Simulated agents are evaluated on each other's reserved documents, of which they may hold copies.
+        sources = [replace(self, agent=agent).cloze for agent in range(len(self.files))]
+        return index_held_out(tuple(sources or [self.cloze]))
+
+    @cached_property
+    def own_rows(self) -> np.ndarray:
+        """Indices of the rows that this agent trains on."""
+        with self._naming_errors(f"{self.path}: "):
+            shares = split_documents(self.cloze, self._held_out, self.partition)
+        return shares[self.agent % len(shares)]
+
+    @cached_property
+    def own_passages(self) -> list[Passage]:
+        """The passages that this agent trains on."""
+        return [self.cloze.passages[index] for index in np.unique(self.cloze.passage_ids[self.own_rows])]
+
+    def generate(self, rng: np.random.Generator, difficulty: int | None = None) -> Task:
+        """Draw one of this agent's cloze questions, of the given level if it has any."""
+        if difficulty is not None:
+            check_difficulty(self.difficulties, difficulty, self.name)
+        return self.get_task(int(rng.choice(self.rows_by_level.get(difficulty or 0, self.own_rows))))
+
+    def replace_question(self, task: Task, question: str, answer: str) -> Task:
+        """Return a task with another question about the same passage."""
+        assert task.example is not None
+        columns = task.example.columns | {"question": question, "answer": answer}
+        prompt = parse_template(self.template).render([columns["context"], question])
+        example = Example(task.example.number, prompt, (), (answer,), columns)
+        return replace(task, prompt=prompt, answer=answer, example=example)
+
+    def is_held_out(self, prompt: str) -> bool:
+        """Return whether a prompt's passage shares text with the evaluation data, whatever the question."""
+        separator = parse_template(self.template).literals[1]
+        return self._held_out.overlaps(self.extract_input(prompt).rsplit(separator, 1)[0])
+
+    def describe_split(self) -> list[str]:
+        """Describe the evaluation data, and any departure from a split by document."""
+        lines, count = [], len(self.cloze.reserved_documents)
+        if not self.test:
+            part = (
+                f"{count:,} held-out documents"
+                if count
+                else "the last tenth of the passages (too few documents)"
+            )
+            lines.append(
+                f"evaluation uses rule-made cloze questions about {part}; name test data for real questions"
+            )
+        shares = split_documents(self.cloze, self._held_out, self.partition)
+        trained = np.unique(self.cloze.passage_ids[np.concatenate(shares)])
+        if (
+            shared := len(self.cloze.passages)
+            - len(trained)
+            - (0 if self.test else self.cloze.reserved.sum())
+        ):
+            lines.append(f"{shared:,} passages share text with the evaluation data and are not trained on")
+        if len({self.cloze.passages[index].document for index in trained}) < len(shares):
+            lines.append("fewer training documents than agents, so each agent gets consecutive passages")
+        return lines
+
+    def _draw_reserved(self, rng: np.random.Generator, count: int) -> list[Task]:
+        rows = np.flatnonzero(self.cloze.reserved[self.cloze.passage_ids])
+        return [self.get_task(int(index)) for index in rng.permutation(rows)[:count]]
+
+    def _read(self, source: RowSource, progress: Progress | None) -> RowSet:
+        if source.deduplicate:  # the training source
+            return load_cloze_set(source, self.passage_words, progress)
+        return load_question_set(source, progress)
