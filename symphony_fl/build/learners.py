@@ -35,6 +35,7 @@ from symphony_fl.learning.rl.shared_reward import SharedReward
 from symphony_fl.learning.saved_adapter import adapters_in, load_adapter
 from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.learning.skills.base import ProposingSkill, TeachableSkill
+from symphony_fl.learning.tasks.replay import ReplaySampler
 from symphony_fl.registry import builder
 
 if TYPE_CHECKING:
@@ -249,6 +250,8 @@ def _build_row_proposer(
         "seed": seed,
     }
     if isinstance(options, GroundedOptions):
+        if isinstance(common["sampler"], ReplaySampler):  # stored questions have no passage column
+            common["sampler"] = common["sampler"].fresh
         return GroundedProposer(passages=options.passages, checks=options.checks, **common)
     seeds = max(1, round(options.most * recipe.learner.prompts / options.group))
     return RowProposer(seeds=seeds, examples=options.examples or DEFAULT_EXAMPLES, **common)

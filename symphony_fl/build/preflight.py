@@ -13,7 +13,7 @@ import numpy as np
 from symphony_fl import registry
 from symphony_fl.build.components import build_row_skill, install_sources
 from symphony_fl.build.resources import check_local_memory
-from symphony_fl.config.learning import LearnerOptions, SelfPlayOptions
+from symphony_fl.config.learning import CellsOptions, LearnerOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import LocalRecipeError
 from symphony_fl.learning.memory.episodes import SOLVED
@@ -104,7 +104,7 @@ def _warn_about_settings(recipe: Recipe, report: Report) -> None:
             f"warning: learner.learning_rate = {rate} suits the bundled toy model and can ruin {recipe.model.name}; "
             "try learner.learning_rate=5e-4"
         )
-    if recipe.tasks.rows and isinstance(recipe.selfplay, SelfPlayOptions) and recipe.selfplay.bootstrap:
+    if recipe.tasks.rows and isinstance(recipe.selfplay, CellsOptions) and recipe.selfplay.bootstrap:
         report(
             "warning: selfplay.bootstrap is skipped for tasks.rows, whose proposer is prompted with examples"
         )

@@ -35,6 +35,7 @@ Report = Callable[[str], None]
 RECIPE_FILE = "recipe.yaml"
 AGENTS = 4
 ROUNDS = 14
+DOCUMENT_ROUNDS = 5
 HELD_OUT = 200
 SHORT_ANSWER_TOKENS = 32
 THINKING_TOKENS = 512
@@ -105,7 +106,7 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
     values["learner"] = _choose_learner(draft, options, uneven, keys)
     _adapt_defaults(values, draft, keys)
     if rows.documents:
-        _adapt_document_defaults(values, draft, keys)
+        _adapt_document_defaults(values)
     recipe = check_recipe(_load(values, overrides))
     example = build_row_skill(recipe, recipe.tasks.rows[0]).get_task(0)
     for line in _describe(recipe, profile, model, example):
@@ -218,15 +219,16 @@ def _name_skill(source: str) -> str:
 def _build_defaults(request: TrainRequest, rows: dict[str, Any]) -> dict[str, Any]:
     folder = Path(request.model).expanduser()
     agents = len(request.data) if len(request.data) > 1 else AGENTS
+    documents = str(rows.get("documents")).lower() == "true"  # an override is still text
     return {
         "name": rows["name"],
         "agents": agents if request.agents is None else request.agents,
-        "rounds": ROUNDS,
+        "rounds": DOCUMENT_ROUNDS if documents else ROUNDS,
         "model": {"name": str(folder.resolve()) if folder.is_dir() else request.model, "device": "auto"},
         "tasks": {"skills": [rows["name"]], "rows": [rows]},
         "memory": {"name": "episodic"},
         "curriculum": {"name": "learnability"},
-        "selfplay": {"name": "cells", "bootstrap": 0, "most": 2.0},
+        "selfplay": {"name": "grounded"} if documents else {"name": "cells", "bootstrap": 0, "most": 2.0},
         "reward": {"name": "shared", "use": "curriculum", "weight": 0.3},
         "topology": "full",
         "exchange": {
@@ -278,7 +280,7 @@ def _adapt_defaults(values: dict[str, Any], draft: Recipe, keys: set[str]) -> No
     own_loop = adapts and isinstance(draft.learner, GRPOOptions)
     usable = dict.fromkeys(draft.strategy.unread, False) | {
         "curriculum": adapts,
-        "selfplay": own_loop and bool(rows.get("labels")) and _has_targets(rows),
+        "selfplay": own_loop and bool(rows.get("labels") or rows.get("documents")) and _has_targets(rows),
         "reward": own_loop and draft.gossips,
     }
     chosen = {key.partition(".")[0] for key in keys}
@@ -287,9 +289,11 @@ def _adapt_defaults(values: dict[str, Any], draft: Recipe, keys: set[str]) -> No
             values.pop(section, None)
 
 
-def _adapt_document_defaults(values: dict[str, Any], draft: Recipe, keys: set[str]) -> None:
-    """Set the learner and self-play defaults for documents."""
-    values.pop("selfplay", None)
+def _adapt_document_defaults(values: dict[str, Any]) -> None:
+    """Set the learner's defaults for documents, whose prompts are long and whose proposer needs a low temperature."""
+    values["learner"] |= {"temperature": 0.7, "learning_rate": 4e-4}
+    if values["learner"].get("supervised"):
+        values["learner"] |= {"prompts": 1, "supervised": 4}
 
 
 def _load(values: Mapping[str, Any], overrides: Sequence[str]) -> Recipe:

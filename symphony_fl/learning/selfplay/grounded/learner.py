@@ -30,12 +30,12 @@ from symphony_fl.learning.selfplay.grounded.questions import (
     MAX_PROPOSAL_TOKENS,
     Question,
     build_proposer_prompt,
+    build_task,
     find_text_fault,
     parse_proposal,
 )
 from symphony_fl.learning.selfplay.proposal_stats import ProposalStats
 from symphony_fl.learning.skills import Task
-from symphony_fl.learning.skills.datasets.reading import format_question
 from symphony_fl.learning.skipped import TooLong
 from symphony_fl.learning.tasks.task_sampler import Sampler
 
@@ -90,10 +90,10 @@ class GroundedProposer:
         for row, text in enumerate(rollout.texts):
             source, context = sources[fitting[row // self.group]]
             if (question := parse_proposal(context, text)) is None:
-                meter.record_verdict(format_question(context, text), "", "no_span")
+                meter.record_verdict(context, text, "no_span")
                 written.append(None)
                 continue
-            task = _build_task(source, question)
+            task = build_task(source.skill, question, source.difficulty)
             questions[task] = question
             written.append(task)
         rates, faults = dict.fromkeys(questions, 1.0), dict.fromkeys(questions, "")
@@ -144,7 +144,7 @@ def judge_questions(
         task: rate for task, rate in zip(fitting, measure_success(fitting), strict=True) if rate >= agreement
     }
     faults |= {task: "round_trip" for task in clean if task not in rates}
-    blind = [_build_task(task, questions[task]._replace(context=NO_CONTEXT)) for task in rates]
+    blind = [build_task(task.skill, questions[task]._replace(context=NO_CONTEXT)) for task in rates]
     for task, rate in zip(list(rates), measure_success(blind), strict=True):
         if rate >= agreement:
             faults[task] = "needs_no_passage"
@@ -158,8 +158,3 @@ class GroundedSelfPlay(GRPO):
     def compose_step(self, proposals: Sequence[Task], round: int, step: int) -> tuple[list[Task], list[Task]]:
         others, cloze = super().compose_step([], round, step)
         return [*proposals, *others][: len(others)], [*reversed(proposals), *cloze][: len(cloze)]
-
-
-def _build_task(source: Task, question: Question) -> Task:
-    prompt = format_question(question.context, question.question)
-    return Task(source.skill, prompt, question.answer, source.difficulty, "proposed")

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import re
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
+from symphony_fl.data.templates import parse_template
 from symphony_fl.learning.model.base_model import Base
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.prompts.task_form import TaskForm
+from symphony_fl.learning.skills import Task, get_skill
+from symphony_fl.learning.skills.datasets.documents import DocumentSkill
 from symphony_fl.learning.skills.metrics import normalise_answer
 
 MAX_PROPOSAL_TOKENS = 40
@@ -24,6 +27,14 @@ class Question(NamedTuple):
     context: str
     question: str
     answer: str
+
+
+def build_task(skill: str, question: Question, level: int = 1) -> Task:
+    """Return a question as a task, rendered by the template of a document skill."""
+    template = parse_template(cast(DocumentSkill, get_skill(skill)).template)
+    return Task(
+        skill, template.render([question.context, question.question]), question.answer, level, "proposed"
+    )
 
 
 def build_proposer_prompt(base: Base, form: TaskForm, context: str) -> Prompt:

@@ -19,9 +19,12 @@ from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.prompts.task_form import TaskForm
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.rl.supervised import format_target
-from symphony_fl.learning.selfplay.grounded.questions import Question, build_proposer_prompt, format_proposal
-from symphony_fl.learning.skills import Task
-from symphony_fl.learning.skills.datasets.reading import format_question
+from symphony_fl.learning.selfplay.grounded.questions import (
+    Question,
+    build_proposer_prompt,
+    build_task,
+    format_proposal,
+)
 
 logger = logging.getLogger(__name__)
 
@@ -65,8 +68,6 @@ class WarmStart:
         proposer, solver = [], []
         for seed in load_seed_questions():
             proposer.append((build_proposer_prompt(base, form, seed.context), format_proposal(seed)))
-            prompt = form.prompt(
-                base, Task(self.skill, format_question(seed.context, seed.question), seed.answer)
-            )
+            prompt = form.prompt(base, build_task(self.skill, seed))
             solver.append((prompt, format_target(base.tokenizer, prompt, seed.answer)))
         return [proposer, solver]
