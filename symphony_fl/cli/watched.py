@@ -50,7 +50,7 @@ def run_one(recipe: Recipe, folder: Path, network: str | None, runtime: str) -> 
     except KeyboardInterrupt:
         if recipe.autonomous:
             print(
-                "symphony: the devices continue training, and the network keeps collecting their metrics\n"
+                "symphony: the devices continue training, with or without the server\n"
                 f"  progress:              symphony status --run {folder}\n"
                 f"  end the run:           symphony stop {folder}\n"
                 f"  after a server outage: symphony resume {folder} --network {network}",

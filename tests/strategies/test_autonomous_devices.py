@@ -10,6 +10,7 @@ from mlflow import MlflowClient
 from strategies import autonomous, server_app
 from strategies.autonomy import poller
 from strategies.autonomy.collector import Collector
+from symphony_fl.cli.main import main
 from symphony_fl.config.recipe import load_recipe
 from symphony_fl.launch.run_directory import load_resumed_recipe, prepare_folder
 from symphony_fl.metrics.history import History
@@ -70,3 +71,22 @@ def test_resume_completes_the_history_and_extends_without_a_dead_device(devices,
     }
     assert steps == {"parent": [1, 2, 3, 4], "0": [1, 2, 3, 4], "1": [1, 2, 3]}
     assert len(list(History(folder / "history.jsonl").events("train"))) == 7
+
+
+def test_token_for_one_device_stops_all(devices, uri, capsys):
+    folder, device = devices.folder / "run", str(devices.device(0))
+    recipe = load_recipe(
+        "autonomous", [*SMALL, "agents=2", "strategy.open_ended=true", f"tracking.uri={uri}"]
+    )
+    interrupt_after_first_report(devices, recipe)
+    assert main(["stop", str(folder)]) == 0
+    token = capsys.readouterr().out.split()[-1]
+    (folder / "stop.order").unlink()  # so that only gossip can spread it
+    assert main(["stop", "--device", device, "--token", token[:-2]]) == 2
+    assert main(["stop", "--device", device, "--token", token]) == 0
+    result = serve(devices, recipe)
+    assert (result["ended_by"], result["missing_agents"], result["states_agree"]) == ("stop", [], True)
+    assert main(["status", "--device", device]) == 0
+    shown = " ".join(capsys.readouterr().out.split())
+    assert "finished (ended by stop)" in shown and "paused no" in shown and "peer 1" in shown
+    assert main(["export", "--device", device, "--to", str(devices.folder / "adapter")]) == 0
