@@ -1,7 +1,7 @@
 """On what terms an agent answers others' requests, and its answers (`requests`; section 5.4.2).
 
-Between two messages of the server an agent's adapter is that of a whole round, merged and committed. Requests are
-answered then, and with that adapter. What the agent says that it can do is what it measured on held-out tasks and put
+Requests are answered between training steps, with the adapter of the last whole round and the updates merged
+since. What the agent says that it can do is what it measured on held-out tasks and put
 on record (`agent_ledger.py`).
 """
 
@@ -85,10 +85,10 @@ class RequestAnswering:
         """(the answer as a payload, None where there is none; the digest of the adapter that gave it)."""
         began, agent = time.perf_counter(), self._agent
         skills = [] if self.capabilities is None else [one.skill for one in self.capabilities.skills]
-        agent.policy.set(agent.state.adapter)
         try:
             generate = partial(answer_task, agent.policy, agent.recipe, self._curve)
-            answer = answer_question(payload, skills, generate, Experts(agent.home.identity / FILE))
+            with agent.policy.holding(agent.state.adapter):
+                answer = answer_question(payload, skills, generate, Experts(agent.home.identity / FILE))
         except Refusal as error:
             agent.count({f"refused/{error.name}": 1.0})
             answer = None

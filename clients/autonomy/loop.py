@@ -33,6 +33,7 @@ from symphony_fl.exchange.replication.packets import (
     hash_inventory,
 )
 from symphony_fl.exchange.replication.replicator import Replicator, Terms
+from symphony_fl.learning.step_hook import Preempted
 from symphony_fl.refusals import Refusal, WrongState
 
 SETTLE_TIMEOUTS = 4
@@ -236,9 +237,14 @@ class AgentLoop:
     def _train(self, round: int) -> Report:
         self.agent.begin()
         with self.lock:
-            self.agent.count(self._total_counts() | {"seconds/wait": self.clock() - self._idle_since})
+            counts = self._total_counts()
+            self.agent.count(counts | {"seconds/wait": self.clock() - self._idle_since})
             self.counts.clear()
-        report = self.agent.train(round)
+        try:
+            report = self.agent.train(round)
+        except Preempted:
+            self.count(counts)
+            raise
         self.publish()
         self.backlog.add("train", round, self._describe(report))
         self._idle_since = self.clock()

@@ -5,14 +5,16 @@
     FOLDER/key, peers.json    the agent's identity and its owner's demands on every run
     FOLDER/bindings.json      the owner's data and reward functions, written by `symphony up`
     FOLDER/resources.json     the owner's threads and memory budget, likewise
+    FOLDER/control.json       the owner's pause, CPU share and self-play settings
+    FOLDER/self-play/         the results of training between runs
     FOLDER/homes/<run>/       a home per run it takes part in (`homes.py`, `home.py`)
     FOLDER/agent.sock         where the ClientApp delivers messages (`frames.py`)
 
 Where a run's agents exchange mail directly, neighbours also reach it over QUIC (`endpoint.py`). With `requests` they
 have it answer requests, and FOLDER/agent.sock takes those of the device's user (`symphony_fl/edge/society.py`).
 
-All work runs in the main thread: it answers messages one after another, and between them works ahead where the run
-allows it. Other threads only carry frames, so a health check is answered even during training. SIGTERM and SIGKILL
+All work runs in the main thread, in the order that `scheduler.py` decides.
+Other threads only carry frames, so a health check is answered even during training. SIGTERM and SIGKILL
 abandon the round in progress; the home is at its last whole round at every instant.
 """
 
@@ -37,14 +39,12 @@ from typing import Any
 
 from flwr.common import log
 
-from clients.autonomy.assignment import read_active_run
 from clients.home.founding import HomeError
-from clients.home.homes import Homes
-from clients.protocol.autonomy import SYNC
+from clients.protocol.autonomy import STOP, SYNC
 from clients.protocol.content import from_bytes, to_bytes
-from clients.service.service import Service
+from clients.service import scheduler
 from clients.transport.endpoint import Endpoint, open_device_endpoint
-from clients.transport.request_service import RequestService, RequestServiceError
+from clients.transport.request_service import RequestServiceError
 from symphony_fl import __version__
 from symphony_fl.build.local_data import set_bindings
 from symphony_fl.build.resources import set_local_resources
@@ -65,7 +65,6 @@ from symphony_fl.edge.frames import (
 from symphony_fl.edge.society import ASK, REWARD, answer_user
 from symphony_fl.errors import new_reference, printable, told
 from symphony_fl.refusals import Refusal
-from symphony_fl.society.actions import Work
 from symphony_fl.storage.folders import locked
 
 CONNECTIONS = 8  # whose messages are taken at a time
@@ -75,8 +74,7 @@ HEAD_SECONDS = 2.0  # within which one must say what it wants
 FRAME_SECONDS = 60.0  # for a piece of a frame to arrive or leave
 LOCK_SECONDS = 10.0  # a predecessor may still be on its way out
 LOOK_SECONDS = 1.0  # between two checks whether the requester is still connected
-RESUME_SECONDS = 10.0  # between attempts to reopen an autonomous run that failed
-IDLE_SECONDS = 0.5  # how often an idle agent looks whether there is something to work ahead
+IDLE_SECONDS = scheduler.IDLE_SECONDS  # public in 0.2
 
 
 @dataclass
@@ -114,26 +112,12 @@ class AgentProcess:
         self, device: Path, number: int, endpoint: Callable[..., Endpoint], allowed: Allowed
     ) -> None:
         self.device = device
-        homes = Homes(device)
-        self._requests: queue.Queue[Request | Work | None] = queue.Queue()  # None only wakes the thread
-        self.service = Service(
-            number,
-            homes.home_of,
-            lasting=True,
-            endpoint=endpoint,
-            allowed=allowed,
-            take=self._requests.put,
-            wake=partial(self._requests.put, None),
-        )
-        self._idle_seconds = 0.0  # to wait for a message before working ahead
-        self._resume_at = 0.0
+        self._scheduler = scheduler.Scheduler(device, number, endpoint, allowed)
+        self.service = self._scheduler.service
         self._asking = threading.BoundedSemaphore(ASKING)
         self._places = threading.BoundedSemaphore(CONNECTIONS)
         self._open = threading.BoundedSemaphore(OPEN)
         self._started = time.monotonic()
-        self._busy: tuple[str, float] | None = None
-        self._counts = {"messages": 0, "errors": 0, "rounds_ahead": 0, "requests": 0}
-        self._agent: dict[str, Any] = {}
 
     def serve(self) -> None:
         """Answer until SystemExit, which SIGTERM raises."""
@@ -151,45 +135,28 @@ class AgentProcess:
             log(INFO, "agent process: agent %d listens at %s", self.service.number, path)
             try:
                 while True:
-                    self._work()
+                    self._scheduler.run_next()
             finally:
                 path.unlink(missing_ok=True)
-                self.service.stop()
+                self._scheduler.close()
 
     def health(self) -> dict[str, Any]:
         """What a watchdog and `symphony status` want to know."""
-        busy, autonomous = self._busy, self.service.autonomous
         return {
             "pid": os.getpid(),
             "agent": self.service.number,
             "version": __version__,
             "seconds": round(time.monotonic() - self._started, 1),
-            "busy": "" if busy is None else busy[0],
-            "busy_seconds": 0.0 if busy is None else round(time.monotonic() - busy[1], 1),
-            **self._counts,
-            **self._agent,
-            **({} if autonomous is None else {"autonomous": autonomous.describe().model_dump()}),
+            **self._scheduler.describe(),
         }
 
-    def _work(self) -> None:
-        try:
-            request = self._requests.get(timeout=self._idle_seconds)
-        except queue.Empty:
-            self._work_ahead()
-            return
-        if request is None:
-            self._idle_seconds = 0.0
-            return
-        if isinstance(request, Work):
-            self._solve()
-            return
+    def _reply(self, request: Request) -> None:
         if request.is_abandoned():
             return
-        self._busy = (request.kind, time.monotonic())
+        start = time.monotonic()
         request.answer.put(self._answer(request.kind, request.body))
-        self._counts["messages"] += 1
-        log(INFO, "agent process: %s answered in %.2f s", request.kind, time.monotonic() - self._busy[1])
-        self._describe()
+        self._scheduler.counts["messages"] += 1
+        log(INFO, "agent process: %s answered in %.2f s", request.kind, time.monotonic() - start)
 
     def _answer(self, kind: str, body: bytes) -> tuple[str, bytes]:
         try:
@@ -197,30 +164,23 @@ class AgentProcess:
         except Exception as error:  # every message gets an answer; the next one may well be answerable
             reference = new_reference()
             log(ERROR, "agent process: %s refused (%s)", kind, reference, exc_info=error)
-            self._counts["errors"] += 1
+            self._scheduler.counts["errors"] += 1
             return REFUSED, told(error, reference).encode()
 
-    @property
-    def _society(self) -> RequestService | None:
-        """The agent's part in the requests of its run, if it has one."""
-        direct = self.service.peer_to_peer
-        return None if direct is None else direct.requests
-
-    def _solve(self) -> None:
-        """Another agent's request: the next in line."""
-        self._busy = ("request", time.monotonic())
+    def _stop_run(self, order: bytes) -> tuple[str, bytes]:
+        """Hand the operator's signed stop order to the autonomous run."""
+        autonomous = self.service.autonomous
+        if autonomous is None:
+            return REFUSED, b"this device is not in an autonomous run"
         try:
-            if self._society is not None:
-                self._society.solve()
-        except Exception as error:  # its requester asks another agent
-            log(ERROR, "agent process: a request failed", exc_info=error)
-            self._counts["errors"] += 1
-        self._describe()
-        self._counts["requests"] += 1
+            autonomous.stop(order)
+        except Refusal as error:
+            return REFUSED, printable(str(error)).encode()
+        return OK, b""
 
     def _asked(self, word: str, body: bytes) -> tuple[str, bytes]:
         """The reply to this device's user, who asks the other devices."""
-        society = self._society
+        society = self._scheduler.society
         if society is None:
             return REFUSED, b"this device takes part in no run whose devices answer requests (requests=true)"
         if not self._asking.acquire(blocking=False):
@@ -231,39 +191,6 @@ class AgentProcess:
             return REFUSED, printable(f"{type(error).__name__}: {error}").encode()
         finally:
             self._asking.release()
-
-    def _work_ahead(self) -> None:
-        self._busy = ("ahead", time.monotonic())
-        self._idle_seconds = IDLE_SECONDS
-        try:
-            if self.service.agent is None and time.monotonic() >= self._resume_at:
-                self._resume_at = time.monotonic() + RESUME_SECONDS
-                if run := read_active_run(self.device):
-                    self.service.resume(run)
-            if self.service.ahead():
-                self._counts["rounds_ahead"] += 1
-                self._idle_seconds = 0.0
-        except Exception as error:  # the round is repeated from the last commit
-            log(ERROR, "agent process: working ahead failed", exc_info=error)
-            self._counts["errors"] += 1
-        self._describe()
-
-    def _describe(self) -> None:
-        """Facts about the agent as of now, read by other threads."""
-        agent = self.service.agent
-        if agent is not None:
-            facts = {
-                "run": self.service.run,
-                "recipe": agent.recipe.name,
-                "did": agent.did,
-                "round": agent.state.round,
-                "skills": list(agent.recipe.skills_of(agent.number)),
-                "run_skills": list(agent.recipe.tasks.skills),
-            }
-            if self._society is not None:
-                facts["society"] = self._society.status()
-            self._agent = facts
-        self._busy = None
 
     def _accept(self, listener: socket.socket) -> None:
         while True:
@@ -288,12 +215,15 @@ class AgentProcess:
                 if kind in (ASK, REWARD):
                     send_frame(connection, *self._asked(kind, receive_body(connection, size)))
                     return
+                if kind == STOP:
+                    send_frame(connection, *self._stop_run(receive_body(connection, size)))
+                    return
                 with self._places:
                     if kind == SYNC:
                         send_frame(connection, *self._answer(kind, receive_body(connection, size)))
                         return
                     request = Request(kind, receive_body(connection, size), connection=connection)
-                    self._requests.put(request)
+                    self._scheduler.submit_message(kind, partial(self._reply, request))
                     send_frame(connection, *_awaited(request))
         except (
             FrameError,

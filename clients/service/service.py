@@ -58,6 +58,8 @@ from symphony_fl.config.allowed import Allowed
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError, recipe_from_json
 from symphony_fl.exchange.flat import digest
+from symphony_fl.learning.rl.rewards import take_reward_metrics
+from symphony_fl.learning.step_hook import Preempted
 from symphony_fl.society.actions import Work
 
 
@@ -135,20 +137,24 @@ class Service:
             raise MessageError(f"message of kind {kind!r:.80}: known are {', '.join(self._answers)}")
         return self._answers[kind](content)
 
-    def ahead(self) -> bool:
+    def ahead(self, *, paused: bool = False) -> bool:
         """Work ahead by one round where the run's strategy lets agents do so; False if there is nothing to do.
 
         "Even in the absence of external user requests" agents improve (section 5.4.1). This stops when as many rounds
-        are finished but not fetched as the strategy allows.
+        are finished but not fetched as the strategy allows. A paused autonomous agent only merges and forwards.
         """
         agent = self.agent
         if agent is None:
             return False
         if self.autonomous is not None:
             with self._undone_on_failure():
-                return self.autonomous.step()
+                try:
+                    return self.autonomous.step(paused=paused)
+                except Preempted:  # a round changes the agent's state only after its last step
+                    take_reward_metrics(agent.recipe.tasks.skills)
+                    return self.autonomous.step(paused=True)
         allowed = min(self.fetched + rounds_ahead(agent.recipe), last_round(agent.recipe))
-        if not self.fetched or agent.state.round >= allowed:
+        if paused or not self.fetched or agent.state.round >= allowed:
             return False
         with self._undone_on_failure():
             agent.begin()

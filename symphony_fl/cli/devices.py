@@ -1,4 +1,4 @@
-"""Commands of devices and networks: `network`, `invite`, `up`, `status`, `key`."""
+"""Commands of devices and networks: `network`, `invite`, `up`, `control`, `status`, `key`."""
 
 from __future__ import annotations
 
@@ -14,6 +14,19 @@ from symphony_fl.cli.arguments import ResultFile, write_result
 
 DEFAULT_PORT = 9092
 LOCK_SECONDS = 10.0  # an agent process may still be on its way out
+
+CpuShare = Annotated[
+    float | None,
+    typer.Option(
+        "--cpu-share", metavar="FRACTION", help="Fraction of time spent training, from 0.01 to 1. Persists."
+    ),
+]
+SelfPlay = Annotated[
+    bool | None,
+    typer.Option(
+        "--self-play/--no-self-play", help="Keep training alone between runs. Persists.", show_default=False
+    ),
+]
 
 
 def up(
@@ -123,6 +136,8 @@ def up(
             help="Memory budget, such as 6GB. Overrides the run's limits.memory.",
         ),
     ] = "auto",
+    cpu_share: CpuShare = None,
+    self_play: SelfPlay = None,
 ) -> int:
     """Connect this device to a network and run its agent until stopped."""
     from symphony_fl.config.resources import parse_memory
@@ -146,8 +161,33 @@ def up(
     if not superlink or number is None:
         raise typer.BadParameter("or --superlink and --number are needed", param_hint="--join")
     options = (threads or 0, longest, direct, announce, model or [], source or [], bindings, budget)
-    joined = Device(folder, number, superlink, root, insecure, *options)
+    joined = Device(folder, number, superlink, root, insecure, *options, cpu_share, self_play)
     return 128 + device_up(joined, Needs(memory, disk, accelerator), _say)
+
+
+def control(
+    paused: Annotated[
+        bool | None,
+        typer.Option("--pause/--resume", help="Pause or resume training. Persists.", show_default=False),
+    ] = None,
+    cpu_share: CpuShare = None,
+    self_play: SelfPlay = None,
+    device: Annotated[
+        str | None,
+        typer.Option("--device", metavar="DIR", help="Device directory (default: ~/.symphony-fl/device)."),
+    ] = None,
+) -> int:
+    """Pause, resume or limit training on this device, and print its settings."""
+    from symphony_fl.edge.control import update_control
+    from symphony_fl.identity.key_file import KEY_FILE
+    from symphony_fl.storage.folders import symphony_folder
+    from symphony_fl.storage.private import EdgeError
+
+    folder = Path(device or symphony_folder() / "device").expanduser()
+    if not (folder / KEY_FILE).is_file():
+        raise EdgeError(f"{folder}: is not a device directory; check --device, or run `symphony up` first")
+    print(update_control(folder, paused=paused, cpu_share=cpu_share, self_play=self_play).describe())
+    return 0
 
 
 def _joined(folder: Path, text: str) -> tuple[int, str, Path]:

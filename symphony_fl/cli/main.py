@@ -71,6 +71,7 @@ PANELS = {
         devices.network,
         devices.invite,
         devices.up,
+        devices.control,
         devices.status,
         devices.key,
         ledger.ledger,

@@ -2,6 +2,7 @@
 
 device.py         `symphony up`: checks, SuperNode, executor, agent process
 bindings.py       the data and reward functions that a device's owner names
+control.py        the owner's pause, CPU share and self-play settings
 network.py        `symphony network`: the SuperLink and what runs its ServerApps
 fleet_proxy.py    all of a network that others see; wire.py: one connection of it; admitted.py: who asks
 invitations.py    a short text by which a fresh device joins

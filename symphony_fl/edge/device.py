@@ -4,6 +4,7 @@
                      agent.sock, homes/        the agent process's
                      bindings.json             the owner's data and reward functions
                      resources.json            the owner's threads and memory budget
+                     control.json              the owner's pause, CPU share and self-play settings
                      secret                    between SuperNode and executor
                      flwr/, logs/              Flower's files; what each program says
 
@@ -28,6 +29,7 @@ from symphony_fl.config.bindings import Bindings
 from symphony_fl.config.resources import Resources, write_resources
 from symphony_fl.edge.addresses import check_address
 from symphony_fl.edge.bindings import write_bindings
+from symphony_fl.edge.control import Control, update_control
 from symphony_fl.edge.frames import HEALTH, OK, connect, receive_frame, send_frame
 from symphony_fl.edge.keys import identity, node_key
 from symphony_fl.edge.node_log import Connection, last_words, why_node_ended
@@ -67,6 +69,7 @@ class Device:
     models, sources : what received recipes may name beside what this project ships (`allowed.py`)
     bindings : the owner's data, test files and reward functions
     memory_limit : the agent's memory budget in bytes; 0 follows the run's `limits.memory`
+    cpu_share, self_play : see `control.py`; None keeps the stored setting
     """
 
     folder: Path
@@ -82,6 +85,8 @@ class Device:
     sources: Sequence[str] = ()
     bindings: Bindings = field(default_factory=Bindings)
     memory_limit: int = 0
+    cpu_share: float | None = None
+    self_play: bool | None = None
 
 
 @dataclass(frozen=True)
@@ -112,6 +117,9 @@ def up(device: Device, needs: Needs, say: Callable[[str], None]) -> int:
     check_flower(["clients.flower_patches.internals"], environment(folder, device.threads))
     with locked(folder / "up.lock", 1.0, EdgeError(f"{folder}: this device is up already")):
         logs = _made(folder / "logs")
+        control = update_control(folder, cpu_share=device.cpu_share, self_play=device.self_play)
+        if control != Control():
+            say(f"{control.describe()}; change this with: symphony control")
         write_bindings(folder, device.bindings)
         write_resources(folder, Resources(device.threads, device.memory_limit))
         for name, path in device.bindings.data.items():

@@ -13,5 +13,6 @@ judges/      what an answer is worth where no verifier knows (no torch)
 generation.py  what those who only ask a model need of it (no torch); policy_generation.py: an agent's policy
 report.py    what a local learner says about a round
 saved_adapter.py  adapters on disk, as peft saves them (no torch)
+step_hook.py  a device's hook between steps (no torch)
 skipped.py   steps that cannot be learnt from (no torch)
 """

@@ -12,6 +12,7 @@ from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import recipe_from_json
 from symphony_fl.config.resources import read_resources
 from symphony_fl.edge.bindings import read_bindings
+from symphony_fl.edge.control import SELF_PLAY
 from symphony_fl.learning.saved_adapter import CONFIG
 from symphony_fl.serving.finished_run import ADAPTER, FinishedRun, RunAgent
 from symphony_fl.storage.folders import FolderError
@@ -25,7 +26,7 @@ class DeviceRun(FinishedRun):
     Parameters
     ----------
     device : the device's folder.
-    name : the run's name; empty for the run that was evaluated last.
+    name : the run's name; empty for the run that was evaluated last, "self-play" for the latest training between runs.
 
     Raises
     ------
@@ -34,18 +35,18 @@ class DeviceRun(FinishedRun):
     """
 
     def __init__(self, device: Path, name: str = "") -> None:
-        configs = sorted(
-            device.glob(f"homes/[!.]*/{ADAPTER}/{CONFIG}"), key=lambda file: file.stat().st_mtime
-        )
-        names = [file.parents[1].name for file in configs]
-        if not names:
+        runs, continued = _list_exports(device / "homes"), _list_exports(device / SELF_PLAY)
+        folders = {SELF_PLAY: continued[-1]} if continued else {}
+        folders |= {folder.name: folder for folder in [*continued, *runs]}
+        if not folders:
             raise FolderError(
                 f"--device {device}: holds no adapter; take part in a run with `symphony up` first"
             )
-        if name and name not in names:
-            raise FolderError(f"--run {name}: this device has adapters of {', '.join(names)}")
-        self.folder = device / "homes" / (name or names[-1])
-        self.recipe = read_device_recipe(device, self.folder.name)
+        if name and name not in folders:
+            raise FolderError(f"--run {name}: this device has adapters of {', '.join(folders)}")
+        self.folder = folders[name] if name else (runs or continued)[-1]
+        self.is_self_play = self.folder in continued
+        self.recipe = _read_recipe(self.folder)
         self.rounds = None
         self.agents = (RunAgent(0, "", self.folder, {}),)
         self.resources = replace(read_resources(device), at_once=1)
@@ -55,7 +56,17 @@ class DeviceRun(FinishedRun):
 
 def read_device_recipe(device: Path, run: str) -> Recipe:
     """Return the recipe that a device accepted for a run. Raises FolderError if its file is corrupt."""
-    file = device / "homes" / run / "founding.json"
+    return _read_recipe(device / "homes" / run)
+
+
+def _list_exports(parent: Path) -> list[Path]:
+    """Return the state directories that hold an exported adapter, oldest first."""
+    configs = sorted(parent.glob(f"[!.]*/{ADAPTER}/{CONFIG}"), key=lambda file: file.stat().st_mtime)
+    return [file.parents[1] for file in configs]
+
+
+def _read_recipe(folder: Path) -> Recipe:
+    file = folder / "founding.json"
     try:
         text = json.loads(file.read_text(encoding="utf-8"))["recipe_json"]
     except (ValueError, KeyError, TypeError):

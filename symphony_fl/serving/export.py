@@ -35,7 +35,7 @@ def export(run: FinishedRun, agent: RunAgent, folder: Path) -> Path:
     """
     if isinstance(run, DeviceRun):
         title, origin = (
-            "A device's adapter from",
+            "A device's adapter, trained alone after" if run.is_self_play else "A device's adapter from",
             f"Made by Symphony-FL {__version__}, recipe `{run.recipe.digest}`.",
         )
     else:

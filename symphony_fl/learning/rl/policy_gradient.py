@@ -29,6 +29,7 @@ from symphony_fl.learning.rl.sampling import Rollout, generate
 from symphony_fl.learning.rl.shared_prompts import completion_logprobs
 from symphony_fl.learning.skills import Task
 from symphony_fl.learning.skipped import NotFinite, TooLong
+from symphony_fl.learning.step_hook import run_step_hook
 
 _Figure = tuple[str, float, int]  # of `Meter.add`
 
@@ -77,6 +78,7 @@ class PolicyGradient:
         self, prompts: Sequence[Prompt | str], samples: int, seed: int, max_new_tokens: int | None = None
     ) -> Rollout:
         """``samples`` completions of every prompt, rows grouped by prompt."""
+        run_step_hook()  # also reached by rollout workers and by steps without a gradient
         return generate(
             self.policy.forward(train=False),
             self.policy.base.tokenizer,
@@ -144,6 +146,7 @@ class PolicyGradient:
                 raise NotFinite(f"the gradient's norm is {norm}")
             self.optimizer.step()
         meter.add("grad_norm", norm)
+        run_step_hook()
 
     def update(
         self,

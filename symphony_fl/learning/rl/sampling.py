@@ -35,6 +35,7 @@ from symphony_fl.learning.rl.shared_prompts import read_prompts
 from symphony_fl.learning.skills import Task
 from symphony_fl.learning.skills.text import reopen_thoughts
 from symphony_fl.learning.skipped import LogitsNotFinite, TooLong
+from symphony_fl.learning.step_hook import run_step_hook
 
 logger = logging.getLogger(__name__)
 
@@ -182,6 +183,7 @@ def answer_greedily(
     skips[TooLong.name] += len(tasks) - len(indices)
     indices.sort(key=lambda index: len(tasks[index].prompt))  # little padding
     while indices:
+        run_step_hook()
         texts = [(prompts[index].text, prompts[index].whole) for index in indices[:batch_size]]
         width = max(map(len, prompt_tokens(tokenizer, texts))) + max_new_tokens
         size = max(1, min(batch_size, TOKENS_PER_BATCH // width))

@@ -47,6 +47,7 @@ from symphony_fl.learning.rl.sampling import generate
 from symphony_fl.learning.rl.trl_memory import MicroBatch, checkpoint_layers, plan_micro_batch
 from symphony_fl.learning.skills import Task
 from symphony_fl.learning.skipped import NotFinite, TooLong
+from symphony_fl.learning.step_hook import run_step_hook
 from symphony_fl.learning.tasks.task_sampler import Sampler
 
 LOSS_TYPES = {"dr_grpo": "dr_grpo", "token": "dapo", "sequence": "grpo"}
@@ -317,6 +318,7 @@ class _Trainer(GRPOTrainer):
     def training_step(
         self, model: torch.nn.Module, inputs: object, num_items_in_batch: object = None
     ) -> torch.Tensor:
+        run_step_hook()
         before = self.meter.seconds["generate"] + self.meter.seconds["score"]
         start = time.perf_counter()
         loss: torch.Tensor = super().training_step(model, inputs, num_items_in_batch)

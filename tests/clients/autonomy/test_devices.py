@@ -12,7 +12,15 @@ from clients.protocol.autonomy import CONFIRMED, FINAL, LAUNCH, OPERATOR, REPORT
 from clients.protocol.messages import ADDRESSES, CONFIG, MAIL, OUTBOX, pack_envelopes, unpack_envelopes
 from clients.transport.agent_client import call_agent
 from symphony_fl.config.recipe import load_recipe
+from symphony_fl.edge.control import update_control
+from symphony_fl.edge.society import DeviceSociety
+from symphony_fl.edge.stop_order import deliver_stop
+from symphony_fl.exchange.messages.session import hash_run
+from symphony_fl.exchange.replication.packets import seal_stop
 from symphony_fl.identity.did_key import did_from_public_key, public_key_of
+from symphony_fl.requests.payload import Question
+from symphony_fl.society.requirements import Requirements
+from symphony_fl.storage.private import EdgeError
 
 pytest.importorskip("iroh")
 SMALL = "agents=3 rounds=6 strategy.peer_timeout=6 learner.steps=1 learner.samples=4 tasks.held_out=2".split()
@@ -96,3 +104,34 @@ def test_devices_without_addresses_meet_through_the_mailbox(tmp_path, start):
     launch(tmp_path, "rounds=2", with_addresses=False)
     wait_for(tmp_path, are_finished, carry_mail)
     wait_for(tmp_path, lambda states: all(peer["route"] == "direct" for peer in states[0]["peers"].values()))
+
+
+@pytest.mark.slow
+@pytest.mark.integration
+def test_owner_pauses_stops_and_continues_alone(tmp_path, start):
+    for number in range(3):
+        start(number)
+    paused, alone = tmp_path / "0", tmp_path / "1"
+    options = ["strategy.open_ended=true", "ledger=true", "requests=true", "tasks.evaluate_every=1"]
+    run = hash_run(RUN, load_recipe("autonomous", [*SMALL, *options]).identity)
+    with pytest.raises(EdgeError, match="not in an autonomous run"):
+        deliver_stop(paused, seal_stop(bytes(32), run).hex())
+    update_control(alone, self_play=True, cpu_share=0.5)
+    launch(tmp_path, *options)
+    wait_for(tmp_path, lambda states: states[0]["round"] >= 2 and health(paused)["society"].get("neighbours"))
+    update_control(paused, paused=True)
+    wait_for(tmp_path, lambda states: states[0]["phase"] == "paused")
+    round = health(paused)["autonomous"]["round"]
+    wait_for(tmp_path, lambda states: states[1]["round"] >= round + 2)
+    assert DeviceSociety(paused).ask(Requirements(("reverse",)), Question("reverse", "abc").to_bytes(), 60.0)
+    assert not (alone / "self-play").exists()
+
+    with pytest.raises(EdgeError, match="rejected the token"):
+        deliver_stop(paused, seal_stop(bytes([1] * 32), run).hex())
+    deliver_stop(paused, seal_stop(bytes(32), run).hex())
+    wait_for(tmp_path, lambda states: are_finished(states[1:]) and states[0]["state"] == states[1]["state"])
+    assert health(paused)["autonomous"]["round"] == round
+    wait_for(tmp_path, lambda _: health(alone)["control"].get("self_play_rounds"))
+    update_control(paused, paused=False)
+    wait_for(tmp_path, are_finished)
+    assert [health(tmp_path / str(number))["errors"] for number in range(3)] == [0, 0, 0]

@@ -1,0 +1,124 @@
+"""Training between runs (the paper, section 5.4.1).
+
+The device continues its last run alone, from the adapter that it exported last. The result is only for its owner: it
+is never sent, does not answer other devices' requests, and does not seed a later run.
+"""
+
+from __future__ import annotations
+
+import json
+import shutil
+from logging import getLogger
+from pathlib import Path
+
+from clients.agents.agent import Agent
+from clients.agents.base_agent import START
+from clients.home.founding import found
+from clients.home.home import Home
+from clients.home.state_file import State
+from symphony_fl.build.learners import recipe_policy
+from symphony_fl.config.allowed import Allowed
+from symphony_fl.config.options import Recipe
+from symphony_fl.config.recipe import recipe_from_json
+from symphony_fl.config.strategy import IsolatedOptions
+from symphony_fl.edge.control import SELF_PLAY
+from symphony_fl.exchange.flat import digest
+from symphony_fl.learning.rl.rewards import take_reward_metrics
+from symphony_fl.learning.saved_adapter import CONFIG, load_adapter
+from symphony_fl.storage.folders import made, write_json
+
+MAX_RESULTS = 3  # state directories, one per starting adapter
+EVALUATIONS = "evaluations.json"  # the first and the latest
+
+logger = getLogger("flwr")
+
+
+def isolate_recipe(recipe: Recipe) -> Recipe:
+    """Remove communication, growing logs, and feedback training, whose privacy budget covers only the run."""
+    reset = ("exchange", "adversary", "ledger", "requests", "offers", "tracking", "feedback")
+    defaults = {name: Recipe.model_fields[name].get_default(call_default_factory=True) for name in reset}
+    return recipe.model_copy(update=defaults | {"strategy": IsolatedOptions()})
+
+
+def find_last_run(device: Path) -> str:
+    """Return the name of the run that exported an adapter last; empty for none."""
+    exports = sorted(device.glob(f"homes/[!.]*/adapter/{CONFIG}"), key=lambda file: file.stat().st_mtime)
+    return exports[-1].parents[1].name if exports else ""
+
+
+class SelfPlay:
+    """Continue a run in a separate state directory. The run's own directory, `source`, is only read.
+
+    Attributes
+    ----------
+    is_possible : whether the run has trained on tasks and exported an adapter
+    is_run_complete : whether the device has trained the run's last round
+    """
+
+    def __init__(self, source: Home, number: int, allowed: Allowed) -> None:
+        self._source, self._number = source, number
+        self._founding = source.founding()
+        recipe = recipe_from_json(self._founding["recipe_json"])
+        allowed.check(recipe)
+        self._recipe = isolate_recipe(recipe)
+        state = source.load()
+        round = 0 if state is None else state.round
+        self.is_possible = (
+            bool(round and recipe.learner.steps) and (source.folder / "adapter" / CONFIG).exists()
+        )
+        self.is_run_complete = round >= recipe.rounds
+        self._agent: Agent | None = None
+        self._evaluations: list[dict[str, float]] = []
+
+    def step(self) -> None:
+        """Evaluate and export if that is due, or else train one round."""
+        agent = self._agent = self._agent or self._open_agent()
+        agent.begin()
+        round = agent.state.round
+        if self._evaluations and round - self._evaluations[-1]["round"] < self._recipe.tasks.evaluate_every:
+            agent.train(round + 1)
+            return
+        accuracy = agent.evaluate(round).averaged["accuracy"]
+        self._evaluations = [*self._evaluations[:1], {"round": round, "accuracy": accuracy}]
+        write_json(agent.home.folder / EVALUATIONS, {"version": 1, "evaluations": self._evaluations})
+        logger.info("self-play: held-out accuracy %.3f after round %d", accuracy, round)
+
+    def describe(self) -> dict[str, object]:
+        """Return the progress for `symphony status`."""
+        if self._agent is None or not self._evaluations:
+            return {}
+        first, latest = self._evaluations[0], self._evaluations[-1]
+        return {
+            "self_play_rounds": self._agent.state.round - first["round"],
+            "self_play_accuracy": f"{first['accuracy']:.1%} -> {latest['accuracy']:.1%}",
+        }
+
+    def close(self) -> None:
+        """Close the agent's files, and discard the metrics of an abandoned round."""
+        if self._agent is not None:
+            self._agent.close()
+            take_reward_metrics(self._recipe.tasks.skills)
+
+    def _open_agent(self) -> Agent:
+        """Open the state directory of the run's exported adapter. The device's lock covers it."""
+        source, run = self._source, self._founding["run"]
+        adapter = load_adapter(source.folder / "adapter", recipe_policy(self._recipe, self._number).layout)
+        results = made(source.identity / SELF_PLAY)
+        home = Home(results / f"{run}-{digest(adapter).hex()[:8]}", source.identity)
+        if home.load() is None:
+            state = source.load()
+            assert state is not None
+            arrays = {
+                name: array
+                for name, array in state.arrays.items()
+                if name == START or name.startswith("optimizer/")
+            }
+            found(home.folder, run, self._founding["recipe_json"], has_state=False)
+            home.commit(State(adapter=adapter, round=state.round, arrays=arrays))
+        others = [path for path in results.iterdir() if path.is_dir() and path != home.folder]
+        for path in sorted(others, key=lambda path: -path.stat().st_mtime)[MAX_RESULTS - 1 :]:
+            logger.warning("self-play: deleting the oldest result, %s", path)
+            shutil.rmtree(path)
+        if (home.folder / EVALUATIONS).exists():
+            self._evaluations = json.loads((home.folder / EVALUATIONS).read_bytes())["evaluations"]
+        return Agent(home, self._number, self._recipe, run)
