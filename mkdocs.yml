@@ -19,6 +19,7 @@ nav:
   - Guides:
       - Quickstart: quickstart.md
       - Train on your data: train.md
+      - Train on documents: documents.md
       - Use in your Flower app: flower.md
       - Run on devices: devices.md
       - Run without the server: autonomous.md

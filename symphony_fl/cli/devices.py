@@ -111,7 +111,7 @@ def up(
         typer.Option(
             "--data",
             metavar="NAME=PATH",
-            help="Private training file or folder for the skill NAME. Repeatable.",
+            help="Private dataset or folder of documents for the skill NAME. Repeatable.",
         ),
     ] = None,
     test: Annotated[

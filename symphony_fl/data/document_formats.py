@@ -29,7 +29,7 @@ _BLOCKS = frozenset(
 )
 _FRONT_MATTER = re.compile(r"\A\s*(---|\+\+\+)[ \t]*\n[\w-]+ ?[:=].*?\n\1[ \t]*\n", re.DOTALL)
 _PARAGRAPH_BREAK = re.compile(r"\n[^\S\n]*\n|\u2029|(?:\A|\n)[ \t]*[-*\u2022][ \t]")
-_INVISIBLE = re.compile("[\x00-\x08\x0e-\x1b\x7f\xad\u200b\ufeff]")
+_INVISIBLE = re.compile(r"\x1b\[[\d;]*m|[\x00-\x08\x0e-\x1b\x7f\xad\u200b\ufeff]")
 
 
 def get_document_format(file: Path) -> str | None:
@@ -94,12 +94,12 @@ def _read_text(file: Path, kind: str, notes: list[str]) -> str:
             encoding, guesses = "cp1252" if declared == "iso-8859-1" else declared, []  # as browsers do
     with open_text(file, encoding) as stream:
         text, invalid = re.subn("[\ud800-\udfff]", "\ufffd", stream.read())
-    if "\0" in text.rstrip("\0"):
+    if len(re.findall(r"[\x00-\x08]", text.rstrip("\0"))) > 1 + len(text) // 100:
         raise DataError("binary data instead of text")
     notes += guesses
     if invalid:
         notes.append(f"{file.name}: replaced {invalid:,} invalid bytes; save it as UTF-8")
-    return text
+    return _INVISIBLE.sub("", text)
 
 
 def _extract_html(markup: str) -> str:

@@ -18,6 +18,7 @@ from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.rl.sampling import answer_greedily
 from symphony_fl.learning.skills import SkillError, Task, get_skill, install_prompts
+from symphony_fl.learning.skills.datasets.documents import DocumentSkill
 from symphony_fl.learning.skills.datasets.prompt_answer import Progress, PromptAnswer, stop_of
 from symphony_fl.learning.skills.questions import QuestionSkill
 from symphony_fl.learning.skills.reward_functions import RewardFunctions
@@ -70,6 +71,9 @@ def evaluate_adapter(
             tasks, prompts = _prepare_dataset(policy, recipe, skill, source, changes or {}, limit, report)
         else:
             tasks = _draw_held_out(recipe, skill_name, changes or {})[:limit]
+            for name in sorted({task.skill for task in tasks}):
+                if isinstance(owner := get_skill(name), DocumentSkill) and not owner.test:
+                    report(f"{name}: evaluating rule-made cloze questions; name DATA for real questions")
             prompts = [task_form(recipe).prompt(policy.base, task) for task in tasks]
         rows = [Answered(task.prompt, task.answer, "", None, skill=task.skill) for task in tasks]
         skips: Counter[str] = Counter()
@@ -180,6 +184,8 @@ def _apply_changes(skill: PromptAnswer, changes: Mapping[str, Any]) -> PromptAns
         if "" in values["stop"]:
             raise SkillError("--stop: must not be empty")
         values["chat_stop"] = values["stop"]
+    if "prompt" in values and isinstance(skill, DocumentSkill):
+        raise SkillError("--prompt: a run on documents reads the columns context and question; remove it")
     if "template" in values:
         if "prompt" in values:
             raise SkillError("give either --prompt or --template, not both")

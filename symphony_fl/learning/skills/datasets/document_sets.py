@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import cached_property, lru_cache
 from typing import Any
@@ -22,9 +22,9 @@ from symphony_fl.data.tables import DataError, Progress, Table
 from symphony_fl.learning.skills.base import RESERVED_ONE_IN
 from symphony_fl.learning.skills.datasets.row_sets import Partition, RowSet, RowSource
 
-_CACHED = 16
+_CACHED = 256  # a simulation reads every agent's folder
 _MAX_RESERVED = 0.3  # of the passages
-_loaded: dict[object, RowSet] = {}
+_loaded: dict[object, tuple[object, RowSet]] = {}
 
 
 @dataclass(frozen=True)
@@ -91,19 +91,20 @@ class ClozeSet(RowSet):
 
 def load_cloze_set(source: RowSource, words: int, progress: Progress | None = None) -> RowSet:
     """Read documents, unless this process has read them since their last change. Raises DataError."""
-    key = source, words, _stamp_files(source.path)
-    if key not in _loaded:
+
+    def read() -> RowSet:
         corpus = read_documents(
             source.path, column=source.prompt, split=source.split, config=source.config, progress=progress
         )
-        _store(key, ClozeSet(corpus, source.template, words, progress))
-    return _loaded[key]
+        return ClozeSet(corpus, source.template, words, progress)
+
+    return _load_cached((source, words), source.path, read)
 
 
 def load_question_set(source: RowSource, progress: Progress | None = None) -> RowSet:
     """Read test questions, unless this process has read them since their last change. Raises DataError."""
-    key = source, _stamp_files(source.path)
-    if key not in _loaded:
+
+    def read() -> RowSet:
         examples = load_examples(
             read_questions(source.path, split=source.split, config=source.config, progress=progress),
             answer=source.answer,
@@ -113,19 +114,22 @@ def load_question_set(source: RowSource, progress: Progress | None = None) -> Ro
             compare_labels=False,
         )
         examples.unused_columns = [name for name in examples.unused_columns if name != "document"]
-        _store(key, RowSet(examples))
-    return _loaded[key]
+        return RowSet(examples)
+
+    return _load_cached(source, source.path, read)
 
 
-def _stamp_files(source: str) -> tuple[object, ...]:
-    stats = {file: file.stat() for file in list_files(source) if os.path.exists(file)}
-    return tuple((file, stat.st_mtime_ns, stat.st_size) for file, stat in stats.items())
-
-
-def _store(key: object, rows: RowSet) -> None:
-    if len(_loaded) == _CACHED:
-        del _loaded[next(iter(_loaded))]
-    _loaded[key] = rows
+def _load_cached(key: object, path: str, read: Callable[[], RowSet]) -> RowSet:
+    stats = {file: file.stat() for file in list_files(path) if os.path.exists(file)}
+    stamp = [(file, stat.st_mtime_ns, stat.st_size) for file, stat in stats.items()]
+    if key in _loaded and _loaded[key][0] == stamp:
+        return _loaded[key][1]
+    if key in _loaded or len(_loaded) == _CACHED:
+        del _loaded[key if key in _loaded else next(iter(_loaded))]
+        index_held_out.cache_clear()  # both would keep the old rows in memory
+        split_documents.cache_clear()
+    _loaded[key] = stamp, read()
+    return _loaded[key][1]
 
 
 @lru_cache(maxsize=_CACHED)

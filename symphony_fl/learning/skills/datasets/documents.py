@@ -11,13 +11,11 @@ from typing import cast
 
 import numpy as np
 
-from symphony_fl.data.examples import Example
 from symphony_fl.data.passages import OverlapIndex
 from symphony_fl.data.templates import parse_template
 from symphony_fl.learning.skills.base import Task, check_difficulty
 from symphony_fl.learning.skills.datasets.document_sets import (
     ClozeSet,
-    Passage,
     index_held_out,
     load_cloze_set,
     load_question_set,
@@ -55,24 +53,11 @@ class DocumentSkill(PromptAnswer):
             shares = split_documents(self.cloze, self._held_out, self.partition)
         return shares[self.agent % len(shares)]
 
-    @cached_property
-    def own_passages(self) -> list[Passage]:
-        """The passages that this agent trains on."""
-        return [self.cloze.passages[index] for index in np.unique(self.cloze.passage_ids[self.own_rows])]
-
     def generate(self, rng: np.random.Generator, difficulty: int | None = None) -> Task:
         """Draw one of this agent's cloze questions, of the given level if it has any."""
         if difficulty is not None:
             check_difficulty(self.difficulties, difficulty, self.name)
         return self.get_task(int(rng.choice(self.rows_by_level.get(difficulty or 0, self.own_rows))))
-
-    def replace_question(self, task: Task, question: str, answer: str) -> Task:
-        """Return a task with another question about the same passage."""
-        assert task.example is not None
-        columns = task.example.columns | {"question": question, "answer": answer}
-        prompt = parse_template(self.template).render([columns["context"], question])
-        example = Example(task.example.number, prompt, (), (answer,), columns)
-        return replace(task, prompt=prompt, answer=answer, example=example)
 
     def is_held_out(self, prompt: str) -> bool:
         """Return whether a prompt's passage shares text with the evaluation data, whatever the question."""
