@@ -104,7 +104,8 @@ def _read_text(file: Path, kind: str, notes: list[str]) -> str:
 
 def _extract_html(markup: str) -> str:
     """Return the prose of a page, with a blank line between blocks."""
-    from bs4 import BeautifulSoup, NavigableString, Tag, UnusualUsageWarning
+    from bs4 import BeautifulSoup, UnusualUsageWarning
+    from bs4.element import NavigableString, Tag
 
     with warnings.catch_warnings(action="ignore", category=UnusualUsageWarning):
         page = BeautifulSoup(markup, "html.parser")
