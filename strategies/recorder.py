@@ -24,6 +24,7 @@ from symphony_fl.tracking.tracker import Tracker
 
 METRIC_NAME = re.compile(r"[a-z_]+(/[A-Za-z0-9_.-]+)?")
 MAX_METRICS = 1000  # per reply
+ACCURACY_DROP = 0.05  # below the best so far; causes a warning
 SHOWN = {"reward": "reward/local", "accuracy": "accuracy/mean", "sent": "bytes/sent"}  # beside the bar
 DIRECT, FALLBACK = "direct/", "fallback/"  # `clients/transport/peer_to_peer.py`
 MAX_DIRECT = 1 << 40  # bytes an agent may say it got from another at once
@@ -73,6 +74,7 @@ class Recorder:
         self._mismatch_limit = mismatch_limit
         self.first_failure = ""  # of an agent in a round, and why
         self._warned: set[str] = set()
+        self._best_accuracy = max(history.mean("evaluate", "accuracy/mean").values(), default=0.0)
         self._started = time.monotonic()
         self._bytes: dict[int, dict[str, float]] = defaultdict(lambda: defaultdict(float))
 
@@ -215,6 +217,7 @@ class Recorder:
         shown = {short: figures[name] for short, name in SHOWN.items() if name in figures}
         tell(Step("figures", round=round, rounds=self._rounds, figures=shown))
         self._warn_about_rewards(round, figures)
+        self._warn_about_learning(round, figures)
 
     def summarize_training(self, round: int) -> MetricRecord | None:
         """Return a round's mean reward for Flower's `Result`, or None if no agent reported one."""
@@ -254,6 +257,20 @@ class Recorder:
                 "learner.max_new_tokens, raise learner.samples, or set learner.supervised for rows with answers",
             )
 
+    def _warn_about_learning(self, round: int, figures: Mapping[str, float]) -> None:
+        """Report a fall in held-out accuracy, and a round without an accepted proposal, each once."""
+        if (accuracy := figures.get("accuracy/mean")) is not None:
+            if accuracy < self._best_accuracy - ACCURACY_DROP:
+                self._warn_once(
+                    "accuracy",
+                    f"warning: held-out accuracy fell from {self._best_accuracy:.3f} to {accuracy:.3f} by round "
+                    f"{round}. Unless the held-out set is small, lower learner.learning_rate, or inspect the "
+                    "proposals with `symphony report`",
+                )
+            self._best_accuracy = max(self._best_accuracy, accuracy)
+        if figures.get("proposals/accepted") == 0:
+            self._warn_once("labels", f"note: no proposal passed the label check in round {round}")
+
     def _warn_once(self, topic: str, text: str) -> None:
         if topic not in self._warned:
             self._warned.add(topic)
@@ -276,6 +293,7 @@ class Recorder:
                 "train",
                 ("reward/local", "drift", "similarity", "staleness", "zero_advantage", "supervised/loss"),
             ),
+            ("train", ("proposals/accepted", "proposals/effective")),
             ("evaluate", ("accuracy/mean", "drift", "reward/held_out", "reward/clipped")),
         ):
             for name in names:

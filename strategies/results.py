@@ -18,6 +18,7 @@ from symphony_fl.config.learning import EpisodicOptions, SelfPlayOptions, Shared
 from symphony_fl.config.options import Recipe
 from symphony_fl.launch.progress import Step
 from symphony_fl.learning.skills import SkillError
+from symphony_fl.learning.skills.datasets.sources import list_sample_skills
 from symphony_fl.metrics.capabilities import by_did, capability_vectors, network_figures, skill_scores
 from symphony_fl.metrics.history import History
 from symphony_fl.storage.folders import home_folder, write_json
@@ -64,6 +65,8 @@ def publish(
         "mlflow_uri": tracker.uri,
         "mlflow_link": tracker.link,
     }
+    if samples := list_sample_skills(recipe.tasks.skills, recipe.tasks.sources):
+        result["sample_skills"] = samples
     if error is not None:
         result["error"] = str(error)
     tracker.result(result)

@@ -35,6 +35,7 @@ from symphony_fl.learning.rl.rewards import take_reward_metrics
 from symphony_fl.learning.skipped import LogitsNotFinite
 from symphony_fl.learning.tasks.task_sharing import Proposal
 from symphony_fl.refusals import Diverged
+from symphony_fl.storage.verdicts import store_verdicts
 
 log = getLogger("flwr").log  # Flower's own, without loading Flower
 
@@ -285,6 +286,8 @@ class Agent(BaseAgent):
         self.record(report)
         self.metrics |= compared(self.state, report.attempts)
         self._remember(report, round)
+        if report.verdicts:
+            store_verdicts(self.home.folder, report.verdicts)
         self.earned = report.earned()
         names = name_reward_cells(self.recipe)
         self.level_scores = average_scores(

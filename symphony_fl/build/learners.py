@@ -320,6 +320,7 @@ def _selfplay(
         free=isinstance(options, FreeOptions),
         kl=options.kl,
         relabel=isinstance(options, CellsOptions) and options.relabel,
+        agreement=(options if isinstance(options, CellsOptions) else CellsOptions()).agreement,
     )
     parts = recipe_emphasis(recipe, agent, shared)
     skills = [skill for skill in map(get_skill, parts) if isinstance(skill, ProposingSkill)]

@@ -16,7 +16,7 @@ from symphony_fl.config.learning import (
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.learning.skills import SKILLS
-from symphony_fl.learning.skills.base import ProposingSkill, TeachableSkill
+from symphony_fl.learning.skills.base import ProposingSkill, TeachableSkill, needs_label_check
 from symphony_fl.learning.tasks.task_sharing import can_be_shared
 
 
@@ -89,8 +89,11 @@ def _check_skill_proposer(recipe: Recipe, options: SelfPlayOptions, named: str) 
         raise RecipeError(
             f"learner.prompts = {recipe.learner.prompts}: must be a multiple of selfplay.group, {options.group}"
         )
-    if isinstance(options, CellsOptions) and options.agreement != CellsOptions().agreement:
-        raise RecipeError(f"selfplay.agreement = {options.agreement}: applies only to tasks.rows")
+    checked = any(needs_label_check(SKILLS[name]) for name in recipe.tasks.skills)
+    if isinstance(options, CellsOptions) and not checked and options.agreement != CellsOptions().agreement:
+        raise RecipeError(
+            f"selfplay.agreement = {options.agreement}: applies only to tasks.rows and skills without an oracle"
+        )
 
 
 def _check_grounded_proposer(recipe: Recipe, options: GroundedOptions, named: str) -> None:

@@ -237,7 +237,7 @@ class CellsOptions(SelfPlayOptions):
     )
     agreement: float = option(
         0.5,
-        "share of the solver's samples that must give a proposal's target answer (tasks.rows)",
+        "share of the solver's samples that must give a proposal's answer, where no program computes it",
         above=0,
         high=1,
     )

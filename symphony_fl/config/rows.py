@@ -36,7 +36,8 @@ class RowsOptions(Options):
     labels: list[str] = option([], "all possible answers of a classification task")
     levels: Literal["auto", "none"] = option(
         "auto",
-        "groups of rows for the curriculum and the shared reward; auto: by `labels`, or else by prompt length",
+        "groups of rows for the curriculum and the shared reward; auto: by `labels`, by kind of answer "
+        "(documents), or else by prompt length",
     )
     max_new_tokens: int = option(16, "longest correct answer, in tokens", low=1, high=32768)
     stop: list[str] = option(

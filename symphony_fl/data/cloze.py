@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from symphony_fl.data.passages import MIN_WORDS, count_words
 
+SPAN_KINDS = ("date", "number", "name", "phrase")
 QUESTIONS_PER_SENTENCE = 3
 MAX_ANSWER = 48
 """Longest span, in characters."""

@@ -16,6 +16,7 @@ import torch
 from symphony_fl.learning.skills.base import Task
 from symphony_fl.learning.skipped import Unusable
 from symphony_fl.learning.tasks.task_sharing import Proposal
+from symphony_fl.storage.verdicts import Verdict
 
 logger = logging.getLogger(__name__)
 
@@ -73,6 +74,7 @@ class LearnReport:
     clip_fraction: float = 0.0
     cpu_seconds: dict[str, float] = field(default_factory=dict)
     probed: dict[str, tuple[float, int]] | None = None
+    verdicts: tuple[Verdict, ...] = ()
 
     def earned(self) -> dict[str, tuple[float, int]]:
         """Skill -> mean reward and number of attempts: of the probes where there were any, else of the training."""
@@ -111,7 +113,7 @@ class Meter:
         self.tokens = 0
         self.metrics: dict[str, float] = {}  # reported as they are
         self.attempts: list[Attempt] = []
-        self.verdicts: list[tuple[str, str, str]] = []
+        self.verdicts: list[Verdict] = []
         self.skips: Counter[str] = Counter()  # steps and tasks that were not learnt from, by why
 
     @contextmanager
@@ -138,7 +140,7 @@ class Meter:
 
     def record_verdict(self, prompt: str, answer: str, fault: str) -> None:
         """Record a checked proposal. `fault` names the reason for its rejection, and is empty if it was accepted."""
-        self.verdicts.append((prompt, answer, fault))
+        self.verdicts.append(Verdict(prompt, answer, fault))
         self.add("proposals/accepted", float(not fault))
 
     def sampled(
@@ -167,6 +169,10 @@ class Meter:
     ) -> LearnReport:
         every = [reward for values in self.rewards.values() for reward in values]
         metrics = self.metrics | {name: self._mean(name) for name in self.sums if "/" in name}
+        faults = Counter(verdict.fault for verdict in self.verdicts if verdict.fault)
+        metrics |= {
+            f"proposals/rejected/{fault}": count / len(self.verdicts) for fault, count in faults.items()
+        }
         return LearnReport(
             reward=_mean(every),
             loss=self._mean("loss"),
@@ -186,6 +192,7 @@ class Meter:
             clip_fraction=self._mean("clip_fraction"),
             cpu_seconds=dict(self.cpu_seconds),
             probed=probed,
+            verdicts=tuple(self.verdicts),
         )
 
     def _mean(self, name: str) -> float:

@@ -16,7 +16,8 @@ from symphony_fl.reports.drawing import styled, to_svg
 from symphony_fl.reports.pages import render
 from symphony_fl.reports.plots import run_figures, skills_by_round
 from symphony_fl.reports.tables import summary
-from symphony_fl.storage.folders import ORIGIN
+from symphony_fl.storage.folders import ORIGIN, home_folder
+from symphony_fl.storage.verdicts import read_verdicts
 from symphony_fl.storage.versions import read_result
 from symphony_fl.tracking.tracker import flat_items
 
@@ -52,6 +53,7 @@ def write_run_page(
         "plots": plots,
         "agent": agent,
         "samples": samples,
+        "verdicts": read_verdicts(home_folder(folder, agent)),
         "characters": PROMPT,
         "origin": json.loads(origin.read_text(encoding="utf-8")) if origin.is_file() else {},
         "settings": flat_items(recipe.model_dump()),

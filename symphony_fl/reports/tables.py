@@ -123,6 +123,8 @@ def _describe_autonomy(result: Mapping[str, Any]) -> list[tuple[str, str]]:
 
 def _describe_held_out(result: Mapping[str, Any]) -> list[tuple[str, str]]:
     lines = []
+    if samples := result.get("sample_skills"):
+        lines.append(("evaluated on", f"made-up samples, not the published data: {', '.join(samples)}"))
     if "reward_after" in result:
         before, after = (_number(result[key], ".3f") for key in ("reward_before", "reward_after"))
         lines.append(("held-out reward", f"{before} before, {after} after"))

@@ -22,6 +22,7 @@ VERSIONS = {
     "result.json": 1,
     "tracking.json": 1,  # also covers the entries in tracking.jsonl
     "autonomous.json": 1,
+    "proposals.json": 1,
     "peers.json": 1,
     "identity.json": 1,
     "founding.json": 1,

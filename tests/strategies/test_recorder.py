@@ -204,3 +204,11 @@ def test_an_unexpected_mismatch_is_reported_once(
     for round in (1, 2):
         assert recorder.report("train", round, 0, _reply({"mismatch": mismatch}))
     assert caplog.text.count("symphony: warning: agent 0") == warnings
+
+
+@pytest.mark.parametrize(("drop", "warnings"), [(0.01, 0), (0.2, 1)])
+def test_falling_accuracy_warns_once(books, caplog, drop, warnings):
+    for round in range(3):
+        assert books.recorder.report("evaluate", round, 0, _reply(dict.fromkeys(GOOD, 0.8 - round * drop)))
+        books.recorder.round_finished(round)
+    assert caplog.text.count("held-out accuracy fell from 0.800 to 0.600") == warnings

@@ -4,5 +4,6 @@ selfplay.py          the loop: propose, solve, judge, learn; proposers.py: who d
 bootstrap.py         how a model learns the form of a proposal; common_start.py: what all agents begin with after it
 row_selfplay.py      new inputs for the answers of a user's rows
 grounded/            questions about a user's documents
+label_check.py       the round-trip check of labels that no program computes
 proposal_stats.py    what it wrote, counted
 """

@@ -21,14 +21,13 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from symphony_fl.learning.memory.episodes import SOLVED
 from symphony_fl.learning.prompts.context import readable
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl.batches import Anchor, Scored
 from symphony_fl.learning.rl.grpo_loss import group_advantages
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
-from symphony_fl.learning.rl.rewards import score_groups
+from symphony_fl.learning.selfplay.label_check import ROUND_TRIP, confirm_labels
 from symphony_fl.learning.selfplay.proposal_stats import ProposalStats
 from symphony_fl.learning.selfplay.proposers import proposal_rewards
 from symphony_fl.learning.skills import Task, get_skill
@@ -86,11 +85,15 @@ class RowProposer:
             parse_proposal(seed, text) if length < limit else None
             for seed, text, length in zip(seeds, rollout.texts, lengths, strict=True)
         ]
-        candidates = gradient.readable(list(dict.fromkeys(task for task in written if task)), meter)
+        candidates = list(dict.fromkeys(task for task in written if task))
         rates = self.check_labels(gradient, candidates, solve_seed, meter)
         stats = ProposalStats(len({seed.skill for seed in seeds}))
         stats.proposed(written)
-        meter.metrics |= stats.figures() | {"proposals/accepted": len(rates) / len(written)}
+        meter.metrics |= stats.figures()
+        for seed, text, task in zip(seeds, rollout.texts, written, strict=True):
+            meter.record_verdict(
+                text, seed.answer, "" if task in rates else ROUND_TRIP if task else "invalid"
+            )
         meter.tokens += sum(lengths)
         if not self.weight:
             return list(rates), []
@@ -109,13 +112,7 @@ class RowProposer:
         self, gradient: PolicyGradient, tasks: Sequence[Task], seed: int, meter: Meter
     ) -> dict[Task, float]:
         """Return the tasks whose label the solver agrees with, and its success rate on each."""
-        if not tasks:
-            return {}
-        with meter.clock("generate"):
-            rollout = gradient.answers(tasks, gradient.settings.samples, seed)
-        meter.tokens += int(rollout.completion_mask.sum())
-        rates = (score_groups(tasks, rollout.texts)[1] >= SOLVED).double().mean(dim=1).tolist()
-        return {task: rate for task, rate in zip(tasks, rates, strict=True) if rate >= self.agreement}
+        return confirm_labels(gradient, tasks, self.agreement, seed, meter)
 
     def _draw_examples(self, seed: Task, rng: np.random.Generator) -> list[Task]:
         """Return distinct rows of the seed's level, with the seed last."""

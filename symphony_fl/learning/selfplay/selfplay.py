@@ -40,10 +40,11 @@ from symphony_fl.learning.rl.probes import Probes
 from symphony_fl.learning.rl.rewards import score_groups
 from symphony_fl.learning.rl.sampling import Rollout
 from symphony_fl.learning.selfplay.bootstrap import Bootstrap
+from symphony_fl.learning.selfplay.label_check import ROUND_TRIP, confirm_labels
 from symphony_fl.learning.selfplay.proposal_stats import ProposalStats
 from symphony_fl.learning.selfplay.proposers import CellProposer, FreeProposer, Proposer
 from symphony_fl.learning.skills import Task
-from symphony_fl.learning.skills.base import ProposingSkill
+from symphony_fl.learning.skills.base import ProposingSkill, needs_label_check
 from symphony_fl.learning.tasks.curriculum import Curriculum
 from symphony_fl.learning.tasks.task_sampler import is_reserved
 from symphony_fl.learning.tasks.task_sharing import Proposal, most_learnable, share_of_batch
@@ -68,6 +69,7 @@ class SelfPlaySettings:
     free : the proposer chooses skill and difficulty itself, see `proposers.FreeProposer`.
     kl : of the KL divergence between the proposer and the common start's, beside the proposer's policy gradient.
     relabel : a task of another difficulty than was asked for counts as one of that difficulty.
+    agreement : share of the solver's samples that must confirm a label that no program computes.
     """
 
     group: int
@@ -83,6 +85,7 @@ class SelfPlaySettings:
     free: bool = False
     kl: float = 0.0
     relabel: bool = False
+    agreement: float = 0.5
 
 
 @dataclass(frozen=True)
@@ -198,14 +201,15 @@ class SelfPlay:
         """The agent's own proposals that were tried. Of the tasks due those that are solved leave `received`."""
         sequence = np.random.SeedSequence([self.seed, _STREAM, round, step])
         rng = np.random.default_rng(sequence)
-        seeds = sequence.generate_state(3)
+        seeds = sequence.generate_state(4)
         policy = self.gradient.digest()
         guests = due[: self.settings.prompts // 2]
         with meter.clock("generate"):
             drafts = self._propose(proposer, rng, self.settings.prompts - len(guests), int(seeds[0]))
         written = [task for draft in drafts for task in draft.written]
-        own = self.gradient.readable(_to_solve(written), meter)[: self.settings.prompts - len(guests)]
         stats.proposed(written)
+        written = self.check_labels(written, int(seeds[3]), meter)
+        own = self.gradient.readable(_to_solve(written), meter)[: self.settings.prompts - len(guests)]
         if not own:
             return []
         guests = share_of_batch(guests, own)
@@ -234,6 +238,15 @@ class SelfPlay:
             Proposal(task.skill, task.difficulty, texts[task.prompt], rate, self.settings.samples)
             for task, rate in rates
         ]
+
+    def check_labels(self, written: Sequence[Task | None], seed: int, meter: Meter) -> list[Task | None]:
+        """Replace by None each proposal that brings its own label and fails the round trip."""
+        unverified = {name for name, skill in self.skills.items() if needs_label_check(skill)}
+        doubtful = list(dict.fromkeys(task for task in written if task and task.skill in unverified))
+        confirmed = confirm_labels(self.gradient, doubtful, self.play.agreement, seed, meter)
+        for task in doubtful:
+            meter.record_verdict(task.prompt, task.answer, "" if task in confirmed else ROUND_TRIP)
+        return [None if task in doubtful and task not in confirmed else task for task in written]
 
     def _propose(self, proposer: Proposer, rng: np.random.Generator, wanted: int, seed: int) -> list[_Draft]:
         """Proposals until ``wanted`` distinct tasks are among them, or ``most`` times as many were asked for."""

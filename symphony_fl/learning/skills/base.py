@@ -208,3 +208,8 @@ def check_difficulty(levels: range, difficulty: int, skill: str) -> None:
     """Raises SkillError unless the difficulty is one of ``levels``."""
     if difficulty not in levels:
         raise SkillError(f"skill {skill!r}: difficulty {difficulty} is outside {levels[0]}..{levels[-1]}")
+
+
+def needs_label_check(skill: Skill) -> bool:
+    """Return whether the skill's proposals bring an answer that no program verifies against their question."""
+    return not getattr(skill, "computes_answer", True)

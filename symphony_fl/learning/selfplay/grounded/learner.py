@@ -1,6 +1,6 @@
 """A round of self-play on documents (eq. 5 to 7), with one adapter in three roles.
 
- 1. Proposer. The curriculum draws passages. For each, the model picks answer spans and writes their questions.
+ 1. Proposer. The curriculum draws cloze questions, and the model rewrites each as natural questions.
  2. Judge. A question is accepted if it passes the text checks, the model recovers the span from the passage
     (round-trip consistency), and it does not recover the span without the passage.
  3. Solver. Accepted questions are the round's supervised targets, and the hardest are its GRPO prompts. Cloze
@@ -25,7 +25,6 @@ from symphony_fl.learning.rl.batches import Anchor, Scored
 from symphony_fl.learning.rl.grpo import GRPO
 from symphony_fl.learning.rl.grpo_loss import group_advantages
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
-from symphony_fl.learning.rl.rewards import score_groups
 from symphony_fl.learning.selfplay.grounded.questions import (
     MAX_PROPOSAL_TOKENS,
     Question,
@@ -34,6 +33,7 @@ from symphony_fl.learning.selfplay.grounded.questions import (
     find_text_fault,
     parse_proposal,
 )
+from symphony_fl.learning.selfplay.label_check import ROUND_TRIP, confirm_labels
 from symphony_fl.learning.selfplay.proposal_stats import ProposalStats
 from symphony_fl.learning.skills import Task
 from symphony_fl.learning.skipped import TooLong
@@ -52,7 +52,7 @@ class GroundedProposer:
     ----------
     sampler : draws the cloze tasks whose passages are used.
     passages, group : passages per round, and proposals per passage.
-    checks : whether questions are judged; otherwise every answer that is a span is accepted.
+    checks : whether questions are judged; otherwise every complete question is accepted.
     agreement : share of the solver's samples that must give the answer.
     weight, anchor : of the proposer's loss, and its KL term.
     shared, shared_weight : the shared reward by skill, and its weight in a question's success rate.
@@ -75,8 +75,14 @@ class GroundedProposer:
             np.random.SeedSequence([self.seed, _STREAM, round]).generate_state(2).tolist()
         )
         base, drawn = gradient.policy.base, self.sampler.sample(self.passages, round, 0)
-        sources = [(task, str(task.example.columns["context"])) for task in drawn if task.example is not None]
-        prompts = [build_proposer_prompt(base, gradient.settings.form, context) for _, context in sources]
+        sources = [
+            (task, Question(task.example.columns["context"], task.example.columns["question"], task.answer))
+            for task in drawn
+            if task.example is not None
+        ]
+        prompts = [
+            build_proposer_prompt(base, gradient.settings.form, cloze.question) for _, cloze in sources
+        ]
         fitting = readable(prompts, base.tokenizer, base.context, MAX_PROPOSAL_TOKENS)
         if not fitting:
             raise TooLong("the passages exceed the model's context; lower tasks.rows.passage_words")
@@ -88,9 +94,9 @@ class GroundedProposer:
         written: list[Task | None] = []
         questions: dict[Task, Question] = {}
         for row, text in enumerate(rollout.texts):
-            source, context = sources[fitting[row // self.group]]
-            if (question := parse_proposal(context, text)) is None:
-                meter.record_verdict(context, text, "no_span")
+            source, cloze = sources[fitting[row // self.group]]
+            if (question := parse_proposal(cloze, text)) is None:
+                meter.record_verdict(text, cloze.answer, "invalid")
                 written.append(None)
                 continue
             task = build_task(source.skill, question, source.difficulty)
@@ -128,28 +134,14 @@ def judge_questions(
     gradient: PolicyGradient, questions: Mapping[Task, Question], agreement: float, seed: int, meter: Meter
 ) -> tuple[dict[Task, float], dict[Task, str]]:
     """Return the solver's success rate on each accepted question, and every question's fault (empty if none)."""
-
-    def measure_success(tasks: Sequence[Task]) -> list[float]:
-        if not tasks:
-            return []
-        with meter.clock("generate"):
-            rollout = gradient.answers(tasks, gradient.settings.samples, seed)
-        meter.tokens += int(rollout.completion_mask.sum())
-        return list((score_groups(tasks, rollout.texts)[1] >= MATCH).double().mean(dim=1).tolist())
-
     faults = {task: find_text_fault(question) for task, question in questions.items()}
     clean = [task for task in questions if not faults[task]]
-    fitting = gradient.readable(clean, meter)
-    rates = {
-        task: rate for task, rate in zip(fitting, measure_success(fitting), strict=True) if rate >= agreement
-    }
-    faults |= {task: "round_trip" for task in clean if task not in rates}
-    blind = [build_task(task.skill, questions[task]._replace(context=NO_CONTEXT)) for task in rates]
-    for task, rate in zip(list(rates), measure_success(blind), strict=True):
-        if rate >= agreement:
-            faults[task] = "needs_no_passage"
-            del rates[task]
-    return rates, faults
+    rates = confirm_labels(gradient, clean, agreement, seed, meter, MATCH)
+    faults |= {task: ROUND_TRIP for task in clean if task not in rates}
+    blind = {task: build_task(task.skill, questions[task]._replace(context=NO_CONTEXT)) for task in rates}
+    known = confirm_labels(gradient, list(blind.values()), agreement, seed, meter, MATCH)
+    faults |= {task: "needs_no_passage" for task in rates if blind[task] in known}
+    return {task: rate for task, rate in rates.items() if not faults[task]}, faults
 
 
 class GroundedSelfPlay(GRPO):

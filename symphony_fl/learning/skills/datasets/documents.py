@@ -11,6 +11,7 @@ from typing import cast
 
 import numpy as np
 
+from symphony_fl.data.cloze import SPAN_KINDS
 from symphony_fl.data.passages import OverlapIndex
 from symphony_fl.data.templates import parse_template
 from symphony_fl.learning.skills.base import Task, check_difficulty
@@ -37,6 +38,17 @@ class DocumentSkill(PromptAnswer):
     def cloze(self) -> ClozeSet:
         """The passages and cloze rows of the training source, held-out ones included."""
         return cast(ClozeSet, self._rows)
+
+    @property
+    def difficulties(self) -> range:
+        """The curriculum's levels: one for each kind of answer."""
+        return range(1, 1 + (len(SPAN_KINDS) if self.has_levels else 1))
+
+    @cached_property
+    def _levels(self) -> np.ndarray:
+        return np.array(
+            [1 + self.has_levels * SPAN_KINDS.index(kind) for kind in self._rows.list_values("kind")]
+        )
 
     @cached_property
     def _held_out(self) -> OverlapIndex:

@@ -22,6 +22,7 @@ from symphony_fl.learning.skills.questions import QuestionSkill
 from symphony_fl.learning.skills.sql.spider import SpiderWorld, with_folder
 from symphony_fl.learning.skills.sql.text2sql import Text2SQL
 
+_BENCHMARKS = ("gsm8k", "nq", "hotpotqa", "text2sql", "spider_sample")
 _ENTRY = re.compile(
     r"(?P<skill>\w+)=(?P<place>[^\n\r\0]+):(?P<split>[A-Za-z0-9_][\w.-]*)(?:@(?P<digest>[0-9a-f]{16}))?",
     re.ASCII,
@@ -77,6 +78,12 @@ def with_source(skill: Skill, source: Source) -> Skill:
     if isinstance(skill, Text2SQL) and isinstance(skill.world, SpiderWorld):
         return with_folder(skill, folder, source.split, prepared)
     raise SkillError(f"skill {skill.name!r} is generated: it takes no rows")
+
+
+def list_sample_skills(skills: Iterable[str], entries: Iterable[str]) -> list[str]:
+    """Return the benchmark skills that `tasks.sources` leaves on their bundled or generated tasks."""
+    published = {entry.partition("=")[0] for entry in entries}
+    return [skill for skill in skills if skill in _BENCHMARKS and skill not in published]
 
 
 def is_evaluation_split(split: str) -> bool:

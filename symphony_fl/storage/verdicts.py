@@ -1,0 +1,45 @@
+"""A sample of an agent's accepted and rejected proposals. It may quote private data, and is never sent."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable
+from pathlib import Path
+from typing import NamedTuple
+
+from symphony_fl.storage.folders import write_json
+from symphony_fl.storage.versions import add_version, check_version
+
+FILE = "proposals.json"
+MAX_STORED = 50  # of accepted proposals, and of rejected ones
+MAX_CHARACTERS = 1000
+
+
+class Verdict(NamedTuple):
+    """A checked proposal. `fault` is the reason for its rejection, and empty if it was accepted."""
+
+    prompt: str
+    answer: str
+    fault: str
+
+
+def read_verdicts(folder: Path) -> list[Verdict]:
+    """Return the stored sample, oldest first; none if the file is missing or corrupt. Raises FormatError."""
+    try:
+        values = json.loads((folder / FILE).read_bytes())
+        check_version(values, folder / FILE)
+        return [Verdict(*row) for row in values["verdicts"]]
+    except (FileNotFoundError, ValueError, KeyError, TypeError):
+        return []
+
+
+def store_verdicts(folder: Path, verdicts: Iterable[Verdict]) -> None:
+    """Add distinct verdicts to the sample, and drop the oldest."""
+    new = [
+        Verdict(prompt[-MAX_CHARACTERS:], answer[:MAX_CHARACTERS], fault)
+        for prompt, answer, fault in verdicts
+    ]
+    distinct = dict.fromkeys([*read_verdicts(folder), *new])
+    accepted = [verdict for verdict in distinct if not verdict.fault][-MAX_STORED:]
+    rejected = [verdict for verdict in distinct if verdict.fault][-MAX_STORED:]
+    write_json(folder / FILE, add_version({"verdicts": accepted + rejected}, FILE))
