@@ -150,6 +150,7 @@ def test_a_judged_completion_is_cut_off() -> None:
 @pytest.mark.slow
 def test_a_judged_completion_is_cut_off_in_time() -> None:
     task = SKILLS["text2sql"].generate(np.random.default_rng(0), 1)
+    assert SKILLS["text2sql"].verify(task, task.answer) == 1.0  # loads the SQL parser and starts the worker
     with in_time(1.0):
         assert SKILLS["text2sql"].verify(task, ONE_INSTRUCTION["ltrim"]) == 0.0
 
