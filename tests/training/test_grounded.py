@@ -12,9 +12,10 @@ from symphony_fl.learning.selfplay.grounded.questions import (
     Question,
     build_task,
     find_text_fault,
+    format_proposal,
     parse_proposal,
 )
-from symphony_fl.learning.selfplay.grounded.warm_start import load_seed_questions, write_cloze
+from symphony_fl.learning.selfplay.grounded.warm_start import load_seed_questions
 from symphony_fl.storage.verdicts import read_verdicts
 
 PASSAGE = "Anka Reiss moved to Rodelburg in 1999 and founded a bakery with 1,200 ovens."
@@ -43,27 +44,28 @@ def learner(plan, documents, tmp_path):
     memory.close()
 
 
-@pytest.mark.parametrize("text", ["", "?", "Where did Anka", "Where? When?", "Where did\nAnka move?"])
-def test_proposal_must_be_one_question(text):
-    assert parse_proposal(Question(PASSAGE, "Anka moved where?", "Rodelburg"), text) is None
+@pytest.mark.parametrize("answer", ["Varex", "Rodel", "200", "1", "a", " ", "(.*"])
+def test_answer_must_be_a_whole_span(answer):
+    assert parse_proposal(PASSAGE, f"Where did Anka move? Answer: {answer}") is None
 
 
 @pytest.mark.parametrize(
     ("answer", "question", "fault"),
     [
-        ("Rodelburg", "Where did Anka move?", ""),
+        ("rodelburg.", "Where did Anka move?", ""),
         ("Anka Reiss", "Who is Reiss?", "leaked_answer"),
         ("1999", "When was the railway station closed?", "off_topic"),
+        (PASSAGE, "What happened?", "long_answer"),
     ],
 )
 def test_text_checks(answer, question, fault):
-    proposal = parse_proposal(Question(PASSAGE, "", answer), question)
-    assert find_text_fault(proposal) == fault
+    proposal = parse_proposal(PASSAGE, f"{question} Answer: {answer}")
+    assert proposal.answer in PASSAGE and find_text_fault(proposal) == fault
 
 
 def test_seed_questions_have_the_proposers_format():
     for seed in load_seed_questions():
-        assert parse_proposal(seed, seed.question) == seed and seed.answer not in write_cloze(seed)
+        assert parse_proposal(seed.context, format_proposal(seed)).answer.lower() == seed.answer.lower()
 
 
 def test_judge_needs_the_answer_with_the_passage_and_not_without(learner):

@@ -1,6 +1,6 @@
 """A round of self-play on documents (eq. 5 to 7), with one adapter in three roles.
 
- 1. Proposer. The curriculum draws cloze questions, and the model rewrites each as natural questions.
+ 1. Proposer. The curriculum draws passages. For each, the model writes questions and quotes their answers.
  2. Judge. A question is accepted if it passes the text checks, the model recovers the span from the passage
     (round-trip consistency), and it does not recover the span without the passage.
  3. Solver. Accepted questions are the round's supervised targets, and the hardest are its GRPO prompts. Cloze
@@ -52,7 +52,7 @@ class GroundedProposer:
     ----------
     sampler : draws the cloze tasks whose passages are used.
     passages, group : passages per round, and proposals per passage.
-    checks : whether questions are judged; otherwise every complete question is accepted.
+    checks : whether questions are judged; otherwise every answer that is a span is accepted.
     agreement : share of the solver's samples that must give the answer.
     weight, anchor : of the proposer's loss, and its KL term.
     shared, shared_weight : the shared reward by skill, and its weight in a question's success rate.
@@ -75,14 +75,8 @@ class GroundedProposer:
             np.random.SeedSequence([self.seed, _STREAM, round]).generate_state(2).tolist()
         )
         base, drawn = gradient.policy.base, self.sampler.sample(self.passages, round, 0)
-        sources = [
-            (task, Question(task.example.columns["context"], task.example.columns["question"], task.answer))
-            for task in drawn
-            if task.example is not None
-        ]
-        prompts = [
-            build_proposer_prompt(base, gradient.settings.form, cloze.question) for _, cloze in sources
-        ]
+        sources = [(task, str(task.example.columns["context"])) for task in drawn if task.example is not None]
+        prompts = [build_proposer_prompt(base, gradient.settings.form, context) for _, context in sources]
         fitting = readable(prompts, base.tokenizer, base.context, MAX_PROPOSAL_TOKENS)
         if not fitting:
             raise TooLong("the passages exceed the model's context; lower tasks.rows.passage_words")
@@ -94,9 +88,9 @@ class GroundedProposer:
         written: list[Task | None] = []
         questions: dict[Task, Question] = {}
         for row, text in enumerate(rollout.texts):
-            source, cloze = sources[fitting[row // self.group]]
-            if (question := parse_proposal(cloze, text)) is None:
-                meter.record_verdict(text, cloze.answer, "invalid")
+            source, context = sources[fitting[row // self.group]]
+            if (question := parse_proposal(context, text)) is None:
+                meter.record_verdict(context, text, "no_span")
                 written.append(None)
                 continue
             task = build_task(source.skill, question, source.difficulty)

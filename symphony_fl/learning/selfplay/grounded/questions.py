@@ -13,11 +13,12 @@ from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.learning.skills.datasets.documents import DocumentSkill
 from symphony_fl.learning.skills.metrics import normalise_answer
 
-MAX_PROPOSAL_TOKENS = 24
+MAX_PROPOSAL_TOKENS = 40
+MAX_ANSWER_WORDS = 10
 MAX_LEAK = 0.5  # share of the answer's words that the question must not reach
 MIN_OVERLAP = 0.6  # share of the question's words that must occur in the passage
 _STEM = 4  # shorter words are mostly function words; longer ones are compared by this prefix
-_QUESTION = re.compile(r"[^\n?？]+[?？]")
+_PROPOSAL = re.compile(r"(?P<question>[^\n?？]+[?？])\s*Answer:(?P<answer>[^\n]+)\s*")
 
 
 class Question(NamedTuple):
@@ -36,23 +37,35 @@ def build_task(skill: str, question: Question, level: int = 1) -> Task:
     )
 
 
-def build_proposer_prompt(base: Base, form: TaskForm, cloze: str) -> Prompt:
-    """Return the prompt that asks for a natural form of a cloze question.
+def build_proposer_prompt(base: Base, form: TaskForm, context: str) -> Prompt:
+    """Return the prompt that asks for a question and its answer span.
 
-    The proposer does not see the answer: shown one, small models repeat it or ask about something else.
+    The question comes first: given a span, small models repeat it or ask about something else.
     """
-    text = f"Rewrite as a short, natural question: {cloze}"
+    text = f"Ask a question about the text, then quote its answer.\nText: {context}"
     return form.question(base, text) if form.chat else Prompt(f"{text}\n", ("\n",))
 
 
-def parse_proposal(cloze: Question, text: str) -> Question | None:
-    """Return `cloze` with the proposer's question, or None unless the text is one complete question."""
-    return cloze._replace(question=text.strip()) if _QUESTION.fullmatch(text.strip()) else None
+def format_proposal(question: Question) -> str:
+    """Return a question as the proposer should write it."""
+    return f"{question.question} Answer: {question.answer}"
+
+
+def parse_proposal(context: str, text: str) -> Question | None:
+    """Return the proposed question with its answer as the passage spells it; None unless the answer is a span."""
+    match = _PROPOSAL.fullmatch(text)
+    answer = match["answer"].strip(" .,;") if match else ""
+    if match is None or not normalise_answer(answer):
+        return None
+    span = re.search(rf"(?<!\w)(?<!\d[.,]){re.escape(answer)}(?!\w|[.,]\d)", context, re.IGNORECASE)
+    return Question(context, match["question"].strip(), span[0]) if span else None
 
 
 def find_text_fault(proposal: Question) -> str:
     """Return the reason to reject a question by its text alone, or an empty string."""
     answer, question = (normalise_answer(text).split() for text in (proposal.answer, proposal.question))
+    if len(answer) > MAX_ANSWER_WORDS:
+        return "long_answer"
     if sum(word in question for word in answer) >= MAX_LEAK * len(answer):
         return "leaked_answer"
     stems = {word[:_STEM] for word in normalise_answer(proposal.context).split()}

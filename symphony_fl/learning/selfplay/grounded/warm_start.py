@@ -14,8 +14,6 @@ from pathlib import Path
 
 import numpy as np
 
-from symphony_fl.data.cloze import Span, find_spans, write_question
-from symphony_fl.data.passages import split_sentences
 from symphony_fl.learning.model.base_model import Base
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.prompts.task_form import TaskForm
@@ -25,6 +23,7 @@ from symphony_fl.learning.selfplay.grounded.questions import (
     Question,
     build_proposer_prompt,
     build_task,
+    format_proposal,
 )
 
 logger = logging.getLogger(__name__)
@@ -36,15 +35,6 @@ def load_seed_questions() -> list[Question]:
     return [
         Question(row["context"], *pair) for row in map(json.loads, lines) for pair in row["questions"].items()
     ]
-
-
-def write_cloze(seed: Question) -> str:
-    """Return the rule-made question for a seed's answer."""
-    sentence = next((text for text in split_sentences(seed.context) if seed.answer in text), seed.context)
-    kinds = [span.kind for span in find_spans(sentence) if seed.answer.endswith(span.text)]
-    return write_question(
-        sentence, Span(seed.answer, sentence.index(seed.answer), kinds[0] if kinds else "phrase")
-    )
 
 
 @dataclass(frozen=True)
@@ -77,7 +67,7 @@ class WarmStart:
         """Return the proposer's and the solver's examples."""
         proposer, solver = [], []
         for seed in load_seed_questions():
-            proposer.append((build_proposer_prompt(base, form, write_cloze(seed)), seed.question))
+            proposer.append((build_proposer_prompt(base, form, seed.context), format_proposal(seed)))
             prompt = form.prompt(base, build_task(self.skill, seed))
             solver.append((prompt, format_target(base.tokenizer, prompt, seed.answer)))
         return [proposer, solver]
