@@ -211,12 +211,12 @@ def export(
     from symphony_fl.storage.folders import named_run
 
     source = None if device else check_begun(named_run(run or run_of(None)))
-    if source is not None:
-        _check_agent(source, agent)
     if hub is not None:
         from symphony_fl.serving.hub import check_hub
 
         check_hub(hub)
+    if source is not None:
+        _check_agent(source, agent)
     from symphony_fl.serving import export as exporter
 
     if source is None or is_completed(source):

@@ -7,8 +7,6 @@ import textwrap
 import unicodedata
 from collections.abc import Iterable, Iterator
 
-from sentencex import segment
-
 MAX_PASSAGE = 2000
 """Longest passage, in characters. A longer sentence is cut between words."""
 MIN_WORDS = 5
@@ -25,6 +23,8 @@ def count_words(text: str) -> int:
 
 def split_sentences(paragraph: str) -> list[str]:
     """Return a paragraph's sentences, each of at most `MAX_PASSAGE` characters."""
+    from sentencex import segment
+
     sentences: list[str] = []
     for text in filter(None, map(str.strip, segment("en", paragraph))):
         sentences += (

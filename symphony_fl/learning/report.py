@@ -171,7 +171,7 @@ class Meter:
         metrics = self.metrics | {name: self._mean(name) for name in self.sums if "/" in name}
         faults = Counter(verdict.fault for verdict in self.verdicts if verdict.fault)
         metrics |= {
-            f"proposals/rejected/{fault}": count / len(self.verdicts) for fault, count in faults.items()
+            f"proposals/rejected_{fault}": count / len(self.verdicts) for fault, count in faults.items()
         }
         return LearnReport(
             reward=_mean(every),

@@ -22,12 +22,16 @@ STORED = Path(__file__).parent / "stored"
 RELEASED = json.loads((STORED / "options_v1.json").read_text())
 # Options of sections and components that are newer than version 1, as first released. Append only.
 NEWER_SECTIONS: dict[str, str] = {
+    "AutonomousOptions": "name open_ended seconds max_wait peer_timeout window max_backlog",
+    "GroundedOptions": (
+        "name bootstrap bootstrap_batch bootstrap_rate group weight kl most examples passages checks agreement"
+    ),
     "TRLConfigOptions": (
         "loss_type importance_sampling_level delta sapo_temperature_neg sapo_temperature_pos vespo_k_neg "
         "vespo_k_pos vespo_lambda_neg vespo_lambda_pos mask_truncated_completions top_entropy_quantile "
         "entropy_coef off_policy_mask_threshold use_bias_correction_kl per_device_train_batch_size "
         "gradient_checkpointing"
-    )
+    ),
 }
 
 

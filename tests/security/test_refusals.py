@@ -124,7 +124,7 @@ def test_errors_that_nobody_foresaw_are_a_name_and_a_reference(device: Path) -> 
 
 def test_other_runs_and_their_recipes_are_not_told_of(device: Path) -> None:
     call_agent(device / "agent.sock", "hello", greeting(SMOKE, "private-run"))
-    other = load_recipe("smoke", ("agents=2", "rounds=7"))
+    other = load_recipe("smoke", ("agents=2", "seed=7"))
     for kind, content in (
         ("hello", greeting(other, "private-run")),
         ("train", order(other, 1, {}, {}, "private-run")),

@@ -29,7 +29,7 @@ def test_unconfirmed_labels_are_dropped(tmp_path):
     model = save_random_model(tmp_path / "model", "llama", max_position_embeddings=2048)
     answers, metrics = check_labels(tmp_path, model, [("gsm8k", PEARS), ("nq", f"{TOWN}Varex")])
     assert answers == [None, None]
-    assert metrics == {"proposals/accepted": 0, "proposals/rejected/round_trip": 1}
+    assert metrics == {"proposals/accepted": 0, "proposals/rejected_round_trip": 1}
 
 
 @pytest.mark.slow

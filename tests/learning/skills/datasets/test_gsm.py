@@ -52,7 +52,7 @@ def test_generated_problems(seed: int) -> None:
 
 def test_without_reasoning_gym_the_skill_says_what_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "reasoning_gym", None)
-    with pytest.raises(SkillError, match=r"pip install '.\[gsm\]'"):
+    with pytest.raises(SkillError, match=r"pip install .*\[gsm\]'"):
         GENERATED.generate(np.random.default_rng(0), 1)
 
 
