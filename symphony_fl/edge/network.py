@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import json
 import os
+import socket
 import subprocess
 import time
 import tomllib
@@ -32,7 +33,7 @@ from symphony_fl.edge.keys import CA, certificates
 from symphony_fl.edge.supervisor import Program, Supervisor, Unit
 from symphony_fl.environment import PYTHON
 from symphony_fl.launch.credential import credentials, hand_to_flower
-from symphony_fl.launch.local_superlink import SuperLink
+from symphony_fl.launch.local_superlink import STARTUP_SECONDS, SuperLink
 from symphony_fl.storage.folders import locked
 from symphony_fl.storage.private import EdgeError, private_file, private_folder
 
@@ -132,7 +133,23 @@ def network_superlink(folder: Path) -> Iterator[SuperLink]:
     configuration = folder / "flwr" / "config.toml"
     address = tomllib.loads(configuration.read_text())["superlink"][CONNECTION]["address"]
     hand_to_flower(credentials(folder)[0], folder / "flwr", address)
+    _wait_for_superlink(folder, address)
     yield SuperLink(environment(folder, threads=1), CONNECTION)
+
+
+def _wait_for_superlink(folder: Path, address: str) -> None:
+    """Wait until the SuperLink of a network that has just started accepts connections."""
+    host, _, port = address.rpartition(":")
+    deadline = time.monotonic() + STARTUP_SECONDS
+    while time.monotonic() < deadline:
+        check_runs(folder)
+        try:
+            socket.create_connection((host, int(port)), timeout=1).close()
+        except OSError:
+            time.sleep(0.2)
+        else:
+            return
+    raise EdgeError(f"--network {folder}: the SuperLink does not respond; see {folder}/logs/superlink.log")
 
 
 class Admission:

@@ -113,7 +113,7 @@ class AutonomousNetwork(Loopback):
 
     def restart_server(self):
         self.start_network()
-        self.wait(lambda: self.parts("network", "superlink"), 180)
+        self.wait(lambda: self.parts("network", "fleet_proxy"), 180)
         self.symphony("run", "resume", str(self.run), "--network", str(self.network))
         return self.read_result()
 
