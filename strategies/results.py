@@ -65,7 +65,7 @@ def publish(
         "mlflow_uri": tracker.uri,
         "mlflow_link": tracker.link,
     }
-    if samples := list_sample_skills(recipe.tasks.skills, recipe.tasks.sources):
+    if samples := list_sample_skills(recipe.tasks.skills, [*recipe.tasks.sources, *recipe.tasks.tests]):
         result["sample_skills"] = samples
     if error is not None:
         result["error"] = str(error)

@@ -77,7 +77,7 @@ def check_recipe(recipe: Recipe, *, local: bool = True) -> Recipe:
     except ValueError as error:
         raise RecipeError(f"limits.memory = {recipe.limits.memory!r:.80}: {error}") from None
     check_rows(localize_recipe(recipe))
-    tasks = recipe.tasks if local else recipe.tasks.model_copy(update={"sources": []})
+    tasks = recipe.tasks if local else recipe.tasks.model_copy(update={"sources": [], "tests": []})
     try:
         install_sources(recipe.model_copy(update={"tasks": tasks}))
     except SkillError as error:
@@ -147,7 +147,7 @@ def _check_data(recipe: Recipe) -> None:
     try:
         check_tasks(recipe)
     except RecipeError as error:
-        if recipe.tasks.rows or recipe.tasks.sources:
+        if recipe.tasks.rows or recipe.tasks.sources or recipe.tasks.tests:
             raise LocalRecipeError(str(error), _DATA_PROBLEM) from None
         raise
 

@@ -58,6 +58,7 @@ from symphony_fl.learning.skills import (
     install_registered,
     install_rows,
 )
+from symphony_fl.learning.skills.datasets.benchmark_tests import install_tests
 from symphony_fl.learning.skills.datasets.documents import DocumentSkill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer, stop_of
 from symphony_fl.learning.skills.datasets.reading import TEMPLATE
@@ -141,6 +142,7 @@ def install_sources(recipe: Recipe, agent: int | None = None) -> None:
         ("plugins", install_registered),
         ("tasks.rows", partial(install_prompts, rows)),
         ("tasks.sources", partial(install_rows, tasks.sources, tasks.skills)),
+        ("tasks.tests", partial(install_tests, tasks.tests, tasks.skills, SKILLS)),
     ):
         try:
             install()

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import shutil
 import sys
-import tempfile
 from pathlib import Path
 from typing import Annotated
 
@@ -33,10 +31,8 @@ def data(
 ) -> int:
     """Validate a published benchmark and convert it for tasks.sources."""
     from symphony_fl.learning.skills.base import SkillError
-    from symphony_fl.learning.skills.datasets import published
-    from symphony_fl.learning.skills.datasets.prepared import write_splits
     from symphony_fl.learning.skills.datasets.sources import is_evaluation_split
-    from symphony_fl.learning.skills.sql import published as published_sql
+    from symphony_fl.training.benchmark_data import convert_benchmark, describe_split
 
     if name not in SKILLS:
         raise typer.BadParameter(f"must be one of {', '.join(SKILLS)}, is {name!r}", param_hint="DATASET")
@@ -45,25 +41,17 @@ def data(
         raise typer.BadParameter(f"{source}: no such folder", param_hint="SOURCE")
     if folder.exists():
         raise typer.BadParameter(f"{folder}: is there already", param_hint="FOLDER")
-    folder.parent.mkdir(parents=True, exist_ok=True)
-    prepare = published_sql.prepare if name in published_sql.PUBLISHED else published.prepare
-    aside = Path(tempfile.mkdtemp(prefix=f".{folder.name}-", dir=folder.parent))
     try:
-        splits = prepare(name, source, aside, most)
-        write_splits(aside, splits)
-        aside.rename(folder)  # whole or not at all
+        splits = convert_benchmark(name, source, folder, most)
     except SkillError as error:
         raise typer.BadParameter(str(error), param_hint=name) from None
-    finally:
-        shutil.rmtree(aside, ignore_errors=True)
     for split, found in splits.items():
-        left_out = ", ".join(f"{count:,} {reason}" for reason, count in found.left_out.items())
-        print(f"{split}: {found.rows:,} rows" + (f"; left out: {left_out}" if left_out else ""))
+        print(describe_split(split, found))
         print(f"  tasks.sources=[{SKILLS[name]}={folder}:{split}@{found.digest}]")
     if evaluation := [split for split in splits if is_evaluation_split(split)]:
         print(
             f"warning: a run trains on the split in tasks.sources. Keep {' and '.join(evaluation)} out of it "
-            "if you report scores on those rows.",
+            "and name it in tasks.tests instead.",
             file=sys.stderr,
         )
     return 0

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sys
 import time
 from collections.abc import Sequence
 from pathlib import Path
@@ -55,9 +56,19 @@ def run(
         ),
     ] = None,
     json_file: ResultFile = None,
+    data: Annotated[
+        str | None,
+        typer.Option(
+            "--data",
+            metavar="SOURCE",
+            help="Published data for a benchmark recipe: hub name, folder or test file.",
+        ),
+    ] = None,
 ) -> int:
     """Run a recipe."""
     _check_place(network, in_process)
+    if data is not None:
+        settings = _add_benchmark_data(recipe, settings or (), data)
     checked = _checked(recipe, settings or (), alone=network is None, in_process=in_process)
     from symphony_fl.config.recipe import RecipeError
     from symphony_fl.launch.flower import new_run_folder
@@ -354,6 +365,26 @@ def _check_place(network: str | None, in_process: bool) -> None:
     if in_process:
         raise RecipeError("--in-process: agents of --network are processes on devices; name one of the two")
     check_runs(network_folder(network))
+
+
+def _add_benchmark_data(name: str, overrides: Sequence[str], data: str) -> list[str]:
+    """Return `overrides` preceded by those that select the published `data`."""
+    from symphony_fl.config.recipe import RecipeError, load_recipe
+    from symphony_fl.learning.skills import SkillError
+    from symphony_fl.storage.folders import symphony_folder
+    from symphony_fl.training.benchmark_data import select_benchmark_data
+
+    keys = {override.partition("=")[0] for override in overrides}
+    if conflicts := keys & {"tasks.sources", "tasks.tests"}:
+        raise RecipeError(f"--data sets {min(conflicts)}; pass only one of them")
+    skills = load_recipe(name, overrides).tasks.skills
+    try:
+        added, notes = select_benchmark_data(skills, data, symphony_folder() / "benchmarks")
+    except SkillError as error:
+        raise RecipeError(f"--data: {error}") from None
+    for note in notes:
+        print(note, file=sys.stderr)
+    return [*(override for override in added if override.partition("=")[0] not in keys), *overrides]
 
 
 def _checked(

@@ -76,7 +76,7 @@ class Allowed:
         feedback = getattr(recipe.feedback, "source", None)
         files = [f"feedback={feedback.path}"] if isinstance(feedback, FileOptions | RunSourceOptions) else []
         files += [f"adapter={recipe.adapter.start}"] if recipe.adapter.start else []
-        for entry in (*recipe.tasks.sources, *files):
+        for entry in (*recipe.tasks.sources, *recipe.tasks.tests, *files):
             if entry not in self.sources:
                 raise RecipeError(
                     f"tasks.sources: {entry!r}: must be one that the device's owner allows (symphony up --source ENTRY)"

@@ -112,6 +112,9 @@ class TaskOptions(Options):
         "datasets for benchmark skills, as skill=folder-or-hub-name:split; empty: bundled model-written "
         "samples",
     )
+    tests: list[str] = option(
+        [], "test splits for benchmark skills, in the form of sources; empty: a held-out tenth of sources"
+    )
     rows: list[RowsOptions] = option([], "skills defined by your own data")
     prompt: Literal["few_shot", "chat"] = option(
         "few_shot",

@@ -17,7 +17,14 @@ from typing import Any, get_args
 
 from symphony_fl.config.exchange import EpidemicOptions, ExchangeOptions
 from symphony_fl.config.layers import chosen, is_section
-from symphony_fl.config.learning import CellsOptions, GRPOOptions, ModelOptions, SelfPlayOptions, TRLOptions
+from symphony_fl.config.learning import (
+    CellsOptions,
+    GRPOOptions,
+    ModelOptions,
+    SelfPlayOptions,
+    TaskOptions,
+    TRLOptions,
+)
 from symphony_fl.config.limits import LimitOptions
 from symphony_fl.config.option import Options
 from symphony_fl.config.rows import RowsOptions
@@ -54,6 +61,7 @@ ADDED: dict[type[Options], dict[str, Any]] = {
     SelfPlayOptions: {"bootstrap_round": 0},
     CellsOptions: {"agreement": 0.5},
     LimitOptions: {"threads": 0, "memory": "auto"},
+    TaskOptions: {"tests": []},
     RowsOptions: {
         "files": [],
         "config": "",

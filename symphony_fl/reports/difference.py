@@ -135,7 +135,12 @@ def _asked(recipe: Recipe) -> tuple[object, ...]:
         for rows in tasks.rows
     ]
     whole = set(tasks.skills) == {rows.name for rows in tasks.rows if rows.test}
-    return tasks.skills, tasks.sources, data, None if whole else (tasks.held_out, tasks.held_out_seed)
+    return (
+        tasks.skills,
+        [*tasks.sources, *tasks.tests],
+        data,
+        None if whole else (tasks.held_out, tasks.held_out_seed),
+    )
 
 
 def _solved(history: History) -> dict[int, str]:

@@ -3,4 +3,5 @@
 api.py          the Python entry point
 plan.py         the recipe for a dataset, with defaults for pretrained models
 inference.py    settings inferred from the rows and the tokenizer
+benchmark_data.py   published benchmarks for `symphony data` and `symphony run --data`
 """

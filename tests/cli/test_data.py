@@ -14,8 +14,13 @@ import pytest
 from pyarrow import parquet
 
 import symphony_fl.learning.skills as registry
+from symphony_fl.build.components import held_out_tasks
 from symphony_fl.cli.main import main
+from symphony_fl.config.recipe import load_recipe
 from symphony_fl.learning.skills import SkillError, Task, get_skill, install_rows
+from symphony_fl.learning.skills.datasets.benchmark_tests import TEST_TASKS
+from symphony_fl.learning.tasks.task_sampler import TaskSampler
+from symphony_fl.training.benchmark_data import select_benchmark_data
 
 GSM8K = [
     {
@@ -95,6 +100,7 @@ def _fresh_registry() -> Iterator[None]:
     yield
     registry.SKILLS.update(skills)
     registry._INSTALLED.clear()
+    TEST_TASKS.clear()
 
 
 def _prepared(capsys: pytest.CaptureFixture[str], *words: object) -> dict[str, str]:
@@ -242,7 +248,7 @@ def test_rows_are_those_of_the_digest(tmp_path: Path, capsys: pytest.CaptureFixt
 def test_some_rows_are_the_same_ones_every_time(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     _lines(tmp_path / "one" / "train.jsonl", [*GSM8K, GSM8K[0]])
     assert main(["data", "gsm8k", str(tmp_path / "one"), str(tmp_path / "few"), "--most", "4"]) == 0
-    assert "train: 4 rows; left out: 1 asked twice, 6 beyond --most" in capsys.readouterr().out
+    assert "train: 4 rows; left out: 1 duplicate, 6 beyond --most" in capsys.readouterr().out
     _lines(tmp_path / "one" / "train.jsonl", GSM8K[::-1])
     _prepared(capsys, "gsm8k", tmp_path / "one", tmp_path / "again", "--most", 4)
     few, again = ((tmp_path / name / "train.jsonl").read_text().splitlines() for name in ("few", "again"))
@@ -257,7 +263,7 @@ def test_what_cannot_be_prepared_is_said_and_leaves_nothing(
     for words, said in (
         (("squad", tmp_path, tmp_path / "out"), "must be one of gsm8k, nq, hotpotqa, spider, bird"),
         (("gsm8k", tmp_path / "none", tmp_path / "out"), "no such folder"),
-        (("gsm8k", tmp_path / "full", tmp_path / "out"), "no files of gsm8k in it, such as train.jsonl"),
+        (("gsm8k", tmp_path / "full", tmp_path / "out"), "no files of gsm8k in it; expected train.jsonl"),
         (("gsm8k", tmp_path / "nq", tmp_path / "out"), "row 1: field 'answer'"),
         (("gsm8k", tmp_path / "nq", tmp_path / "full"), "is there already"),
         (("bird", tmp_path / "full", tmp_path / "out"), "no files of bird in it"),
@@ -266,3 +272,53 @@ def test_what_cannot_be_prepared_is_said_and_leaves_nothing(
         complaint = capsys.readouterr().err
         assert said in complaint and complaint.count("\n") == 1
     assert sorted(path.name for path in tmp_path.iterdir()) == ["full", "nq"]
+
+
+def load_benchmark(name, data, cache):
+    return load_recipe(name, select_benchmark_data([name], str(data), cache)[0])
+
+
+def test_data_evaluates_the_test_split_and_never_trains_on_it(tmp_path):
+    _lines(tmp_path / "my rows" / "train.jsonl", GSM8K[:7])
+    _lines(tmp_path / "my rows" / "test.jsonl", GSM8K[5:])
+    recipe = load_benchmark("gsm8k", tmp_path / "my rows", tmp_path / "a, b")
+    assert recipe == load_benchmark("gsm8k", tmp_path / "my rows", tmp_path / "a, b")
+    assert sorted(int(task.answer) for task in held_out_tasks(recipe)) == list(range(1005, 1010))
+    assert max(int(task.answer) for task in TaskSampler(["gsm8k"], 0).sample(200, 1, 0)) < 1005
+
+
+def test_data_takes_one_file_of_test_rows(tmp_path):
+    _list(tmp_path / "some.json", [_original(_hotpot(n)) for n in range(4)])
+    recipe = load_benchmark("hotpotqa", tmp_path / "some.json", tmp_path / "cache")
+    assert {task.answer for task in held_out_tasks(recipe)} == {f"Town {n}" for n in range(4)}
+    assert not any("painter 0" in task.prompt for task in held_out_tasks(load_recipe("hotpotqa")))
+
+
+def test_data_scores_sql_on_databases_that_only_the_test_split_uses(tmp_path):
+    for name, file in (("north", "train_spider.json"), ("south", "dev.json")):
+        _list(tmp_path / file, [{"db_id": name, "question": "Which?", "query": "SELECT Name FROM school"}])
+        _database(tmp_path / "database" / name / f"{name}.sqlite", COLUMNS, ROWS)
+    _list(tmp_path / "tables.json", _tables("north", "south"))
+    (task,) = held_out_tasks(load_benchmark("text2sql", tmp_path, tmp_path / "cache"))
+    assert "south" in task.prompt and get_skill(task.skill).verify(task, task.answer) == 1
+
+
+def test_data_names_both_splits_of_a_hub_dataset(tmp_path):
+    tasks = load_benchmark("nq", "owner/nq_open", tmp_path).tasks
+    assert (tasks.sources, tasks.tests) == (["nq=owner/nq_open:train"], ["nq=owner/nq_open:validation"])
+
+
+@pytest.mark.parametrize(
+    ("words", "message"),
+    [
+        ("smoke --data {}", "symphony train"),
+        ("gsm8k --data {}/missing", "no such file or folder"),
+        ("gsm8k --data {}", "only one split"),
+        ("nq --data {}/train.jsonl", "field 'answer'"),
+        ("gsm8k --data {} tasks.tests=[]", "pass only one"),
+    ],
+)
+def test_unusable_data_is_rejected(words, message, tmp_path, capsys):
+    _lines(tmp_path / "train.jsonl", GSM8K)
+    assert main(["run", *words.format(tmp_path).split()]) == 2
+    assert message in capsys.readouterr().err

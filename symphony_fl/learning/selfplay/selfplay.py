@@ -43,10 +43,10 @@ from symphony_fl.learning.selfplay.bootstrap import Bootstrap
 from symphony_fl.learning.selfplay.label_check import ROUND_TRIP, confirm_labels
 from symphony_fl.learning.selfplay.proposal_stats import ProposalStats
 from symphony_fl.learning.selfplay.proposers import CellProposer, FreeProposer, Proposer
-from symphony_fl.learning.skills import Task
+from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.learning.skills.base import ProposingSkill, needs_label_check
 from symphony_fl.learning.tasks.curriculum import Curriculum
-from symphony_fl.learning.tasks.task_sampler import is_reserved
+from symphony_fl.learning.tasks.task_sampler import is_held_out
 from symphony_fl.learning.tasks.task_sharing import Proposal, most_learnable, share_of_batch
 
 _STREAM = 0x53504C59  # separates this learner's random stream from others drawn from the same seed
@@ -278,5 +278,7 @@ class SelfPlay:
 
 def _to_solve(written: Sequence[Task | None]) -> list[Task]:
     """The distinct tasks among proposals, in their order, without those that are reserved for evaluation."""
-    tasks = [task for task in written if task is not None and not is_reserved(task.prompt)]
+    tasks = [
+        task for task in written if task is not None and not is_held_out(get_skill(task.skill), task.prompt)
+    ]
     return list({task.prompt: task for task in tasks}.values())

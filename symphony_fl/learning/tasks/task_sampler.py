@@ -18,6 +18,7 @@ from symphony_fl.learning.skills import SkillError, Task, get_skill
 from symphony_fl.learning.skills.base import RESERVED_ONE_IN as RESERVED_ONE_IN
 from symphony_fl.learning.skills.base import Skill
 from symphony_fl.learning.skills.base import is_reserved as is_reserved
+from symphony_fl.learning.skills.datasets.benchmark_tests import TEST_TASKS
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 
 _DRAWS_PER_TASK = 1000  # draws before a request is called impossible; a training draw fails 1 in 10
@@ -27,7 +28,9 @@ _TRAIN_TAG = 0x54524149
 
 def is_held_out(skill: Skill, prompt: str) -> bool:
     """Return whether a prompt must never be trained on: it is in the skill's test data, or else reserved."""
-    return skill.is_held_out(prompt) if isinstance(skill, PromptAnswer) else is_reserved(prompt)
+    if isinstance(skill, PromptAnswer):
+        return skill.is_held_out(prompt)
+    return is_reserved(prompt) or prompt in TEST_TASKS.get(skill.name, ())
 
 
 def held_out(skills: Sequence[str], per_skill: int, seed: int) -> list[Task]:
@@ -79,6 +82,11 @@ def _draw(skill: Skill, count: int, seed: int, difficulty: int | None) -> Sequen
     rng = np.random.default_rng([seed, _HELD_OUT_TAG, *level, *skill.name.encode()])
     if isinstance(skill, PromptAnswer) and difficulty is None:
         return skill.draw_held_out(rng, count)
+    if skill.name in TEST_TASKS:
+        tests = [task for task in TEST_TASKS[skill.name].values() if difficulty in (None, task.difficulty)]
+        if len(tests) < count:
+            raise SkillError(f"{skill.name} has {len(tests)} test rows, not {count}; lower tasks.held_out")
+        return [tests[index] for index in rng.permutation(len(tests))[:count]]
     found: dict[str, Task] = {}
     for _ in range(_DRAWS_PER_TASK * count):
         if len(found) == count:

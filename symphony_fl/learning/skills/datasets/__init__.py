@@ -2,6 +2,7 @@
 
 rows.py              tasks out of rows; loaders.py, text_rows.py: published formats; sources.py: naming a dataset
 published.py         a folder of rows out of what their authors publish; prepared.py: what is in it, by digest
+benchmark_tests.py   test splits of the benchmarks
 prompt_answer.py     any rows with a prompt and an answer, by a chosen metric; row_sets.py: their subsets
 documents.py         questions about unlabelled documents; document_sets.py: their subsets; reading.py: their prompt
 gsm.py, multihop.py, openqa.py   GSM8K, HotpotQA, Natural Questions; world.py: made-up facts for proposed tasks

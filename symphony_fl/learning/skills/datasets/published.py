@@ -92,22 +92,24 @@ PUBLISHED: dict[str, Published] = {
 def prepare(name: str, source: Path, folder: Path, most: int) -> dict[str, Split]:
     """Write every split of a data set that is in ``source`` into ``folder``, at most so many rows of each.
 
+    A single file is taken as the test split.
+
     Raises
     ------
     SkillError
         None is there, or its rows are not of the data set's format.
     """
     data, found = PUBLISHED[name], {}
-    for split, patterns in data.splits.items():
-        files = matching(source, patterns)
+    splits = {split: matching(source, patterns) for split, patterns in data.splits.items()}
+    for split, files in ({"test": [source]} if source.is_file() else splits).items():
         if not files:
             continue
         where = ", ".join(file.name for file in files)
         rows = [data.as_on_the_hub(row) for file in files for row in read_file(file)]
         right, wrong = right_rows(rows, where, FORMATS[data.format])
-        left_out = Counter({"of another form": len(wrong)})
+        left_out = Counter({"malformed": len(wrong)})
         kept = _distinct(right)
-        left_out["asked twice"] = len(right) - len(kept)
+        left_out["duplicate"] = len(right) - len(kept)
         chosen = some(kept, most, lambda row: str(row["question"]))
         left_out["beyond --most"] = len(kept) - len(chosen)
         with (folder / f"{split}.jsonl").open("w", encoding="utf-8") as file:
@@ -117,7 +119,7 @@ def prepare(name: str, source: Path, folder: Path, most: int) -> dict[str, Split
         found[split] = Split(len(chosen), +left_out, described(folder, [f"{split}.jsonl"]))
     if not found:
         looked = ", ".join(patterns[0] for patterns in data.splits.values())
-        raise SkillError(f"folder {source}: no files of {name} in it, such as {looked}")
+        raise SkillError(f"folder {source}: no files of {name} in it; expected {looked}")
     return found
 
 

@@ -81,7 +81,7 @@ def with_source(skill: Skill, source: Source) -> Skill:
 
 
 def list_sample_skills(skills: Iterable[str], entries: Iterable[str]) -> list[str]:
-    """Return the benchmark skills that `tasks.sources` leaves on their bundled or generated tasks."""
+    """Return the benchmark skills that `entries` leave on their bundled or generated tasks."""
     published = {entry.partition("=")[0] for entry in entries}
     return [skill for skill in skills if skill in _BENCHMARKS and skill not in published]
 
@@ -100,6 +100,6 @@ def describe_test_splits(entries: Iterable[str]) -> list[str]:
                 f"warning: tasks.sources: {source.skill} trains on about 90% of the {source.split!r} split of "
                 f"{source.place}, so scores on that split are not test results. Name the training split "
                 f"({source.skill}={source.place}:train). To evaluate on a whole file that is never trained on, "
-                "use `symphony train DATA --test FILE` or `test` in tasks.rows."
+                "name it in tasks.tests, or use `symphony train DATA --test FILE`."
             )
     return warnings

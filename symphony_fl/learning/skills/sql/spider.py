@@ -62,6 +62,11 @@ class SpiderWorld:
             raise SkillError(f"{self.folder}: no question of difficulty {difficulty}")
         return questions[rng.integers(len(questions))]
 
+    def list_questions(self) -> list[tuple[Question, int]]:
+        """Return every usable question with its difficulty."""
+        self._load()
+        return [(question, level) for level, questions in self._levels.items() for question in questions]
+
     def header(self, text: str) -> str:
         self._load()
         name = text.partition(":")[0].strip()
