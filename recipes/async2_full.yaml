@@ -1,5 +1,5 @@
 # symphony run async2_full
-# What async2_decentralized is compared with: the same, with all weights in float32 after every step.
+# The baseline for async2_decentralized: all weights are broadcast in float32 after every step.
 extends: async1_centralized
 description: Rollouts two steps old from workers that hand on whole float32 weights.
 strategy:

@@ -1,7 +1,7 @@
 # symphony run async_gossip
-# No round barrier: every agent works at the pace of its device, and what it shares reaches each neighbour with the
-# neighbour's next message. A virtual clock makes that reproducible. `rounds` is the mean over the agents; the run has as
-# many samples as the synchronous one. The graph is complete, so that no update waits for a slow agent to pass it on.
+# No round barrier: each agent trains at the speed of its device, and neighbours receive its updates with their next
+# message. A virtual clock keeps the run reproducible. `rounds` is the mean over agents, so the sample count matches
+# the synchronous run. The graph is complete, so no update waits for a slow agent to forward it.
 description: The default job without rounds in step, on agents of four different speeds.
 extends: given_tasks
 strategy: async_gossip

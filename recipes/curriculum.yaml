@@ -1,5 +1,5 @@
 # symphony frontier curriculum "curriculum curriculum.name=uniform" --seeds 0 1 2
-# Beside its uniform twin: which of the two needs fewer samples where most questions are out of reach at first.
+# Compares the sample efficiency of the curriculum with uniform sampling when most tasks are initially too hard.
 description: Two agents learn alone from questions of up to sixteen letters, drawn by what they sometimes solve.
 extends: gossip
 strategy: isolated

@@ -1,8 +1,8 @@
 # symphony run default
-# Four agents on a ring. After a common start, in which the model learns the form of a proposal, no task is given: every
-# agent writes tasks for its own two or three skills, solves them, and learns the other skills from its neighbours. The
-# shared reward tells all what the network lacks; a part of the practice, 30 %, goes there, whosever skill it is.
-# `clip` bounds what a hostile agent can do, and leaves honest updates as they are.
+# Four agents on a ring. A shared bootstrap teaches the model the proposal format; after that, no tasks are provided.
+# Each agent proposes and solves tasks for its own two or three skills, and learns the rest from its neighbours. The
+# shared reward directs 30 % of each agent's training to the network's weakest skills, including other agents' skills.
+# `clip` limits the influence of a Byzantine agent and leaves honest updates unchanged.
 description: The main job. Agents write their own tasks, and teach each other by gossip; the 5 % largest changes, one bit each.
 extends: given_tasks
 learner:

@@ -1,6 +1,6 @@
 # symphony run feedback
-# People like some answers better than others, by a rule that the agents are never told. Each agent has a quarter of 800
-# pairs; what it learns from them travels as everything does. Tasks keep being practised.
+# Simulated raters prefer answers by a rule that is hidden from the agents. Each agent trains on a quarter of 800
+# preference pairs alongside its tasks, and shares the result through its usual updates.
 description: Agents learn people's taste from preferences (DPO), a quarter of the pairs each, beside their own tasks.
 extends: given_tasks
 rounds: 12

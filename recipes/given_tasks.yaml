@@ -1,6 +1,6 @@
 # symphony run given_tasks
-# Four agents on a ring. Each trains on its own two or three skills only and learns the others from its neighbours:
-# every agent rebuilds the same shared state from the sparse, signed changes that are passed along the ring.
+# Four agents on a ring. Each trains only on its own two or three skills and learns the rest from its neighbours. All
+# agents rebuild the same shared state from the sparse, signed updates forwarded along the ring.
 description: Tasks are given, all else as in the main job, whose upper baseline this is. Agents teach each other by gossip; the 5 % largest changes, one bit each.
 strategy: gossip
 agents: 4

@@ -1,5 +1,5 @@
 # symphony run gsm8k
-# As in the paper, agents write their own problems; the rows are asked at evaluations only. To train on them, too: selfplay=none
+# As in the paper, agents write their own problems; the rows are used only for evaluation. To train on them, too: selfplay=none
 # Real data: symphony run gsm8k 'tasks.sources=[gsm8k=openai/gsm8k:train]' tasks.held_out=200
 description: Self-play on word problems, evaluated on 36 shipped rows of GSM8K's format; far too few to compare with published figures. Wants a GPU.
 extends: tinyllama
@@ -15,4 +15,4 @@ selfplay:
   bootstrap: 0 # a pretrained model proposes from few-shot lines
 tasks:
   skills: [gsm8k]
-  held_out: 6 # all that 36 rows hold
+  held_out: 6 # the maximum for 36 rows

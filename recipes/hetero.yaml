@@ -1,7 +1,7 @@
 # symphony run hetero
-# Five consumer devices of different make, as in the paper's section 6, on links of 10 Mbit/s; two of them are away now and
-# then. In step as here, a round lasts as long as its slowest device: `symphony timing DIR` says how long the run would have
-# taken, also on other links. With `strategy=async_gossip` the same devices live by that clock while they run.
+# Five different consumer devices, as in section 6 of the paper, on 10 Mbit/s links; two are intermittently offline.
+# Each synchronous round waits for the slowest device. `symphony timing DIR` reports the simulated duration, also for
+# other link speeds. With `strategy=async_gossip`, the virtual clock schedules the agents during the run.
 description: The default job on five devices of different speed. Says with `symphony timing` when which accuracy is reached.
 extends: given_tasks
 agents: 5

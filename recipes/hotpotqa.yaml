@@ -6,4 +6,4 @@ learner:
   max_new_tokens: 192 # a passage, a question and its answer
 tasks:
   skills: [hotpotqa]
-  held_out: 3 # all that 36 rows hold
+  held_out: 3 # the maximum for 36 rows

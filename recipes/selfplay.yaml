@@ -1,5 +1,5 @@
 # symphony run selfplay
-# Agents are taught the form of a proposal (bootstrap); from then on every task they train on is one they wrote.
+# A bootstrap teaches the proposal format. After that, agents train only on tasks that they propose.
 description: No tasks are given. Agents write their own, solve them, and gossip what they learn.
 extends: gossip
 rounds: 20

@@ -11,4 +11,4 @@ tasks:
   held_out: 4
   evaluate_every: 1
 limits:
-  at_once: 1  # a second process would take longer to start than there is to do
+  at_once: 1  # a second process would take longer to start than the run itself

@@ -5,7 +5,7 @@ agents: 2
 rounds: 4
 model:
   name: smollm2
-  dtype: float32 # most processors are several times slower in bfloat16
+  dtype: float32 # most CPUs are several times slower in bfloat16
 adapter:
   rank: 8
   alpha: 16
@@ -17,7 +17,7 @@ learner:
   max_new_tokens: 12
 exchange:
   rule:
-    eta: 3 # in so few rounds, what was not sent would hardly arrive
+    eta: 3 # the run is too short for error feedback to deliver the unsent residual
 tasks:
   skills: [addition, larger, first_letter, word_problem]
   split: disjoint

@@ -1,6 +1,6 @@
 # symphony run specialists
-# Five agents on a ring, two skills each. An agent keeps for itself what it has learnt and not sent, and sends little: it
-# ends as an expert in its own two skills, and is no more than middling in the others'. Whom to ask matters here.
+# Five agents on a ring, two skills each. Agents send few parameters and keep their unsent residual, so each becomes an
+# expert in its own skills and stays mediocre in the rest. This makes request routing matter.
 description: The main job among experts. Agents keep what they learnt, and send the 1 % largest changes.
 extends: default
 agents: 5

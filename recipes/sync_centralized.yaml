@@ -1,6 +1,6 @@
 # symphony run sync_centralized
-# Section 6.2, "synchronous centralized": one server samples with the newest weights, then trains, one after the other.
-# The upper bound. As many samples as the main job takes: 4 agents x 15 rounds x 8 steps x 16 prompts x 8.
+# Section 6.2, "synchronous centralized", the upper bound: one server alternates sampling and training, always with the
+# latest weights. The sample count matches given_tasks: 4 agents x 15 rounds x 8 steps x 16 prompts x 8.
 description: One server that samples and trains in turn, with the newest weights. The upper bound of section 6.2.
 strategy:
   name: centralized
