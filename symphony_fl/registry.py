@@ -109,36 +109,36 @@ def add(kind: str, options: Iterable[type[Any]]) -> None:
 
 
 def register(kind: str, component: Any, *, options: type[Any] | None = None, name: str = "") -> None:
-    """Add a component of a plug-in.
+    """Register a plug-in component.
 
     Parameters
     ----------
-    kind : of `PLUGGABLE`, or of `PLAIN`
+    kind : one of `PLUGGABLE` or `PLAIN`
     component
-        What builds it, called by keyword. rules: `build(options, size, agent, agents) -> Rule`; selections:
+        A factory, called by keyword. rules: `build(options, size, agent, agents) -> Rule`; selections:
         `build(options, layout, seed) -> Selection`; codecs: `build(options) -> Codec`; topologies:
         `build(options, agents, seed) -> Topology`; learners: `build(options, policy, sampler, seed) -> Learner`;
         strategies: `build(recipe, roster, recorder, finished) -> Strategy`. feedback_sources:
         `build(options) -> Raters`. skills: the skill itself. request_parsers: a `RequestParser`. models: a
         `ModelSpec`, or a function that returns the folder of a Hugging Face model.
     options : the class of its options, whose field `name` has the component's name as default; not for `PLAIN`
-    name : of a model
+    name : the name of a model
 
     Raises
     ------
     RegistryError
-        The kind is unknown, options are missing or in vain, or the name is taken.
+        The kind is unknown, options are missing or not accepted, or the name is taken.
     """
     provider = _provider.get()
     if provider != OWN:
         _load_bundled(kind)  # reserves its names
     if kind in PLUGGABLE:
         if options is None or "name" not in getattr(options, "model_fields", {}):
-            raise RegistryError(f"{kind}: options must be a class of options with a field 'name'")
+            raise RegistryError(f"{kind}: options must be an options class with a 'name' field")
         _enter(Component(kind, str(options.model_fields["name"].default), options, provider, component))
     elif kind in PLAIN:
         if options is not None:
-            raise RegistryError(f"{kind}: have no options of their own")
+            raise RegistryError(f"{kind}: components of this kind take no options; omit the options argument")
         _enter_item(kind, name or str(getattr(component, "name", "")), component, provider)
     else:
         raise RegistryError(f"kind = {kind!r}: must be one of {', '.join((*PLUGGABLE, *PLAIN))}")
@@ -204,7 +204,7 @@ def _building(kind: str, name: str) -> Iterator[None]:
         yield
     except Exception as error:
         cause = f"{type(error).__name__}: {error}"
-        raise RegistryError(f"{kind}: {name!r} cannot be built by its plug-in ({cause})") from error
+        raise RegistryError(f"{kind}: the plug-in failed to build {name!r} ({cause})") from error
 
 
 def providers(kind: str, name: str) -> str:
@@ -221,7 +221,7 @@ def _enter(component: Component) -> None:
         raise RegistryError(f"kind = {component.kind!r}: must be one of {', '.join(KINDS)}")
     there = _COMPONENTS[component.kind].get(component.name)
     if there is not None and there.options is not component.options:
-        raise RegistryError(f"{component.kind}: {component.name!r} is taken by {there.provider}")
+        raise RegistryError(f"{component.kind}: {component.name!r} is already registered by {there.provider}")
     _COMPONENTS[component.kind][component.name] = component
 
 
@@ -230,5 +230,5 @@ def _enter_item(kind: str, name: str, item: Any, provider: str) -> None:
         raise RegistryError(f"{kind}: a name is missing")
     there = _ITEMS[kind].get(name)
     if there is not None and there[0] is not item:
-        raise RegistryError(f"{kind}: {name!r} is taken by {there[1]}")
+        raise RegistryError(f"{kind}: {name!r} is already registered by {there[1]}")
     _ITEMS[kind][name] = (item, provider)

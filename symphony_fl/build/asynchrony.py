@@ -59,17 +59,25 @@ def check_asynchronous(recipe: Recipe, topology: Topology) -> None:
     if rule.name not in RULES:
         _refuse("exchange.rule", rule.name, f"one of {', '.join(RULES)}")
     if isinstance(rule, EpidemicOptions) and rule.combine != "agents":
-        _refuse("exchange.rule.combine", rule.combine, "'agents', the others wait for whole rounds")
+        _refuse(
+            "exchange.rule.combine", rule.combine, "'agents', because other modes wait for complete rounds"
+        )
     if exchange.robust.name != "none":
         _refuse(
-            "exchange.robust", exchange.robust.name, "'none', the others compare all updates of one round"
+            "exchange.robust",
+            exchange.robust.name,
+            "'none', because robust aggregation needs all updates of a round",
         )
     if topology.period != 1:
-        _refuse("topology", topology.name, "a graph that does not change with the round")
+        _refuse("topology", topology.name, "a static graph")
     if options.start_with > recipe.agents:
-        _refuse("strategy.start_with", options.start_with, f"at most agents, {recipe.agents}")
+        _refuse("strategy.start_with", options.start_with, f"at most the number of agents, {recipe.agents}")
     if options.start_with and isinstance(recipe.clock, VirtualClockOptions):
-        _refuse("strategy.start_with", options.start_with, "0 with the virtual clock, which is reproducible")
+        _refuse(
+            "strategy.start_with",
+            options.start_with,
+            "0 with the virtual clock, to keep the run reproducible",
+        )
 
 
 def _refuse(field: str, value: object, allowed: str) -> None:

@@ -104,9 +104,7 @@ def check_centralized(recipe: Recipe) -> None:
     """
     if not is_centralized(recipe):
         if recipe.agents < 2 and recipe.strategy.name != "isolated":
-            raise RecipeError(
-                "agents = 1: must be at least 2, but for strategies 'centralized' and 'isolated'"
-            )
+            raise RecipeError("agents = 1: must be at least 2 unless strategy is 'centralized' or 'isolated'")
         return
     options = recipe.centralized
     for field, value, only in (
@@ -130,12 +128,10 @@ def check_centralized(recipe: Recipe) -> None:
             if given:
                 _refuse(f"strategy.{field}", given, "0 for strategy.send = 'weights'")
     if not recipe.agents - 1 <= options.parts <= recipe.learner.prompts:
-        allowed = (
-            f"from the number of workers, {recipe.agents - 1}, to learner.prompts, {recipe.learner.prompts}"
-        )
+        allowed = f"between the number of workers ({recipe.agents - 1}) and learner.prompts ({recipe.learner.prompts})"
         _refuse("strategy.parts", options.parts, allowed)
     if recipe.agents == 1 and options.lag:
-        _refuse("strategy.lag", options.lag, "0 where there are no workers (agents = 1)")
+        _refuse("strategy.lag", options.lag, "0 when there are no workers (agents = 1)")
 
 
 def _heap_children(agent: int, agents: int, fanout: int) -> range:

@@ -87,7 +87,9 @@ def check_recipe(recipe: Recipe, *, local: bool = True) -> Recipe:
         if skill not in SKILLS:
             raise RecipeError(f"tasks.skills = {skill!r}: unknown{did_you_mean(skill, SKILLS)}")
     if not recipe.tasks.skills or len(set(recipe.tasks.skills)) != len(recipe.tasks.skills):
-        raise RecipeError(f"tasks.skills = {recipe.tasks.skills}: must be at least one skill, none twice")
+        raise RecipeError(
+            f"tasks.skills = {recipe.tasks.skills}: must list at least one skill, without duplicates"
+        )
     _check_adversary(recipe)
     if recipe.exchange.encryption != "none" and recipe.strategy.name == "fedavg":
         raise RecipeError(
@@ -163,13 +165,12 @@ def _check_graph(recipe: Recipe, topology: Topology) -> None:
         and math.gcd(round(1 / selection.density), topology.period or 1) > 1
     ):
         raise RecipeError(
-            f"exchange.selection = 'cyclic': must be 'random' for topology = {topology.name!r} with this density, or "
-            "each entry would meet some of the partners only"
+            f"exchange.selection = 'cyclic': must be 'random' for topology = {topology.name!r} with this "
+            "density; otherwise each parameter is exchanged with only some of the peers"
         )
     if rule.forwards or rule.kind == "difference":
         raise RecipeError(
-            f"topology = {topology.name!r}: must be a graph that does not change with the round for exchange.rule = "
-            f"{recipe.exchange.rule.name!r}"
+            f"topology = {topology.name!r}: must be a static graph for exchange.rule = {recipe.exchange.rule.name!r}"
         )
 
 
@@ -181,25 +182,23 @@ def _check_adversary(recipe: Recipe) -> None:
             raise RecipeError(f"adversary.agents = {agent}: must be 0 to {recipe.agents - 1}")
     if hostile and not recipe.gossips:
         raise RecipeError(
-            f"adversary.agents = {hostile}: only gossip can be attacked, not strategy {recipe.strategy.name!r}"
+            f"adversary.agents = {hostile}: attacks require a gossip strategy, got {recipe.strategy.name!r}"
         )
     if hostile and isinstance(attack, NoAttackOptions):
-        raise RecipeError(f"adversary.attack = 'none': must say what agents {hostile} send")
+        raise RecipeError(f"adversary.attack = 'none': must name an attack for agents {hostile}")
     if not hostile and not isinstance(attack, NoAttackOptions):
-        raise RecipeError(f"adversary.agents = []: must name the agents that attack by {attack.name!r}")
+        raise RecipeError(f"adversary.agents = []: must list the agents that run the attack {attack.name!r}")
     for field, value in (("rounds", recipe.adversary.rounds), ("ahead", recipe.adversary.ahead)):
         if value and not hostile:
-            raise RecipeError(f"adversary.{field} = {value}: acts only where adversary.agents names some")
+            raise RecipeError(f"adversary.{field} = {value}: has no effect unless adversary.agents is set")
 
 
 def _check_transport(recipe: Recipe) -> None:
     """Agents that deliver mail to each other directly have edges, a process each, and no clock but the wall's."""
     if recipe.requests and not (recipe.ledger and recipe.exchange.transport == "iroh"):
-        raise RecipeError(
-            "requests = true: must be false without ledger = true and exchange.transport = 'iroh'"
-        )
+        raise RecipeError("requests = true: requires ledger = true and exchange.transport = 'iroh'")
     if recipe.offers != "none" and not recipe.ledger:
-        raise RecipeError(f"offers = {recipe.offers!r}: must be 'none' without ledger = true")
+        raise RecipeError(f"offers = {recipe.offers!r}: requires ledger = true")
     if relay := recipe.exchange.relay:
         if not re.fullmatch(r"https://([a-zA-Z0-9.-]{1,253}|\[[0-9a-fA-F:]{2,39}\])(:[0-9]{1,5})?/?", relay):
             raise RecipeError(f"exchange.relay = {relay!r:.80}: must be https://HOST or https://HOST:PORT")
@@ -210,15 +209,15 @@ def _check_transport(recipe: Recipe) -> None:
     named = f"exchange.transport = {recipe.exchange.transport!r}"
     if not recipe.gossips:
         raise RecipeError(
-            f"{named}: must be 'superlink' for strategy {recipe.strategy.name!r}, which has no edges"
+            f"{named}: must be 'superlink' for strategy {recipe.strategy.name!r}, which has no peer-to-peer traffic"
         )
     if recipe.agents_per_node > 1:
         raise RecipeError(
-            f"agents_per_node = {recipe.agents_per_node}: must be 1 for {named}, which takes a process per agent"
+            f"agents_per_node = {recipe.agents_per_node}: must be 1 for {named}, which needs one process per agent"
         )
     if recipe.asynchronous and not isinstance(recipe.clock, WallClockOptions):
         raise RecipeError(
-            f"clock = {recipe.clock.name!r}: must be 'wall' for {named}, whose mail comes when it comes"
+            f"clock = {recipe.clock.name!r}: must be 'wall' for {named}, which delivers messages in real time"
         )
 
 
@@ -229,8 +228,8 @@ def _check_learner(recipe: Recipe) -> None:
     longest = max(skill.max_new_tokens for skill in skills)
     if learner.max_new_tokens < longest:
         raise RecipeError(
-            f"learner.max_new_tokens = {learner.max_new_tokens}: must be at least {longest}, "
-            "or right answers to these skills would not fit"
+            f"learner.max_new_tokens = {learner.max_new_tokens}: must be at least {longest} to fit the "
+            "correct answers of these skills"
         )
     if isinstance(recipe.selfplay, SelfPlayOptions):
         longest = max(
@@ -238,8 +237,8 @@ def _check_learner(recipe: Recipe) -> None:
         )
         if learner.max_new_tokens < longest:
             raise RecipeError(
-                f"learner.max_new_tokens = {learner.max_new_tokens}: must be at least {longest}, "
-                "or proposals for these skills would not fit"
+                f"learner.max_new_tokens = {learner.max_new_tokens}: must be at least {longest} to fit the "
+                "proposals of these skills"
             )
     if isinstance(learner, TRLOptions) and (
         idle := learner.config.explain_idle(learner.normalization, learner.kl)
@@ -249,7 +248,7 @@ def _check_learner(recipe: Recipe) -> None:
         default = GRPOOptions().ratio_cap
         if learner.ratio_cap != default:
             raise RecipeError(
-                f"learner.ratio_cap = {learner.ratio_cap}: acts only where learner.ratio is 'truncated'"
+                f"learner.ratio_cap = {learner.ratio_cap}: has no effect unless learner.ratio is 'truncated'"
             )
 
 
@@ -263,14 +262,13 @@ def _check_adapter(recipe: Recipe, local: bool) -> None:
     if not options.start:
         return
     if options.kind != "lora" or options.ranks:
-        raise RecipeError(
-            "adapter.start: must be empty where agents have several ranks, or kind is not 'lora'"
-        )
+        raise RecipeError("adapter.start: requires adapter.kind = 'lora' and the same rank on all agents")
     if not options.start.startswith(("/", "~")) or (
         local and not adapters_in(Path(options.start).expanduser())
     ):
         raise LocalRecipeError(
-            f"adapter.start = {options.start!r}: must be a path from / or ~ on to an adapter or a finished run",
+            f"adapter.start = {options.start!r}: must be an absolute path (starting with / or ~) to an "
+            "adapter or a finished run",
             "adapter.start: cannot be used here",
         )
     if local:
@@ -287,20 +285,20 @@ def _check_defence(recipe: Recipe) -> None:
     epidemic = isinstance(rule, EpidemicOptions)
     if isinstance(robust, ClipOptions) and not epidemic and robust.agreement != ClipOptions().agreement:
         raise RecipeError(
-            f"exchange.robust.agreement = {robust.agreement}: acts only with exchange.rule = 'epidemic'"
+            f"exchange.robust.agreement = {robust.agreement}: has no effect unless exchange.rule is 'epidemic'"
         )
     if isinstance(rule, EpidemicOptions) and rule.combine != "agents":
         if not isinstance(robust, NoDefenceOptions):
             raise RecipeError(
-                f"exchange.rule.combine = {rule.combine!r}: must be 'agents' for exchange.robust = {robust.name!r}, "
-                "which averages in its own way"
+                f"exchange.rule.combine = {rule.combine!r}: must be 'agents' for exchange.robust = "
+                f"{robust.name!r}, which does its own averaging"
             )
     if isinstance(robust, MedianOptions | TrimmedOptions) and isinstance(rule, AverageOptions | DeltaOptions):
         for (name, value), (_, default) in zip(rule, type(rule)(), strict=True):
             if value != default:
                 raise RecipeError(
-                    f"exchange.rule.{name} = {value!r}: does nothing for exchange.robust = {robust.name!r}, which "
-                    "takes the place of the rule's sum"
+                    f"exchange.rule.{name} = {value!r}: has no effect with exchange.robust = "
+                    f"{robust.name!r}, which replaces the rule's aggregation"
                 )
 
 
@@ -309,7 +307,7 @@ def _check_guests(recipe: Recipe) -> None:
     most, after = recipe.guests.most, recipe.guests.after
     if not most:
         if after:
-            raise RecipeError(f"guests.after = {after}: acts only where guests.most is above 0")
+            raise RecipeError(f"guests.after = {after}: has no effect unless guests.most is above 0")
         return
     if after >= recipe.rounds:
         raise RecipeError(f"guests.after = {after}: must be below rounds, {recipe.rounds}")
@@ -324,7 +322,7 @@ def _check_guests(recipe: Recipe) -> None:
         ("agents_per_node", recipe.agents_per_node, 1),
     ):
         if value != allowed:
-            raise RecipeError(f"{field} = {value!r}: must be {allowed!r} where guests.most is above 0")
+            raise RecipeError(f"{field} = {value!r}: must be {allowed!r} when guests.most is above 0")
 
 
 def _check_ranks(recipe: Recipe) -> None:
@@ -340,6 +338,6 @@ def _check_ranks(recipe: Recipe) -> None:
     passed_on = isinstance(rule, EpidemicOptions) and rule.combine == "agents"
     if not recipe.gossips or not passed_on or not isinstance(robust, NoDefenceOptions):
         raise RecipeError(
-            f"adapter.ranks = {ranks}: must be [] but for gossip with exchange.rule = 'epidemic', its "
-            "combine = 'agents' and exchange.robust = 'none'"
+            f"adapter.ranks = {ranks}: requires gossip with exchange.rule = 'epidemic', "
+            "exchange.rule.combine = 'agents' and exchange.robust = 'none'"
         )

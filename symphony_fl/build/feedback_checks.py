@@ -37,22 +37,26 @@ def check_feedback(recipe: Recipe) -> None:
     ways = (options.preferences, options.rewards, options.demonstrations)
     if not options.documents and all(way.name == "none" for way in ways):
         raise RecipeError(
-            "feedback.preferences = 'none': must be an algorithm where rewards and demonstrations have none either"
+            "feedback.preferences = 'none': must name an algorithm when feedback.rewards and "
+            "feedback.demonstrations are also 'none'"
         )
     if options.documents and not isinstance(
         options.source, HomeSourceOptions | FileOptions | RunSourceOptions
     ):
         raise RecipeError(
-            f"feedback.documents = true: must be false for feedback.source = {options.source.name!r}, which has none"
+            f"feedback.documents = true: must be false for feedback.source = {options.source.name!r}, which "
+            "provides no documents"
         )
     chosen = options.preferences
     if isinstance(chosen, DPOOptions) and chosen.loss == "robust" and not chosen.flipped:
-        raise RecipeError("feedback.preferences.loss = 'robust': acts only where flipped is above 0")
+        raise RecipeError(
+            "feedback.preferences.loss = 'robust': has no effect unless feedback.preferences.flipped is above 0"
+        )
     if isinstance(options.source, FileOptions | RunSourceOptions) and not options.source.path.startswith(
         ("/", "~")
     ):
         raise LocalRecipeError(
-            f"feedback.source.path = {options.source.path!r}: must be a path from / or ~ on"
+            f"feedback.source.path = {options.source.path!r}: must be an absolute path (starting with / or ~)"
         )
     if options.first_round > recipe.rounds:
         raise RecipeError(
@@ -69,7 +73,7 @@ def check_feedback(recipe: Recipe) -> None:
         _check_nothing_else(options, named)
         if not isinstance(chosen, DPOOptions) or chosen.flipped:
             raise RecipeError(
-                f"feedback.preferences: must be 'dpo' without flipped for {named}, which decides that"
+                f"feedback.preferences: must be 'dpo' with flipped = 0 for {named}, which sets the flip rate itself"
             )
 
 
@@ -78,7 +82,9 @@ def _check_nothing_else(options: LessonOptions, named: str) -> None:
     for field, way in (("rewards", options.rewards), ("demonstrations", options.demonstrations)):
         if way.name != "none":
             raise RecipeError(
-                f"feedback.{field} = {way.name!r}: must be 'none' for {named}, which hides preferences"
+                f"feedback.{field} = {way.name!r}: must be 'none' for {named}, which protects only preferences"
             )
     if options.documents:
-        raise RecipeError(f"feedback.documents = true: must be false for {named}, which hides preferences")
+        raise RecipeError(
+            f"feedback.documents = true: must be false for {named}, which protects only preferences"
+        )

@@ -48,12 +48,16 @@ def check_generalization(recipe: Recipe) -> None:
     options = recipe.tasks
     for field, names in (("unseen", options.unseen), ("harder", options.harder)):
         if len(set(names)) != len(names):
-            raise RecipeError(f"tasks.{field} = {names}: none may be named twice")
+            raise RecipeError(f"tasks.{field} = {names}: must not contain duplicates")
     for skill in options.unseen:
         if skill in options.skills:
-            raise RecipeError(f"tasks.unseen = {skill!r}: must be none of tasks.skills, which are trained on")
+            raise RecipeError(
+                f"tasks.unseen = {skill!r}: is also in tasks.skills; an unseen skill must not be trained on"
+            )
     unseen_tasks(recipe)
     for task in harder_tasks(recipe):
         if task.skill in options.skills and task.difficulty in get_skill(task.skill).difficulties:
             entry = f"{task.skill}:{task.difficulty}"
-            raise RecipeError(f"tasks.harder = {entry!r}: is trained on; must be of another skill")
+            raise RecipeError(
+                f"tasks.harder = {entry!r}: this level is used in training; choose a skill that is not in tasks.skills"
+            )

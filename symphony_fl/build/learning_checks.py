@@ -25,7 +25,7 @@ def check_memory(recipe: Recipe) -> None:
     if isinstance(recipe.memory, EpisodicOptions):
         if not recipe.memory.replay and recipe.memory.recall != EpisodicOptions().recall:
             raise RecipeError(
-                f"memory.recall = {recipe.memory.recall!r}: acts only where memory.replay is above 0"
+                f"memory.recall = {recipe.memory.recall!r}: has no effect unless memory.replay is above 0"
             )
     if not isinstance(recipe.memory, NoMemoryOptions):
         return
@@ -45,7 +45,7 @@ def check_selfplay(recipe: Recipe) -> None:
     named = f"selfplay = {options.name!r}"
     if recipe.tasks.turns:
         raise RecipeError(
-            f"tasks.turns = {recipe.tasks.turns}: must be 0 for {named}, whose curriculum chooses"
+            f"tasks.turns = {recipe.tasks.turns}: must be 0 for {named}, because the curriculum selects the skills"
         )
     if isinstance(options, GroundedOptions):
         _check_grounded_proposer(recipe, options, named)
@@ -59,20 +59,20 @@ def check_selfplay(recipe: Recipe) -> None:
         raise RecipeError(f"curriculum = {recipe.curriculum.name!r}: must be 'learnability' for {named}")
     if isinstance(recipe.memory, EpisodicOptions) and recipe.memory.replay and not recipe.tasks.rows:
         raise RecipeError(
-            f"memory.replay = {recipe.memory.replay}: must be 0 for {named}, which draws no tasks"
+            f"memory.replay = {recipe.memory.replay}: must be 0 for {named}, which trains on proposed tasks"
         )
     if options.bootstrap_round and (options.kl or recipe.strategy.name == "centralized"):
         raise RecipeError(
             "selfplay.bootstrap_round = 1: must be 0 with selfplay.kl or strategy 'centralized'"
         )
     if options.kl and not options.weight:
-        raise RecipeError(f"selfplay.kl = {options.kl}: must be 0 where selfplay.weight is 0")
+        raise RecipeError(f"selfplay.kl = {options.kl}: must be 0 when selfplay.weight is 0")
     if (
         not options.weight
         and isinstance(recipe.reward, SharedRewardOptions)
         and recipe.reward.use == "proposer"
     ):
-        raise RecipeError("reward.use = 'proposer': acts only where selfplay.weight is above 0")
+        raise RecipeError("reward.use = 'proposer': has no effect unless selfplay.weight is above 0")
     if isinstance(options, FreeOptions) and not options.bootstrap:
         raise RecipeError(f"selfplay.bootstrap = 0: must be above 0 for {named}")
     if isinstance(options, CellsOptions):
@@ -82,7 +82,9 @@ def check_selfplay(recipe: Recipe) -> None:
 def _check_skill_proposer(recipe: Recipe, options: SelfPlayOptions, named: str) -> None:
     for name in recipe.tasks.skills:
         if not isinstance(SKILLS[name], ProposingSkill):
-            raise RecipeError(f"tasks.skills = {name!r}: a model cannot propose its tasks ({named})")
+            raise RecipeError(
+                f"tasks.skills = {name!r}: this skill does not support task proposals ({named})"
+            )
         if options.bootstrap and not isinstance(SKILLS[name], TeachableSkill):
             raise RecipeError(f"selfplay.bootstrap = {options.bootstrap}: must be 0 for skill {name!r}")
     if recipe.learner.prompts % options.group:
@@ -134,7 +136,7 @@ def _check_sharing(recipe: Recipe, share: int) -> None:
     if not recipe.gossips:
         raise RecipeError(f"selfplay.share = {share}: must be 0 for strategy {recipe.strategy.name!r}")
     if not any(map(can_be_shared, recipe.tasks.skills)):
-        said = "answers to their tasks come with the proposals, so no receiver would take them"
+        said = "tasks of these skills cannot be shared, because receivers cannot verify the proposed answers"
         raise RecipeError(f"tasks.skills = {recipe.tasks.skills}: {said} (selfplay.share = {share})")
 
 
@@ -146,7 +148,7 @@ def check_reward(recipe: Recipe) -> None:
     named = "reward = 'shared'"
     if not recipe.gossips:
         raise RecipeError(
-            f"{named}: must be 'local' for strategy {recipe.strategy.name!r}, in which agents hear no rewards"
+            f"{named}: must be 'local' for strategy {recipe.strategy.name!r}, in which agents do not exchange rewards"
         )
     if options.use in ("baseline", "both") and any(rows.rewards for rows in recipe.tasks.rows):
         raise RecipeError(
@@ -155,7 +157,7 @@ def check_reward(recipe: Recipe) -> None:
     plays = isinstance(recipe.selfplay, SelfPlayOptions)
     if options.use in ("proposer", "both") and not plays:
         raise RecipeError(
-            f"reward.use = {options.use!r}: must be 'baseline' or 'curriculum' where selfplay is 'none'"
+            f"reward.use = {options.use!r}: must be 'baseline' or 'curriculum' when selfplay is 'none'"
         )
     if options.use != "proposer" and not isinstance(recipe.learner, GRPOOptions):
         raise RecipeError(f"learner = {recipe.learner.name!r}: must be 'grpo' for {named}")
@@ -163,13 +165,16 @@ def check_reward(recipe: Recipe) -> None:
         curriculum = recipe.curriculum
         if not isinstance(curriculum, LearnabilityOptions) or curriculum.by != "skill":
             raise RecipeError(
-                "reward.use = 'curriculum': must have curriculum = 'learnability' with by = 'skill'"
+                "reward.use = 'curriculum': requires curriculum = 'learnability' with curriculum.by = 'skill'"
             )
         if isinstance(recipe.selfplay, FreeOptions):
             raise RecipeError(
-                "reward.use = 'curriculum': must not be with selfplay = 'free', which chooses itself"
+                "reward.use = 'curriculum': cannot be combined with selfplay = 'free', in which the model "
+                "selects the skills"
             )
     if options.use != "curriculum" and options.reach != SharedRewardOptions().reach:
-        raise RecipeError(f"reward.reach = {options.reach!r}: acts only where reward.use is 'curriculum'")
+        raise RecipeError(
+            f"reward.reach = {options.reach!r}: has no effect unless reward.use is 'curriculum'"
+        )
     if not options.probes and options.probed != SharedRewardOptions().probed:
-        raise RecipeError(f"reward.probed = {options.probed}: acts only where reward.probes is above 0")
+        raise RecipeError(f"reward.probed = {options.probed}: has no effect unless reward.probes is above 0")

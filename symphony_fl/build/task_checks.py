@@ -33,15 +33,18 @@ def check_rows(recipe: Recipe) -> None:
     _check_supervision(recipe)
     for rows in recipe.tasks.rows:
         if not rows.name.isidentifier() or rows.name not in recipe.tasks.skills:
-            raise RecipeError(f"tasks.rows.name = {rows.name!r}: must be a word that tasks.skills names, too")
+            raise RecipeError(
+                f"tasks.rows.name = {rows.name!r}: must be a single word that is also listed in tasks.skills"
+            )
         if "" in rows.stop:
-            raise RecipeError(f"tasks.rows.stop = {rows.stop}: must be strings that are not empty")
+            raise RecipeError(f"tasks.rows.stop = {rows.stop}: must not contain empty strings")
         paths = [("source", rows.source), ("test", rows.test), *(("files", file) for file in rows.files)]
         for key, path in paths:
             on_hub = path.count("/") == 1 and not path.startswith(".")
             if path and not on_hub and not path.startswith(("/", "~")):
                 raise LocalRecipeError(
-                    f"tasks.rows.{key} = {path!r}: must be a hub dataset owner/name, or a path from / or ~ on"
+                    f"tasks.rows.{key} = {path!r}: must be a hub dataset owner/name or an absolute path "
+                    "(starting with / or ~)"
                 )
         _check_row_options(recipe, rows)
 
@@ -142,15 +145,15 @@ def check_tasks(recipe: Recipe) -> None:
     _check_form(recipe)
     turns = recipe.tasks.turns
     if turns and all(len(recipe.skills_of(agent)) == 1 for agent in range(recipe.agents)):
-        raise RecipeError(f"tasks.turns = {turns}: must be 0 where every agent has a single skill")
+        raise RecipeError(f"tasks.turns = {turns}: must be 0 when every agent has a single skill")
     model, field = registry.get_model_spec(recipe.model.name), f"model.name = {recipe.model.name!r}"
     rows = [skill for skill in map(get_skill, recipe.tasks.skills) if isinstance(skill, PromptAnswer)]
     if model.can_read is not None:
         for task in (*tasks, *(task for skill in rows for task in skill.tasks)):
             if not model.can_read(task.prompt):
-                problem = f"{field}: cannot read the tasks of skill {task.skill!r}"
+                problem = f"{field}: cannot tokenize the tasks of skill {task.skill!r}"
                 raise LocalRecipeError(
-                    f"{problem}, such as {task.prompt[-40:]!r}; must be a pretrained model, such as smollm2",
+                    f"{problem}, such as {task.prompt[-40:]!r}; use a pretrained model, such as smollm2",
                     problem,
                 )
     if rows and not model.pretrained and isinstance(recipe.selfplay, SelfPlayOptions):
@@ -163,12 +166,12 @@ def _check_form(recipe: Recipe) -> None:
     if tasks.prompt != "chat":
         for name, value in (("system", tasks.system), ("thinking", tasks.thinking)):
             if value:
-                raise RecipeError(f"tasks.{name} = {value!r}: acts only where tasks.prompt is 'chat'")
+                raise RecipeError(f"tasks.{name} = {value!r}: has no effect unless tasks.prompt is 'chat'")
         return
     if not registry.get_model_spec(recipe.model.name).pretrained:
         raise RecipeError(f"tasks.prompt = 'chat': must be 'few_shot' for model.name = {recipe.model.name!r}")
     for name in (*tasks.skills, *tasks.unseen, *(level.partition(":")[0] for level in tasks.harder)):
         if not isinstance(get_skill(name), ChatSkill):
             raise RecipeError(
-                f"tasks.prompt = 'chat': must be 'few_shot' for skill {name!r}, which has no messages"
+                f"tasks.prompt = 'chat': must be 'few_shot' for skill {name!r}, which has no chat format"
             )

@@ -53,13 +53,13 @@ class Allowed:
             model = f"{recipe.model.name}@{recipe.model.revision}"
             if model not in self.models:
                 raise RecipeError(
-                    f"model.revision = {recipe.model.revision!r}: must be one that the device's owner allows "
-                    f"(symphony up --model {model})"
+                    f"model.revision = {recipe.model.revision!r}: is not allowed on this device; its owner "
+                    f"can allow it (symphony up --model {model})"
                 )
         elif recipe.model.name not in {*SHIPPED_MODELS, *self.models, *installed}:
             raise RecipeError(
-                f"model.name = {recipe.model.name!r}: must be {' or '.join(_SUGGESTED_MODELS)} on a device whose owner "
-                "allows no other (symphony up --model NAME)"
+                f"model.name = {recipe.model.name!r}: must be {' or '.join(_SUGGESTED_MODELS)} unless the "
+                "device's owner allows another model (symphony up --model NAME)"
             )
         for rows in recipe.tasks.rows:
             self._check_data(rows)
@@ -79,7 +79,8 @@ class Allowed:
         for entry in (*recipe.tasks.sources, *recipe.tasks.tests, *files):
             if entry not in self.sources:
                 raise RecipeError(
-                    f"tasks.sources: {entry!r}: must be one that the device's owner allows (symphony up --source ENTRY)"
+                    f"tasks.sources: {entry!r}: is not allowed on this device; its owner can allow it "
+                    "(symphony up --source ENTRY)"
                 )
 
     def _check_data(self, rows: RowsOptions) -> None:
@@ -99,8 +100,8 @@ class Allowed:
             for path in () if rows.name in bound else paths:
                 if (entry := f"{rows.name}={path}:{split}") not in self.sources:
                     raise RecipeError(
-                        f"tasks.rows: {entry!r}: must be one that the device's owner allows (symphony up "
-                        f"--source ENTRY) or replaces (symphony up {option} {rows.name}=PATH)"
+                        f"tasks.rows: {entry!r}: is not allowed on this device; its owner can allow it "
+                        f"(symphony up --source ENTRY) or replace it (symphony up {option} {rows.name}=PATH)"
                     )
 
     def _check_rewards(self, rows: RowsOptions) -> None:

@@ -31,7 +31,7 @@ def explain_one(
     if kind == "extra_forbidden":
         return _unknown_key(where, str(loc[-1]), section, schema)
     if kind == "missing":
-        return f"{where}: missing; a recipe that is sent says everything"
+        return f"{where}: missing; a serialized recipe must include every option"
     said = f"{where} = {shown(value)}"
     if kind == "component":
         names = registry.components(str(ctx["kind"]))
@@ -125,8 +125,8 @@ def _unknown_key(where: str, key: str, section: type[Options], schema: type[Opti
     has = f"{where}: {name!r} has no option {shown(key)}"
     if owners:
         listed = ", ".join(map(repr, owners[:-1])) + (" and " if owners[1:] else "") + repr(owners[-1])
-        return f"{has}; {listed} {'have' if owners[1:] else 'has'} it"
-    return has + (did_you_mean(key, known) if known else "; it has none")
+        return f"{has}; {listed} {'have' if owners[1:] else 'has'} this option"
+    return has + (did_you_mean(key, known) if known else "; it takes no options")
 
 
 def option_paths(schema: type[Options], prefix: str = "") -> list[str]:

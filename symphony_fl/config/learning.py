@@ -226,7 +226,7 @@ class SelfPlayOptions(ComponentOptions):
         low=1,
         high=8,
     )
-    examples: int = option(0, "solved tasks out of memory shown to the proposer", low=0, high=16)
+    examples: int = option(0, "solved tasks from memory shown to the proposer as examples", low=0, high=16)
 
 
 class CellsOptions(SelfPlayOptions):

@@ -15,14 +15,14 @@ from symphony_fl import registry
 def option(
     default: Any, doc: str, *, low: float | None = None, high: float | None = None, above: float | None = None
 ) -> Any:
-    """A recipe's field: its default, its meaning, and the range it admits (`above` excludes the bound)."""
+    """Declare a recipe field with its default, description and allowed range (`above` is exclusive)."""
     if isinstance(default, list):
         return Field(default_factory=lambda: list(default), description=doc)
     return Field(default=default, description=doc, ge=low, le=high, gt=above)
 
 
 class Options(BaseModel):
-    """A section of a recipe. Exactly its fields, exactly their types, nothing infinite, nothing changed afterwards."""
+    """An immutable recipe section. Rejects unknown fields, wrong types and non-finite numbers."""
 
     model_config = ConfigDict(extra="forbid", frozen=True, strict=True, allow_inf_nan=False, defer_build=True)
 

@@ -120,12 +120,12 @@ class Recipe(Options):
 
     @property
     def places(self) -> int:
-        """Agents and guests: how many may take part at the same time."""
+        """Maximum number of concurrent participants, including late joiners."""
         return self.agents + self.guests.most
 
     @property
     def gossips(self) -> bool:
-        """True where agents exchange envelopes with their neighbours."""
+        """Whether agents exchange envelopes with their neighbours."""
         return isinstance(self.strategy, GossipOptions | AsyncGossipOptions | AutonomousOptions)
 
     @property
@@ -140,34 +140,34 @@ class Recipe(Options):
 
     @property
     def asynchronous(self) -> bool:
-        """True where agents have no round barrier."""
+        """Whether agents have no round barrier."""
         return isinstance(self.strategy, AsyncGossipOptions)
 
     @property
     def async_gossip(self) -> AsyncGossipOptions:
-        """The options of `async_gossip`; their defaults where the strategy is another."""
+        """The options of `async_gossip`, or their defaults under another strategy."""
         return self.strategy if isinstance(self.strategy, AsyncGossipOptions) else AsyncGossipOptions()
 
     @property
     def centralized(self) -> CentralizedOptions:
-        """The options of `centralized`; their defaults where the strategy is another."""
+        """The options of `centralized`, or their defaults under another strategy."""
         return self.strategy if isinstance(self.strategy, CentralizedOptions) else CentralizedOptions()
 
     @property
     def density(self) -> float:
-        """Share of the entries that travels in the first round."""
+        """Fraction of parameters sent in the first round."""
         options = self.exchange.selection
         return options.density if isinstance(options, SparseOptions) else 1.0
 
     @property
     def virtual_clock(self) -> VirtualClockOptions:
-        """The virtual clock; devices of speed 1 that are always on line where there is none."""
+        """The virtual clock's options. Without one, devices have speed 1 and are always online."""
         return self.clock if isinstance(self.clock, VirtualClockOptions) else VirtualClockOptions()
 
     def skills_of(self, agent: int) -> list[str]:
-        """The skills that agent number `agent` is dealt.
+        """Return the skills assigned to `agent`.
 
-        `disjoint` deals them out like cards; with more agents than skills several agents hold the same card.
+        `disjoint` assigns them round-robin; with more agents than skills, several agents share a skill.
         """
         skills = self.tasks.skills
         if self.tasks.split == "all":
@@ -175,7 +175,7 @@ class Recipe(Options):
         return skills[agent :: self.agents] or [skills[agent % len(skills)]]
 
     def to_json(self) -> str:
-        """Canonical text: the same recipe gives the same bytes on every machine."""
+        """Return canonical JSON: the same recipe gives the same bytes on every machine."""
         if self.version == 1:
             return _dump_json(dump_stable(self))
         identity = {"stored_identity": self.stored_identity} if self.stored_identity else {}

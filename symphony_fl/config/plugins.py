@@ -47,7 +47,7 @@ def resolve(entry: str, beside: Path) -> str:
         return entry
     if not entry.endswith(".py"):
         raise PluginError(
-            f"plugins: {entry!r}: must be a Python file; what is installed is found by its entry points"
+            f"plugins: {entry!r}: must be a Python file; installed plug-ins are discovered through their entry points"
         )
     path = (beside / Path(entry).expanduser()).resolve()
     return f"{FILE}{path}#{_hash(path)}"
@@ -71,8 +71,8 @@ def activate(entries: Iterable[str], *, files: bool) -> None:
             _check_installed(entry)
         elif not files:
             raise PluginError(
-                "plugins: a recipe names a file",
-                "plugins: a device loads no code that a recipe names; install the plug-in there",
+                "plugins: a received recipe must not name a plug-in file",
+                "plugins: devices do not load code named in a recipe; install the plug-in on the device",
             )
         else:
             _load_file(entry)
@@ -120,8 +120,10 @@ def _check_installed(entry: str) -> None:
     if entry not in known:
         name = entry.removeprefix(PACKAGE).partition("==")[0]
         there = [item for item in known if item.startswith(f"{PACKAGE}{name}==")]
-        has = there[0].removeprefix(PACKAGE) if there else "nothing of it"
-        raise PluginError(f"plugins: the run needs {entry.removeprefix(PACKAGE)}; installed is {has}")
+        has = there[0].removeprefix(PACKAGE) if there else "none"
+        raise PluginError(
+            f"plugins: the run requires {entry.removeprefix(PACKAGE)}; installed version: {has}"
+        )
 
 
 def _load_file(entry: str) -> None:
@@ -129,7 +131,10 @@ def _load_file(entry: str) -> None:
     path = Path(place)
     found = _hash(path)
     if found != wanted:
-        raise PluginError(f"plugins: {path}: changed since the run began (content {found}, was {wanted})")
+        raise PluginError(
+            f"plugins: {path}: changed since the run started (digest {found}, expected {wanted}); restore "
+            "the file or start a new run"
+        )
     name = f"symphony_plugin_{found}"
     if name in sys.modules:
         return
@@ -153,5 +158,5 @@ def _hash(path: Path) -> str:
     except OSError as error:
         raise PluginError(f"plugins: {path}: cannot be read ({error.strerror})") from None
     if len(data) > MAX_FILE:
-        raise PluginError(f"plugins: {path}: {len(data)} bytes, at most {MAX_FILE}")
+        raise PluginError(f"plugins: {path}: {len(data)} bytes exceed the limit of {MAX_FILE}")
     return hashlib.sha256(data).hexdigest()[:HASH_DIGITS]

@@ -53,7 +53,7 @@ def read_plain(text: str, schema: type[T]) -> T:
         type, one that is not finite, or one out of bounds.
     """
     if len(text) > MAX_TEXT:
-        raise NotPlainError(f"{len(text)} characters, at most {MAX_TEXT}")
+        raise NotPlainError(f"{len(text)} characters exceed the limit of {MAX_TEXT}")
     try:
         values = json.loads(text, object_pairs_hook=_once, parse_int=_integer, parse_constant=float)
         _check_plain(values, "")
@@ -99,13 +99,13 @@ def check_text(value: str, where: str) -> str:
     """
     limit = FREE_TEXTS.get(where, MAX_STRING)
     if len(value) > limit:
-        raise NotPlainError(f"{where}: {len(value)} characters, at most {limit}")
+        raise NotPlainError(f"{where}: {len(value)} characters exceed the limit of {limit}")
     if where in FREE_TEXTS:
         if control := _CONTROL.search(value):
             raise NotPlainError(f"{where} = {shown(value)}: must not contain the character {control[0]!r}")
         return value
     if not value.isprintable():
-        raise NotPlainError(f"{where} = {shown(value)}: must be printable text of one line")
+        raise NotPlainError(f"{where} = {shown(value)}: must be a single line of printable text")
     if "${" in value or value == "???":
         raise NotPlainError(f"{where} = {shown(value)}: must be plain text, without ${{...}} or ???")
     return value
@@ -118,7 +118,7 @@ def _check_plain(value: Any, where: str) -> None:
             _check_plain(inner, f"{where}.{name}" if where else name)
     elif isinstance(value, list):
         if len(value) > MAX_ITEMS:
-            raise NotPlainError(f"{where} = {shown(value)}: must be a list of at most {MAX_ITEMS}")
+            raise NotPlainError(f"{where} = {shown(value)}: must be a list of at most {MAX_ITEMS} items")
         for inner in value:
             _check_plain(inner, where)
     elif isinstance(value, str):
@@ -136,7 +136,7 @@ def _check_complete(schema: type[Options], values: Any, prefix: str) -> None:
     for name, field in schema.model_fields.items():
         where = f"{prefix}{name}"
         if name not in values:
-            raise NotPlainError(f"{where}: missing; a recipe that is sent says everything")
+            raise NotPlainError(f"{where}: missing; a serialized recipe must include every option")
         value, mark = values[name], chosen(field)
         if mark is not None:
             try:
@@ -157,19 +157,19 @@ def _check_point(kind: Any, value: Any, where: str) -> None:
     elif is_section(kind):
         _check_complete(kind, value, f"{where}.")
     elif kind is float and type(value) is not float:
-        raise NotPlainError(f"{where} = {shown(value)}: must be a number with a point")
+        raise NotPlainError(f"{where} = {shown(value)}: must be a floating-point number, such as 1.0")
 
 
 def _once(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     values: dict[str, Any] = {}
     for name, value in pairs:
         if name in values:
-            raise NotPlainError(f"{shown(name)}: there twice")
+            raise NotPlainError(f"{shown(name)}: duplicate key")
         values[name] = value
     return values
 
 
 def _integer(digits: str) -> int:
     if len(digits.lstrip("-")) > MAX_DIGITS:
-        raise NotPlainError(f"a number of {len(digits)} digits, at most {MAX_DIGITS}")
+        raise NotPlainError(f"a number has {len(digits)} digits; the limit is {MAX_DIGITS}")
     return int(digits)

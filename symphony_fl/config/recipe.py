@@ -117,7 +117,9 @@ def check_run_folder(recipe: Recipe, folder: Path) -> None:
     """Raise RecipeError unless the run stored in `folder` has the settings of `recipe`."""
     path = folder / "recipe.json"
     if path.read_bytes() != recipe.to_json().encode() and load_recipe(str(path)).digest != recipe.digest:
-        raise RecipeError(f"run-dir = {str(folder)!r}: holds a run of another recipe")
+        raise RecipeError(
+            f"run-dir = {str(folder)!r}: contains a run of a different recipe; choose another directory"
+        )
 
 
 def check_common(recipes: Sequence[Recipe], common: Iterable[str]) -> None:

@@ -9,7 +9,7 @@ from symphony_fl.config.option import ComponentOptions, option
 
 
 class GossipOptions(ComponentOptions):
-    """Neighbours exchange updates after every round. Options of plug-ins' strategies of gossip derive from these."""
+    """Neighbours exchange updates after every round. Subclass this for a plug-in gossip strategy."""
 
     name: str = "gossip"
 

@@ -156,7 +156,7 @@ def recipe_fleet(recipe: Recipe) -> Fleet:
     for name in ("speeds", "bandwidths", "availability"):
         count = len(getattr(clock, name))
         if count > agents:
-            raise RecipeError(f"clock.{name}: has {count} entries, must be at most one per agent, {agents}")
+            raise RecipeError(f"clock.{name}: has {count} entries, but there are only {agents} agents")
     speeds = clock.speeds or ["1"]
     links = [_link(text) for text in clock.bandwidths] or [(math.inf, math.inf)]
     shares = [_share(value) for value in clock.availability] or [1.0]
@@ -232,9 +232,9 @@ def check_hardware(recipe: Recipe) -> Fleet:
     for agent, item in enumerate(fleet.agents):
         if needed is not None and item.memory is not None and needed > item.memory:
             raise RecipeError(
-                f"clock.speeds = {recipe.virtual_clock.speeds[agent % len(recipe.virtual_clock.speeds)]!r}: has "
-                f"{item.memory / 2**30:.0f} GiB, must hold the weights of {recipe.model.name}, "
-                f"{needed / 2**30:.1f} GiB (model.dtype, model.quantization)"
+                f"clock.speeds = {recipe.virtual_clock.speeds[agent % len(recipe.virtual_clock.speeds)]!r}: "
+                f"the device has {item.memory / 2**30:.0f} GiB, but the weights of {recipe.model.name} "
+                f"need {needed / 2**30:.1f} GiB; change model.dtype or model.quantization"
             )
     return fleet
 

@@ -166,7 +166,7 @@ def evaluated_seconds(
         other devices than it ran on.
     """
     if len(fleet.agents) < recipe.agents:
-        raise TimeError(f"devices: {len(fleet.agents)}, must be at least one per agent, {recipe.agents}")
+        raise TimeError(f"devices: got {len(fleet.agents)}, but each of the {recipe.agents} agents needs one")
     if recipe.asynchronous:
         return _own_clock(history, recipe, fleet)
     ends = round_ends(_traffic(history, recipe), fleet, barrier or barrier_of(recipe))
@@ -206,7 +206,9 @@ def _traffic(history: History, recipe: Recipe) -> list[Traffic]:
 def _own_clock(history: History, recipe: Recipe, fleet: Fleet) -> dict[int, float]:
     """The clock when the last agent was evaluated for a round."""
     if isinstance(recipe.clock, VirtualClockOptions) and recipe_fleet(recipe) != fleet:
-        raise TimeError("async_gossip: ran on other devices or links; run it again with these in its clock")
+        raise TimeError(
+            "async_gossip: the run used different devices or links; rerun it with these clock settings"
+        )
     seconds: dict[int, float] = {}
     for event in history.events("evaluate"):
         now = event.metrics.get("clock", 0.0)

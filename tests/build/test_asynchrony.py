@@ -43,11 +43,11 @@ def test_rounds_reach_as_far_as_one_agent_can_go_and_homes_keep_what_may_be_aske
         ("exchange.rule=noloco", "exchange.rule = 'noloco': must be one of average, delta, choco, epidemic"),
         ("exchange.rule.combine=senders", "exchange.rule.combine = 'senders': must be 'agents'"),
         ("exchange.robust=median", "exchange.robust = 'median': must be 'none'"),
-        ("topology=one_peer_exponential", "topology = 'one_peer_exponential': must be a graph"),
+        ("topology=one_peer_exponential", "topology = 'one_peer_exponential': must be a static graph"),
         ("topology=fresh_k_regular", "topology = 'fresh_k_regular'"),
         (
             "strategy.start_with=5 clock=wall",
-            "strategy.start_with = 5: must be at most agents, 4",
+            "strategy.start_with = 5: must be at most the number of agents, 4",
         ),
         ("strategy.start_with=3", "strategy.start_with = 3: must be 0 with the virtual clock"),
         ("clock.speeds=[rtx490]", "clock.speeds = 'rtx490'"),

@@ -60,16 +60,16 @@ def test_weights_reach_everyone_who_is_there_once(agents: int, fanout: int, data
         (
             "async1_centralized",
             "strategy.parts=2",
-            "strategy.parts = 2: must be from the number of workers, 3",
+            "strategy.parts = 2: must be between the number of workers (3)",
         ),
         (
             "sync_centralized",
             "strategy.lag=1",
-            "strategy.lag = 1: must be 0 where there are no workers",
+            "strategy.lag = 1: must be 0 when there are no workers",
         ),
-        ("given_tasks", "agents=1", "agents = 1: must be at least 2, but for strategies"),
+        ("given_tasks", "agents=1", "agents = 1: must be at least 2 unless strategy is"),
     ],
 )
 def test_what_is_refused(name: str, override: str, said: str) -> None:
-    with pytest.raises(RecipeError, match=said.replace("(", r"\(")):
+    with pytest.raises(RecipeError, match=said.replace("(", r"\(").replace(")", r"\)")):
         check_recipe(load_recipe(name, (override,)))

@@ -15,16 +15,22 @@ DOCUMENTS = ["feedback.documents=true", "feedback.source=home"]
 @pytest.mark.parametrize(
     ("overrides", "said"),
     [
-        (OTHERS, "feedback.preferences = 'none': must be an algorithm"),
+        (OTHERS, "feedback.preferences = 'none': must name an algorithm"),
         (["feedback.first_round=13"], "feedback.first_round = 13: must be at most rounds = 12"),
-        (["feedback.preferences.loss=robust"], "acts only where flipped is above 0"),
+        (
+            ["feedback.preferences.loss=robust"],
+            "has no effect unless feedback.preferences.flipped is above 0",
+        ),
         (["feedback.label_epsilon=1", "feedback.rewards=awr"], "feedback.rewards = 'awr': must be 'none'"),
         (["feedback.label_epsilon=1", "feedback.preferences=rrhf"], "feedback.preferences: must be 'dpo'"),
         (
             ["feedback.preferences=private_dpo", "feedback.demonstrations=sft"],
             "demonstrations = 'sft': must be",
         ),
-        (["feedback.source=file", "feedback.source.path=pairs.jsonl"], "must be a path from / or ~ on"),
+        (
+            ["feedback.source=file", "feedback.source.path=pairs.jsonl"],
+            r"must be an absolute path \(starting with / or ~\)",
+        ),
         (["feedback.documents=true"], "documents = true: must be false for feedback.source = 'taste'"),
         (
             ["feedback.documents=true", "feedback.source=home", "feedback.label_epsilon=1"],

@@ -32,13 +32,13 @@ def test_none_by_default() -> None:
 @pytest.mark.parametrize(
     ("override", "said"),
     [
-        ("tasks.unseen=[sort]", "must be none of tasks.skills"),
-        ("tasks.unseen=[swap,swap]", "none may be named twice"),
+        ("tasks.unseen=[sort]", "is also in tasks.skills"),
+        ("tasks.unseen=[swap,swap]", "must not contain duplicates"),
         ("tasks.unseen=[swpa]", "did you mean 'swap'"),
         ("tasks.harder=[sort]", "must look like skill:difficulty"),
         ("tasks.harder=['sort_long:x']", "must look like skill:difficulty"),
         ("tasks.harder=['sort_long:10']", "10"),
-        ("tasks.harder=['sort:5']", "is trained on"),
+        ("tasks.harder=['sort:5']", "is used in training"),
     ],
 )
 def test_what_is_trained_on_or_is_not_there_is_refused(override: str, said: str) -> None:

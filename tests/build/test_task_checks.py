@@ -14,8 +14,8 @@ from symphony_fl.config.recipe import RecipeError, load_recipe
 @pytest.mark.parametrize(
     ("recipe", "overrides", "message"),
     [
-        ("gsm8k", ["model.name=tiny"], "model.name = 'tiny': cannot read the tasks of skill 'gsm8k'"),
-        ("smoke", ["tasks.skills=[reverse,addition]"], "cannot read the tasks of skill 'addition'"),
+        ("gsm8k", ["model.name=tiny"], "model.name = 'tiny': cannot tokenize the tasks of skill 'gsm8k'"),
+        ("smoke", ["tasks.skills=[reverse,addition]"], "cannot tokenize the tasks of skill 'addition'"),
         (
             "selfplay",
             ["learner.max_new_tokens=3", "tasks.skills=[max]"],
@@ -24,14 +24,18 @@ from symphony_fl.config.recipe import RecipeError, load_recipe
         (
             "selfplay_smollm2",
             ["tasks.skills=[hotpotqa]", "tasks.held_out=3", "learner.max_new_tokens=32"],
-            "must be at least 192, or proposals for these skills would not fit",
+            "must be at least 192 to fit the proposals of these skills",
         ),
         ("smoke", ["tasks.prompt=chat"], "must be 'few_shot' for model.name = 'tiny'"),
-        ("smollm2", ["tasks.system=Hello"], "tasks.system = 'Hello': acts only where tasks.prompt is 'chat'"),
+        (
+            "smollm2",
+            ["tasks.system=Hello"],
+            "tasks.system = 'Hello': has no effect unless tasks.prompt is 'chat'",
+        ),
         (
             "smollm2",
             ["plugins=[examples/plugins/vowels.py]", "tasks.skills=[vowels]", "tasks.prompt=chat"],
-            "must be 'few_shot' for skill 'vowels', which has no messages",
+            "must be 'few_shot' for skill 'vowels', which has no chat format",
         ),
     ],
 )
@@ -49,9 +53,9 @@ def test_every_row_is_read_before_the_run(tmp_path: Path) -> None:
         "tasks.held_out=2",
         f"tasks.rows=[{{name: mine, source: {file}, stop: ['']}}]",
     ]
-    with pytest.raises(RecipeError, match="must be strings that are not empty"):
+    with pytest.raises(RecipeError, match="must not contain empty strings"):
         check_recipe(load_recipe("smoke", source))
     source[-1] = source[-1].replace("['']", "['=']")
     file.write_text("\n".join(map(json.dumps, [*rows, {"prompt": "What?", "answer": "1"}])))
-    with pytest.raises(RecipeError, match=r"cannot read the tasks of skill 'mine', such as 'What\?'"):
+    with pytest.raises(RecipeError, match=r"cannot tokenize the tasks of skill 'mine', such as 'What\?'"):
         check_recipe(load_recipe("smoke", source))

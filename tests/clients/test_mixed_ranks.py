@@ -49,7 +49,7 @@ def test_tasks_evaluations_and_rewards_travel_where_adapters_cannot(tmp_path: Pa
             r"adapter.ranks = \[4, 8, 2\]: must be 1 to 1024, at most one for each of 2 agents",
         ),
         ("adapter.ranks=[0]", r"adapter.ranks = \[0\]: must be 1 to 1024"),
-        ("exchange.rule=choco", r"adapter.ranks = \[4, 8\]: must be \[\] but for gossip with exchange.rule"),
+        ("exchange.rule=choco", r"adapter.ranks = \[4, 8\]: requires gossip with exchange.rule"),
         ("exchange.robust=clip", "and exchange.robust = 'none'"),
     ],
 )

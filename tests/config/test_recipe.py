@@ -55,7 +55,7 @@ def test_every_shipped_recipe_loads(path: Path) -> None:
         ("exchange.selection.schedule=falling", "exchange.selection.schedule = 'falling': unknown"),
         ("selfplay=cells", "memory = 'none': must be 'episodic' for selfplay = 'cells'"),
         ("curriculum=learnability", "memory = 'none': must be 'episodic' for curriculum = 'learnability'"),
-        ("memory.replay=0.5", "memory.replay: 'none' has no option 'replay'; 'episodic' has it"),
+        ("memory.replay=0.5", "memory.replay: 'none' has no option 'replay'; 'episodic' has this option"),
         (
             "memory=episodic curriculum=learnability selfplay=cells selfplay.group=3",
             "learner.prompts = 16: must be a multiple",
@@ -71,13 +71,13 @@ def test_every_shipped_recipe_loads(path: Path) -> None:
         ("exchange.selection=all", "exchange.selection = 'all': unknown"),
         ("strategy=gosip", "strategy = 'gosip': unknown; did you mean 'gossip'"),
         ("tasks.skills=[ad]", "tasks.skills = 'ad': unknown"),
-        ("tasks.skills=[]", "tasks.skills = []: must be at least one"),
+        ("tasks.skills=[]", "tasks.skills = []: must list at least one"),
         ("adapter.targets=[]", "adapter.targets = []: must be [all-linear] or names of layers"),
         ("adapter.targets=[all-linear,q_proj]", "must be [all-linear] alone"),
         ("adapter.targets=[q_proj,q_proj]", "none twice"),
         ("adapter.alpha=inf", "adapter.alpha = inf: must be finite"),
         ("adapter.alpha=1e39", "adapter.alpha = 1e+39: must be 0.0008 to 80000 for rank 8"),
-        ("tasks.skills=[add,add]", "none twice"),
+        ("tasks.skills=[add,add]", "without duplicates"),
         ("tasks.sources=[gsm8k]", "tasks.sources: 'gsm8k': must look like skill=folder-or-hub-name:split"),
         (
             "tasks.sources=[gsm8k=a/b:train]",
@@ -99,7 +99,10 @@ def test_every_shipped_recipe_loads(path: Path) -> None:
         ("model.name=/no/such/folder", "model.name = '/no/such/folder': no such folder"),
         ("topology=hypercube agents=6", "hypercube"),
         ("exchange.gamma=0.9", "unknown key 'exchange.gamma'; did you mean 'exchange.rule.gamma'"),
-        ("exchange.rule.pull=7", "exchange.rule.pull: 'epidemic' has no option 'pull'; 'noloco' has it"),
+        (
+            "exchange.rule.pull=7",
+            "exchange.rule.pull: 'epidemic' has no option 'pull'; 'noloco' has this option",
+        ),
         (
             "exchange.rule=delta exchange.rule.scaling=nonsense",
             "exchange.rule.scaling = 'nonsense': unknown; known",
@@ -112,28 +115,28 @@ def test_every_shipped_recipe_loads(path: Path) -> None:
         ("seed=010", "seed = '010': must be an integer without leading zeros"),
         ("agents=yes", "agents = 'yes': must be an integer"),
         ("tracking.trace=yes", "tracking.trace = 'yes': must be true or false"),
-        ("learner.ratio_cap=3", "learner.ratio_cap = 3.0: acts only where learner.ratio is 'truncated'"),
-        ("adversary.agents=[1]", "adversary.attack = 'none': must say what agents [1] send"),
-        ("adversary.attack=scale", "adversary.agents = []: must name the agents that attack by 'scale'"),
+        ("learner.ratio_cap=3", "learner.ratio_cap = 3.0: has no effect unless learner.ratio is 'truncated'"),
+        ("adversary.agents=[1]", "adversary.attack = 'none': must name an attack for agents [1]"),
+        ("adversary.attack=scale", "adversary.agents = []: must list the agents that run the attack 'scale'"),
         (
             "reward=shared reward.use=both",
-            "reward.use = 'both': must be 'baseline' or 'curriculum' where selfplay is",
+            "reward.use = 'both': must be 'baseline' or 'curriculum' when selfplay is",
         ),
         (
             "reward=shared reward.use=curriculum",
-            "reward.use = 'curriculum': must have curriculum = 'learnability'",
+            "reward.use = 'curriculum': requires curriculum = 'learnability'",
         ),
         (
             "reward=shared reward.reach=network",
-            "reward.reach = 'network': acts only where reward.use is 'curriculum'",
+            "reward.reach = 'network': has no effect unless reward.use is 'curriculum'",
         ),
-        ("reward=shared reward.probed=3", "reward.probed = 3: acts only where reward.probes is above 0"),
+        ("reward=shared reward.probed=3", "reward.probed = 3: has no effect unless reward.probes is above 0"),
         (
             "memory=episodic curriculum=learnability selfplay=cells selfplay.weight=0 reward=shared "
             "reward.use=proposer",
-            "reward.use = 'proposer': acts only where selfplay.weight is above 0",
+            "reward.use = 'proposer': has no effect unless selfplay.weight is above 0",
         ),
-        ("tasks.turns=3 agents=10", "tasks.turns = 3: must be 0 where every agent has a single skill"),
+        ("tasks.turns=3 agents=10", "tasks.turns = 3: must be 0 when every agent has a single skill"),
         ("strategy=isolated reward=shared", "reward = 'shared': must be 'local' for strategy 'isolated'"),
         ("reward=shared reward.use=baseline learner=trl", "learner = 'trl': must be 'grpo' for reward"),
         ("memory=episodic selfplay=cells", "curriculum = 'uniform': must be 'learnability' for selfplay"),
@@ -147,15 +150,15 @@ def test_every_shipped_recipe_loads(path: Path) -> None:
         ),
         (
             "exchange.rule=average exchange.robust=clip exchange.robust.agreement=2",
-            "exchange.robust.agreement = 2.0: acts only with exchange.rule = 'epidemic'",
+            "exchange.robust.agreement = 2.0: has no effect unless exchange.rule is 'epidemic'",
         ),
         (
             "topology=one_peer_exponential",
-            "must be a graph that does not change with the round for exchange.rule = 'epidemic'",
+            "must be a static graph for exchange.rule = 'epidemic'",
         ),
         (
             "exchange.rule=choco topology=random_pairs",
-            "must be a graph that does not change with the round for exchange.rule = 'choco'",
+            "must be a static graph for exchange.rule = 'choco'",
         ),
         (
             "exchange.rule=average exchange.selection=cyclic exchange.selection.density=0.05 "
@@ -168,7 +171,7 @@ def test_every_shipped_recipe_loads(path: Path) -> None:
         ),
         (
             "exchange.rule=delta exchange.rule.momentum=0.5 exchange.robust=trimmed",
-            "exchange.rule.momentum = 0.5: does nothing for exchange.robust = 'trimmed'",
+            "exchange.rule.momentum = 0.5: has no effect with exchange.robust = 'trimmed'",
         ),
         ("density", "override 'density': must look like key=value"),
     ],

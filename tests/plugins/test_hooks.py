@@ -47,7 +47,7 @@ def load(tmp_path):
 
 def test_model_properties_are_checked_before_loading(load):
     assert weight_bytes(load("model.name=sums", "tasks.skills=[add]")) == 40
-    with pytest.raises(sf.RecipeError, match="'sums': cannot read the tasks of skill 'sort'"):
+    with pytest.raises(sf.RecipeError, match="'sums': cannot tokenize the tasks of skill 'sort'"):
         load("model.name=sums", "tasks.skills=[add,sort]")
     with pytest.raises(sf.RecipeError, match="'few_shot' for model.name = 'sums'"):
         load("model.name=sums", "tasks.skills=[add]", "tasks.prompt=chat")
@@ -68,5 +68,5 @@ def test_a_parser_handles_only_runs_with_its_skills(load):
 
 
 def test_bundled_names_are_reserved():
-    with pytest.raises(RegistryError, match="'tiny' is taken by symphony-fl"):
+    with pytest.raises(RegistryError, match="'tiny' is already registered by symphony-fl"):
         sf.register("models", lambda: "owner/model", name="tiny")

@@ -71,7 +71,7 @@ def test_a_files_rule_is_built_with_its_own_options() -> None:
     recipe = check_recipe(load_recipe("gossip", [*RULE, "exchange.rule.most=0.5"]))
     rule = recipe_rule(recipe, 4, 0)
     assert type(rule).__name__ == "Bounded" and rule.most == np.float32(0.5)  # type: ignore[attr-defined]
-    with pytest.raises(RecipeError, match="'bounded' has no option 'eta'; 'epidemic' has it"):
+    with pytest.raises(RecipeError, match="'bounded' has no option 'eta'; 'epidemic' has this option"):
         load_recipe("gossip", [*RULE, "exchange.rule.eta=2"])
     with pytest.raises(RecipeError, match=r"exchange.rule.most = 0.0: must be above 0"):
         load_recipe("gossip", [*RULE, "exchange.rule.most=0"])
@@ -109,7 +109,7 @@ def test_content_is_part_of_the_digest_and_checked_wherever_it_is_loaded(tmp_pat
     recipe = load_recipe("gossip", words)
     assert recipe_from_json(recipe.to_json(), files=True) == recipe
     file.write_text(file.read_text() + "\n# changed\n")
-    with pytest.raises(RecipeError, match="changed since the run began"):
+    with pytest.raises(RecipeError, match="changed since the run started"):
         recipe_from_json(recipe.to_json().replace('"name":"gossip"', '"name":"other"', 1), files=True)
 
 
@@ -117,7 +117,7 @@ def test_a_device_loads_no_file_and_tells_nothing_of_it() -> None:
     text = load_recipe("gossip", RULE).to_json()
     with pytest.raises(RecipeError) as refused:
         recipe_from_json(text)
-    assert "a device loads no code" in refused.value.public and str(EXAMPLES) not in refused.value.public
+    assert "devices do not load code" in refused.value.public and str(EXAMPLES) not in refused.value.public
 
 
 def test_a_received_recipe_loads_nothing_before_it_is_refused(tmp_path: Path) -> None:
@@ -136,7 +136,7 @@ def test_a_received_recipe_loads_nothing_before_it_is_refused(tmp_path: Path) ->
     [
         ("raise ValueError('no')", "ValueError: no"),
         ("import no_such_module", "ModuleNotFoundError"),
-        ("import symphony_fl as sf\nsf.register('rules', print)", "options must be a class of options"),
+        ("import symphony_fl as sf\nsf.register('rules', print)", "options must be an options class"),
         ("import symphony_fl as sf\nsf.register('skill', print)", "kind = 'skill': must be one of"),
         ("def (", "SyntaxError"),
         ("import sys\nsys.exit('bye')", "SystemExit: bye"),
@@ -164,9 +164,7 @@ def test_what_its_plug_in_cannot_build_is_refused_in_one_line(tmp_path: Path, ki
         f"class Odd(sf.ComponentOptions):\n    name: Literal['odd_{kind}'] = 'odd_{kind}'\n"
         f"sf.register('{kind}', lambda: None, options=Odd)\n"
     )
-    with pytest.raises(
-        RecipeError, match=f"'odd_{kind}' cannot be built by its plug-in .TypeError"
-    ) as refused:
+    with pytest.raises(RecipeError, match=f"the plug-in failed to build 'odd_{kind}' .TypeError") as refused:
         check_recipe(load_recipe("gossip", [f"plugins=[{tmp_path / 'odd.py'}]", f"{key}=odd_{kind}"]))
     assert "\n" not in str(refused.value) and str(tmp_path) not in refused.value.public
 
@@ -175,9 +173,9 @@ def test_names_are_taken_once() -> None:
     load_recipe("gossip", RULE)
     taken = registry.components("rules")["average"].options
     other = type("Other", (taken,), {"__module__": __name__})
-    with pytest.raises(RegistryError, match="'average' is taken by symphony-fl"):
+    with pytest.raises(RegistryError, match="'average' is already registered by symphony-fl"):
         register("rules", print, options=other)
-    with pytest.raises(RegistryError, match="have no options"):
+    with pytest.raises(RegistryError, match="take no options"):
         register("skills", object(), options=taken)
     with pytest.raises(RegistryError, match="a name is missing"):
         register("models", print)
@@ -208,7 +206,9 @@ def test_what_is_installed_is_found_by_its_entry_points(
         recipe = load_recipe("gossip", ["exchange.rule=bounded_installed"])
         assert recipe.plugins == ["package:my-rules==1.2"], "what a run needs is part of its digest"
         assert recipe_from_json(recipe.to_json()) == recipe, "a device uses what its owner installed"
-        with pytest.raises(RecipeError, match=r"the run needs my-rules==1.3; installed is my-rules==1.2"):
+        with pytest.raises(
+            RecipeError, match=r"the run requires my-rules==1.3; installed version: my-rules==1.2"
+        ):
             recipe_from_json(recipe.to_json().replace("my-rules==1.2", "my-rules==1.3"))
     finally:
         plugins.load_installed.cache_clear()
@@ -223,6 +223,6 @@ def test_devices_ask_only_rows_that_their_owner_listed() -> None:
             f"tasks.rows=[{{name: mirror, source: {EXAMPLES / 'mirror.jsonl'}}}]",
         ],
     )
-    with pytest.raises(RecipeError, match="device's owner allows"):
+    with pytest.raises(RecipeError, match="device's owner allows another model"):
         Allowed().check(recipe)
     Allowed(sources=frozenset({f"mirror={EXAMPLES / 'mirror.jsonl'}:train"})).check(recipe)

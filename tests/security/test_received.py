@@ -88,19 +88,19 @@ def test_nor_in_a_recipe_that_says_nothing_else(text: str) -> None:
         ("rounds", 3.0, "rounds = 3.0: must be an integer"),
         ("rounds", None, "rounds = None: must be an integer"),
         ("rounds", 2**53, "rounds = 9007199254740992: must be below 2**53"),
-        ("rounds", 10**400, "a number of 401 digits"),
+        ("rounds", 10**400, "a number has 401 digits"),
         ("tracking.agents", 1, "tracking.agents = 1: must be true or false"),
         ("tracking.agents", "true", "tracking.agents = 'true': must be true or false"),
-        ("adapter.alpha", 16, "adapter.alpha = 16: must be a number with a point"),
+        ("adapter.alpha", 16, "adapter.alpha = 16: must be a floating-point number"),
         ("adapter.alpha", True, "adapter.alpha = True: must be a number"),
         ("adapter.alpha", "16.0", "adapter.alpha = '16.0'"),
         ("adapter.alpha", float("inf"), "adapter.alpha = inf: must be finite"),
         ("adapter.alpha", float("nan"), "adapter.alpha = nan: must be finite"),
         ("name", 7, "name = 7: must be text"),
-        ("name", "a\nb", "must be printable text of one line"),
-        ("name", "\x1b[2J", "must be printable"),
-        ("name", "\ud800", "must be printable"),
-        ("name", "x" * (MAX_STRING + 1), f"{MAX_STRING + 1} characters, at most {MAX_STRING}"),
+        ("name", "a\nb", "must be a single line of printable text"),
+        ("name", "\x1b[2J", "must be a single line of printable text"),
+        ("name", "\ud800", "must be a single line of printable text"),
+        ("name", "x" * (MAX_STRING + 1), f"{MAX_STRING + 1} characters exceed the limit of {MAX_STRING}"),
         ("tasks.skills", "sort", "tasks.skills = 'sort': must be a list"),
         ("tasks.skills", [1], "tasks.skills = 1: must be text"),
         ("tasks.skills", ["sort"] * (MAX_ITEMS + 1), "a list of 100001: must be a list of at most"),
@@ -123,7 +123,7 @@ def test_nor_in_a_recipe_that_says_nothing_else(text: str) -> None:
         (
             "exchange.rule",
             {"name": "choco", "gamma": 1},
-            "exchange.rule.gamma = 1: must be a number with a point",
+            "exchange.rule.gamma = 1: must be a floating-point number",
         ),
         ("rounds", 0, "rounds = 0: must be at least 1"),
     ],
@@ -134,8 +134,8 @@ def test_a_value_has_its_field_s_type_and_bounds(path: str, value: Any, said: st
 
 def test_a_text_is_bounded_and_every_field_there_once() -> None:
     text = json.dumps(WHOLE)
-    assert f"at most {MAX_TEXT}" in _refusal(text + " " * MAX_TEXT)
-    assert "'rounds': there twice" in _refusal(text[:-1] + ', "rounds": 3}')
+    assert f"exceed the limit of {MAX_TEXT}" in _refusal(text + " " * MAX_TEXT)
+    assert "'rounds': duplicate key" in _refusal(text[:-1] + ', "rounds": 3}')
     assert "nested too deeply" in _refusal("[" * 500_000)
     assert "nested too deeply" in _refusal('{"model":' * 100_000)
     assert "5000 digits" in _refusal(
@@ -239,7 +239,7 @@ def test_a_recipe_names_shipped_models_or_what_the_owner_listed(tmp_path: Path) 
         said.add(refused.value.public.replace(repr(name), "NAME"))
     for place in (there, gone):
         entry = f"nq={place}:train"
-        with pytest.raises(RecipeError, match="must be one that the device's owner allows"):
+        with pytest.raises(RecipeError, match="is not allowed on this device; its owner can allow it"):
             Allowed(sources=frozenset({"nq=/elsewhere:train"})).check(
                 recipe_from_json(_with("tasks.sources", [entry]))
             )

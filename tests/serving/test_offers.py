@@ -39,7 +39,7 @@ def test_right_answers_are_credited_in_the_ledger_and_after_a_restart(tmp_path: 
 
 
 def test_without_ledgers_offers_are_refused() -> None:
-    with pytest.raises(RecipeError, match="offers = 'answers': must be 'none' without ledger = true"):
+    with pytest.raises(RecipeError, match="offers = 'answers': requires ledger = true"):
         check_recipe(load_recipe("smoke", ["offers=answers"]))
 
 

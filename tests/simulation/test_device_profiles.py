@@ -88,7 +88,7 @@ def test_share_of_the_time_that_a_device_is_there() -> None:
         ("clock.bandwidths=[0]", "clock.bandwidths = '0': must be Mbit/s above 0"),
         ("clock.bandwidths=[5/]", "clock.bandwidths = '5/'"),
         ("clock.bandwidths=[1/nan]", "clock.bandwidths = '1/nan'"),
-        ("clock.bandwidths=[1,1,1,1,1]", "clock.bandwidths: has 5 entries, must be at most one per agent, 4"),
+        ("clock.bandwidths=[1,1,1,1,1]", "clock.bandwidths: has 5 entries, but there are only 4 agents"),
         ("clock.availability=[0]", "clock.availability = 0.0: must be at least 0.01 and at most 1"),
         ("clock.availability=[1.5]", "clock.availability = 1.5: must be at least"),
         ("clock.availability=[nan]", "clock.availability = nan"),
@@ -105,7 +105,7 @@ def test_what_no_device_can_be_is_refused_by_name(override: str, said: str) -> N
 def test_a_model_that_does_not_fit_is_refused_where_both_are_known() -> None:
     named = ["model.name=mistralai/Mistral-7B-v0.1", "clock.speeds=[rtx4090,rtx3060]"]
     with pytest.raises(
-        RecipeError, match="clock.speeds = 'rtx3060': has 12 GiB, must hold the weights of mistralai"
+        RecipeError, match="clock.speeds = 'rtx3060': the device has 12 GiB, but the weights of mistralai"
     ):
         check_hardware(load_recipe("given_tasks", [*named, "model.dtype=float16"]))
     check_hardware(load_recipe("given_tasks", [*named, "model.dtype=float16", "model.quantization=nf4"]))

@@ -130,12 +130,12 @@ def test_agents_out_of_step_lived_by_their_own_clock(tmp_path: Path) -> None:
     fleet = recipe_fleet(recipe)
     assert evaluated_seconds(history, recipe, fleet) == {0: 0.0, 1: 90.0}
     assert time_to_accuracy(history, 0.6, recipe, fleet.connected(10.0)) == 90.0
-    with pytest.raises(TimeError, match="ran on other devices or links"):
+    with pytest.raises(TimeError, match="used different devices or links"):
         evaluated_seconds(history, recipe, fleet.connected(1.0))
 
 
 def test_too_few_devices_are_refused(history: History) -> None:
-    with pytest.raises(TimeError, match="devices: 1, must be at least one per agent, 2"):
+    with pytest.raises(TimeError, match="devices: got 1, but each of the 2 agents needs one"):
         evaluated_seconds(history, load_recipe("gossip", ["agents=2"]), Fleet((Hardware(),)))
 
 
@@ -153,4 +153,4 @@ def test_the_command_tells_a_row_per_link_and_refuses_what_holds_no_run(
     assert [(row["mbit"], row["seconds_to_accuracy"]) for row in rows] == [("8", 123.0), ("16", 121.5)]
     assert "121.5" in capsys.readouterr().out
     assert main(["timing", str(tmp_path / "nothing")]) == 2
-    assert "holds no run" in capsys.readouterr().err
+    assert "is not a finished run" in capsys.readouterr().err

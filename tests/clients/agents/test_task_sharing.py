@@ -247,7 +247,7 @@ def test_a_letter_is_sealed_only_where_there_is_something_to_tell() -> None:
         (["selfplay=none"], "'none' has no option"),
         (
             ["tasks.skills=[openqa]", "selfplay.bootstrap=0", "learner.max_new_tokens=64"],
-            "no receiver would take them",
+            "receivers cannot verify the proposed answers",
         ),
         (["selfplay.share=33"], "selfplay.share"),
     ],

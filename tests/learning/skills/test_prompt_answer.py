@@ -103,7 +103,7 @@ def test_rows_that_are_none_are_named(tmp_path: Path, rows: list[object], metric
     [
         (
             "{name: other, source: /tmp/x.jsonl}",
-            "tasks.rows.name = 'other': must be a word that tasks.skills",
+            "tasks.rows.name = 'other': must be a single word that is also listed in tasks.skills",
         ),
         ("{name: mine, source: x.jsonl}", "/x.jsonl: no such file"),
         ("{name: mine, source: /no/such.jsonl}", "rows of 'mine'"),
