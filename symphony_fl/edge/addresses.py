@@ -30,7 +30,7 @@ def check_address(option: str, value: str, *, number: bool = False, lowest: int 
         raise EdgeError(f"{option} {value}: must be {wanted} with a port from {lowest} to {HIGHEST_PORT}")
     if not _is_ip(host) and (number or not _is_name(host)):
         raise EdgeError(
-            f"{option} {value}: must be {wanted}; {host!r} is no {'IP address' if number else 'host'}"
+            f"{option} {value}: must be {wanted}; {host!r} is not a valid {'IP address' if number else 'host'}"
         )
 
 

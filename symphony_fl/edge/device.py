@@ -113,9 +113,9 @@ def up(device: Device, needs: Needs, say: Callable[[str], None]) -> int:
     did, (_, public) = identity(folder), node_key(folder)
     say(f"agent {device.number}: {did}")
     if not device.insecure:
-        say(f"this device's public key, to be admitted to the network: {public}")
+        say(f"public key for admitting this device to the network: {public}")
     check_flower(["clients.flower_patches.internals"], environment(folder, device.threads))
-    with locked(folder / "up.lock", 1.0, EdgeError(f"{folder}: this device is up already")):
+    with locked(folder / "up.lock", 1.0, EdgeError(f"{folder}: this device is already running")):
         logs = _made(folder / "logs")
         control = update_control(folder, cpu_share=device.cpu_share, self_play=device.self_play)
         if control != Control():
@@ -142,11 +142,11 @@ def check_options(device: Device) -> None:
     if device.root_certificates is None:
         return
     if device.insecure:
-        raise EdgeError(f"--root-certificates {device.root_certificates}: does nothing with --insecure")
+        raise EdgeError(f"--root-certificates {device.root_certificates}: has no effect with --insecure")
     try:
         ssl.create_default_context(cafile=device.root_certificates)
     except OSError as error:  # of which ssl.SSLError is one
-        why = "holds no certificate" if isinstance(error, ssl.SSLError) else error.strerror
+        why = "contains no certificate" if isinstance(error, ssl.SSLError) else error.strerror
         raise EdgeError(f"--root-certificates {device.root_certificates}: {why}") from None
 
 
@@ -164,7 +164,7 @@ def check(folder: Path, needs: Needs) -> list[str]:
         ("disk", shutil.disk_usage(folder).free / GIGABYTE, needs.disk),
     ):
         if has < wants:
-            raise EdgeError(f"{name}: {has:.1f} GB free, at least {wants:g} GB wanted")
+            raise EdgeError(f"{name}: {has:.1f} GB free, at least {wants:g} GB required")
         lines.append(f"{name}: {has:.1f} GB free")
     if needs.accelerator != "none":
         lines.append(f"accelerator: {_accelerator(needs.accelerator)}")

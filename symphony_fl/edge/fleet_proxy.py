@@ -252,7 +252,7 @@ async def serve(options: argparse.Namespace) -> None:
             task = asyncio.ensure_future(proxy.listen(listener, context))
             for sign in (signal.SIGTERM, signal.SIGINT):
                 asyncio.get_running_loop().add_signal_handler(sign, task.cancel)
-            _say(f"handing on the requests of admitted devices from {options.listen} to {options.superlink}")
+            _say(f"forwarding requests of admitted devices from {options.listen} to {options.superlink}")
             with suppress(asyncio.CancelledError):
                 await task
 
@@ -261,15 +261,35 @@ def main() -> int:
     """Entry point."""
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0] if __doc__ else None)
     parser.add_argument("--listen", metavar="HOST:PORT", required=True)
-    parser.add_argument("--certificate", metavar="FILE", type=Path, required=True, help="what devices see")
-    parser.add_argument("--key", metavar="FILE", type=Path, required=True, help="its private key")
-    parser.add_argument("--authority", metavar="FILE", type=Path, required=True, help="that signed it")
+    parser.add_argument(
+        "--certificate",
+        metavar="FILE",
+        type=Path,
+        required=True,
+        help="TLS certificate presented to devices.",
+    )
+    parser.add_argument(
+        "--key", metavar="FILE", type=Path, required=True, help="Private key of the certificate."
+    )
+    parser.add_argument(
+        "--authority",
+        metavar="FILE",
+        type=Path,
+        required=True,
+        help="Certificate of the signing authority.",
+    )
     parser.add_argument("--superlink", metavar="HOST:PORT", required=True)
     parser.add_argument("--superlink-authority", metavar="FILE", type=Path, required=True)
     parser.add_argument(
-        "--credential", metavar="FILE", type=Path, required=True, help="what the SuperLink sees"
+        "--credential",
+        metavar="FILE",
+        type=Path,
+        required=True,
+        help="Credential presented to the SuperLink.",
     )
-    parser.add_argument("--nodes", metavar="DIR", type=Path, required=True, help="of admitted public keys")
+    parser.add_argument(
+        "--nodes", metavar="DIR", type=Path, required=True, help="Directory of admitted public keys."
+    )
     options = parser.parse_args()
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     files = OPEN_FILES if most == resource.RLIM_INFINITY else min(OPEN_FILES, most)

@@ -43,7 +43,8 @@ def encode_head(word: str, size: int) -> bytes:
     raw = word.encode("ascii", "replace")
     if not 0 < len(raw) <= MAX_WORD or size > MAX_BODY or raw.decode() != word:
         raise FrameError(
-            f"frame: word {word!r:.80} of at most {MAX_WORD} ASCII bytes, body {size} of {MAX_BODY}"
+            f"frame: command {word!r:.80} must be 1 to {MAX_WORD} ASCII bytes, and the body ({size} bytes) "
+            f"at most {MAX_BODY}"
         )
     return MAGIC + bytes([len(raw)]) + raw + _LENGTH.pack(size)
 
@@ -71,16 +72,16 @@ def receive_head(connection: socket.socket) -> tuple[str, int]:
     """
     magic = _exactly(connection, len(MAGIC))
     if magic != MAGIC:
-        raise FrameError(f"frame: begins with {magic!r}, this version speaks {MAGIC!r}")
+        raise FrameError(f"frame: starts with {magic!r}, expected {MAGIC!r}")
     length = _exactly(connection, 1)[0]
     if not 0 < length <= MAX_WORD:
-        raise FrameError(f"frame: word of {length} bytes, must be 1 to {MAX_WORD}")
+        raise FrameError(f"frame: command has {length} bytes, must be 1 to {MAX_WORD}")
     raw = _exactly(connection, length)
     if not raw.isascii():
-        raise FrameError("frame: the word is not ASCII")
+        raise FrameError("frame: command is not ASCII")
     (size,) = _LENGTH.unpack(_exactly(connection, _LENGTH.size))
     if size > MAX_BODY:
-        raise FrameError(f"frame: body of {size} bytes, at most {MAX_BODY}")
+        raise FrameError(f"frame: body of {size} bytes exceeds the limit of {MAX_BODY}")
     return raw.decode(), size
 
 
@@ -102,7 +103,7 @@ def check_peer(connection: socket.socket) -> None:
     raw = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, struct.calcsize("3i"))
     _, user, _ = struct.unpack("3i", raw)
     if user != os.getuid():
-        raise FrameError(f"socket: a process of user {user} is at the other end, we are user {os.getuid()}")
+        raise FrameError(f"socket: the peer process belongs to user {user}, expected user {os.getuid()}")
 
 
 def check_place(path: Path) -> None:

@@ -139,7 +139,9 @@ def join(invitation: Invitation, device: Path, public_key: Path) -> Path:
     try:
         certificate = _fetched(url + AUTHORITY_PATH)
         if _digest(certificate) != invitation.authority:
-            raise EdgeError(f"--join: {invitation.superlink} is not the network that the invitation is to")
+            raise EdgeError(
+                f"--join: the certificate authority of {invitation.superlink} does not match the invitation"
+            )
         write_atomically(authority, certificate)
         body = {"token": invitation.token, "key": public_key.read_text("ascii")}
         trusted = ssl.create_default_context(cafile=str(authority))
@@ -147,7 +149,7 @@ def join(invitation: Invitation, device: Path, public_key: Path) -> Path:
     except (httpx.HTTPError, ssl.SSLError) as error:
         raise EdgeError(f"--join: {invitation.superlink} cannot be reached ({error})") from None
     if answer.status_code != 200:
-        raise EdgeError(f"--join: the network does not take this invitation ({answer.text[:200]})")
+        raise EdgeError(f"--join: the network rejected this invitation ({answer.text[:200]})")
     write_atomically(joined, str(invitation).encode())
     return authority
 

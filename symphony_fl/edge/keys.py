@@ -59,8 +59,8 @@ def node_key(folder: Path) -> tuple[Path, Path]:
     private, public = folder / "node.key", folder / "node.pub"
     if os.path.lexists(public) and not os.path.lexists(private):
         raise EdgeError(
-            f"{private}: missing beside {public.name}, by which this device was admitted; restore it, or remove "
-            f"{public.name} for a new pair, to be admitted anew"
+            f"{private}: missing, but its public key {public.name} exists; restore it, or remove "
+            f"{public.name} to generate a new pair, which must be admitted again"
         )
     fresh = ec.generate_private_key(ec.SECP384R1()).private_bytes(
         Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption()
@@ -68,7 +68,7 @@ def node_key(folder: Path) -> tuple[Path, Path]:
     try:
         key = load_ssh_private_key(private_file(private, fresh), None)
     except (ValueError, UnsupportedAlgorithm) as error:
-        raise EdgeError(f"{private}: damaged ({error}); restore it from a backup") from None
+        raise EdgeError(f"{private}: corrupt ({error}); restore it from a backup") from None
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise EdgeError(f"{private}: must be an ECDSA key on a NIST curve")
     words = key.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH)
@@ -76,7 +76,7 @@ def node_key(folder: Path) -> tuple[Path, Path]:
         write_atomically(public, words + b"\n")
     elif _content(public).split()[:2] != words.split():  # a comment may follow
         raise EdgeError(
-            f"{public}: not the public key of {private.name}; restore the pair, or remove this one"
+            f"{public}: does not match the private key {private.name}; restore the pair, or remove this file"
         )
     return private, public
 
@@ -103,7 +103,8 @@ def certificates(folder: Path, names: Sequence[str]) -> tuple[Path, Path, Path]:
     for name in names:
         if _alternative(name) not in covered:
             raise EdgeError(
-                f"--name {name}: not in {paths[1]}; remove {CA}, {CERTIFICATE} and {KEY} there to make new ones"
+                f"--name {name}: not in {paths[1]}; remove {CA}, {CERTIFICATE} and {KEY} from that "
+                "directory to regenerate them"
             )
     return paths
 
@@ -113,7 +114,7 @@ def _server_certificate(authority: Path, certificate: Path, key: Path) -> x509.C
     how = f"restore it; or remove {CA}, {CERTIFICATE} and {KEY}, and give every device the new {CA}"
     for path in (authority, certificate, key):
         if not os.path.lexists(path):
-            raise EdgeError(f"{path}: missing beside the others of {CA}, {CERTIFICATE} and {KEY}; {how}")
+            raise EdgeError(f"{path}: missing; {CA}, {CERTIFICATE} and {KEY} are needed together; {how}")
     secret = private_file(key, None)
     try:
         root = x509.load_pem_x509_certificate(_content(authority))
@@ -122,10 +123,10 @@ def _server_certificate(authority: Path, certificate: Path, key: Path) -> x509.C
         ours = load_pem_private_key(secret, None)
     except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm) as error:
         raise EdgeError(
-            f"{authority.parent}: {CA}, {CERTIFICATE} or {KEY} damaged ({type(error).__name__}); {how}"
+            f"{authority.parent}: {CA}, {CERTIFICATE} or {KEY} is corrupt ({type(error).__name__}); {how}"
         ) from None
     if ours.public_key() != known.public_key():
-        raise EdgeError(f"{key}: not the key of {certificate.name}; {how}")
+        raise EdgeError(f"{key}: does not match the certificate {certificate.name}; {how}")
     return known
 
 

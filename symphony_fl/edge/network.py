@@ -73,7 +73,7 @@ def network(network: Network, say: Callable[[str], None]) -> int:
         known.
     """
     if runs(network.folder):
-        raise EdgeError(f"{network.folder}: this network runs already")
+        raise EdgeError(f"{network.folder}: this network is already running")
     check_free(network.host, network.port)
     folder = private_folder(network.folder)
     shown = _certificates(network, folder)
@@ -86,12 +86,12 @@ def network(network: Network, say: Callable[[str], None]) -> int:
         made.mkdir(exist_ok=True, mode=0o700)
     surroundings = environment(folder, threads=1)
     check_flower(["strategies.superlink.guard", "--check"], surroundings)
-    with locked(folder / LOCK, 1.0, EdgeError(f"{folder}: this network runs already")):
+    with locked(folder / LOCK, 1.0, EdgeError(f"{folder}: this network is already running")):
         local = f"127.0.0.1:{free_port()}"
         (folder / "flwr" / "config.toml").write_text(_configuration(local, inner[0]))
         hand_to_flower(operator, folder / "flwr", local)
         say(f"devices join {network.host}:{network.port} with --root-certificates {authority}")
-        say(f"invite a device by `symphony invite`, or put its node.pub into {nodes}")
+        say(f"invite a device with `symphony invite`, or copy its node.pub into {nodes}")
         supervisor = Supervisor(surroundings, folder, folder / "logs", say)
         link = Unit("superlink", lambda: [_superlink(local, folder, inner, operator, fleet)])
         door = Unit("proxy", lambda: [_proxy(network, local, folder, shown, inner[0], fleet)])
@@ -116,8 +116,8 @@ def runs(folder: Path) -> bool:
 def check_runs(folder: Path) -> None:
     """Refuse a folder in which no network runs, for a run that would wait for its devices. Raises EdgeError."""
     if not runs(folder):
-        there = "does not run" if (folder / CA).exists() else "no network here"
-        raise EdgeError(f"--network {folder}: {there}; start it by: symphony network {folder}")
+        there = "is not running" if (folder / CA).exists() else "is not a network directory"
+        raise EdgeError(f"--network {folder}: {there}; start it with: symphony network {folder}")
 
 
 @contextmanager
@@ -209,7 +209,7 @@ class Admission:
             self.say(f"admitted {path.name}")
         elif "nvalid" in said:
             self._done.add(key)
-            self.say(f"{path.name} is no public key of a node: {' '.join(said.split())[:300]}")
+            self.say(f"{path.name} is not a valid node public key: {' '.join(said.split())[:300]}")
 
 
 def _superlink(

@@ -18,13 +18,18 @@ LOOK_SECONDS = 2.0
 TRIED, CONNECTED = "Connection attempt failed", ("SuperNode ID", "Connection successful after")
 CAUSES = {
     # A word of Flower's message: why, and when the device will be let in.
-    "[code: 2004]": "it still counts this node's last connection, which broke off, as open; it lets the node in once "
-    "that has lapsed, within a minute",
-    "412 ": "this device's key is not admitted; it is let in once the network's operator has put its node.pub into "
-    "the network's nodes/",
-    "CERTIFICATE_VERIFY_FAILED": "an authority signed its certificate that is not in --root-certificates (default: the "
-    "system's); name the network's ca.pem",
-    "401 ": "this device's clock is more than 5 s ahead or 5 minutes behind; it is let in once that is corrected",
+    "[code: 2004]": (
+        "this node's previous connection was interrupted and is still registered; the node can reconnect "
+        "when it expires, within a minute"
+    ),
+    "412 ": (
+        "this device's key is not admitted; ask the network's operator to copy its node.pub into the network's nodes/"
+    ),
+    "CERTIFICATE_VERIFY_FAILED": (
+        "its certificate is not signed by an authority in --root-certificates (default: system "
+        "certificates); pass the network's ca.pem"
+    ),
+    "401 ": "this device's clock is more than 5 s ahead or 5 minutes behind; correct the clock to connect",
 }
 
 
@@ -54,7 +59,7 @@ class Connection:
             self._say(
                 f"connected to the SuperLink at {self._superlink}"
                 if connected
-                else f"no answer from a SuperLink at {self._superlink}; still trying"
+                else f"no response from the SuperLink at {self._superlink}; retrying"
             )
 
 
@@ -74,7 +79,7 @@ def why_node_ended(tail: str) -> str:
     code, message = int(found[1]), " ".join(found[2].split())
     if code == NO_CONNECTION:
         why = next((why for word, why in CAUSES.items() if word in message), message[:LONGEST])
-        return f"the SuperLink takes no connection (Flower's exit code {code}): {why}"
+        return f"cannot connect to the SuperLink (Flower's exit code {code}): {why}"
     return f"{message[:LONGEST]} (Flower's exit code {code})"
 
 

@@ -31,4 +31,4 @@ def count_refused_run(device: Path, name: str) -> None:
     try:
         write_atomically(device / FILE, json.dumps(counts).encode(), mode=0o600)
     except OSError as error:
-        LOG.warning("%s: not counted: %s", device / FILE, error.strerror)
+        LOG.warning("%s: cannot record the rejected run: %s", device / FILE, error.strerror)

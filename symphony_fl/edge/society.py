@@ -40,7 +40,7 @@ class DeviceSociety:
         """Those of the run that the device takes part in. Raises EdgeError before it takes part in one."""
         known = (health(self._socket.parent) or {}).get("run_skills")
         if not isinstance(known, list):
-            raise EdgeError(f"{self._socket.parent}: this device is not up, or takes part in no run")
+            raise EdgeError(f"{self._socket.parent}: this device is not running, or has not joined a run")
         return tuple(map(str, known))
 
     def ask(
@@ -69,7 +69,7 @@ class DeviceSociety:
                 said, body = receive_frame(connection)
         except OSError as error:
             raise EdgeError(
-                f"{self._socket.parent}: this device does not answer ({error}); see: symphony up"
+                f"{self._socket.parent}: this device is not responding ({error}); start it with: symphony up"
             ) from None
         if said != OK:
             raise EdgeError(body.decode(errors="replace"))
@@ -87,11 +87,11 @@ def answer_user(society: Society, word: str, message: bytes) -> bytes:
     _, *fields = unpack(message, word, _VERSION)
     if word == REWARD:
         if [type(field) for field in fields] != [bytes, float]:
-            raise Malformed("reward: must be an answer and a number")
+            raise Malformed("reward: the message must contain an answer and a numeric reward")
         society.reward(open_answer(fields[0]), fields[1])
         return b""
     if [type(field) for field in fields[:4]] != [bytes, float, int, list] or len(fields) != 8:
-        raise Malformed("ask: must be a task, seconds, answers and requirements")
+        raise Malformed("ask: the message must contain a task, a deadline, an answer count and requirements")
     payload, seconds, answers, skills, *wanted = fields
     found = society.ask(Requirements(tuple(skills), *wanted), payload, seconds, answers)
     return pack([_VERSION, *(result.data for result in found)])

@@ -56,7 +56,7 @@ def device_status(folder: Path) -> dict[str, Any]:
     """
     word = health(folder)
     if word is None:
-        raise EdgeError(f"{folder}: no agent process answers; start it with: symphony up")
+        raise EdgeError(f"{folder}: the agent process is not responding; start it with: symphony up")
     refused = read_refused_runs(folder)
     return word | {"server": _describe_connection(folder)} | ({"refused_runs": refused} if refused else {})
 
@@ -92,7 +92,7 @@ def run_status(folder: Path) -> list[AgentStatus]:
     try:
         lines = (folder / "history.jsonl").read_text().splitlines()
     except OSError as error:
-        raise EdgeError(f"{folder}: no run that has begun ({error.strerror})") from None
+        raise EdgeError(f"{folder}: no started run found ({error.strerror})") from None
     file = folder / "agents.json"
     who = json.loads(file.read_text()) if file.exists() else {}
     agents = {
@@ -131,7 +131,7 @@ def newest_run(runs: Path) -> Path:
     """
     found = [path.parent for path in runs.glob("*/history.jsonl")]
     if not found:
-        raise EdgeError(f"{runs}: holds no run yet")
+        raise EdgeError(f"{runs}: contains no runs yet")
     return max(found, key=lambda folder: (folder / "history.jsonl").stat().st_mtime)
 
 
@@ -178,7 +178,7 @@ def run_table(agents: Sequence[AgentStatus], now: float) -> str:
         *(("phase", "backlog", "dropped") if autonomous else ()),
         "kB sent",
         "kB received",
-        "refused",
+        "rejected",
         "best skills",
     )
     lines = [head]

@@ -47,7 +47,7 @@ def reserve_network(network: Path, folder: Path, autonomous: bool) -> None:
 def issue_stop(folder: Path) -> str:
     """Sign the stop order and store it for the server. Return it as a token. Raises EdgeError."""
     if not (folder / RECIPE).is_file():
-        raise EdgeError(f"{folder}: holds no run (no {RECIPE})")
+        raise EdgeError(f"{folder}: is not a run directory (no {RECIPE})")
     recipe = load_recipe(str(folder / RECIPE))
     if not recipe.autonomous:
         raise EdgeError(

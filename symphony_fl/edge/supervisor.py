@@ -141,7 +141,7 @@ class Supervisor:
         except OSError as error:  # a full disk takes no secret and no log; later it may
             stop(process for _, process in unit.running)
             unit.running.clear()
-            self.say(f"{unit.name} cannot be started ({error}); again in {self._put_off(unit, now):g} s")
+            self.say(f"{unit.name} failed to start ({error}); retrying in {self._put_off(unit, now):g} s")
             return
         unit.starts += 1
         unit.started, unit.silent, unit.seen = now, 0, False
@@ -182,7 +182,7 @@ class Supervisor:
             last.unlink(missing_ok=True)  # room for this one, on a disk that is nearly full
             shutil.copyfile(log, last)
         except OSError as error:
-            self.say(f"{log.name} is not kept: {error.strerror}")
+            self.say(f"cannot back up {log.name} before truncating it: {error.strerror}")
         os.truncate(log, 0)
 
     def _bury(self, unit: Unit, program: Program, process: subprocess.Popen[bytes], now: float) -> None:
@@ -192,7 +192,7 @@ class Supervisor:
         killed = process.returncode < 0  # then the log does not know why
         why = "" if killed else program.explain(tail(self.logs / f"{program.name}.log"))
         self.say(
-            f"{program.name} ended ({_status(process)}){'; ' + why if why else ''}; again in {pause:g} s"
+            f"{program.name} exited ({_status(process)}){'; ' + why if why else ''}; restarting in {pause:g} s"
         )
 
     def _ask(self, unit: Unit, now: float) -> None:
@@ -204,7 +204,7 @@ class Supervisor:
             elif unit.seen or now - unit.started > unit.grace:
                 unit.silent += 1
                 if unit.silent >= 3:
-                    self.say(f"{program.name} does not answer: killed")
+                    self.say(f"{program.name} stopped responding and was killed")
                     with suppress(ProcessLookupError):
                         os.killpg(process.pid, signal.SIGKILL)
                     process.wait()

@@ -195,7 +195,7 @@ class ProposalStats:
         if now >= self._next.get(name, 0.0):
             self._next[name] = now + SAY_SECONDS
             about = f": {what[:100]!r}" if what else ""
-            self.say(f"refused {name} from {address}{about} ({self.counts[name]} so far)")
+            self.say(f"rejected {name} from {address}{about} ({self.counts[name]} so far)")
 
 
 def group(address: str) -> str:

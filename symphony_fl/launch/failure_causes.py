@@ -40,9 +40,9 @@ def said(reason: str) -> str:
 def how_ended(code: int) -> str:
     """For people, from the exit status of a process; of one that a signal has ended, it is the negative signal."""
     if code >= 0:
-        return f"ended with status {code}"
-    hint = ", as the system does when memory runs out" if -code == signal.SIGKILL else ""
-    return f"was ended by {signal.Signals(-code).name}{hint}"
+        return f"exited with status {code}"
+    hint = ", possibly because the system ran out of memory" if -code == signal.SIGKILL else ""
+    return f"was killed by {signal.Signals(-code).name}{hint}"
 
 
 def _last_chain(lines: list[str]) -> list[str]:

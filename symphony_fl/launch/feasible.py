@@ -47,18 +47,18 @@ def check_simulated(recipe: Recipe, in_process: bool) -> None:
         _check_address(recipe.tracking.uri)
     if recipe.exchange.transport != "superlink":
         raise RecipeError(
-            f"exchange.transport = {recipe.exchange.transport!r}: must be 'superlink' on one machine alone; "
-            "for devices say --network DIR"
+            f"exchange.transport = {recipe.exchange.transport!r}: must be 'superlink' in a simulation; to "
+            "run on devices, pass --network DIR"
         )
     share, device = recipe.limits.gpu_share, recipe.model.device
     if share != LimitOptions().gpu_share and (in_process or not chosen_device(device).startswith("cuda")):
-        why = "with --in-process" if in_process else f"where model.device = {device!r} is no NVIDIA GPU"
-        raise RecipeError(f"limits.gpu_share = {share:g}: does nothing {why}")
+        why = "with --in-process" if in_process else f"because model.device = {device!r} is not an NVIDIA GPU"
+        raise RecipeError(f"limits.gpu_share = {share:g}: has no effect {why}")
     source = getattr(recipe.feedback, "source", None)
     if isinstance(source, HomeSourceOptions):
         raise RecipeError(
-            "feedback.source = 'home': must be 'file' or 'taste' on one machine alone, whose agents begin without "
-            "feedback; for devices say --network DIR"
+            "feedback.source = 'home': must be 'file' or 'taste' in a simulation, whose agents start "
+            "without feedback; to run on devices, pass --network DIR"
         )
     if isinstance(source, FileOptions) and not Path(source.path).expanduser().is_file():
         raise LocalRecipeError(f"feedback.source.path = {source.path!r}: must be a file")
@@ -66,9 +66,9 @@ def check_simulated(recipe: Recipe, in_process: bool) -> None:
     if nodes > MAX_NODES and not in_process:
         least = -(-recipe.agents // MAX_NODES)
         raise RecipeError(
-            f"agents = {recipe.agents}: {nodes} SuperNodes with agents_per_node = {recipe.agents_per_node}, at most "
-            f"{MAX_NODES} can be simulated (Flower's time per round grows with their square); say "
-            f"agents_per_node={least} or more, or --in-process"
+            f"agents = {recipe.agents}: needs {nodes} SuperNodes with agents_per_node = "
+            f"{recipe.agents_per_node}, but at most {MAX_NODES} can be simulated (Flower's round time grows "
+            f"quadratically); set agents_per_node={least} or more, or pass --in-process"
         )
 
 
@@ -86,8 +86,8 @@ def _check_address(uri: str) -> None:
     file = sqlite_file(uri)
     if uri and not (file.is_absolute() if file else "://" in uri or uri.startswith(("/", "databricks"))):
         raise LocalRecipeError(
-            f"tracking.uri = {uri!r}: must begin as http://HOST:PORT does, or name a file from / on, as in "
-            f"{SQLITE}{Path.home()}/mlflow.db"
+            f"tracking.uri = {uri!r}: must be a URL such as http://HOST:PORT, or use an absolute path, as "
+            f"in {SQLITE}{Path.home()}/mlflow.db"
         )
 
 

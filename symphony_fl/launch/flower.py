@@ -69,7 +69,8 @@ def run_recipe(
         raise RecipeError(f"agents_per_node = {recipe.agents_per_node}: must be 1 on a network of devices")
     if link.connection is not None and any(entry.startswith(FILE) for entry in recipe.plugins):
         raise RecipeError(
-            "plugins: must be [] on a network: a device loads no code that a recipe names; install it there"
+            "plugins: must be [] with --network, because devices do not load code named in a recipe; "
+            "install the plug-in on each device"
         )
     with open_launch(recipe, folder) as launch:
         if link.connection is not None:
@@ -79,7 +80,7 @@ def run_recipe(
             with built_meanwhile(recipe, link.environment, progress):
                 status, why = _run_once(link, recipe, launch, progress, app, steps)
                 if RAY_LATE in why:
-                    progress(f"{why[:200]}; starting the run once more")
+                    progress(f"{why[:200]}; retrying the run")
                     status, why = _run_once(link, recipe, launch, progress, app, steps)
         result = launch.read_result()
         if status != COMPLETED or not result:
@@ -167,7 +168,7 @@ def started(lines: Iterable[str]) -> int:
         if found is not None:
             return int(found.group(1))
         said.append(line.strip("╭╮│╰╯─ \n"))
-    raise LaunchError(f"flwr run refused: {' '.join(part for part in said if part not in ('', 'Error'))}")
+    raise LaunchError(f"flwr run failed: {' '.join(part for part in said if part not in ('', 'Error'))}")
 
 
 def _start(link: SuperLink, recipe_file: Path, app: Path) -> int:
@@ -178,7 +179,7 @@ def _start(link: SuperLink, recipe_file: Path, app: Path) -> int:
     answer = _json_in(done.stdout)
     if not answer.get("success"):
         raise LaunchError(
-            f"flwr run refused: {answer.get('error-message') or done.stderr.strip() or done.stdout.strip()}"
+            f"flwr run failed: {answer.get('error-message') or done.stderr.strip() or done.stdout.strip()}"
         )
     return int(answer["run-id"])
 

@@ -43,7 +43,7 @@ CONNECTION = "private"  # its name in Flower's configuration
 
 
 class LaunchError(RuntimeError):
-    """Flower could not be started, or a run did not end well; the message says where the log is."""
+    """Flower could not be started, or a run failed. The message includes the log's path."""
 
 
 @dataclass(frozen=True)
@@ -144,7 +144,7 @@ def _wait_until_healthy(process: subprocess.Popen[bytes], log: Path, address: st
                 return
         except (urllib.error.URLError, OSError):
             time.sleep(0.2)
-    raise LaunchError(f"Flower's SuperLink did not answer within {STARTUP_SECONDS:g} s")
+    raise LaunchError(f"Flower's SuperLink did not respond within {STARTUP_SECONDS:g} s")
 
 
 def _check_runs(process: subprocess.Popen[bytes], log: Path) -> None:

@@ -68,11 +68,13 @@ def built_meanwhile(recipe: Recipe, environment: dict[str, str], progress: Progr
     if recipe.model.quantization != "none" and chosen_device(recipe.model.device) == "cpu":
         progress("the first 4-bit run of a model quantizes it: up to a minute per billion parameters")
     parts = [f"the model {recipe.model.name!r}"] if missing(recipe.model.name) else []
-    parts += ["the common start"] if missing_start(recipe) else []
+    parts += ["the initial adapter"] if missing_start(recipe) else []
     if not parts:
         yield
         return
-    progress(f"preparing {' and '.join(parts)} meanwhile, once; the agents wait for it")
+    progress(
+        f"preparing {' and '.join(parts)} in the background (first run only); the agents start afterwards"
+    )
     with tempfile.TemporaryFile() as file:  # a recipe with long prompts does not fit on a command line
         file.write(recipe.to_json().encode())
         file.seek(0)

@@ -21,7 +21,7 @@ _LINE = re.compile(r"^(?:\x1b\[[0-9;]*m)?(?:[A-Z]+ *(?:\x1b\[[0-9;]*m)? *: +)?" 
 
 STARTING = {
     "superlink": "starting Flower's SuperLink",
-    "app": "handing the app to Flower",
+    "app": "submitting the app to Flower",
     "simulation": "starting the ServerApp and Ray",
     "serverapp": "starting the ServerApp",
     "processes": "starting the agents' processes",

@@ -150,7 +150,7 @@ def reopen_run(recipe: Recipe, folder: Path) -> float:
 @contextmanager
 def lock_run(folder: Path) -> Iterator[None]:
     """Hold a run's lock. Raises RecipeError if another process keeps it."""
-    busy = RecipeError(f"run-dir = {str(folder)!r}: another process works in this folder")
+    busy = RecipeError(f"run-dir = {str(folder)!r}: another process is using this directory")
     with locked(folder / "run.lock", LOCK_SECONDS, busy):
         yield
 

@@ -89,7 +89,7 @@ class InProcess:
             self._running.remove(process)
         result = launch.read_result()
         if status or not result:
-            why = last_error(log, before) if status else "something stopped it from outside"
+            why = last_error(log, before) if status else "it was stopped externally"
             raise LaunchError(f"run ended with status {status}; {why}; log: {log}")
         return result
 

@@ -26,9 +26,9 @@ def test_an_address_has_a_host_and_a_port(value: str) -> None:
         ("a:65536", "from 1 to 65535"),
         ("a:http", "from 1 to 65535"),
         ("a:\u0661", "from 1 to 65535"),
-        ("https://a:1", "is no host"),
-        ("::1:9092", "is no host"),
-        ("a b:1", "is no host"),
+        ("https://a:1", "is not a valid host"),
+        ("::1:9092", "is not a valid host"),
+        ("a b:1", "is not a valid host"),
     ],
 )
 def test_what_is_none_is_refused(value: str, why: str) -> None:
@@ -39,7 +39,7 @@ def test_what_is_none_is_refused(value: str, why: str) -> None:
 
 def test_where_a_socket_is_bound_a_name_is_no_address() -> None:
     check_address("--direct", "0.0.0.0:0", number=True, lowest=0)
-    with pytest.raises(EdgeError, match="'localhost' is no IP address"):
+    with pytest.raises(EdgeError, match="'localhost' is not a valid IP address"):
         check_address("--direct", "localhost:1", number=True)
 
 

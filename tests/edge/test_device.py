@@ -28,12 +28,13 @@ def test_the_command_refuses_in_one_line(tmp_path: Path, capsys: pytest.CaptureF
     tmp_path.chmod(0o755)
     assert main([*UP, str(tmp_path)]) == 2
     assert (
-        capsys.readouterr().err == f"symphony: {tmp_path}: mode 0755 lets others in; chmod 700 {tmp_path}\n"
+        capsys.readouterr().err
+        == f"symphony: {tmp_path}: mode 0755 gives other users access; run: chmod 700 {tmp_path}\n"
     )
     assert main(["status", "--device", str(tmp_path)]) == 2
     assert "start it with: symphony up" in capsys.readouterr().err
     assert main(["run", "smoke", "--network", str(tmp_path), "--run-dir", str(tmp_path / "run")]) == 2
-    assert "no network here; start it by: symphony network" in capsys.readouterr().err
+    assert "is not a network directory; start it with: symphony network" in capsys.readouterr().err
     assert main(["network", str(tmp_path / "net"), "--key", "x.key"]) == 2
     assert "give all three or none" in capsys.readouterr().err
 
@@ -68,10 +69,10 @@ def test_a_run_s_books_say_who_is_there(tmp_path: Path) -> None:
         file.write('{"kind": "train", "rou')  # while the server writes
     table = run_table(run_status(run), first.seen + 5).splitlines()
     assert (
-        "...Tail1234  0.1.0    2      5 s ago    3.0      1.0          2        sort 0.75, add 0.25"
+        "...Tail1234  0.1.0    2      5 s ago    3.0      1.0          2         sort 0.75, add 0.25"
         in table[1]
     )
     assert "never" in table[2]
     assert History(run / "history.jsonl").rounds("train") == [1, 2], "the times in it do no harm"
-    with pytest.raises(EdgeError, match="no run that has begun"):
+    with pytest.raises(EdgeError, match="no started run found"):
         run_status(tmp_path)

@@ -67,9 +67,9 @@ def test_a_connection_that_ends_early_is_told_apart(end: int) -> None:
 
 
 def test_what_is_out_of_bounds_is_refused_before_it_is_read() -> None:
-    with pytest.raises(FrameError, match="at most"):
+    with pytest.raises(FrameError, match="exceeds the limit"):
         _received(MAGIC + b"\x05train" + (MAX_BODY + 1).to_bytes(8, "big"))
-    with pytest.raises(FrameError, match="begins with"):
+    with pytest.raises(FrameError, match="starts with"):
         _received(b"SFL2\x05train" + bytes(8))
     for word in ("", "x" * 65, "träin"):
         with pytest.raises(FrameError):

@@ -64,7 +64,7 @@ def test_the_token_is_shown_to_the_right_network_only(
     async def scenario() -> None:
         async with world(tmp_path) as made:
             other = replace(_invited(made), authority="A" * 22)
-            assert "is not the network" in await _refused(other, *_device(made, "first"))
+            assert "does not match the invitation" in await _refused(other, *_device(made, "first"))
 
     asyncio.run(asyncio.wait_for(scenario(), 60))
     assert shown == []

@@ -73,9 +73,9 @@ def test_agent_proxy_and_superlink_killed_over_a_run_which_ends_as_if_nothing_ha
     found = json.loads(result.read_text())
     assert found["adapter_digests"] == _calm(tmp_path), "nothing was lost, nothing was counted twice"
     assert found["refused"] == {} and found["rounds"] == ROUNDS
-    assert "agent ended (signal 9)" in (loopback.folder / "d0.txt").read_text()
+    assert "agent exited (signal 9)" in (loopback.folder / "d0.txt").read_text()
     said = (loopback.folder / "network.txt").read_text()
-    assert "superlink ended (signal 9)" in said and "proxy ended (signal 9)" in said
+    assert "superlink exited (signal 9)" in said and "proxy exited (signal 9)" in said
 
 
 def test_a_killed_supernode_is_back_with_what_its_agent_had_done(loopback: Loopback, tmp_path: Path) -> None:

@@ -115,7 +115,7 @@ def test_out_of_step_one_killed_one_away_for_a_minute_and_all_are_there_at_the_e
     assert own["1"] > done[1] + 1 and own["2"] > done[2] + 1, (own, done)
     assert len(found["adapter_digests"]) == AGENTS, "all were evaluated at the end"
     assert int(str(ahead["rounds_ahead"])) > 0, "between messages agents work ahead"
-    assert "agent ended (signal 9)" in (loopback.folder / "d1.txt").read_text()
+    assert "agent exited (signal 9)" in (loopback.folder / "d1.txt").read_text()
 
 
 def test_a_reply_cut_off_in_the_middle_holds_up_no_other_agent(loopback: Behind, tmp_path: Path) -> None:

@@ -26,13 +26,13 @@ FAILED = "Failed to initialize the connection to the SuperLink.\n"
     ("code", "message", "told"),
     [
         (600, "SuperLink address (x:0) cannot be parsed.", "cannot be parsed. (Flower's exit code 600)"),
-        (305, FAILED + "[code: 2004] Failed to activate SuperNode.", "once that has lapsed, within a minute"),
-        (305, FAILED + "Client error '412 Precondition Failed' for url 'https://x'", "has put its node.pub"),
+        (305, FAILED + "[code: 2004] Failed to activate SuperNode.", "when it expires, within a minute"),
+        (305, FAILED + "Client error '412 Precondition Failed' for url 'https://x'", "copy its node.pub"),
         (305, FAILED + "Client error '401 Unauthorized' for url 'https://x'", "clock is more than 5 s ahead"),
         (
             305,
             FAILED + "[SSL: CERTIFICATE_VERIFY_FAILED] certificate verify failed",
-            "name the network's ca.pem",
+            "pass the network's ca.pem",
         ),
         (305, FAILED + "something new", "connection to the SuperLink. something new"),
     ],
@@ -68,4 +68,4 @@ def test_who_waits_is_told_once_of_every_change(tmp_path: Path, monkeypatch: pyt
         log.write_text(text)
         connection.look()
     assert [line.partition(" ")[0] for line in told] == ["connected", "no", "connected", "no", "connected"]
-    assert told[1] == "no answer from a SuperLink at server:9092; still trying"
+    assert told[1] == "no response from the SuperLink at server:9092; retrying"

@@ -84,7 +84,7 @@ def test_a_unit_starts_anew_as_a_whole_when_one_of_its_programs_dies(tmp_path: P
         assert all(map(_gone, first)) and not set(first) & set(_pids(unit))
 
     said = _supervise(tmp_path, [unit, other], plot)
-    assert said == ["a ended (signal 9); again in 0.1 s"]
+    assert said == ["a exited (signal 9); restarting in 0.1 s"]
     assert other.starts == 1
     assert all(map(_gone, _pids(unit) + _pids(other))), "all are stopped at the end"
 
@@ -94,8 +94,8 @@ def test_pauses_double_up_to_a_bound(tmp_path: Path, monkeypatch: pytest.MonkeyP
     dying = [sys.executable, "-c", "print('\\x1b[91mno luck\\x1b[0m', flush=True); raise SystemExit(3)"]
     unit = Unit("hopeless", lambda: [Program("x", dying, lambda tail: tail.strip().splitlines()[-1])])
     said = _supervise(tmp_path, [unit], lambda: _until(lambda: unit.starts >= 5))
-    assert [line.rpartition("again in ")[2] for line in said[:4]] == ["0.1 s", "0.2 s", "0.3 s", "0.3 s"]
-    assert all("x ended (status 3); no luck;" in line for line in said)
+    assert [line.rpartition("restarting in ")[2] for line in said[:4]] == ["0.1 s", "0.2 s", "0.3 s", "0.3 s"]
+    assert all("x exited (status 3); no luck;" in line for line in said)
 
 
 def test_a_program_that_hangs_is_killed_and_started_again(tmp_path: Path) -> None:
@@ -103,7 +103,7 @@ def test_a_program_that_hangs_is_killed_and_started_again(tmp_path: Path) -> Non
     program = Program("h", SLEEPER, healthy=lambda: answers.pop(0) if answers else True)
     unit = Unit("hanging", lambda: [program], patience=0.05)
     said = _supervise(tmp_path, [unit], lambda: _until(lambda: unit.starts == 2))
-    assert said[0] == "h does not answer: killed" and "signal 9" in said[1]
+    assert said[0] == "h stopped responding and was killed" and "signal 9" in said[1]
 
 
 def test_a_program_still_coming_up_is_not_taken_for_hanging(tmp_path: Path) -> None:
@@ -133,7 +133,7 @@ def test_what_cannot_be_started_is_tried_again(tmp_path: Path) -> None:
 
     unit = Unit("full", programs)
     said = _supervise(tmp_path, [unit], lambda: _until(lambda: unit.starts == 1 and bool(unit.running)))
-    assert len(said) == 2 and all(line.startswith("full cannot be started ([Errno 28]") for line in said)
+    assert len(said) == 2 and all(line.startswith("full failed to start ([Errno 28]") for line in said)
 
 
 def test_a_log_that_grows_is_cut_while_its_program_runs(

@@ -53,4 +53,4 @@ def test_ray_that_is_late_is_started_once_more(symphony_home: Path, tmp_path: Pa
                 run_recipe(link, recipe, tmp_path / "run", lines.append, app)
             assert "\n" not in str(error.value)
     assert tries.read_text() == "2"
-    assert sum("starting the run once more" in line for line in lines) == 1
+    assert sum("retrying the run" in line for line in lines) == 1

@@ -19,7 +19,7 @@ NOWHERE = SuperLink({}, "a-network")
 def test_a_folder_of_another_recipe_is_left_as_it_is(tmp_path: Path) -> None:
     kept = load_recipe("smoke").to_json()
     (tmp_path / "recipe.json").write_text(kept)
-    with pytest.raises(RecipeError, match="run-dir = .*: holds a run of another recipe"):
+    with pytest.raises(RecipeError, match="run-dir = .*: contains a run of a different recipe"):
         run_recipe(NOWHERE, load_recipe("smoke", ["seed=1"]), tmp_path, print)
     assert (tmp_path / "recipe.json").read_text() == kept
 
@@ -55,7 +55,7 @@ def test_a_simulation_takes_what_the_recipe_says_of_the_machine() -> None:
 def test_a_share_of_a_gpu_is_refused_where_it_does_nothing() -> None:
     check_simulated(load_recipe("smoke", ["limits.gpu_share=0.5", "model.device=cuda"]), in_process=False)
     for words, in_process in ((["model.device=cpu"], False), (["model.device=cuda"], True)):
-        with pytest.raises(RecipeError, match="limits.gpu_share = 0.5: does nothing"):
+        with pytest.raises(RecipeError, match="limits.gpu_share = 0.5: has no effect"):
             check_simulated(load_recipe("smoke", ["limits.gpu_share=0.5", *words]), in_process)
 
 
@@ -69,7 +69,7 @@ def test_what_flwr_run_says_before_the_log_is_the_runs_number_or_why_there_is_no
         "│ log in         │\n",
         "╰────────────────╯\n",
     ]
-    with pytest.raises(LaunchError, match="^flwr run refused: Unauthenticated, log in$"):
+    with pytest.raises(LaunchError, match="^flwr run failed: Unauthenticated, log in$"):
         started(refused)
 
 

@@ -46,7 +46,11 @@ def test_a_missing_start_is_built_and_a_build_ends_with_the_run(
         _await(lambda: not missing_start(play))
     with built_meanwhile(play, environment, said.append):
         pass
-    assert said == ["preparing the common start meanwhile, once; the agents wait for it"] * 2
+    assert (
+        said
+        == ["preparing the initial adapter in the background (first run only); the agents start afterwards"]
+        * 2
+    )
     assert missing_start(load_recipe("default", ["selfplay.bootstrap=2", "seed=1"])), (
         "another seed, another start"
     )

@@ -182,7 +182,7 @@ def test_two_hundred_megabytes_are_cut_and_fill_nobodys_memory(network: Open, tm
     growth = [(high - low) / MEGABYTE for high, low in zip(most, before, strict=True)]
     print(f"grew by {growth[0]:.1f} MB (proxy) and {growth[1]:.1f} MB (SuperLink)")
     assert growth[0] < 16 and growth[1] < 48
-    assert "refused body_too_large" in (network.network / "logs" / "proxy.log").read_text()
+    assert "rejected body_too_large" in (network.network / "logs" / "proxy.log").read_text()
 
 
 def test_no_secret_is_in_the_list_of_processes(network: Open, tmp_path: Path) -> None:

@@ -103,7 +103,7 @@ def test_what_only_devices_can_do_is_refused_elsewhere(
         Service.in_process(0, tmp_path / "home").answer("hello", greeting(recipe_of("iroh")))
     assert not (tmp_path / "home").exists()
     assert main(["run", "smoke", "exchange.transport=iroh"]) == 2
-    assert "must be 'superlink' on one machine alone" in capsys.readouterr().err
+    assert "must be 'superlink' in a simulation" in capsys.readouterr().err
     for override in ("agents_per_node=2", "strategy=isolated", "strategy=fedavg", "strategy=async_gossip"):
         with pytest.raises(RecipeError, match="exchange.transport = 'iroh'"):
             recipe_of("iroh", override)
