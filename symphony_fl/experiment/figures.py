@@ -70,7 +70,7 @@ def accuracy_over_bytes(rows: Rows) -> Figure:
             final = rows.values(name, "accuracy/mean").values()
             axes.axhline(sum(final) / len(final), color=BY_NAME[name].color, linestyle="--", label=name)
     _name_bands(axes, rows)
-    logarithmic(axes, "kB sent per agent so far")
+    logarithmic(axes, "cumulative kB sent per agent")
     axes.set(ylabel="held-out accuracy")
     _zoom(axes, rows, "accuracy")
     legend(figure, 4)

@@ -126,7 +126,7 @@ def frontier_table(found: Sequence[Figures]) -> str:
         "recipe and overrides",
         "seeds",
         "accuracy",
-        "less the first point's",
+        "vs. the first point",
         "kB per agent, sent + received",
         "fewer bytes than FedAvg",
     )
@@ -145,7 +145,7 @@ def frontier_table(found: Sequence[Figures]) -> str:
     note = (
         f"± is the {INTERVAL} over seeds; differences are paired by seed."
         if any(item.seeds > 1 for item in found)
-        else "One seed: nothing is known of how far chance goes."
+        else "A single seed gives no confidence interval."
     )
     return Table("frontier", "", head, rows, note).markdown()
 
@@ -169,9 +169,9 @@ def _figure(found: Sequence[Figures]) -> Figure:
         axes.annotate(str(number), place, xytext=(5, 5), textcoords="offset points", fontsize=9)
     best = [item for item in found if item.best and item.kilobytes]
     points = [item.kilobytes for item in best], [item.accuracy.mean for item in best]
-    axes.plot(*points, "-", color=INK, linewidth=0.8, label="none is better with fewer bytes")
+    axes.plot(*points, "-", color=INK, linewidth=0.8, label="Pareto frontier")
     bars = f"; bars: {INTERVAL} over seeds" if any(item.seeds > 1 for item in found) else ""
-    axes.set(title=f"What accuracy costs{bars}", ylabel="held-out accuracy, all skills")
+    axes.set(title=f"Accuracy vs. communication{bars}", ylabel="held-out accuracy, all skills")
     if any(item.kilobytes for item in found):  # else there is nothing on the scale
         logarithmic(axes, "kB per agent, sent + received")
     figure.legend(fontsize="x-small", loc="outside lower center", ncols=2)

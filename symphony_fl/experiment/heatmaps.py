@@ -18,7 +18,7 @@ def similarity_matrices(rows: Rows) -> Figure:
         rows.of(name)[0] for name in rows.paradigms if "similarity/updates" in rows.of(name)[0]["matrices"]
     ]
     if not shown:
-        return _nothing("no paradigm of this experiment has two agents that train")
+        return _nothing("no paradigm in this experiment trains two or more agents")
     figure = new_figure(max(5.0, 2.0 * len(shown) + 0.8), 4.6)
     panels = figure.subplots(2, len(shown), squeeze=False)
     for column, row in enumerate(shown):
@@ -32,7 +32,7 @@ def similarity_matrices(rows: Rows) -> Figure:
             if line == 0:
                 axes.set_title(row["paradigm"], fontsize=9)
             if column == 0:
-                axes.set_ylabel("last updates" if line == 0 else "whole movement", fontsize=9)
+                axes.set_ylabel("last updates" if line == 0 else "total change", fontsize=9)
     figure.colorbar(image, ax=panels, label="cosine", shrink=0.7)
     return figure
 
@@ -41,7 +41,7 @@ def affinity_maps(rows: Rows) -> Figure:
     """Agents x skills, only of paradigms in which several agents are evaluated."""
     shown = [rows.of(name)[0] for name in rows.paradigms if len(rows.of(name)[0]["evaluated"]) > 1]
     if not shown:
-        return _nothing("no paradigm of this experiment has two agents that are evaluated")
+        return _nothing("no paradigm in this experiment evaluates two or more agents")
     limit = max(0.05, *(float(np.abs(row["matrices"]["affinity"]).max()) for row in shown))
     tall, wide = grid_of(len(shown), 2)
     figure = new_figure(8, 2.1 * tall + 0.4)
@@ -49,7 +49,7 @@ def affinity_maps(rows: Rows) -> Figure:
     for axes, row in zip(panels, shown, strict=False):
         image = _affinity(axes, row, limit)
     hide_unused(panels, len(shown))
-    figure.colorbar(image, ax=panels, label="accuracy less mean", shrink=0.7)
+    figure.colorbar(image, ax=panels, label="accuracy minus mean", shrink=0.7)
     return figure
 
 

@@ -48,14 +48,14 @@ PARADIGMS: tuple[Paradigm, ...] = (
     Paradigm(
         CENTRAL,
         "Synchronous Centralized",
-        "one server generates and trains, one after the other, always with the latest weights; the upper bound",
+        "one server alternates generation and training, always with the latest weights; the upper bound",
         "#0072B2",
         "o",
     ),
     Paradigm(
         "async1_centralized",
         "One-Step Asynchronous Centralized",
-        "workers generate with the weights of the step before, which reach them in full",
+        "workers generate with the previous step's weights, which they receive in full",
         "#56B4E9",
         "s",
         CENTRAL,
@@ -63,15 +63,16 @@ PARADIGMS: tuple[Paradigm, ...] = (
     Paradigm(
         "async2_decentralized",
         "Two-Step Asynchronous Decentralized",
-        "untrusted workers, weights two or more steps old; sparse changes travel (SPARTA), rollouts are verified",
+        "untrusted workers use weights two or more steps old; weight updates are sparse (SPARTA) and "
+        "rollouts are verified",
         "#009E73",
         "D",
         CENTRAL,
     ),
     Paradigm(
         "async2_full",
-        "the same, full weights",
-        "as before, but every broadcast holds all weights in float32",
+        "Two-Step Asynchronous, full weights",
+        "the two-step paradigm with all weights broadcast in float32",
         "#A6761D",
         "d",
         CENTRAL,
@@ -79,14 +80,14 @@ PARADIGMS: tuple[Paradigm, ...] = (
     Paradigm(
         GOSSIP,
         "Symphony gossip",
-        "no server: every agent trains on skills of its own and learns the others from sparse, signed updates",
+        "no central trainer: each agent trains on its own skills and learns the rest from sparse, signed updates",
         "#D55E00",
         "^",
     ),
     Paradigm(
         "async_gossip",
         "Symphony gossip, asynchronous",
-        "the same on devices of four speeds, without rounds in step (on a complete graph)",
+        "gossip without a round barrier, on a complete graph of devices with four different speeds",
         "#E69F00",
         "v",
         GOSSIP,
@@ -94,27 +95,27 @@ PARADIGMS: tuple[Paradigm, ...] = (
     Paradigm(
         "fedavg",
         "FedAvg",
-        "Flower's own: a server averages all adapters in float32 every round",
+        "Flower's FedAvg: a server averages all adapters in float32 every round",
         "#CC79A7",
         "P",
     ),
-    Paradigm(ALONE, "Isolated", "the same agents, no exchange at all; the lower bound", "#7F7F7F", "X"),
+    Paradigm(ALONE, "Isolated", "the same agents without communication; the lower bound", "#7F7F7F", "X"),
     Paradigm(
         "centralized_selfplay",
-        "Self-play in one place",
-        "one agent writes and solves tasks of all skills, as many as all agents together",
+        "Centralized self-play",
+        "one agent proposes and solves tasks for all skills, with the sample budget of all agents combined",
         "#332288",
         "*",
     ),
     Paradigm(
         PLAY,
         "Symphony self-play",
-        "no task is given: agents write their own, share what they learn as sparse, signed updates, and their rewards",
+        "agents propose their own tasks and share rewards and sparse, signed updates",
         "#882255",
         "h",
     ),
     Paradigm(
-        "isolated_selfplay", "Isolated self-play", "the same self-play, no exchange at all", "#AAAAAA", "x"
+        "isolated_selfplay", "Isolated self-play", "the same self-play without communication", "#AAAAAA", "x"
     ),
 )
 
@@ -158,7 +159,7 @@ def plan(names: Sequence[str], seeds: Sequence[int], model: str, quick: bool) ->
     counts = {item.paradigm: total_samples(item.recipe) for item in planned}
     if len(set(counts.values())) > 1:
         listed = ", ".join(f"{name} {count:,}" for name, count in counts.items())
-        raise RecipeError(f"samples of the paradigms differ, must be equal to be compared: {listed}")
+        raise RecipeError(f"paradigms must train on the same number of samples, got: {listed}")
     return planned
 
 

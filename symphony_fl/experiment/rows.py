@@ -58,7 +58,7 @@ def run_row(planned: Planned, folder: Path) -> Row:
     history = History(folder / "history.jsonl")
     recipe = planned.recipe
     if not history.rounds("evaluate"):
-        raise ValueError(f"{history.path}: holds no evaluation, must hold at least one")
+        raise ValueError(f"{history.path}: contains no evaluations; at least one is required")
     curves = _curves(history, recipe)
     matrices, similar = _similarities(history, folder, recipe)
     curves |= similar | timed_curves(history, recipe)

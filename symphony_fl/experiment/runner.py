@@ -66,10 +66,10 @@ def run_all(
         Another process works in the folder.
     """
     closed_run_folder(folder)
-    refusal = RecipeError(f"--folder {folder}: another process works in this folder")
+    refusal = RecipeError(f"--folder {folder}: another process is using this directory")
     with locked(folder / "experiment.lock", LOCK_SECONDS, refusal):
         todo = [item for item in planned if result_of(folder, item) is None]
-        say(f"{len(planned)} runs, {len(planned) - len(todo)} of them done before, {parallel} at a time")
+        say(f"{len(planned)} runs, {len(planned) - len(todo)} already completed, {parallel} at a time")
         if not todo:
             return []
         check_tracking(todo[0].recipe)

@@ -42,8 +42,8 @@ def _paradigms(rows: Rows) -> Table:
         {
             "before": lambda name: cell(rows, name, "accuracy/mean/before"),
             "after": lambda name: cell(rows, name, "accuracy/mean"),
-            f"less {CENTRAL}": lambda name: difference(rows, name, CENTRAL),
-            f"less {GOSSIP}": lambda name: difference(rows, name, GOSSIP),
+            f"vs. {CENTRAL}": lambda name: difference(rows, name, CENTRAL),
+            f"vs. {GOSSIP}": lambda name: difference(rows, name, GOSSIP),
             "kB sent per agent": lambda name: cell(rows, name, "kilobytes/sent", ",.1f"),
         },
     )
@@ -51,8 +51,9 @@ def _paradigms(rows: Rows) -> Table:
         "paradigms",
         "Accuracy of the training paradigms",
         *table,
-        "Held-out accuracy, mean over skills and agents, before and after training; ± is the 95 % confidence interval "
-        "over n seeds (Student's t). Differences are paired by seed: positive is better than the other.",
+        "Held-out accuracy, mean over skills and agents, before and after training; ± is the 95 % "
+        "confidence interval over n seeds (Student's t). Differences are paired by seed; positive values "
+        "favour the row's paradigm.",
     )
 
 
@@ -62,19 +63,19 @@ def _broadcast(rows: Rows) -> Table:
         {
             "kB sent per agent": lambda name: cell(rows, name, "kilobytes/sent", ",.1f"),
             "kB of parameters, all agents": lambda name: cell(rows, name, "kilobytes/parameters", ",.1f"),
-            "of full weights'": lambda name: ratio(rows, name, "async2_full"),
-            "of FedAvg's": lambda name: ratio(rows, name, "fedavg"),
+            "relative to full weights": lambda name: ratio(rows, name, "async2_full"),
+            "relative to FedAvg": lambda name: ratio(rows, name, "fedavg"),
             "staleness": lambda name: cell(rows, name, "staleness", ".2f"),
         },
     )
     return Table(
         "broadcast",
-        "Bytes and freshness",
+        "Communication and staleness",
         *table,
-        "Bytes as counted on the wire, headers and signatures included, over the whole run; what workers send are "
-        "rollouts, so only what they receive counts as parameters; under FedAvg both ways do. The ratios are of "
-        "parameters' bytes to those of `async2_full` and `fedavg`. Staleness: rounds (centralised: RL steps) "
-        "between making and using an update or a rollout's weights.",
+        "Bytes on the wire over the whole run, including headers and signatures. Workers send rollouts, so "
+        "only their downloads count as parameter traffic; for FedAvg, both directions count. Ratios "
+        "compare parameter traffic with `async2_full` and `fedavg`. Staleness is the age of an update, or "
+        "of a rollout's weights, when it is used, in rounds (centralized: RL steps).",
     )
 
 
@@ -90,19 +91,19 @@ def _generalisation(rows: Rows) -> Table:
             "lowest agent": lambda name: cell(rows, name, "accuracy/lowest"),
             "own skills": lambda name: cell(rows, name, "accuracy/own"),
             "harder": lambda name: cell(rows, name, "accuracy/harder"),
-            "gained there": lambda name: gain(name, "harder"),
+            "gain on harder": lambda name: gain(name, "harder"),
             "unseen skills": lambda name: cell(rows, name, "accuracy/unseen"),
-            "gained there ": lambda name: gain(name, "unseen"),
+            "gain on unseen": lambda name: gain(name, "unseen"),
         },
     )
     return Table(
         "generalisation",
         "Task accuracy and generalization",
         *table,
-        "After training. Harder: longer questions than any that was trained. Unseen: skills that no agent trained "
-        "on. The embedded model's warm start did show these, and with the slip that it also makes at the trained "
-        "ones: what is gained there is that the slip is unlearnt, not that a skill is found. “Gained there” is "
-        "after less before.",
+        "Accuracy after training; gains are relative to the start. Harder: questions longer than any seen "
+        "in training. Unseen: skills that no agent trained on. The bundled toy model saw these skills in "
+        "its warm start, with the same systematic error as the trained skills, so a gain means that it "
+        "unlearned the error, not that it acquired a new skill.",
     )
 
 
@@ -119,9 +120,10 @@ def _specialisation(rows: Rows) -> Table:
         "specialisation",
         "Skill specialization",
         *table,
-        "Specialisation: 0 for an agent equally good at everything, 1 for one good at a single skill. Diversity: 0 "
-        "when all have one profile, 1 when skills are disjoint. Affinity: an agent's accuracy at a skill less the "
-        "mean over agents. One evaluated agent has no diversity.",
+        "Specialisation is 0 for an agent that is equally good at all skills and 1 for an agent that is "
+        "good at only one. Diversity is 0 for identical skill profiles and 1 for disjoint ones; it needs "
+        "at least two evaluated agents. Affinity is an agent's accuracy on a skill minus the mean over "
+        "agents.",
     )
 
 
@@ -131,7 +133,7 @@ def _similarity(rows: Rows) -> Table:
         {
             "smoothness": lambda name: cell(rows, name, "smoothness", "+.3f"),
             "between agents, last updates": lambda name: cell(rows, name, "similarity/updates", "+.3f"),
-            "between agents, whole movement": lambda name: cell(rows, name, "similarity/movements", "+.3f"),
+            "between agents, total change": lambda name: cell(rows, name, "similarity/movements", "+.3f"),
             "drift": lambda name: cell(rows, name, "drift"),
         },
     )
@@ -139,10 +141,11 @@ def _similarity(rows: Rows) -> Table:
         "similarity",
         "Parameter similarity",
         *table,
-        "Cosines. Smoothness: of an agent's successive local updates, which are of 8 steps each, in centralised "
-        "paradigms of one: the shorter, the more of it is the optimizer's momentum. Between agents: mean over "
-        "pairs, of the last local updates and of the movement since the start. Drift: distance to the neighbours "
-        "(where changes travel: to what they know of one) over distance moved.",
+        "Cosine similarities. Smoothness compares an agent's successive local updates, each of 8 steps "
+        "(centralized: 1 step); optimizer momentum contributes more to shorter updates. Between agents: "
+        "mean over pairs, for the last local updates and for the total change since the start. Drift: "
+        "distance to the neighbours (when deltas are exchanged, to their copy of the agent) divided by the "
+        "distance moved.",
     )
 
 
@@ -159,7 +162,7 @@ def _interaction(rows: Rows) -> Table:
             "last reward": lambda name: cell(rows, name, "reward/last"),
             "rounds completed": lambda name: cell(rows, name, "completion/rounds", ".1%"),
             "updates merged": lambda name: cell(rows, name, "completion/updates", ".1%"),
-            "mail refused": lambda name: cell(rows, name, "refused", ".1%"),
+            "messages rejected": lambda name: cell(rows, name, "refused", ".1%"),
             "collaboration": quality,
         },
     )
@@ -167,10 +170,10 @@ def _interaction(rows: Rows) -> Table:
         "interaction",
         "Interaction success",
         *table,
-        "Reward: mean over the first and the last 15th of all samples, a round of `given_tasks`. Merged: of all "
-        "updates meant for another agent, those it merged (what is under way at the end is missing); centralised: "
-        "rollouts used of those dealt out. Collaboration: accuracy less that of `isolated` at equal samples, paired "
-        "by seed.",
+        "Reward: mean over the first and the last 1/15 of all samples, which is one round of "
+        "`given_tasks`. Merged: fraction of updates that their recipient merged, not counting those still "
+        "in transit as merged; centralized: fraction of assigned rollouts that were used. Collaboration: "
+        "accuracy minus that of `isolated` at equal samples, paired by seed.",
     )
 
 
@@ -187,8 +190,8 @@ def _bandwidth(rows: Rows) -> Table:
         "bandwidth",
         "Bandwidth efficiency",
         *table,
-        "Gain since the start over the parameter updates synchronised, per agent (all agents' over their number); a "
-        "thousandth of a figure is the paper's gain per kilobyte.",
+        "Gain since the start divided by the mean parameter traffic per agent. Divide by 1,000 for the "
+        "paper's gain per kilobyte.",
     )
 
 
@@ -202,15 +205,15 @@ def _stability(rows: Rows) -> Table:
         {
             "standard deviation over seeds": deviation,
             "samples to 95 % of the gain": lambda name: cell(rows, name, "converged", ",.0f"),
-            "largest fall": lambda name: cell(rows, name, "worst_drop"),
+            "largest drop": lambda name: cell(rows, name, "worst_drop"),
         },
     )
     return Table(
         "stability",
         "Stability",
         *table,
-        "Standard deviation of the final accuracy; convergence, by straight lines between evaluations; largest fall of "
-        "the accuracy below an earlier evaluation.",
+        "Standard deviation of the final accuracy; samples to convergence, interpolated linearly between "
+        "evaluations; largest drop in accuracy from an earlier evaluation.",
     )
 
 
@@ -226,9 +229,10 @@ def _delay(rows: Rows) -> Table:
         "Sensitivity to delay",
         ("paradigm", "recipe", "without delay", "staleness", "difference in accuracy"),
         tuple(found),
-        "Each asynchronous paradigm against its synchronous sibling, paired by seed: below 0 is what delay costs. "
-        "`async_gossip` differs in more than delay: its devices have four speeds, so a slow one's skills are learnt in "
-        "fewer rounds, and its graph is complete, its sibling's a ring.",
+        "Each asynchronous paradigm compared with its synchronous counterpart, paired by seed; negative "
+        "values are the cost of delay. `async_gossip` also differs in other ways: its devices have four "
+        "speeds, so a slow device's skills get fewer rounds, and it uses a complete graph instead of a "
+        "ring.",
     )
 
 
@@ -253,11 +257,11 @@ def _time(rows: Rows) -> Table:
     return Table(
         "time",
         "Simulated minutes to accuracy",
-        *by_paradigm(rows, columns | {"free transfers": partial(minutes, link=FREE)}),
-        f"Until the first evaluation with an accuracy of {level:.3f}, {TIMED_SHARE:.0%} of what `{best}` gains, on "
-        "simulated devices (RTX 4090, RTX 3060, Jetson AGX Orin, Apple M2, one for each agent; the server of "
-        f"`{CENTRAL}` is the first, alone) with links of that speed. `async_gossip` lived by its own clock, on these "
-        "devices, with free transfers. In brackets: seeds that got there.",
+        *by_paradigm(rows, columns | {"instant transfers": partial(minutes, link=FREE)}),
+        f"Time until the first evaluation with accuracy {level:.3f} ({TIMED_SHARE:.0%} of the gain of "
+        f"`{best}`) at each link speed. Each agent has one simulated device: RTX 4090, RTX 3060, Jetson AGX "
+        f"Orin or Apple M2; `{CENTRAL}` uses only the first. `async_gossip` is timed by its own clock on "
+        "these devices, with instant transfers. In brackets: seeds that reached the target.",
     )
 
 

@@ -105,6 +105,6 @@ def by_did(
     for agent, vector in vectors.items():
         did = dids.get(agent)
         if did is None or did in named:
-            raise ValueError(f"did:key of agent {agent} = {did!r}: must be known and its own")
+            raise ValueError(f"did:key of agent {agent} = {did!r}: must be present and unique")
         named[did] = {skill: asdict(capability) for skill, capability in vector.items()}
     return named

@@ -74,7 +74,7 @@ class History:
 
     def add(self, event: Event) -> None:
         """Remember and append to the file."""
-        assert self._file is not None, f"{self.path}: opened for reading"
+        assert self._file is not None, f"{self.path}: is open read-only"
         self._index(event)
         line = asdict(event) | {"at": round(time.time(), 1)}  # for `symphony status`; no figure depends on it
         self._file.write(json.dumps(add_version(line, "history.jsonl"), separators=(",", ":")) + "\n")
@@ -90,12 +90,12 @@ class History:
 
     def sync(self) -> None:
         """Make the added events survive a power cut."""
-        assert self._file is not None, f"{self.path}: opened for reading"
+        assert self._file is not None, f"{self.path}: is open read-only"
         os.fsync(self._file.fileno())
 
     def close(self) -> None:
         """Of one that events were added to: they are on disk when this returns."""
-        assert self._file is not None, f"{self.path}: opened for reading"
+        assert self._file is not None, f"{self.path}: is open read-only"
         os.fsync(self._file.fileno())
         self._file.close()
 

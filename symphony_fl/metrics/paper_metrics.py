@@ -40,7 +40,7 @@ def accuracy_by_level(tasks: Sequence[Task], solved: Sequence[str]) -> dict[int,
     for number, marks in enumerate(solved):
         if len(marks) != len(tasks):
             raise ValueError(
-                f"solved[{number}]: has {len(marks)} marks, must have one per task, {len(tasks)}"
+                f"solved[{number}]: has {len(marks)} results, expected one per task ({len(tasks)})"
             )
         for task, mark in zip(tasks, marks, strict=True):
             counts[task.difficulty].append(int(mark))

@@ -135,7 +135,7 @@ def _runs(rows: Sequence[Row]) -> Table:
         "commit",
         "machine",
         "run",
-        "MLflow's id",
+        "MLflow run ID",
     )
     lines = []
     for row in rows:
@@ -213,8 +213,8 @@ def _by_round(lines: Mapping[str, Sequence[Curve]]) -> Figure:
 
 def _by_bytes(lines: Mapping[str, Sequence[Curve]]) -> Figure:
     figure, axes = _panel(lines, lambda curve: curve.accuracy, "held-out accuracy, mean over agents")
-    axes.set_title("What accuracy costs")
-    logarithmic(axes, "kB sent per agent so far")
+    axes.set_title("Accuracy vs. communication")
+    logarithmic(axes, "cumulative kB sent per agent")
     _draw(axes, lines, lambda curve: curve.accuracy, lambda curve: curve.kilobytes)
     legend(figure, 3)
     return figure
@@ -222,7 +222,7 @@ def _by_bytes(lines: Mapping[str, Sequence[Curve]]) -> Figure:
 
 def _rewards(lines: Mapping[str, Sequence[Curve]]) -> Figure:
     figure, axes = _panel(lines, lambda curve: curve.reward, "mean reward of the round's rollouts")
-    axes.set_title("Reward while training")
+    axes.set_title("Training reward")
     _draw(axes, lines, lambda curve: curve.reward)
     whole_rounds(axes)
     legend(figure, 3)
@@ -253,7 +253,7 @@ PLOTS: dict[str, tuple[str, Callable[[Curve], object], Callable[[Mapping[str, Se
         _by_round,
     ),
     "accuracy_by_bytes": (
-        "What accuracy costs: further left is cheaper. Recipes that send nothing are not shown.",
+        "Accuracy against bytes sent. Recipes that send nothing are not shown.",
         lambda curve: any(size > 0 for size in curve.kilobytes.values()),
         _by_bytes,
     ),

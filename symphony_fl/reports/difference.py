@@ -53,7 +53,7 @@ def read_run(named: str) -> Compared:
             origin = folder / ORIGIN
             told = json.loads(origin.read_text(encoding="utf-8")) if origin.is_file() else {}
             return Compared(folder.resolve(), recipe, history, history.summary(recipe.agents), told)
-    raise RecipeError(f"{named}: holds no run that has begun (no recipe.json and history.jsonl)")
+    raise RecipeError(f"{named}: no started run found (recipe.json or history.jsonl is missing)")
 
 
 def difference(one: Compared, other: Compared) -> list[Table]:
@@ -69,8 +69,8 @@ def _settings(one: Compared, other: Compared) -> Table:
         for key in keys
         if key not in WORDS and values[0].get(key) != values[1].get(key)
     ]
-    head = ("what differs", one.folder.name, other.folder.name)
-    return Table("settings", "", head, tuple(rows) or (("nothing", "", ""),))
+    head = ("setting", one.folder.name, other.folder.name)
+    return Table("settings", "", head, tuple(rows) or (("no differences", "", ""),))
 
 
 def _figures(one: Compared, other: Compared) -> Table:
@@ -84,7 +84,7 @@ def _figures(one: Compared, other: Compared) -> Table:
     for skill in [skill for skill in skills[0] if skill in skills[1]]:
         first, second = (_last(run.history, f"accuracy/{skill}") for run in (one, other))
         rows.append(_row(f"accuracy, {skill}", first, second, ".3f"))
-    head = ("figure", one.folder.name, other.folder.name, "difference")
+    head = ("metric", one.folder.name, other.folder.name, "difference")
     return Table("figures", "", head, tuple(rows), _only_one_solves(one, other))
 
 
@@ -112,8 +112,9 @@ def _only_one_solves(one: Compared, other: Compared) -> str:
         return ""  # devices chose the rows, which may differ between the runs
     found = mcnemar(*("".join(answers[agent] for agent in both) for answers in solved))
     return (
-        f"Of the same {sum(len(solved[0][agent]) for agent in both)} held-out answers, {found['gained']:.0f} are right "
-        f"in the second run only, {found['lost']:.0f} in the first only."
+        f"Of the same {sum(len(solved[0][agent]) for agent in both)} held-out answers, "
+        f"{found['gained']:.0f} are correct only in the second run and {found['lost']:.0f} only in the "
+        "first."
     )
 
 

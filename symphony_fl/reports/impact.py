@@ -26,9 +26,7 @@ def plot_impact(changes: Mapping[str, tuple[float, float]], path: Path) -> Path:
         axes.plot(before, places, "o", color=GREY, label="before")
         axes.plot(after, places, "o", color=COLORS[0], label="after")
         axes.set_yticks(places, [name for name, _ in rows])
-        axes.set(
-            title="Agreement with who gave feedback", xlabel="share of held-out comparisons", xlim=(0, 1)
-        )
+        axes.set(title="Agreement with feedback authors", xlabel="share of held-out comparisons", xlim=(0, 1))
         legend(figure, 2)
         return figure
 

@@ -56,22 +56,22 @@ def run_figures(history: History, recipe: Recipe) -> Mapping[str, Callable[[], F
         No agent was evaluated, or one not on all skills.
     """
     if not history.rounds("evaluate"):
-        raise ValueError(f"{history.path}: holds no evaluation, must hold at least one")
+        raise ValueError(f"{history.path}: contains no evaluations; at least one is required")
     plots: dict[str, tuple[str, Draw]] = {
         "accuracy_by_round": ("Held-out accuracy", _accuracy_by_round),
-        "accuracy_by_bytes": ("What accuracy costs", _accuracy_by_bytes),
-        "reward": ("Reward while training", _reward),
-        "drift": ("How far agents are apart", _drift),
+        "accuracy_by_bytes": ("Accuracy vs. communication", _accuracy_by_bytes),
+        "reward": ("Training reward", _reward),
+        "drift": ("Parameter drift between agents", _drift),
         "skills": (
-            "Held-out accuracy at the end (framed: an agent's own skills)",
+            "Final held-out accuracy (outlined: an agent's own skills)",
             partial(_skills, recipe=recipe),
         ),
         "expertise": (
-            "Better or worse than the other agents at the end\n"
-            "(framed: an agent's own skills; *: certain, by its 95 % interval)",
+            "Final accuracy relative to the mean over agents\n(outlined: an agent's own skills; *: "
+            "significant at 95 %)",
             partial(_expertise, recipe=recipe),
         ),
-        "diversity": ("How different the agents are", partial(_diversity, skills=recipe.tasks.skills)),
+        "diversity": ("Agent diversity", partial(_diversity, skills=recipe.tasks.skills)),
     }
     return {name: partial(_figure, history, *plot) for name, plot in plots.items()}
 
@@ -83,7 +83,7 @@ def overview(history: History) -> Figure:
     _accuracy_by_round(history, left)
     left.set_title("Held-out accuracy")
     _accuracy_by_bytes(history, right)
-    right.set_title("What accuracy costs")
+    right.set_title("Accuracy vs. communication")
     return figure
 
 
@@ -180,7 +180,7 @@ def _reward(history: History, axes: Axes) -> None:
 def _drift(history: History, axes: Axes) -> None:
     kind = "train" if history.mean("train", "drift") else "evaluate"
     if not history.mean(kind, "drift"):
-        _say(axes, "not measured: no agent heard of another's adapter")
+        _say(axes, "not measured: no agent received another's adapter")
         return
     _lines(history, axes, kind, "drift")
     axes.set(ylabel="distance to neighbours / distance moved")
@@ -220,7 +220,7 @@ def _expertise(history: History, axes: Axes, recipe: Recipe) -> None:
     for row, column in sorted(certain):
         axes.text(column + 0.42, row - 0.2, "*", ha="right", va="center", fontsize=9, color="black")
     if not affinity_NS.any():
-        words = "every agent is as good as the others at every skill"
+        words = "all agents have the same accuracy on every skill"
         beside = {"facecolor": "white", "edgecolor": "none"}
         axes.text(0.5, 0.5, words, ha="center", color="black", transform=axes.transAxes, bbox=beside)
 
@@ -237,7 +237,7 @@ def _diversity(history: History, axes: Axes, skills: Sequence[str]) -> None:
     for name, label in labels.items():
         axes.plot(rounds, [figure[name] for figure in figures], marker=".", label=label)
     whole_rounds(axes)
-    axes.set(ylabel="0: all alike; 1 at most")
+    axes.set(ylabel="0: identical; 1: maximum")
     axes.set_ylim(bottom=0)
 
 

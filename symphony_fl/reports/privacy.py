@@ -32,7 +32,7 @@ def plot_privacy(curves: Mapping[str, Mapping[float, Sequence[float]]], path: Pa
             )
         shown = ["none" if math.isinf(epsilon) else f"{epsilon:g}" for epsilon in epsilons]
         axes.set_xticks(range(len(epsilons)), shown)
-        axes.set(title=f"What privacy costs; bars: {INTERVAL} over seeds")
+        axes.set(title=f"Agreement vs. privacy; bars: {INTERVAL} over seeds")
         axes.set(xlabel="epsilon of differential privacy", ylabel="agreement on held-out pairs")
         legend(figure, 2)
         return figure

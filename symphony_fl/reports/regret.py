@@ -20,7 +20,7 @@ def plot_regret(requests: Sequence[int], curves: Mapping[str, Sequence[float]], 
             axes.plot(requests, curve, label=name)
         thousands(axes, "requests")
         axes.set(
-            title="What is lost against asking the best agent",
+            title="Regret relative to the best agent",
             ylabel="cumulative regret",
             xlim=(0, None),
             ylim=(0, None),

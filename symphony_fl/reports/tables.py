@@ -66,9 +66,11 @@ _PARTS = {
     "label check": "{accepted:.0%} of the proposals accepted  (last round)",
     "memory": "{episodes:,.0f} attempts at {tasks:,.0f} tasks per agent",
     "shared reward": "{mean:.2f}, mean over skills in the last round; weight {weight:g} ({use})",
-    "exchange": "{rule} over {topology}, {density:.1%} of the entries as {codec}; {envelope_bytes:,.0f} bytes an "
-    "envelope, {merged:.0f} merged  (last round)",
-    "expertise": "{own:.3f} in an agent's own skills, {others:.3f} in those of others; diversity {diversity:.4f}",
+    "exchange": (
+        "{rule} over {topology}, {density:.1%} of the parameters as {codec}; {envelope_bytes:,.0f} bytes "
+        "per envelope, {merged:.0f} merged  (last round)"
+    ),
+    "expertise": "{own:.3f} on an agent's own skills, {others:.3f} on other skills; diversity {diversity:.4f}",
 }
 """What came of a run's parts, one line each."""
 
@@ -92,7 +94,7 @@ def summary(result: Mapping[str, Any]) -> list[tuple[str, str]]:
         ("bytes sent", f"{result['bytes_sent_per_agent']:,.0f} per agent"),
         ("bytes received", f"{result['bytes_received_per_agent']:,.0f} per agent"),
         *((part, _PARTS[part].format(**figures)) for part, figures in result.get("parts", {}).items()),
-        ("refused", ", ".join(f"{name} {count}" for name, count in result["refused"].items()) or "nothing"),
+        ("rejected", ", ".join(f"{name} {count}" for name, count in result["refused"].items()) or "none"),
         ("rounds", str(result["rounds"])),
         *_describe_autonomy(result),
         ("seconds", f"{result['seconds']:.0f}"),
@@ -124,7 +126,7 @@ def _describe_autonomy(result: Mapping[str, Any]) -> list[tuple[str, str]]:
 def _describe_held_out(result: Mapping[str, Any]) -> list[tuple[str, str]]:
     lines = []
     if samples := result.get("sample_skills"):
-        lines.append(("evaluated on", f"made-up samples, not the published data: {', '.join(samples)}"))
+        lines.append(("evaluated on", f"model-written samples, not the published data: {', '.join(samples)}"))
     if "reward_after" in result:
         before, after = (_number(result[key], ".3f") for key in ("reward_before", "reward_after"))
         lines.append(("held-out reward", f"{before} before, {after} after"))
@@ -165,7 +167,7 @@ def comparison(runs: Sequence[Mapping[str, Any]]) -> Table:
     first = next((name for name in names if done[name]), None)
     several = sum(map(bool, done.values())) > 1
     short = first if first and len(first) <= WIDEST else "the first"
-    head = ("recipe", "runs", "before", "after", *([f"less {short}"] if several else []))
+    head = ("recipe", "runs", "before", "after", *([f"vs. {short}"] if several else []))
     lines = []
     for name in names:
         cells = (name, _counted(run for run in runs if run["recipe"] == name))
@@ -212,7 +214,7 @@ def _what_is_meant(done: Mapping[str, Sequence[object]], several: bool) -> str:
         return ""
     note = "Accuracy on held-out tasks, mean over agents"
     if max(map(len, done.values())) == 1:
-        return f"{note}; one seed says nothing of how far chance goes."
+        return f"{note}; a single seed gives no confidence interval."
     return f"{note}; ± is the {INTERVAL} over seeds" + (
         "; differences are paired by seed." if several else "."
     )

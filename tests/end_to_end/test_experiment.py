@@ -47,7 +47,7 @@ def test_killed_resumed_and_the_same_again(symphony_home: Path, tmp_path: Path) 
     assert not (folder / "report.html").exists()
     first = log.stat().st_size
     assert _start(folder, log, *words).wait(timeout=900) == 0, log.read_text()[-3000:]
-    assert "2 runs, 1 of them done before" in log.read_text()[first:]
+    assert "2 runs, 1 already completed" in log.read_text()[first:]
     page = (folder / "report.html").read_text()
     assert all(f'id="figure-{name}"' in page for name in PLOTS) and "A quick run" in page
     assert "Accuracy of the training paradigms" in readme.read_text()

@@ -41,7 +41,7 @@ def test_unequal_paradigms_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
         paradigms, "network_samples", lambda recipe: real(recipe) + (recipe.strategy.name == "isolated")
     )
     with pytest.raises(
-        RecipeError, match="samples of the paradigms differ.*given_tasks 61,440, isolated 61,455"
+        RecipeError, match="must train on the same number of samples.*given_tasks 61,440, isolated 61,455"
     ):
         plan(["given_tasks", "isolated"], [0], "tiny", False)
 

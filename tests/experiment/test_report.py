@@ -117,7 +117,7 @@ def test_one_paradigm_alone_has_a_page_and_a_quick_run_says_so(
     some = [row for row in rows if row["paradigm"] == "sync_centralized"]
     text = report.render(some, recipes, ASKED | {"quick": "yes"}, MACHINE)
     Page(text)
-    assert "A quick run" in text and "has two agents that train" in text
+    assert "A quick run" in text and "trains two or more agents" in text
 
 
 def test_page_tables_and_rows_are_written(
@@ -158,7 +158,7 @@ def test_the_readmes_tables_are_replaced_and_nothing_else(tmp_path: Path, rows: 
 def test_a_readme_without_both_marks_is_refused(tmp_path: Path, text: str) -> None:
     readme = tmp_path / "README.md"
     readme.write_text(text)
-    with pytest.raises(RecipeError, match="must hold the lines"):
+    with pytest.raises(RecipeError, match="must contain the lines"):
         report.check_marks(readme)
     with pytest.raises(RecipeError, match="cannot be read"):
         report.check_marks(tmp_path / "none.md")

@@ -106,7 +106,7 @@ def test_a_run_that_nobody_evaluated_is_refused(tmp_path: Path) -> None:
     history = History(tmp_path / "history.jsonl", write=True)
     history.add(Event("train", 1, 0, {"reward/local": 0.5}))
     history.close()
-    with pytest.raises(ValueError, match="holds no evaluation"):
+    with pytest.raises(ValueError, match="contains no evaluations"):
         run_row(planned, tmp_path)
 
 

@@ -43,7 +43,7 @@ def test_nothing_is_started_where_all_is_done(tmp_path: Path, planned: Planned) 
     _finish(tmp_path, planned, "completed", planned.recipe.digest)
     said: list[str] = []
     assert run_all([planned], tmp_path, 1, said.append) == []
-    assert said == ["1 runs, 1 of them done before, 1 at a time"]
+    assert said == ["1 runs, 1 already completed, 1 at a time"]
 
 
 def test_a_folder_is_worked_in_by_one_process(
@@ -51,7 +51,7 @@ def test_a_folder_is_worked_in_by_one_process(
 ) -> None:
     monkeypatch.setattr(runner, "LOCK_SECONDS", 0.1)
     with locked(tmp_path / "experiment.lock", 1.0, RuntimeError("held")):
-        with pytest.raises(RecipeError, match="another process works in this folder"):
+        with pytest.raises(RecipeError, match="another process is using this directory"):
             run_all([planned], tmp_path, 1, print)
 
 
@@ -63,7 +63,7 @@ def test_a_core_for_every_agent_of_every_run(planned: Planned) -> None:
     ("words", "said"),
     [
         (["--paradigms", "given_task"], "did you mean 'given_tasks'"),
-        (["--seeds", "1", "1"], "1 1: none may be named twice"),
+        (["--seeds", "1", "1"], "1 1: must not contain duplicates"),
         (["--parallel", "-1"], "--parallel"),
         (["--model", "tinylama"], "did you mean 'tinyllama'"),
         (["--readme", "/no/such/file.md"], "cannot be read"),

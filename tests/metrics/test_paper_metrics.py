@@ -28,7 +28,7 @@ def test_accuracy_by_level_counts_every_agents_tasks() -> None:
 
 
 def test_outcomes_of_other_tasks_are_refused() -> None:
-    with pytest.raises(ValueError, match=r"solved\[0\]: has 1 marks, must have one per task, 2"):
+    with pytest.raises(ValueError, match=r"solved\[0\]: has 1 results, expected one per task \(2\)"):
         accuracy_by_level([Task("sort", "a", "a"), Task("sort", "b", "b")], ["1"])
 
 

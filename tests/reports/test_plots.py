@@ -47,7 +47,7 @@ def test_all_plots_are_written(history: History, tmp_path: Path) -> None:
 
 
 def test_a_run_without_an_evaluation_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(ValueError, match="history.jsonl: holds no evaluation"):
+    with pytest.raises(ValueError, match="history.jsonl: contains no evaluations"):
         plot_run(History(tmp_path / "history.jsonl"), tmp_path / "plots", recipe())
 
 

@@ -37,7 +37,7 @@ def test_the_page_of_a_run_shows_what_an_agent_writes_beside_its_base_model(
     assert main(["report", "--run", str(run), "--agent", "1", "--samples", "2"]) == 0
     assert capsys.readouterr().out.strip() == str(run / "report.html")
     page = (run / "report.html").read_text()
-    assert page.count("<svg") == 8 and "What agent 1 writes" in page
+    assert page.count("<svg") == 8 and "Sample completions of agent 1" in page
     rows = re.findall(r"<tr><td>\w*</td><td><code>&lt;(\w+)&gt;.*?</tr>", page, re.DOTALL)
     assert rows == [skill for skill in load_recipe("smoke", []).tasks.skills for _ in range(2)]
     assert page.count("✓") and page.count("✗"), "the embedded model solves some tasks and not others"
@@ -61,8 +61,11 @@ def test_two_runs_are_compared_setting_by_setting_and_task_by_task(
     lines = [line.split() for line in said.splitlines()]
     assert ["rounds", "2", "7"] in lines and ["accuracy", "after", "0.500", "0.750", "+0.250"] in lines
     assert ["accuracy,", "sort", "0.500", "0.750", "+0.250"] in lines
-    assert "Of the same 8 held-out answers, 2 are right in the second run only, 2 in the first only." in said
+    assert (
+        "Of the same 8 held-out answers, 2 are correct only in the second run and 2 only in the first."
+        in said
+    )
     assert main(["diff", str(one), str(one)]) == 0
-    assert "nothing" in capsys.readouterr().out
+    assert "no differences" in capsys.readouterr().out
     assert main(["diff", str(one), str(tmp_path)]) == 2
-    assert "holds no run that has begun" in capsys.readouterr().err
+    assert "no started run found" in capsys.readouterr().err

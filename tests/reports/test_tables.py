@@ -43,9 +43,9 @@ def test_differences_are_paired_by_seed_and_one_seed_has_no_interval() -> None:
     runs = [_result("gossip", seed, 0.8 + seed / 10) for seed in (0, 1, 2)]
     runs += [_result("fedavg", seed, 0.7 + seed / 10) for seed in (1, 2)]
     table = comparison_table(runs)
-    assert "less gossip" in table and "-0.100 ± 0.000" in table
+    assert "vs. gossip" in table and "-0.100 ± 0.000" in table
     long = comparison([_result("gossip " + "x" * 40, 0, 0.8), _result("fedavg", 0, 0.7)])
-    assert "less the first" in long.head, "a heading no wider than a terminal"
+    assert "vs. the first" in long.head, "a heading no wider than a terminal"
     (alone,) = comparison([_result("gossip", 0, 0.8)]).rows
     assert "±" not in "".join(alone)
 
@@ -91,8 +91,8 @@ def test_a_summary_says_what_came_of_each_part() -> None:
         in text
     )
     assert "20,000 attempts at 2,345 tasks" in text and "0.62, mean over skills" in text
-    assert "epidemic over ring, 5.0% of the entries as sign; 1,237 bytes an envelope, 3 merged" in text
-    assert "0.900 in an agent's own skills, 0.812 in those of others; diversity 0.0310" in text
+    assert "epidemic over ring, 5.0% of the parameters as sign; 1,237 bytes per envelope, 3 merged" in text
+    assert "0.900 on an agent's own skills, 0.812 on other skills; diversity 0.0310" in text
 
 
 def test_tables_say_which_way_runs_went() -> None:

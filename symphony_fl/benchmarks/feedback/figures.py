@@ -86,7 +86,7 @@ def _algorithms_table(figures: dict[str, list[Figures]]) -> Table:
         seconds = sum(one["cpu_seconds"] for one in found) / len(found)
         peak = max(one["peak_mb"] for one in found)
         rows.append((way, *gains, _points(judges) if judges else "", f"{seconds:.0f}", str(peak)))
-    head = ("algorithm", "agreement", "win rate", "skills", "reward model right", "CPU seconds", "peak MB")
+    head = ("algorithm", "agreement", "win rate", "skills", "reward model accuracy", "CPU seconds", "peak MB")
     return Table("feedback", "Change in points", head, tuple(rows))
 
 
@@ -97,7 +97,7 @@ def _exchange_table(figures: list[dict[str, Figures]]) -> Table:
         found = [_points(one[way][name] for one in figures) for name in names]
         apart = [_points(one["gossip"][name] - one[way][name] for one in figures) for name in names]
         rows.append((way, *found, *(apart if way != "gossip" else ("", ""))))
-    head = ("pairs", "agreement", "win rate", "gossip less this: agreement", "win rate")
+    head = ("pairs", "agreement", "win rate", "gain of gossip: agreement", "win rate")
     return Table("feedback_exchange", "Percent, and paired differences in points", head, tuple(rows))
 
 
@@ -114,7 +114,7 @@ def _together_table(figures: list[dict[str, Figures]]) -> Table:
     for way in figures[0]:
         known = [[one[way][name] for one in figures if name in one[way]] for name in MEASURES]
         rows.append((way, *(_before_after(found) if found else "" for found in known)))
-    return Table("feedback_selfplay", "Percent before and after", ("learnt from", *MEASURES), tuple(rows))
+    return Table("feedback_selfplay", "Percent before and after", ("training data", *MEASURES), tuple(rows))
 
 
 def _before_after(found: Sequence[Sequence[float]]) -> str:

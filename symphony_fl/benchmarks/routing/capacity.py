@@ -39,7 +39,7 @@ def registrations(agents: int = AGENTS) -> float:
         registry.receive(did, "register", lease, NOW)
     seconds = time.process_time() - began
     if registry.status(NOW)["agents"] != agents:
-        raise RuntimeError(f"a registry took {registry.status(NOW)['agents']} of {agents} agents")
+        raise RuntimeError(f"the registry accepted only {registry.status(NOW)['agents']} of {agents} agents")
     return agents / seconds
 
 
@@ -61,5 +61,7 @@ def verification(records: int = RECORDS) -> dict[str, Any]:
         found = audit(copy)
         seconds = time.process_time() - began
         if found.findings or found.signed != records:
-            raise RuntimeError(f"an intact log of {records} records: {found.findings[:3]}")
+            raise RuntimeError(
+                f"an intact log of {records} records failed verification: {found.findings[:3]}"
+            )
         return {"records": records, "cpu_seconds": seconds, "bytes": path.stat().st_size}

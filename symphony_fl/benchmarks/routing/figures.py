@@ -67,9 +67,9 @@ def table(figures: dict[str, Any]) -> str:
     back = sorted(PHASE if s["requests_until_back"] is None else s["requests_until_back"] for s in stories)
     lines += [
         "",
-        f"an agent turns bad: tasks until its share is below 5 %: {[s['tasks_until_gone'] for s in stories]}",
-        f"it recovers: requests until it is back: {back}",
-        f"a liar's tasks of the first 100: {[story['liar_tasks'] for story in stories]}",
+        f"tasks until a degraded agent's share falls below 5 %: {[s['tasks_until_gone'] for s in stories]}",
+        f"requests until a recovered agent is selected again: {back}",
+        f"tasks won by a dishonest bidder, of the first 100: {[story['liar_tasks'] for story in stories]}",
         "",
         f"{'agents':>7}{'messages':>10}{'bids':>6}{'kB':>6}{'answered':>10}   per request",
     ]
@@ -80,12 +80,13 @@ def table(figures: dict[str, Any]) -> str:
     hostile, ledger = figures["storm"], figures["ledger"]
     lines += [
         "",
-        f"messages of a beacon that no agent fits, by TTL: {scopes}",
-        f"storm of {hostile['beacons']} beacons: {hostile['onward']} passed on or of others, "
-        f"{hostile['answered']:.0%} of honest requests answered, at most {hostile['remembered']} remembered",
-        f"refused: {hostile['refused']}",
+        f"messages per beacon that matches no agent, by TTL: {scopes}",
+        f"flood of {hostile['beacons']} beacons: {hostile['onward']} sent or forwarded by other agents, "
+        f"{hostile['answered']:.0%} of honest requests answered, at most {hostile['remembered']} cached per "
+        "agent",
+        f"rejected: {hostile['refused']}",
         "",
-        f"a registry takes {figures['registrations']:.0f} agents per CPU-second",
+        f"the registry registers {figures['registrations']:.0f} agents per CPU-second",
         f"a ledger of {ledger['records']} records is verified in {ledger['cpu_seconds']:.1f} CPU-seconds",
     ]
     return "\n".join(lines)

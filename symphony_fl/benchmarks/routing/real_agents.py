@@ -72,7 +72,7 @@ def run(finished: FinishedRun, per_skill: int = PER_SKILL) -> dict[str, Any]:
 
 def table(figures: dict[str, Any]) -> str:
     """What matters of them, as text."""
-    lines = [f"{'who is asked':30}{'tasks solved':>13}"]
+    lines = [f"{'router':30}{'tasks solved':>13}"]
     for name, shares in figures["solved"].items():
         lines.append(f"{name:30}{np.mean(shares):13.3f}")
     errors = ", ".join(f"{name} {error:.3f}" for name, error in figures["calibration"].items())
