@@ -115,7 +115,7 @@ def _find_rows(document: Any, file: Path, split: str) -> Iterable[Any]:
     if isinstance(document, list):
         return document
     if not isinstance(document, dict) or not document:
-        raise DataError(f"{file}: must be a list of rows, is {str(document)[:40]!r}")
+        raise DataError(f"{file}: must be a list of rows, got {str(document)[:40]!r}")
     tables = [
         key
         for key, value in document.items()

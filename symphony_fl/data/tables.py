@@ -246,7 +246,7 @@ def _find_files(folder: Path, split: str, notes: list[str]) -> list[Path]:
     stems = {Path(str(file).removesuffix(".gz")).with_suffix("") for file in chosen}
     if len(stems) < len(chosen) or (matching and len(set(map(get_format, chosen))) > 1):
         raise DataError(
-            f"folder {folder}: split {split!r} is there twice: {', '.join(map(str, chosen[:20]))}; name one file"
+            f"folder {folder}: split {split!r} is ambiguous: {', '.join(map(str, chosen[:20]))}; name one file"
         )
     if len(chosen) > 1 or len(matching) > 1:
         notes.append(f"{folder.name}: read {list_names(chosen)}")

@@ -73,7 +73,7 @@ def evaluate_adapter(
             tasks = _draw_held_out(recipe, skill_name, changes or {})[:limit]
             for name in sorted({task.skill for task in tasks}):
                 if isinstance(owner := get_skill(name), DocumentSkill) and not owner.test:
-                    report(f"{name}: evaluating rule-made cloze questions; name DATA for real questions")
+                    report(f"{name}: evaluating rule-based cloze questions; name DATA for real questions")
             prompts = [task_form(recipe).prompt(policy.base, task) for task in tasks]
         rows = [Answered(task.prompt, task.answer, "", None, skill=task.skill) for task in tasks]
         skips: Counter[str] = Counter()

@@ -60,7 +60,7 @@ def _write_export(
     folder: Path, save: Callable[[Path], object], recipe: Recipe, title: str, origin: str
 ) -> Path:
     if folder.exists():
-        raise RecipeError(f"--to {folder}: is there already")
+        raise RecipeError(f"--to {folder}: already exists; choose a new directory")
     aside = folder.with_name(f".{folder.name}.new")
     shutil.rmtree(aside, ignore_errors=True)  # of an export that was killed
     save(aside)

@@ -114,7 +114,7 @@ class FinishedRun:
     @property
     def progress(self) -> str:
         """For people: how far agents that still learn are; "" where the run has ended."""
-        return "" if self.rounds is None else f"{self.rounds} of {self.recipe.rounds} rounds of learning"
+        return "" if self.rounds is None else f"{self.rounds} of {self.recipe.rounds} training rounds"
 
     @cached_property
     def skills(self) -> tuple[str, ...]:

@@ -25,7 +25,7 @@ def check_hub(repository: str) -> None:
         raise RecipeError(f"--push-to-hub {repository}: {error}") from None
     if get_token() is None:
         raise RecipeError(
-            f"--push-to-hub {repository}: needs a token of the hub; say: hf auth login, or set HF_TOKEN"
+            f"--push-to-hub {repository}: requires a Hugging Face token; run `hf auth login` or set HF_TOKEN"
         )
 
 
@@ -52,11 +52,11 @@ def push(folder: Path, repository: str, *, public: bool) -> str:
     except HfHubHTTPError as error:
         why = error.server_message or f"status {error.response.status_code}"
         raise RecipeError(
-            f"--push-to-hub {repository}: refused by {api.endpoint} ({why}); {folder} is kept"
+            f"--push-to-hub {repository}: rejected by {api.endpoint} ({why}); the export remains in {folder}"
         ) from None
     except (httpx.HTTPError, OSError) as error:
         why = type(error).__name__
         raise RecipeError(
-            f"--push-to-hub {repository}: {api.endpoint} does not answer ({why}); {folder} is kept"
+            f"--push-to-hub {repository}: {api.endpoint} is not responding ({why}); the export remains in {folder}"
         ) from None
     return str(done.commit_url)

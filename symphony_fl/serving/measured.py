@@ -49,7 +49,7 @@ def measured(folder: Path) -> Measured:
         )
     found = _evaluations(folder)
     if not found:
-        raise FolderError(f"{folder}: its agents have not been measured yet")
+        raise FolderError(f"{folder}: the agents have not been evaluated yet")
     return found[-1]
 
 

@@ -33,10 +33,10 @@ class Panels:
     def __init__(self, network: LocalNetwork) -> None:
         agents, skills = len(network.run.agents), [get_skill(name) for name in network.run.skills]
         if agents < LEAST:
-            raise RecipeError(f"--panel: the run has {agents} agents, must have {LEAST} at least")
+            raise RecipeError(f"--panel: the run has {agents} agents, but a panel needs at least {LEAST}")
         if all(isinstance(skill, ComputingSkill) and skill.computes_answer for skill in skills):
             raise RecipeError(
-                "--panel: a program checks every answer of this run; there is nothing to compare"
+                "--panel: every skill of this run has a verifier, so there is nothing to judge; remove --panel"
             )
         options = network.run.recipe.tasks
         reported = read_held_out(network.run.folder)
@@ -47,7 +47,7 @@ class Panels:
                     f"{known} held-out rows of {name!r}" if name in reported else f"tasks.held_out = {known}"
                 )
                 raise RecipeError(
-                    f"--panel: the run has {count}, must have {FEWEST} at least, to examine its agents"
+                    f"--panel: the run has {count}, but at least {FEWEST} are needed to assess its agents as judges"
                 )
         self._network = network
         self._passed: dict[tuple[str, str], bool] = {}  # agent, skill

@@ -20,13 +20,16 @@ def check_ended(folder: Path) -> Path:
     """
     check_begun(folder)
     if not (folder / ENDED).is_file():
-        raise FolderError(f"{folder}: its run has not ended (no {ENDED})")
+        raise FolderError(f"{folder}: the run has not finished (no {ENDED})")
     return folder
 
 
 def check_begun(folder: Path) -> Path:
     """The folder itself, of a run whose agents are known. Raises FolderError where there is none."""
-    for name, lacks in (("recipe.json", "holds no run"), ("agents.json", "its run has not begun")):
+    for name, lacks in (
+        ("recipe.json", "is not a run directory"),
+        ("agents.json", "the run has not started"),
+    ):
         if not (folder / name).is_file():
             raise FolderError(f"{folder}: {lacks} (no {name})")
     check_run_versions(folder)

@@ -31,7 +31,7 @@ def made(path: Path) -> Path:
     try:
         path.mkdir(parents=True, exist_ok=True, mode=0o700)
     except OSError as error:
-        raise FolderError(f"{path}: cannot be made ({error.strerror})") from None
+        raise FolderError(f"{path}: cannot be created ({error.strerror})") from None
     return path
 
 
@@ -59,8 +59,8 @@ def closed_folder(path: Path) -> Path:
     if os.name == "posix" and mode & 0o077:
         if facts.st_uid != os.getuid():
             raise FolderError(
-                f"{path}: belongs to user {facts.st_uid} and others may enter it (mode {mode:04o}); "
-                "name a folder of your own (SYMPHONY_HOME, --run-dir), or chown it to yourself"
+                f"{path}: belongs to user {facts.st_uid} and is accessible to other users (mode "
+                f"{mode:04o}); choose a directory that you own (SYMPHONY_HOME, --run-dir), or chown this one"
             )
         path.chmod(0o700)
     return path
@@ -184,13 +184,15 @@ def secret_file(path: Path, fresh: bytes | None, refusal: Callable[[str], Except
             facts = os.fstat(file.fileno())
             mode = stat.S_IMODE(facts.st_mode)
             if not stat.S_ISREG(facts.st_mode):
-                raise refusal(f"{path}: is no file")
+                raise refusal(f"{path}: is not a regular file")
             if os.name == "posix" and facts.st_uid != os.getuid():
-                raise refusal(f"{path}: belongs to user {facts.st_uid}, must be ours (user {os.getuid()})")
+                raise refusal(
+                    f"{path}: belongs to user {facts.st_uid}, but must belong to the current user ({os.getuid()})"
+                )
             if os.name == "posix" and mode & 0o077:
                 raise refusal(
-                    f"{path}: mode {mode:04o}, others may use this secret: chmod 600 it, and change it if they could "
-                    "have done so"
+                    f"{path}: mode {mode:04o} gives other users access to this secret; chmod 600 it, and "
+                    "replace it if it may have leaked"
                 )
             return file.read()
     except OSError as error:
@@ -201,7 +203,7 @@ def read_file(path: Path) -> bytes:
     """What a file holds. Raises OSError, also for what is no file: a pipe would be waited for."""
     with open(path, "rb", opener=_at_once) as file:
         if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
-            raise OSError(errno.EINVAL, "is no file", str(path))
+            raise OSError(errno.EINVAL, "is not a regular file", str(path))
         return file.read()
 
 

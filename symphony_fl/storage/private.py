@@ -27,9 +27,11 @@ def private_folder(path: Path) -> Path:
     facts = path.stat()
     mode = stat.S_IMODE(facts.st_mode)
     if facts.st_uid != os.getuid():
-        raise EdgeError(f"{path}: belongs to user {facts.st_uid}, must be ours (user {os.getuid()})")
+        raise EdgeError(
+            f"{path}: belongs to user {facts.st_uid}, but must belong to the current user ({os.getuid()})"
+        )
     if mode & 0o077:
-        raise EdgeError(f"{path}: mode {mode:04o} lets others in; chmod 700 {path}")
+        raise EdgeError(f"{path}: mode {mode:04o} gives other users access; run: chmod 700 {path}")
     return path
 
 

@@ -108,7 +108,9 @@ class SpoolDelivery:
         except StoreAway as error:
             self._again = time.monotonic() + PAUSE_SECONDS
             waiting = self._spool.pending
-            LOG.warning("symphony: tracking store away, %d entries kept: %s", waiting, str(error)[:300])
+            LOG.warning(
+                "symphony: tracking store unavailable, %d entries queued: %s", waiting, str(error)[:300]
+            )
 
     def _opened(self) -> Store:
         if self._store is None:

@@ -59,7 +59,7 @@ def _reader(uri: str) -> MlflowClient:
     os.environ.setdefault(TIMEOUT, "30")
     os.environ.setdefault(RETRIES, "1")
     if (file := sqlite_file(uri)) and not file.exists():
-        raise StoreAway("there is no such file; the first run makes it")  # MLflow would make an empty one
+        raise StoreAway("no such file; the first run creates it")  # MLflow would make an empty one
     return create_client(uri)
 
 

@@ -109,7 +109,7 @@ class MLflowStore:
             if path.is_file():
                 client.log_artifact(run, str(path), entry["folder"])
             else:
-                self._refused(entry, f"{path} is not there any more")
+                self._refused(entry, f"{path} no longer exists")
 
     def _bring_metrics(self, entries: Sequence[Entry]) -> None:
         """As few requests as can be: MLflow takes as long for one number as for some hundred."""
@@ -147,7 +147,7 @@ class MLflowStore:
     def _log_adapter(self, client: MlflowClient, run: str, entry: Entry, folder: Path) -> None:
         """As a model that the run produced; one of an earlier end of the same run stays, with its own step."""
         if not folder.is_dir():
-            self._refused(entry, f"{folder} is not there any more")
+            self._refused(entry, f"{folder} no longer exists")
             return
         experiment, name = self._state["experiment"], entry["name"]
         found = client.search_logged_models([experiment], f"source_run_id = '{run}' AND name = '{name}'")
@@ -166,7 +166,9 @@ class MLflowStore:
     def _refused(self, entry: Entry, why: str) -> None:
         """An entry that no store will ever take must not hold up the others; it stays on disk, and is counted."""
         self._state["refused"] = self._state.get("refused", 0) + 1
-        LOG.warning("symphony: tracking: %s of %s refused: %s", entry["do"], entry["run"], why[:300])
+        LOG.warning(
+            "symphony: tracking: the store rejected %s for run %s: %s", entry["do"], entry["run"], why[:300]
+        )
 
 
 @contextmanager
@@ -214,7 +216,9 @@ def make_store(uri: str) -> None:
     if file is None or file.exists():
         return
     made(file.parent)
-    busy = StoreAway(f"{uri}: another process has been making it for {MAKE_SECONDS:.0f} s")
+    busy = StoreAway(
+        f"{uri}: timed out after {MAKE_SECONDS:.0f} s waiting for another process to create the store"
+    )
     with locked(file.with_name(f".{file.name}.lock"), MAKE_SECONDS, busy):
         if file.exists():
             return

@@ -80,13 +80,15 @@ def _replay(folder: Path, uri: str | None) -> int:
     SpoolError
         Its files are damaged.
     """
-    busy = RecipeError(f"{folder}: another process works in this folder; it delivers by itself")
+    busy = RecipeError(
+        f"{folder}: another process is using this directory and will deliver the entries itself"
+    )
     with locked(folder / "run.lock", CLAIM_SECONDS, busy):
         spool, before = _bring(folder, uri)
     refused = spool.state.get("refused", 0)
     print(
         f"{folder.name}: {before - spool.pending} delivered, {spool.pending} left"
-        + (f", {refused} refused by the store" if refused else "")
+        + (f", {refused} rejected by the store" if refused else "")
     )
     return spool.pending
 
@@ -110,7 +112,7 @@ def _bring(folder: Path, uri: str | None) -> tuple[Spool, int]:
 
 def _deliver(spool: Spool, folder: Path, uri: str) -> None:
     if not uri:
-        raise RecipeError(f"{folder / STATE}: names no tracking store; say --uri URI")
+        raise RecipeError(f"{folder / STATE}: no tracking store recorded; pass --uri URI")
     store = open_store(uri, spool.state)
     try:
         replay(spool, store, folder, SECONDS, PATIENCE)
@@ -124,4 +126,4 @@ def _folder(named: str) -> Path:
     for folder in (Path(named).expanduser(), symphony_folder() / "runs" / named):
         if (folder / ENTRIES).is_file():
             return folder.resolve()
-    raise RecipeError(f"{named}: holds no run with anything to replay (no {ENTRIES})")
+    raise RecipeError(f"{named}: no tracking data to replay (no {ENTRIES})")

@@ -51,7 +51,7 @@ def stored_rows(
     for name in recipes:
         if name not in known:
             raise RecipeError(
-                f"recipe {name!r}: no run of it in experiment {experiment!r}{did_you_mean(name, known)}"
+                f"recipe {name!r}: has no runs in experiment {experiment!r}{did_you_mean(name, known)}"
             )
     chosen = [
         run

@@ -98,7 +98,8 @@ class Spool:
         self.count, self._next = self._repair()
         if self._delivered > self.count:
             raise SpoolError(
-                f"{self._state_path}: {self._delivered} delivered, {self.path} has {self.count} entries"
+                f"{self._state_path}: records {self._delivered} delivered entries, but {self.path} has only "
+                f"{self.count}"
             )
         self._file = open(self.path, "ab", opener=private_opener)
 
@@ -144,7 +145,7 @@ class Spool:
             self._delivered, self.state = int(values["delivered"]), dict(values["state"])
         except (ValueError, KeyError, TypeError):
             raise SpoolError(
-                f"{self._state_path}: must hold a count of what was delivered, and a state"
+                f"{self._state_path}: corrupt; must contain a delivered count and a state"
             ) from None
         if self._delivered < 0:
             raise SpoolError(f"{self._state_path}: delivered = {self._delivered}, must be at least 0")

@@ -215,7 +215,7 @@ class Tracker:
         self._deliverer.close(patient=status != KILLED)
         if self.pending:
             LOG.warning(
-                "symphony: %d tracking entries wait in %s; when %s is back: symphony replay %s",
+                "symphony: %d tracking entries are queued in %s; when %s is available again, run: symphony replay %s",
                 self.pending,
                 self._spool.path,
                 self.uri,
@@ -309,7 +309,7 @@ def ended_run(recipe: Recipe, folder: Path) -> Iterator[Tracker]:
     RecipeError
         The run goes on at this moment.
     """
-    busy = RecipeError(f"{folder}: another process works in this folder")
+    busy = RecipeError(f"{folder}: another process is using this directory")
     with locked(folder / "run.lock", 1.0, busy):
         tracker = open_tracker(recipe, folder.name, folder)
         yield tracker

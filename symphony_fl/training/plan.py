@@ -123,7 +123,9 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
 def check_new_folder(folder: Path) -> None:
     """Raise RecipeError if `train` would overwrite a run or a recipe in this folder."""
     if (folder / "recipe.json").exists():
-        raise LocalRecipeError(f"{folder}: already holds a run; continue it with: symphony resume {folder}")
+        raise LocalRecipeError(
+            f"{folder}: already contains a run; continue it with: symphony resume {folder}"
+        )
     if (folder / RECIPE_FILE).exists():
         raise LocalRecipeError(
             f"{folder / RECIPE_FILE}: already exists; run it with symphony run, or remove it"

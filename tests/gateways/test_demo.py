@@ -55,7 +55,7 @@ def test_fifty_mixed_requests_are_answered_while_the_agents_learn(tmp_path: Path
                     )  # ends when the request does
                     ended = client.get(f"/v1/requests/{taken['id']}", headers=token).json()
                     states[ended["state"]] += 1
-                    assert ended["state"] != "completed" or "rounds of learning" in ended["learnt"]
+                    assert ended["state"] != "completed" or "training rounds" in ended["learnt"]
             print(f"{MOST} requests after {time.monotonic() - began:.0f} s: {dict(states)}")
         finally:
             process.send_signal(signal.SIGTERM)

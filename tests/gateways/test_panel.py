@@ -23,13 +23,13 @@ from symphony_fl.serving.panel import Panels
 
 
 def test_a_panel_that_never_sits_is_refused(parts: Parts) -> None:
-    with pytest.raises(RecipeError, match="--panel: the run has 2 agents, must have 5 at least"):
+    with pytest.raises(RecipeError, match="--panel: the run has 2 agents, but a panel needs at least 5"):
         Panels(parts.desk.agents)
 
 
 def test_a_panel_where_programs_check_everything_is_refused(tmp_path: Path) -> None:
     answering_run(tmp_path / "run", [{"reverse": 0.5}] * 5)
-    with pytest.raises(RecipeError, match="--panel: a program checks every answer"):
+    with pytest.raises(RecipeError, match="--panel: every skill of this run has a verifier"):
         parts_of(tmp_path / "run", panel=True)
 
 

@@ -23,7 +23,9 @@ def test_a_key_is_made_once_and_private(tmp_path: Path) -> None:
 def test_a_key_that_others_may_use_is_refused(tmp_path: Path, mode: int) -> None:
     open_key_file(tmp_path / "key")
     (tmp_path / "key").chmod(mode)
-    with pytest.raises(KeyFileError, match=rf"key: mode 0{mode:o}, others may use this secret: chmod 600"):
+    with pytest.raises(
+        KeyFileError, match=rf"key: mode 0{mode:o} gives other users access to this secret; chmod 600"
+    ):
         open_key_file(tmp_path / "key")
 
 
@@ -31,7 +33,7 @@ def test_a_key_of_another_user_is_refused(tmp_path: Path, monkeypatch: pytest.Mo
     open_key_file(tmp_path / "key")
     owner = os.getuid()
     monkeypatch.setattr(os, "getuid", lambda: owner + 1)
-    with pytest.raises(KeyFileError, match=f"belongs to user {owner}, must be ours"):
+    with pytest.raises(KeyFileError, match=f"belongs to user {owner}, but must belong to the current user"):
         open_key_file(tmp_path / "key")
 
 

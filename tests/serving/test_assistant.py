@@ -65,11 +65,11 @@ def test_what_no_agent_offers_is_refused(run: tuple[Path, list[str]]) -> None:
 
 
 def test_folders_that_cannot_answer_are_refused(tmp_path: Path) -> None:
-    with pytest.raises(FolderError, match="holds no run"):
+    with pytest.raises(FolderError, match="is not a run directory"):
         FinishedRun(tmp_path)
     (tmp_path / "recipe.json").write_text("{}")
     (tmp_path / "agents.json").write_text("{}")
-    with pytest.raises(FolderError, match="has not ended"):
+    with pytest.raises(FolderError, match="has not finished"):
         FinishedRun(tmp_path)
     with pytest.raises(FolderError, match="no run has ended"):
         latest_run(tmp_path)

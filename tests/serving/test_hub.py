@@ -129,7 +129,7 @@ def test_a_refusal_is_told(hub: Hub, tmp_path: Path) -> None:
     (tmp_path / "out").mkdir()
     (tmp_path / "out" / "README.md").write_text("x")
     said = _push(hub, tmp_path / "out").stderr.splitlines()[-1]
-    assert "--push-to-hub ann/solver: refused" in said and "you may not write here" in said
+    assert "--push-to-hub ann/solver: rejected" in said and "you may not write here" in said
 
 
 @pytest.mark.parametrize(

@@ -28,15 +28,15 @@ def test_agents_bid_by_the_last_evaluation_of_all(tmp_path: Path) -> None:
     run = tmp_path / "run"
     dids = answering_run(run, [{"reverse": 1.0}, {"reverse": 1.0}])
     (run / "capabilities.json").unlink()
-    with pytest.raises(FolderError, match="have not been measured yet"):
+    with pytest.raises(FolderError, match="have not been evaluated yet"):
         FinishedRun(run, under_way=True)
     _evaluation(run, 0, 0, 0.9)
     _evaluation(run, 0, 1, 0.1)
-    with pytest.raises(FolderError, match="has not ended"):
+    with pytest.raises(FolderError, match="has not finished"):
         FinishedRun(run)
     known = FinishedRun(run, under_way=True)
     network = LocalNetwork(known)
-    assert known.progress == f"0 of {known.recipe.rounds} rounds of learning"
+    assert known.progress == f"0 of {known.recipe.rounds} training rounds"
     assert _chosen(network) == dids[0]
     _evaluation(run, 3, 0, 0.1)
     _evaluation(run, 3, 1, 0.9, end="")  # the run is writing this line

@@ -104,8 +104,8 @@ def test_weights_and_biases_gets_offline_runs_under_one_id(tmp_path: Path) -> No
     [
         ("tensorboard:logs", "must name an absolute folder"),
         ("wandb:/logs", f"needs wandb: {format_install_command('wandb')}"),
-        ("localhost:5000", "must begin as http://HOST:PORT does"),
-        ("sqlite:///mlflow.db", "or name a file from / on, as in sqlite:////"),
+        ("localhost:5000", "must be a URL such as http://HOST:PORT"),
+        ("sqlite:///mlflow.db", "or use an absolute path, as in sqlite:////"),
     ],
 )
 def test_a_store_that_cannot_be_is_refused_before_anything_starts(

@@ -199,7 +199,7 @@ def test_compare_from_mlflow_prints_the_table_and_writes_the_rows(
         (["compare", "--from-mlflow", "--out", "x.pdf"], "must end in .html or .md"),
         (["compare", "default", "--out", "x.md"], "needs --from-mlflow"),
         (["compare", "--from-mlflow", "--experiment", "none"], "no such run in experiment 'none'"),
-        (["dashboard", "seed=1"], "need --out FILE"),
+        (["dashboard", "seed=1"], "requires --out FILE"),
     ],
 )
 def test_what_cannot_be_done_is_said(
@@ -270,5 +270,5 @@ def test_a_label_names_few_settings_and_stays_unique(tmp_path: Path) -> None:
 def test_reading_makes_no_store(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     uri = f"sqlite:///{tmp_path / 'mlflow.db'}"
     assert run(uri, "compare", "--from-mlflow") == 2
-    assert "there is no such file; the first run makes it" in capsys.readouterr().err
+    assert "no such file; the first run creates it" in capsys.readouterr().err
     assert not list(tmp_path.iterdir())

@@ -73,8 +73,8 @@ def test_entries_are_added_while_older_ones_wait_and_state_is_kept(tmp_path: Pat
 @pytest.mark.parametrize(
     ("name", "text", "said"),
     [
-        (STATE, "{}", "must hold a count"),
-        (STATE, "[", "must hold a count"),
+        (STATE, "{}", "must contain a delivered count"),
+        (STATE, "[", "must contain a delivered count"),
         (STATE, '{"delivered": -1, "state": {}}', "delivered = -1, must be at least 0"),
         (STATE, '{"delivered": 1, "state": {}}', "1 delivered"),
         (ENTRIES, "[1]\n", "line 1: b'\\[1\\]"),
@@ -102,8 +102,8 @@ def test_of_all_runs_those_are_replayed_that_can_be(
     with locked(tmp_path / "runs" / "busy" / "run.lock", 1.0, RuntimeError()):
         assert main(["replay", "all"]) == 1
     said = capsys.readouterr()
-    assert "busy: another process works in this folder" in said.err and "damaged" in said.err
-    assert "nowhere" in said.err and "names no tracking store" in said.err
+    assert "busy: another process is using this directory" in said.err and "damaged" in said.err
+    assert "nowhere" in said.err and "no tracking store recorded" in said.err
     assert "done: 0 delivered, 0 left" in said.out
     assert main(["replay", "done"]) == 0, "by its name"
     assert main(["replay", "nothing"]) == 2

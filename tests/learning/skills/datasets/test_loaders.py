@@ -154,7 +154,7 @@ def test_what_is_not_there_is_named(tmp_path: Path) -> None:
         load_rows("gsm8k", "/no/such/place", "train")
     _write(tmp_path, [GSM8K])
     (tmp_path / "train.json").write_text("[]")
-    with pytest.raises(SkillError, match="split 'train' is there twice: train.json, train.jsonl"):
+    with pytest.raises(SkillError, match="split 'train' is ambiguous: train.json, train.jsonl"):
         load_rows("gsm8k", str(tmp_path), "train")
 
 
