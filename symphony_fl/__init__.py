@@ -1,22 +1,22 @@
 """Symphony-FL: agents that improve their own LoRA adapters and teach each other by gossip, on Flower.
 
-In reading order (each room's docstring lists its files):
+In reading order (each subpackage's docstring lists its files):
 
-errors.py                what the network may be told
-refusals.py              why a message is refused; refusal_order.py: what is checked first
+errors.py                errors that are safe to send to other machines
+refusals.py              reasons for rejecting a message; refusal_order.py: the order of checks
 api.py                   the public functions and `Result`
 environment.py           installation paths and child processes
 aliases.py               import paths of earlier releases
-registry.py              which options a component has, and who provides it
-storage/     folders and files               identity/    keys, signatures and what they prove
-exchange/    how an update travels           learning/    how an agent improves
+registry.py              components, their options and their providers
+storage/     folders and files               identity/    keys and signatures
+exchange/    compression and merging         learning/    local training
 config/      recipes and their options       build/       from a recipe to its parts
-simulation/  time on imagined devices        metrics/     figures of a run
-tracking/    what MLflow is told             reports/     plots, tables, pages
-society/     agents among others             requests/    from people's words to answers
-serving/     a run's agents answer           gateways/    people and programs over HTTP
-launch/      starting a run, watching it     edge/        devices and networks
-experiment/  the paper's section 6           benchmarks/  what the parts cost
+simulation/  simulated device timing         metrics/     run metrics
+tracking/    experiment tracking             reports/     plots, tables, pages
+society/     ledger and routing              requests/    request parsing and execution
+serving/     inference and export            gateways/    web console and HTTP APIs
+launch/      run launch and monitoring       edge/        devices and networks
+experiment/  the paper's section 6           benchmarks/  component benchmarks
 data/        readers and partitions          training/    from a dataset to a recipe
 cli/         the `symphony` command          flower/      gossip for other Flower apps
 toy/         the bundled plug-in

@@ -132,13 +132,13 @@ def run(
     given = {key: value for key, value in short.items() if value is not None}
     if isinstance(recipe, Recipe):
         if given or overrides:
-            raise RecipeError("overrides: must be given to load_recipe where the recipe is loaded already")
+            raise RecipeError("overrides: cannot be applied to a loaded recipe; pass them to load_recipe()")
         checked = check_recipe(recipe)
     else:
         checked = load_recipe(recipe, [*_texts(overrides), *_texts(given)])
     place = new_run_folder(checked) if folder is None else Path(folder).expanduser().resolve()
     if (place / "recipe.json").exists():
-        raise RecipeError(f"folder = {str(place)!r}: holds a run already; go on with it by resume()")
+        raise RecipeError(f"folder = {str(place)!r}: already contains a run; continue it with resume()")
     _check_launch(checked, in_process, progress)
     return _run(checked, place, in_process, progress)
 
@@ -167,7 +167,7 @@ def resume(
     """
     place = Path(folder).expanduser().resolve()
     if not (place / "recipe.json").is_file():
-        raise RecipeError(f"folder = {str(place)!r}: holds no run (no recipe.json)")
+        raise RecipeError(f"folder = {str(place)!r}: is not a run directory (no recipe.json)")
     changes = _texts(overrides) + ([] if rounds is None else [f"rounds={rounds}"])
     recipe = check_recipe(load_resumed_recipe(place, changes))
     _check_launch(recipe, in_process, progress, resumed=place)

@@ -48,7 +48,7 @@ def told(error: BaseException, reference: str) -> str:
     name = type(error).__name__
     if isinstance(error, PublicError) and error.public:
         return printable(f"{name}: {error.public}")
-    return printable(f"{name}; the device's log has more under {reference}")
+    return printable(f"{name}; for details, search the device's log for {reference}")
 
 
 def printable(text: str, most: int = MAX_TOLD) -> str:

@@ -40,7 +40,7 @@ def test_overrides_as_texts_or_as_a_mapping() -> None:
 def test_what_this_machine_cannot_do_is_refused_as_by_the_command(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("symphony_fl.api.runner", None)  # nothing is started
     for start in (sf.run, lambda *given: sf.compare(["smoke"], *given[1:])):
-        with pytest.raises(sf.RecipeError, match="must be 'superlink' on one machine alone"):
+        with pytest.raises(sf.RecipeError, match="must be 'superlink' in a simulation"):
             start("smoke", {"exchange.transport": "iroh"})
 
 
@@ -49,12 +49,12 @@ def test_refusals_come_before_anything_is_started(tmp_path: Path) -> None:
         sf.run("defalt")
     with pytest.raises(sf.RecipeError, match="agents = 1: must be at least 2"):
         sf.run("default", agents=1)
-    with pytest.raises(sf.RecipeError, match="must be given to load_recipe"):
+    with pytest.raises(sf.RecipeError, match="pass them to load_recipe"):
         sf.run(sf.load_recipe("smoke"), rounds=2)
     (tmp_path / "recipe.json").write_text("{}")
-    with pytest.raises(sf.RecipeError, match="holds a run already"):
+    with pytest.raises(sf.RecipeError, match="already contains a run"):
         sf.run("smoke", folder=tmp_path)
-    with pytest.raises(sf.RecipeError, match="holds no run"):
+    with pytest.raises(sf.RecipeError, match="is not a run directory"):
         sf.resume(tmp_path / "nothing")
     with pytest.raises(sf.RecipeError, match="rounds = 0"):
         sf.compare(["smoke", "default"], {"rounds": 0})

@@ -49,7 +49,7 @@ def chat(
         example = render_input(policy, recipe, selected, "YOUR LINE").text
     else:
         example = held_out([skill or recipe.tasks.skills[0]], 1, recipe.tasks.held_out_seed)[0].prompt
-    print(f"{'this device' if device else f'agent {agent}'}; its prompts look like {example!r}")
+    print(f"{'this device' if device else f'agent {agent}'}; example prompt: {example!r}")
     while text := _line():
         try:
             prompt = render_input(policy, recipe, selected, text)
@@ -203,7 +203,7 @@ def export(
     """Export one agent's adapter in PEFT format, with a model card."""
     folder = to.expanduser().resolve()
     if folder.exists():
-        raise typer.BadParameter(f"{to}: is there already", param_hint="--to")
+        raise typer.BadParameter(f"{to}: already exists; choose a new directory", param_hint="--to")
     check_folder(str(to))
     if public and hub is None:
         raise typer.BadParameter("needs --push-to-hub", param_hint="--public")

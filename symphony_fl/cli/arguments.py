@@ -173,7 +173,7 @@ def _leaving_nothing(path: Path) -> Iterator[None]:
 def distinct(seeds: list[int] | None) -> list[int] | None:
     """The same seeds, none of which may be named twice."""
     if len(set(seeds or ())) != len(seeds or ()):
-        raise typer.BadParameter(f"{' '.join(map(str, seeds or ()))}: none may be named twice")
+        raise typer.BadParameter(f"{' '.join(map(str, seeds or ()))}: must not contain duplicates")
     return seeds
 
 

@@ -55,10 +55,12 @@ def ask(
 ) -> int:
     """Send a request to a run's agents or to devices. Exit with status 1 if none answers."""
     if learn and device is None:
-        raise typer.BadParameter("needs --device, whose agent is to learn", param_hint="--learn")
+        raise typer.BadParameter(
+            "requires --device, because the feedback is stored on that device", param_hint="--learn"
+        )
     if device is not None and run is not None:
         raise typer.BadParameter(
-            "asks devices, --run a finished run; name one of them", param_hint="--device"
+            "cannot be combined with --run; ask either devices or a finished run", param_hint="--device"
         )
     folder = run_of(run) if device is None else device.expanduser().resolve()
     about = "" if document is None else document.expanduser().read_text(encoding="utf-8")
@@ -102,7 +104,7 @@ def _understand(assistant: Orchestrator, request: Request, said: list[str]) -> T
 
     while isinstance(found := assistant.understand(request, said), ClarifyingQuestion):
         if not sys.stdin.isatty():
-            raise RequestError(f"{_asked(found)} (answer by --say)")
+            raise RequestError(f"{_asked(found)} (reply with --say)")
         said.append(typer.prompt(_asked(found)))
     return found
 
@@ -117,7 +119,7 @@ def _show(response: Response) -> None:
     for number, outcome in enumerate(response.outcomes, 1):
         if isinstance(outcome, Solved):
             right = response.rewards.get(outcome.elected.award)
-            verdict = "" if right is None else ", right" if right == 1 else ", wrong"
+            verdict = "" if right is None else ", correct" if right == 1 else ", wrong"
             print(
                 f"  {number}. {outcome.step.skill} {outcome.question!r} -> {outcome.elected.text!r}  "
                 f"({outcome.elected.agent[-8:]}{verdict})"

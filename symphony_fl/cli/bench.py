@@ -44,10 +44,15 @@ def bench(
             "teaching",
             "verifier",
         ],
-        typer.Argument(help="relay: rounds per second and server memory against the number of agents"),
+        typer.Argument(
+            help="Component to measure. relay reports rounds per second and server memory by agent count."
+        ),
     ],
     file: Annotated[
-        Path | None, typer.Option("--file", metavar="FILE", help="requests: measure this set, JSON lines")
+        Path | None,
+        typer.Option(
+            "--file", metavar="FILE", help="JSON Lines file of requests to evaluate (requests only)."
+        ),
     ] = None,
     json_file: ResultFile = None,
     workload: Annotated[
@@ -81,7 +86,7 @@ def bench(
 ) -> int:
     """Measure a part of the system on this machine."""
     if file is not None and part != "requests":
-        raise typer.BadParameter(f"is of `requests`, not of `{part}`", param_hint="--file")
+        raise typer.BadParameter(f"applies only to `requests`, not to `{part}`", param_hint="--file")
     if workload is not None and part != "learn":
         raise typer.BadParameter("applies only to `symphony bench learn`", param_hint="--workload")
     options = {

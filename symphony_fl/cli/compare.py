@@ -82,7 +82,9 @@ def _mlflow(store: Store) -> str:
     """The address of the store, which must be MLflow's to be read."""
     uri = store.uri or resolve_tracking_uri()
     if uri.partition(":")[0] in KINDS:
-        raise FolderError(f"--uri {uri}: must be one of MLflow's; other stores have pages of their own")
+        raise FolderError(
+            f"--uri {uri}: must be an MLflow tracking URI; open TensorBoard and W&B logs with their own tools"
+        )
     return uri
 
 
@@ -108,8 +110,8 @@ def _wait_for(server: subprocess.Popen[bytes], address: str, log: IO[str]) -> No
         except httpx.TransportError:
             time.sleep(0.2)
     log.seek(0)
-    said = log.read().strip().splitlines() or ["it said nothing"]
-    raise LaunchError(f"MLflow's page did not start: {said[-1]}")
+    said = log.read().strip().splitlines() or ["no output"]
+    raise LaunchError(f"the MLflow UI failed to start: {said[-1]}")
 
 
 def _experiment_page(address: str, experiment: str) -> str:
@@ -144,7 +146,7 @@ def export(
     out = None if out_file is None else _page_file(out_file)
     uri = _mlflow(store)
     if (file := sqlite_file(uri)) and not file.exists():  # refused seconds before MLflow is loaded
-        raise FolderError(f"--uri {uri}: there is no such file; the first run makes it")
+        raise FolderError(f"--uri {uri}: no such file; the first run creates it")
     from symphony_fl.reports import dashboard as page  # loads matplotlib and MLflow
     from symphony_fl.reports.tables import comparison_table, ways
     from symphony_fl.tracking.replay import close_killed
@@ -166,5 +168,5 @@ def export(
             print(path)
     if any(row["status"] == "completed" for row in rows):
         return 0
-    print("symphony: none of these runs is completed", file=sys.stderr)
+    print("symphony: none of these runs completed", file=sys.stderr)
     return 1

@@ -35,12 +35,12 @@ def data(
     from symphony_fl.training.benchmark_data import convert_benchmark, describe_split
 
     if name not in SKILLS:
-        raise typer.BadParameter(f"must be one of {', '.join(SKILLS)}, is {name!r}", param_hint="DATASET")
+        raise typer.BadParameter(f"must be one of {', '.join(SKILLS)}, got {name!r}", param_hint="DATASET")
     source, folder = source.expanduser().resolve(), folder.expanduser().resolve()
     if not source.is_dir():
         raise typer.BadParameter(f"{source}: no such folder", param_hint="SOURCE")
     if folder.exists():
-        raise typer.BadParameter(f"{folder}: is there already", param_hint="FOLDER")
+        raise typer.BadParameter(f"{folder}: already exists; choose a new directory", param_hint="FOLDER")
     try:
         splits = convert_benchmark(name, source, folder, most)
     except SkillError as error:

@@ -156,10 +156,14 @@ def up(
     if join:
         if superlink or number is not None or root or insecure:
             named = "--superlink, --number, --root-certificates and --insecure"
-            raise typer.BadParameter(f"says all of {named}; leave them out", param_hint="--join")
+            raise typer.BadParameter(
+                f"cannot be combined with {named}; the invitation already sets them", param_hint="--join"
+            )
         number, superlink, root = _joined(folder, join)
     if not superlink or number is None:
-        raise typer.BadParameter("or --superlink and --number are needed", param_hint="--join")
+        raise typer.BadParameter(
+            "is required unless both --superlink and --number are given", param_hint="--join"
+        )
     options = (threads or 0, longest, direct, announce, model or [], source or [], bindings, budget)
     joined = Device(folder, number, superlink, root, insecure, *options, cpu_share, self_play)
     return 128 + device_up(joined, Needs(memory, disk, accelerator), _say)
@@ -301,7 +305,7 @@ def status(
         found |= {"run": str(where), "server": server, "agents": [asdict(agent) for agent in agents]}
         print(f"run {where}\n  server: {server}\n{run_table(agents, time.time())}")
     if not found:
-        raise EdgeError(f"{symphony_folder()}: neither a device nor a run is here; see --device and --run")
+        raise EdgeError(f"{symphony_folder()}: no device or run found; pass --device or --run")
     write_result(json_file, found)
     return 0
 
@@ -332,7 +336,7 @@ def key(
     from symphony_fl.storage.folders import locked, made
 
     if rotate and accept:
-        raise typer.BadParameter("not together with --rotate", param_hint="--accept")
+        raise typer.BadParameter("cannot be combined with --rotate", param_hint="--accept")
     services = [tuple(entry.split("=", 1)) for entry in service or ()]
     if services and not document:
         raise typer.BadParameter("needs --document", param_hint="--service")
@@ -341,7 +345,9 @@ def key(
             raise typer.BadParameter(f"{'='.join(entry)!r}: must be TYPE=URL", param_hint="--service")
     home = made(Path(home_folder).expanduser())
     with locked(
-        home / "home.lock", LOCK_SECONDS, KeyFileError(f"{home}: another process works in this home")
+        home / "home.lock",
+        LOCK_SECONDS,
+        KeyFileError(f"{home}: another process is using this state directory"),
     ):
         path = home / KEY_FILE
         did = (rotate_key(path) if rotate else open_key_file(path, accept=accept)).did

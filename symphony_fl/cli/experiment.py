@@ -56,9 +56,7 @@ def paper(asked: Asked) -> int:
     parallel = asked.parallel or runs_at_once(planned, cores())
     _say(f"folder {folder}")
     if asked.quick:
-        _say(
-            "--quick: does everything work, and do agents learn? So few steps and seeds do not rank the paradigms."
-        )
+        _say("--quick is a smoke test: it has too few steps and seeds to rank the paradigms.")
     failures = run_all(planned, folder, parallel, _say, asked.runtime)
     done = [item for item in planned if result_of(folder, item) is not None]
     for failure in failures:

@@ -95,7 +95,7 @@ def feedback(
     for other, options in given.items():
         for name, value in options.items():
             if value and other != action:
-                raise typer.BadParameter(f"is for `{other}`, not for `{action}`", param_hint=name)
+                raise typer.BadParameter(f"applies only to `{other}`, not to `{action}`", param_hint=name)
     if action == "impact":
         from symphony_fl.cli.impact import impact
 
@@ -128,7 +128,7 @@ def _store(home: Path) -> FeedbackStore:
     from symphony_fl.learning.feedback.store import FILE, FeedbackStore
 
     if not (home / KEY_FILE).is_file():
-        raise KeyFileError(f"{home}: no agent's home; make one by: symphony key {home}")
+        raise KeyFileError(f"{home}: is not an agent state directory; create one with: symphony key {home}")
     return FeedbackStore(home / FILE)
 
 
@@ -145,9 +145,9 @@ def _import(
     for file in files:
         counts = import_file(store, file.expanduser(), provenance, skip_bad=skip_bad, private_key=key)
         known = counts.read - counts.new
-        print(f"{file}: {counts.new} new records, {known} known already, {counts.bad} refused")
+        print(f"{file}: {counts.new} new records, {known} duplicates, {counts.bad} rejected")
         if counts.first_bad:
-            print(f"  the first: {printable(counts.first_bad)}")
+            print(f"  first error: {printable(counts.first_bad)}")
         found[str(file)] = vars(counts)
     return found
 
@@ -156,25 +156,31 @@ def _export(store: FeedbackStore, out: Path | None, form: str, redact: list[str]
     from symphony_fl.learning.feedback.transfer import export_file
 
     if out is None:
-        raise typer.BadParameter("must name the file of `export`", param_hint="--out")
+        raise typer.BadParameter("is required for `export`", param_hint="--out")
     patterns = []
     for text in redact:
         try:
             patterns.append(re.compile(text))
         except re.error as error:
             raise typer.BadParameter(
-                f"{text!r}: no regular expression ({error})", param_hint="--redact"
+                f"{text!r}: invalid regular expression ({error})", param_hint="--redact"
             ) from None
     written, withheld, unfit = export_file(store, out.expanduser(), form, patterns)
-    print(f"{out}: {written} objects; {withheld} records without consent stay, {unfit} have no such form")
+    print(
+        f"{out}: exported {written} objects; skipped {withheld} records without consent and {unfit} that do "
+        "not fit this format"
+    )
     return {"written": written, "without_consent": withheld, "no_such_form": unfit}
 
 
 def _remove(store: FeedbackStore, giver: str | None) -> dict[str, object]:
     if not giver:
-        raise typer.BadParameter("must name whose feedback goes", param_hint="--giver")
+        raise typer.BadParameter("must name the author whose feedback to remove", param_hint="--giver")
     removed = store.remove(giver)
-    print(f"{store.path}: {removed} records of {printable(giver)} removed; what was learnt from them stays")
+    print(
+        f"{store.path}: removed {removed} records by {printable(giver)}; adapters already trained on them "
+        "are unchanged"
+    )
     return {"removed": removed}
 
 
@@ -202,7 +208,7 @@ def _guides(store: FeedbackStore) -> dict[str, object]:
         rows.append((told.domain, guide.kind, guide.name, guide.revision, told.giver, *store.checks(record)))
         texts.append(guide.text)
     cells = tuple(tuple(_cell(value) for value in row) for row in rows)
-    print(Table("guides", "", head, cells).text() if rows else "no guides of experts")
+    print(Table("guides", "", head, cells).text() if rows else "no expert guides")
     found = [
         dict(zip((*head, "text"), (*row, text), strict=True)) for row, text in zip(rows, texts, strict=True)
     ]

@@ -42,7 +42,7 @@ def ledger(
     from symphony_fl.storage.folders import write_atomically
 
     if (out is None) == (action == "export"):
-        raise typer.BadParameter("names the file of `export`, which needs it", param_hint="--out")
+        raise typer.BadParameter("is required for `export` and not allowed otherwise", param_hint="--out")
     copies = [copy for path in paths for file in _ledgers(path.expanduser()) for copy in read_copies(file)]
     audits = [audit(copy) for copy in copies]
     findings = [(one.copy.source, finding) for one in audits for finding in one.findings]
@@ -78,7 +78,9 @@ def grant(
         raise typer.BadParameter(str(error)) from None
     folder = home.expanduser()
     if not (folder / KEY_FILE).is_file():
-        raise KeyFileError(f"{folder}: no agent's home; make one by: symphony key {folder}")
+        raise KeyFileError(
+            f"{folder}: is not an agent state directory; create one with: symphony key {folder}"
+        )
     key = open_key_file(folder / KEY_FILE)
     granting = Ledger(folder / LEDGER_FILE, key.private_key, key.rotations)
     granting.append([record])
@@ -124,7 +126,7 @@ def _table(shown: list[Profile]) -> str:
                 ", ".join(f"{skill.skill} {skill.score:.2f}" for skill in skills[:BEST]) or "-",
                 ", ".join(
                     [f"{topic} {value:.2f}" for topic, value in trusted[:BEST]]
-                    + ([f"gave {one.gave:.4g}"] if one.gave else [])
+                    + ([f"contributed {one.gave:.4g}"] if one.gave else [])
                 )
                 or "-",
                 ", ".join(one.roles) or "-",
@@ -137,7 +139,7 @@ def _table(shown: list[Profile]) -> str:
         "kB sent",
         "merged",
         "witnesses",
-        "says it can",
+        "advertised skills",
         "standing",
         "roles",
     )

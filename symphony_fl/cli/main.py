@@ -176,7 +176,7 @@ def _stop(number: int, frame: FrameType | None) -> None:
 def _app() -> typer.Typer:
     app = typer.Typer(
         cls=Commands,
-        help="Agents that teach each other by gossip, on Flower.",
+        help="Federated fine-tuning of language models by gossip, built on Flower.",
         no_args_is_help=True,
         suggest_commands=False,  # click does
         rich_markup_mode="rich",

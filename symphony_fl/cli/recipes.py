@@ -63,7 +63,7 @@ def options(
     from symphony_fl.config.reference import json_schema, keys, markdown, matching, plain
 
     if as_json + as_markdown + schema > 1:
-        raise typer.BadParameter("name one of them", param_hint="--json, --markdown, --schema")
+        raise typer.BadParameter("pass only one of these options", param_hint="--json, --markdown, --schema")
     if schema and pattern:
         raise typer.BadParameter("takes no PATTERN", param_hint="--schema")
     try:

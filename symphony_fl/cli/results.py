@@ -105,7 +105,9 @@ def dashboard(
     if out:
         return export(Store(uri, experiment), out, None, (), settings or (), ())
     if settings:
-        raise RecipeError(f"{settings[0]!r}: settings need --out FILE; MLflow's page has filters of its own")
+        raise RecipeError(
+            f"{settings[0]!r}: filtering by settings requires --out FILE; in the MLflow UI, use its search box"
+        )
     return serve_page(Store(uri, experiment), host, port)
 
 

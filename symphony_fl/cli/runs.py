@@ -76,7 +76,7 @@ def run(
     folder = new_run_folder(checked) if run_dir is None else Path(run_dir).expanduser().resolve()
     if (folder / "recipe.json").exists():
         raise RecipeError(
-            f"--run-dir {folder}: holds a run already; continue it with: symphony resume {folder}"
+            f"--run-dir {folder}: already contains a run; continue it with: symphony resume {folder}"
         )
     return _run_one(checked, folder, network, in_process, json_file)
 
@@ -100,7 +100,7 @@ def resume(
 
     folder = named_run(run_folder)
     if not (folder / "recipe.json").is_file():
-        raise FolderError(f"{folder}: holds no run (no recipe.json)")
+        raise FolderError(f"{folder}: is not a run directory (no recipe.json)")
     _check_place(network, in_process)
     from symphony_fl.launch.run_directory import load_resumed_recipe
 
@@ -195,7 +195,7 @@ def compare(
     check_common(recipes, settings)
     called = [recipe.name for recipe in recipes[: len(names)]]
     if len(set(called)) < len(called):  # they would share a line of the table
-        raise RecipeError(f"compare: the recipes' names are {', '.join(called)}: none may be there twice")
+        raise RecipeError(f"compare: recipe names must be distinct, got {', '.join(called)}")
     from symphony_fl.cli.watched import run_each, runtime_of
     from symphony_fl.reports.tables import comparison_table, ways
 
@@ -258,7 +258,7 @@ def frontier(
     table = f"{grid.frontier_table(found)}\n\nRun {ways(done)}."
     lost = losses(done)
     if lost:
-        table += f"\n\nWhat hostile agents cost the honest ones:\n\n{loss_table(lost)}"
+        table += f"\n\nAccuracy that honest agents lose to Byzantine agents:\n\n{loss_table(lost)}"
     print(table)
     file.with_suffix(".md").write_text(table + "\n")
     picture = grid.plot_frontier(found, file.with_suffix(".png"))
@@ -339,7 +339,9 @@ def _known_rows(file: Path) -> list[dict[str, Any]]:
             return list(rows)
     except (OSError, ValueError, KeyError, TypeError):
         pass
-    raise RecipeError(f"--json {file}: is there, and holds no results of symphony frontier")
+    raise RecipeError(
+        f"--json {file}: exists but is not a `symphony frontier` results file; choose another path"
+    )
 
 
 def _run_one(
@@ -363,7 +365,7 @@ def _check_place(network: str | None, in_process: bool) -> None:
     from symphony_fl.edge.network import check_runs
 
     if in_process:
-        raise RecipeError("--in-process: agents of --network are processes on devices; name one of the two")
+        raise RecipeError("--in-process: cannot be combined with --network, whose agents run on devices")
     check_runs(network_folder(network))
 
 

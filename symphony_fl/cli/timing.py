@@ -76,7 +76,7 @@ def timing_rows(
 
 def timing_table(rows: Sequence[Row], accuracy: float) -> str:
     """For a terminal."""
-    head = ("run", "strategy", "Mbit/s", f"s to {accuracy:g}", "s in all", "accuracy after")
+    head = ("run", "strategy", "Mbit/s", f"s to {accuracy:g}", "total s", "accuracy after")
     lines = [head]
     for row in rows:
         lines.append(
@@ -98,7 +98,7 @@ def timing_table(rows: Sequence[Row], accuracy: float) -> str:
 def _run(folder: Path) -> tuple[Recipe, History]:
     for name in ("recipe.json", "history.jsonl", "result.json"):
         if not (folder / name).is_file():
-            raise RecipeError(f"{folder}: holds no run that is done (no {name})")
+            raise RecipeError(f"{folder}: is not a finished run (no {name})")
     check_run_versions(folder)
     return load_recipe(str(folder / "recipe.json")), History(folder / "history.jsonl")
 

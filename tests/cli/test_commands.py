@@ -90,9 +90,9 @@ def test_commands_are_listed_in_panels(capsys: pytest.CaptureFixture[str]) -> No
         (["up", "--number", "0"], "--superlink"),
         (["up", "--superlink", "x:1", "--number", "one"], "--number"),
         (["key", "x", "--rotate", "--accept"], "--rotate"),
-        (["dashboard", "rule=average"], "settings need --out FILE"),
+        (["dashboard", "rule=average"], "settings requires --out FILE"),
         (["recipes", "rounds=3"], "needs --show RECIPE"),
-        (["options", "--json", "--schema"], "name one of them"),
+        (["options", "--json", "--schema"], "pass only one of these options"),
     ],
 )
 def test_bad_input_is_one_line_and_status_2(
@@ -131,7 +131,7 @@ def test_standard_output_is_written_to_and_not_replaced(
 def test_an_option_takes_several_words(capsys: pytest.CaptureFixture[str], symphony_home: Path) -> None:
     for seeds in (["--seeds", "0", "1", "0"], ["--seeds", "0", "--quick", "--seeds", "1", "0"]):
         said = refused(["experiment", "paper", "--paradigms", "default", "gossip", *seeds], capsys)
-        assert "0 1 0: none may be named twice" in said
+        assert "0 1 0: must not contain duplicates" in said
 
 
 def test_recipes_that_are_compared_have_different_names(
@@ -143,7 +143,7 @@ def test_recipes_that_are_compared_have_different_names(
         file.parent.mkdir()
         file.write_text(f"extends: smoke\nrounds: {rounds}\n")
     said = refused(["compare", *map(str, files), "--seeds", "0", "1"], capsys)
-    assert "the recipes' names are mine, mine: none may be there twice" in said
+    assert "recipe names must be distinct, got mine, mine" in said
 
 
 def test_interrupted_is_status_130(
@@ -259,23 +259,23 @@ def test_a_default_that_is_written_twice_is_the_same() -> None:
 @pytest.mark.parametrize(
     ("words", "said"),
     [
-        (["run", "smoke", "--in-process", "--run-dir", "/proc/nowhere"], "/proc/nowhere: cannot be made"),
-        (["key", "/proc/nowhere"], "/proc/nowhere: cannot be made"),
+        (["run", "smoke", "--in-process", "--run-dir", "/proc/nowhere"], "/proc/nowhere: cannot be created"),
+        (["key", "/proc/nowhere"], "/proc/nowhere: cannot be created"),
         (["up", "--superlink", "a:1", "--number", "-1"], "--number"),
         (["up", "--superlink", "localhost", "--number", "0"], "the port is missing"),
         (
             ["up", "--superlink", "a:1", "--number", "0", "--root-certificates", "/nope"],
             "/nope: No such file",
         ),
-        (["up", "--superlink", "a:1", "--number", "0", "--device", "/proc/nowhere"], "cannot be made"),
-        (["run", "smoke", "--network", "/nope"], "--network /nope: no network here"),
-        (["run", "smoke", "limits.gpu_share=0.5", "--in-process"], "does nothing with --in-process"),
+        (["up", "--superlink", "a:1", "--number", "0", "--device", "/proc/nowhere"], "cannot be created"),
+        (["run", "smoke", "--network", "/nope"], "--network /nope: is not a network directory"),
+        (["run", "smoke", "limits.gpu_share=0.5", "--in-process"], "has no effect with --in-process"),
         (["frontier", "defualt"], "did you mean 'default'?"),
         (["frontier", ""], "recipe '': unknown"),
-        (["compare", "smoke", "--seeds", "0", "0"], "none may be named twice"),
-        (["export", "--to", "/proc", "--run", "/proc"], "is there already"),
-        (["ask", "reverse abc", "--run", "/proc"], "/proc: holds no run"),
-        (["gateway", "--run", "/proc"], "/proc: holds no run"),
+        (["compare", "smoke", "--seeds", "0", "0"], "must not contain duplicates"),
+        (["export", "--to", "/proc", "--run", "/proc"], "already exists"),
+        (["ask", "reverse abc", "--run", "/proc"], "/proc: is not a run directory"),
+        (["gateway", "--run", "/proc"], "/proc: is not a run directory"),
     ],
 )
 def test_what_cannot_be_is_refused_in_one_line(

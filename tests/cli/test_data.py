@@ -185,7 +185,7 @@ def test_bird(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     _database(source / "dev_databases" / "schools" / "schools.sqlite", COLUMNS, ROWS)
     assert main(["data", "bird", str(source), str(tmp_path / "rows")]) == 0
     printed = capsys.readouterr().out
-    assert "dev: 4 rows; left out: " in printed
+    assert "dev: 4 rows; skipped: " in printed
     assert all(why in printed for why in ("2 database missing", "1 query forbidden", "1 query invalid"))
     entry = re.search(r"\[(spider_sample=.*)\]", printed)
     assert entry
@@ -248,7 +248,7 @@ def test_rows_are_those_of_the_digest(tmp_path: Path, capsys: pytest.CaptureFixt
 def test_some_rows_are_the_same_ones_every_time(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     _lines(tmp_path / "one" / "train.jsonl", [*GSM8K, GSM8K[0]])
     assert main(["data", "gsm8k", str(tmp_path / "one"), str(tmp_path / "few"), "--most", "4"]) == 0
-    assert "train: 4 rows; left out: 1 duplicate, 6 beyond --most" in capsys.readouterr().out
+    assert "train: 4 rows; skipped: 1 duplicate, 6 beyond --most" in capsys.readouterr().out
     _lines(tmp_path / "one" / "train.jsonl", GSM8K[::-1])
     _prepared(capsys, "gsm8k", tmp_path / "one", tmp_path / "again", "--most", 4)
     few, again = ((tmp_path / name / "train.jsonl").read_text().splitlines() for name in ("few", "again"))
@@ -265,7 +265,7 @@ def test_what_cannot_be_prepared_is_said_and_leaves_nothing(
         (("gsm8k", tmp_path / "none", tmp_path / "out"), "no such folder"),
         (("gsm8k", tmp_path / "full", tmp_path / "out"), "no files of gsm8k in it; expected train.jsonl"),
         (("gsm8k", tmp_path / "nq", tmp_path / "out"), "row 1: field 'answer'"),
-        (("gsm8k", tmp_path / "nq", tmp_path / "full"), "is there already"),
+        (("gsm8k", tmp_path / "nq", tmp_path / "full"), "already exists"),
         (("bird", tmp_path / "full", tmp_path / "out"), "no files of bird in it"),
     ):
         assert main(["data", *map(str, words)]) == 2

@@ -43,7 +43,7 @@ def test_in_and_out(home: Path, tmp_path: Path, capsys: pytest.CaptureFixture[st
     assert main(["feedback", "import", str(home), agreed, *given]) == 0
     assert main(["feedback", "import", str(home), agreed, private]) == 0
     shown = capsys.readouterr().out
-    assert "1 new records, 0 known already, 0 refused" in shown
+    assert "1 new records, 0 duplicates, 0 rejected" in shown
     assert main(["feedback", "stats", str(home), "--json", str(tmp_path / "stats")]) == 0
     groups = json.loads((tmp_path / "stats").read_text())["groups"]
     assert [(one["kind"], one["role"], one["records"]) for one in groups] == [
@@ -54,7 +54,7 @@ def test_in_and_out(home: Path, tmp_path: Path, capsys: pytest.CaptureFixture[st
     capsys.readouterr()
     out = tmp_path / "out"
     assert main(["feedback", "export", str(home), "--out", str(out), "--format", "expert"]) == 0
-    assert "1 objects; 2 records without consent stay" in capsys.readouterr().out
+    assert "exported 1 objects; skipped 2 records without consent" in capsys.readouterr().out
     assert json.loads(out.read_text()) == PAIR | {"rationale": "ask [removed]"}
 
 
@@ -95,21 +95,24 @@ def test_a_broken_line_is_named_or_skipped(
     said = capsys.readouterr().err
     assert said == f"symphony: {broken}, line 2: preferred = 'C': must be 'A' or 'B'\n"
     assert main(["feedback", "import", str(home), broken, "--skip-bad"]) == 0
-    assert "2 new records, 0 known already, 1 refused" in capsys.readouterr().out
+    assert "2 new records, 0 duplicates, 1 rejected" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize(
     ("words", "said"),
     [
         (["import", "HOME"], "FILE...: must name a file to import"),
-        (["export", "HOME"], "--out: must name the file"),
-        (["stats", "HOME", "--skip-bad"], "--skip-bad: is for `import`, not for `stats`"),
-        (["export", "HOME", "--out", "x", "--redact", "("], "--redact: '(': no regular expression"),
+        (["export", "HOME"], "--out: is required for `export`"),
+        (["stats", "HOME", "--skip-bad"], "--skip-bad: applies only to `import`, not to `stats`"),
+        (["export", "HOME", "--out", "x", "--redact", "("], "--redact: '(': invalid regular expression"),
         (
             ["export", "HOME", "--out", "/nowhere/x"],
             "/nowhere/x: cannot be written (No such file or directory)",
         ),
-        (["stats", "elsewhere"], "elsewhere: no agent's home; make one by: symphony key elsewhere"),
+        (
+            ["stats", "elsewhere"],
+            "elsewhere: is not an agent state directory; create one with: symphony key elsewhere",
+        ),
         (["import", "HOME", "nowhere"], "nowhere: cannot be read (No such file or directory)"),
     ],
 )
@@ -177,8 +180,8 @@ def test_what_someone_gave_can_be_removed(home: Path, capsys: pytest.CaptureFixt
     assert main(["feedback", "remove", str(home)]) == 2
     giver = did_from_public_key(public_key_of(open_key_file(home / "key").private_key))
     assert main(["feedback", "remove", str(home), "--giver", giver]) == 0
-    assert "1 records of did:key" in capsys.readouterr().out
+    assert "removed 1 records by did:key" in capsys.readouterr().out
     assert main(["feedback", "guides", str(home)]) == 0
-    assert "no guides" in capsys.readouterr().out
+    assert "no expert guides" in capsys.readouterr().out
     left = b"".join(path.read_bytes() for path in home.glob("feedback.sqlite*"))
     assert b"Latin" not in left and b'["p","c"]' in left.replace(b" ", b"")

@@ -96,7 +96,7 @@ def test_roles_are_granted_and_withdrawn(home: Path, tmp_path: Path) -> None:
         (["ledger", "prune", "{home}"], "prune"),
         (["grant", "{home}", "did:web:example.com", "core"], "did:key"),
         (["grant", "{home}", "{did}", "king"], "role = 'king': must be one of core"),
-        (["grant", "{home}/nothing", "{did}", "core"], "no agent's home"),
+        (["grant", "{home}/nothing", "{did}", "core"], "is not an agent state directory"),
     ],
 )
 def test_bad_input_is_status_2(

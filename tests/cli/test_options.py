@@ -74,7 +74,7 @@ def test_the_command(capsys: pytest.CaptureFixture[str]) -> None:
     assert {"path", "owners", "admits", "default", "meaning"} <= set(found[0])
     assert main(["options", "etta"]) == 2
     said = capsys.readouterr().err
-    assert said == "symphony: option 'etta': no key of a recipe fits; did you mean 'eta'?\n"
+    assert said == "symphony: option 'etta': matches no recipe key; did you mean 'eta'?\n"
 
 
 def test_the_page_has_every_key_in_a_table() -> None:

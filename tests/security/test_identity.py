@@ -222,7 +222,7 @@ def test_a_harmed_pair_of_a_node_is_refused(folder: Path, harm: Harm, name: str)
 def test_harmed_certificates_of_a_network_are_refused(folder: Path, harm: Harm, name: str) -> None:
     certificates(folder, [])
     harm(folder / name)
-    with pytest.raises(EdgeError, match="restore it|cannot be read|is no file"):
+    with pytest.raises(EdgeError, match="restore it|cannot be read|is not a regular file"):
         certificates(folder, [])
 
 
@@ -233,7 +233,7 @@ def test_keys_of_another_network_are_refused(folder: Path, tmp_path: Path) -> No
     for name in ("ca.pem", "server.key"):
         kept = (folder / name).read_bytes()
         (folder / name).write_bytes((other / name).read_bytes())
-        with pytest.raises(EdgeError, match="damaged|not the key of"):
+        with pytest.raises(EdgeError, match="corrupt|does not match the certificate"):
             certificates(folder, [])
         (folder / name).write_bytes(kept)
     certificates(folder, [])
@@ -318,7 +318,7 @@ def test_a_device_on_its_socket_is_not_locked_out_and_refuses_a_harmed_key(tmp_p
         for harm in HARMS:
             harm(device / "key")
             with pytest.raises(
-                AgentRefused, match="^KeyFileError; the device's log has more under [0-9a-f]{8}$"
+                AgentRefused, match="^KeyFileError; for details, search the device's log for [0-9a-f]{8}$"
             ):
                 call_agent(path, "hello", greeting(RECIPE, "second"))
             (device / "key").rmdir() if (device / "key").is_dir() else (device / "key").unlink(

@@ -103,7 +103,10 @@ def test_of_what_the_owner_listed_nothing_more_is_told_than_that_it_cannot_be_us
             (listed / "train.jsonl").write_text(f'{{"question": "?", "{SECRET}": 1}}\n')
         said = _refused(device, "hello", greeting(_changed("model", "name", str(listed)), "some-run"))
         assert said.startswith(
-            ("LocalRecipeError: model: cannot be used here", "ModelError; the device's log")
+            (
+                "LocalRecipeError: model: cannot be used here",
+                "ModelError; for details, search the device's log",
+            )
         ), said
         said = _refused(
             device, "hello", greeting(_changed("tasks", "sources", [f"nq={listed}:train"]), "some-run")
@@ -116,7 +119,7 @@ def test_of_what_the_owner_listed_nothing_more_is_told_than_that_it_cannot_be_us
 def test_errors_that_nobody_foresaw_are_a_name_and_a_reference(device: Path) -> None:
     model = SMOKE.model.model_copy(update={"device": "abacus"})
     said = _refused(device, "hello", greeting(SMOKE.model_copy(update={"model": model}), "some-run"))
-    name, _, reference = said.partition("; the device's log has more under ")
+    name, _, reference = said.partition("; for details, search the device's log for ")
     assert name == "ModelError" and len(reference) == 8
     line = next(line for line in (device / "agent.log").read_text().splitlines() if reference in line)
     assert "hello refused" in line
@@ -139,14 +142,14 @@ def test_other_runs_and_their_recipes_are_not_told_of(device: Path) -> None:
 )
 def test_what_is_not_allowed_to_be_told_is_not(error: Exception) -> None:
     said = told(error, "01234567")
-    assert said == f"{type(error).__name__}; the device's log has more under 01234567"
+    assert said == f"{type(error).__name__}; for details, search the device's log for 01234567"
 
 
 def test_what_is_told_is_one_bounded_printable_line() -> None:
     assert told(PublicError("a\n\x1b[2Jb\ud800" + "c" * 9999), "0").startswith("PublicError: a ?[2Jb?ccc")
     assert len(told(PublicError("c" * 9999), "0")) == MAX_TOLD
     assert told(LocalError("/home/me/x", "field: wrong"), "0") == "LocalError: field: wrong"
-    assert told(LocalError("/home/me/x"), "7") == "LocalError; the device's log has more under 7"
+    assert told(LocalError("/home/me/x"), "7") == "LocalError; for details, search the device's log for 7"
 
 
 def _ask(config: dict[str, str | int], kind: str, content: RecordDict, to: ClientApp = app) -> Message:
@@ -164,7 +167,7 @@ def test_the_client_app_of_a_device_tells_no_more(tmp_path: Path, caplog: pytest
     logger.propagate = True
     with pytest.raises(Refused) as refused:
         _ask({"partition-id": 0, "socket": str(tmp_path / "agent.sock")}, "query.hello", hello)
-    assert str(refused.value).startswith("FrameError; the device's log has more under")
+    assert str(refused.value).startswith("FrameError; for details, search the device's log for")
     assert str(tmp_path) in caplog.text
     (tmp_path / "home").write_text("no folder")
     with pytest.raises(Refused) as refused:
@@ -192,7 +195,9 @@ def test_of_many_agents_on_a_node_each_tells_no_more() -> None:
     reasons = {slot: data.decode() for slot, data in unpack_batch(reply.content).items()}
     assert set(reasons) == {slot + FAILED for slot in parts}
     assert all(SECRET not in reason and "/" not in reason for reason in reasons.values()), reasons
-    assert reasons["0" + FAILED].startswith("Refused: FileNotFoundError; the device's log has more")
+    assert reasons["0" + FAILED].startswith(
+        "Refused: FileNotFoundError; for details, search the device's log"
+    )
     assert all("must be below" in reasons[slot + FAILED] for slot in ("7", "-1", "x"))
     broken = RecordDict({**batch_for(parts, 2), "config": ConfigRecord({PER_NODE: "two"})})
     with pytest.raises(Refused, match="MessageError: config.agents-per-node = 'two': must be int"):

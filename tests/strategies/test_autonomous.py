@@ -288,7 +288,7 @@ def test_report_needs_no_adapters(network):
     [
         ("run autonomous", "needs devices"),
         ("stop", "either a run directory or --token"),
-        ("stop {}", "holds no run"),
+        ("stop {}", "is not a run directory"),
         ("stop --device {} --token xyz", "is malformed"),
         ("stop --device {} --token ab", "is not running"),
     ],

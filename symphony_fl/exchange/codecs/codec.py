@@ -19,17 +19,17 @@ from symphony_fl.exchange.flat import Vector
 
 
 class Codec(Protocol):
-    """A value coding. `name` is its short name, `bits` its width per value without scales."""
+    """A codec for update values. `name` is its short name, `bits` its width per value without scales."""
 
     name: str
     bits: int
 
     def nbytes(self, count: int) -> int:
-        """Exact length of the code of `count` values, before zstandard."""
+        """Return the encoded size of `count` values in bytes, before zstandard compression."""
         ...
 
     def encode(self, values: Vector, rng: np.random.Generator | None = None) -> bytes:
-        """Codes float32 [k], k >= 1.
+        """Encode float32 [k], k >= 1.
 
         Parameters
         ----------
@@ -44,14 +44,14 @@ class Codec(Protocol):
         ...
 
     def decode(self, data: bytes, count: int) -> Vector:
-        """float32 [count]. Raises CodingError for a wrong length or bytes that no encoder writes.
+        """Decode to float32 [count]. Raises CodingError for a wrong length or an invalid encoding.
 
-        The values may be not finite if the bytes say so; who receives them must look.
+        The result can contain non-finite values; the caller must check.
         """
         ...
 
     def bound(self, values: Vector) -> Vector:
-        """An upper bound of |decode(encode(values)) - values| for rounding to the nearest, float32 [k]."""
+        """Return an upper bound of |decode(encode(values)) - values| for rounding to the nearest, float32 [k]."""
         ...
 
 

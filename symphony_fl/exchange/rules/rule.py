@@ -56,13 +56,13 @@ class Received:
 
 
 class Rule(Protocol):
-    """How updates change an adapter of P entries.
+    """A rule for merging updates into an adapter of P parameters.
 
     Attributes
     ----------
-    kind : what travels, a key of `header.KINDS`.
-    forwards : True where agents pass on what they receive (see `epidemic`).
-    state : named arrays that must survive; change only through the rule.
+    kind : the payload type, a key of `header.KINDS`.
+    forwards : whether agents forward received updates (see `epidemic`).
+    state : named arrays to checkpoint; only the rule may modify them.
     """
 
     kind: str
@@ -72,23 +72,23 @@ class Rule(Protocol):
     def state(self) -> dict[str, np.ndarray]: ...
 
     def start(self, theta: Vector) -> Vector:
-        """What an agent starts its round from, float32 [P]."""
+        """Return the adapter at the start of a round, float32 [P]."""
         ...
 
     def offer(self, theta: Vector) -> Offer:
-        """What would travel if everything did."""
+        """Return the dense update, before sparsification."""
         ...
 
     def record(self, theta: Vector, indices: Indices, decoded: Vector, round: int) -> Vector:
-        """Notes what left the device and returns the adapter after it, float32 [P]."""
+        """Record the sent update and return the resulting adapter, float32 [P]."""
         ...
 
     def merge(self, theta: Vector, received: Sequence[Received], round: int) -> Vector:
-        """The adapter after what came in, float32 [P]; a fresh array."""
+        """Merge the received updates and return the adapter as a new float32 [P] array."""
         ...
 
     def load_state(self, state: Mapping[str, np.ndarray]) -> None:
-        """Brings back `state`. Raises MergeError where names, shapes or types differ."""
+        """Restore `state`. Raises MergeError if names, shapes or types differ."""
         ...
 
 

@@ -208,7 +208,7 @@ def test_a_device_has_one_agent_process(
 ) -> None:
     monkeypatch.setattr(devices, "LOCK_SECONDS", 0.1)
     assert main(["key", str(device)]) == 2
-    assert "another process works in this home" in capsys.readouterr().err
+    assert "another process is using this state directory" in capsys.readouterr().err
 
 
 def test_a_folder_open_to_others_is_refused(recipe: Recipe, device: Path) -> None:

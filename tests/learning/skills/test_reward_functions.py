@@ -108,7 +108,7 @@ def test_errors_are_clear_and_stay_local(tmp_path: Path, source: str, message: s
     (tmp_path / "r.py").write_text(source)
     with pytest.raises(RewardError, match=message) as caught:
         RewardFunctions((f"{tmp_path}/r.py:f",))(["p"], ["c"], [[1]], {"answer": ["private"]})
-    assert told(caught.value, "0") == "RewardError; the device's log has more under 0"
+    assert told(caught.value, "0") == "RewardError; for details, search the device's log for 0"
 
 
 @pytest.mark.parametrize(
