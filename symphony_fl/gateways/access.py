@@ -137,7 +137,7 @@ class Access:
         claims, _ = _opened(token, TOKEN, self._key, time.time())
         did = claims.get("sub")
         if claims.get("aud") != self.did or not isinstance(did, str):
-            raise AccessDenied("token: is for another network")
+            raise AccessDenied("token: was issued for another network")
         return Caller(did, frozenset(str(claims.get("scope", "")).split()) & set(self._roles(did)))
 
     def _use_once(self, signature: str, until: float, now: float) -> None:
@@ -145,9 +145,9 @@ class Access:
             while self._used and (oldest := next(iter(self._used))) and self._used[oldest] < now:
                 del self._used[oldest]
             if signature in self._used:
-                raise AccessDenied("it was used before; each works once")
+                raise AccessDenied("this sign-in link or assertion was already used; create a new one")
             if len(self._used) >= MOST_USED:
-                raise AccessDenied("too many sign in at a time; try again later")
+                raise AccessDenied("too many sign-in attempts; try again later")
             self._used[signature] = until
 
 
@@ -200,9 +200,9 @@ def _opened(token: str, kind: str, key: OKPKey, now: float) -> tuple[dict[str, o
     try:
         found = jwt.decode(token, key, algorithms=ALGORITHMS)
     except (JoseError, ValueError):
-        raise AccessDenied("token: is none of this network, or was altered") from None
+        raise AccessDenied("token: was not issued by this network, or was altered") from None
     if found.header.get("typ", ASSERTION) != kind:
-        raise AccessDenied("token: is for another purpose")
+        raise AccessDenied("token: was issued for another purpose")
     claims = found.claims
     expires = claims.get("exp")
     if type(expires) is not int or expires < now:

@@ -96,7 +96,7 @@ def create_app(parts: Parts, url: str) -> FastAPI:
     app = FastAPI(
         title="Symphony-FL gateway",
         version=__version__,
-        summary="Ask a network of agents, judge its answers, and so teach it.",
+        summary="Send requests to a network of agents, and rate the answers to train the agents.",
         lifespan=life,
         docs_url=None,  # they would run scripts of another host on the console's site
         redoc_url=None,

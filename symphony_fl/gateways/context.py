@@ -48,7 +48,7 @@ def _parts(request: Request) -> Parts:
 
 
 Gateway = Annotated[Parts, Depends(_parts)]
-_bearer = HTTPBearer(auto_error=False, description="a token of POST /oauth/token, or of `symphony token`")
+_bearer = HTTPBearer(auto_error=False, description="A token from POST /oauth/token or `symphony token`.")
 
 
 def identified(
@@ -62,7 +62,7 @@ def identified(
         401 without a token that holds, 429 too often.
     """
     if credentials is None:
-        raise Refused(HTTPStatus.UNAUTHORIZED, "a bearer token is needed")
+        raise Refused(HTTPStatus.UNAUTHORIZED, "a bearer token is required; create one with `symphony token`")
     try:
         caller = gateway.access.check(credentials.credentials)
     except AccessDenied as error:
@@ -74,7 +74,9 @@ def identified(
 def within_rate(gateway: Parts, caller: Caller) -> None:
     """Raises Refused, 429, where an agent calls too often, by whatever way."""
     if not gateway.limit.take(caller.did, gateway.clock()):
-        raise Refused(HTTPStatus.TOO_MANY_REQUESTS, f"more than {RATE:g} requests per second", 1)
+        raise Refused(
+            HTTPStatus.TOO_MANY_REQUESTS, f"rate limit exceeded: more than {RATE:g} requests per second", 1
+        )
 
 
 def _with_role(*roles: str) -> Callable[[Caller], Caller]:

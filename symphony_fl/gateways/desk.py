@@ -83,11 +83,13 @@ class Desk:
         self.store = store
         self.metrics = CollectorRegistry()
         self._seconds = Histogram(
-            "symphony_answer_seconds", "From taking up a request to its end", ["state"], registry=self.metrics
+            "symphony_answer_seconds", "Request duration, in seconds", ["state"], registry=self.metrics
         )
-        open_now = Gauge("symphony_open_requests", "Requests that are being answered", registry=self.metrics)
+        open_now = Gauge("symphony_open_requests", "Requests in progress", registry=self.metrics)
         open_now.set_function(lambda: len(self._answering))
-        worked = Gauge("symphony_model_seconds", "That models have worked on answers", registry=self.metrics)
+        worked = Gauge(
+            "symphony_model_seconds", "Model time spent on answers, in seconds", registry=self.metrics
+        )
         worked.set_function(lambda: agents.seconds_worked)
         self._open: dict[str, asyncio.Task[Entry]] = {}
         self._trails: dict[str, Trail] = {}  # of requests that are being answered
@@ -111,7 +113,7 @@ class Desk:
         """A request of that author. Others' are as unknown to it as those that never were: Refused."""
         entry = self.store.get(request_id)
         if entry is None or entry.author != author:
-            raise Refused(HTTPStatus.NOT_FOUND, f"no request {request_id[:80]!r}")
+            raise Refused(HTTPStatus.NOT_FOUND, f"request {request_id[:80]!r} not found")
         return entry
 
     async def take(self, author: str, request: Request, said: Sequence[str] = ()) -> Entry:
@@ -146,7 +148,10 @@ class Desk:
             There is none, the answer is none of its choices, or too many requests are open.
         """
         if entry.state != UNCLEAR:
-            raise Refused(HTTPStatus.CONFLICT, f"request {entry.id} is {entry.state}: nothing was asked")
+            raise Refused(
+                HTTPStatus.CONFLICT,
+                f"request {entry.id} is {entry.state} and has no clarifying question to answer",
+            )
         told = replace(entry, said=(*entry.said, answer))
         with self._answering.admitted(entry.author):
             try:
@@ -154,7 +159,7 @@ class Desk:
             except RequestError as error:
                 raise Refused(HTTPStatus.CONFLICT, str(error)) from None
             if not await run_in_threadpool(self.store.reply, entry, told):
-                raise Refused(HTTPStatus.CONFLICT, f"request {entry.id}: its question has been answered")
+                raise Refused(HTTPStatus.CONFLICT, f"request {entry.id}: its question was already answered")
         self._begin(told, graph)
         return told
 
@@ -245,7 +250,7 @@ class Desk:
             try:
                 return await run_in_threadpool(self.store.update, entry)
             except OperationalError:
-                logger.exception("request %s: its answer is not kept yet", entry.id)
+                logger.exception("request %s: failed to save the answer; retrying", entry.id)
                 await asyncio.sleep(RETRY)
 
     def _settle(self, entry: Entry) -> None:
@@ -259,7 +264,7 @@ class Desk:
         try:
             how(entry)
         except Exception:
-            logger.exception("request %s: what could be learnt from its answers is lost", entry.id)
+            logger.exception("request %s: failed to record feedback from its answers", entry.id)
 
     async def _solved(self, entry: Entry, graph: TaskGraph | None) -> Entry:
         """A failure of ours ends this request, not the gateway; its author gets a reference to the log."""
@@ -273,7 +278,11 @@ class Desk:
         except Exception:
             reference = new_reference()
             logger.exception("%s: request %s", reference, entry.id)
-            return replace(entry, state=FAILED, outcome={"answer": f"not answered; the log has {reference}"})
+            return replace(
+                entry,
+                state=FAILED,
+                outcome={"answer": f"the request failed; search the gateway's log for {reference}"},
+            )
         finally:
             self._trails.pop(entry.id, None)
         state: State = COMPLETED if response.answered else FAILED

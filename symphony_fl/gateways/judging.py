@@ -172,14 +172,17 @@ class Judging:
         pairs = _pairs([] if entry is None else [entry], judge)
         found = next((pair for pair in pairs if pair.id == pair_id), None)
         if found is None:
-            raise Refused(HTTPStatus.NOT_FOUND, f"no pair {pair_id[:80]!r}")
+            raise Refused(HTTPStatus.NOT_FOUND, f"pair {pair_id[:80]!r} not found")
         return found
 
     def answer(self, answer_id: str) -> Entry:
         """The request that this answer belongs to. Raises Refused where there is none."""
         found = self._store.with_answer(answer_id)
         if found is None:
-            raise Refused(HTTPStatus.NOT_FOUND, f"no answer {answer_id[:80]!r} may be judged")
+            raise Refused(
+                HTTPStatus.NOT_FOUND,
+                f"answer {answer_id[:80]!r} was not found or is not available for rating",
+            )
         return found
 
     @contextmanager
@@ -193,7 +196,7 @@ class Judging:
         """
         with self._judging:
             if self._store.judged_by(judge, [subject]):
-                raise Refused(HTTPStatus.CONFLICT, f"{subject}: {judge} has judged it")
+                raise Refused(HTTPStatus.CONFLICT, f"{subject}: already rated by {judge}")
             yield
             self._store.judge(subject, judge, time.time())
 

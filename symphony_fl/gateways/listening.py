@@ -25,7 +25,9 @@ def listen(host: str, port: int, certificate: Path | None, key: Path | None) -> 
         if file is not None and not file.is_file():
             raise EdgeError(f"{option} {file}: no such file")
     if host not in LOOPBACK and certificate is None:
-        raise EdgeError(f"--host {host}: others can reach it, so it needs --certificate and --private-key")
+        raise EdgeError(
+            f"--host {host}: is reachable from other machines, so it needs --certificate and --private-key"
+        )
     listening = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET)
     listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     try:

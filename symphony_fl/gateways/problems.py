@@ -19,7 +19,7 @@ MEDIA_TYPE = "application/problem+json"
 
 
 class Problem(BaseModel):
-    """What went wrong. type: always about:blank; title: the status in words; detail: the cause."""
+    """An error response. `type` is always about:blank, `title` is the HTTP status text and `detail` the cause."""
 
     type: str = "about:blank"
     title: str

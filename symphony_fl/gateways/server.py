@@ -46,7 +46,7 @@ def serve(
     listening.listen()  # who comes before the server has started waits
     print(f"gateway  {address}")
     print(f"sign in  {address}/login?link={parts.access.link()}")
-    print(f"         once, within {LINK_SECONDS // 60} minutes", flush=True)
+    print(f"         the link works once and expires in {LINK_SECONDS // 60} minutes", flush=True)
     log_lines.install()
     uvicorn.Server(configured(app, certificate, key)).run(sockets=[listening])
 

@@ -24,17 +24,23 @@ Text = Annotated[str, Field(pattern=r"\S", max_length=MAX_TEXT)]
 
 
 class Asked(BaseModel):
-    """A request in plain words, with structured input where there is some."""
+    """A natural-language request with optional structured input."""
 
     model_config = ConfigDict(extra="forbid")
 
-    text: Text = Field(description="what is asked", examples=["sort dbca, then reverse it"])
-    document: str = Field("", max_length=MAX_DOCUMENT, description="data that the request is about")
-    constraints: list[Text] = Field([], max_length=MAX_CONSTRAINTS, description="what an answer must respect")
-    answers: int = Field(1, ge=1, le=MAX_ANSWERS, description="agents that solve each step; they vote")
-    seconds: float = Field(30.0, gt=0, le=MAX_SECONDS, description="until an answer is of use")
+    text: Text = Field(
+        description="The request, in natural language.", examples=["sort dbca, then reverse it"]
+    )
+    document: str = Field("", max_length=MAX_DOCUMENT, description="A document that the request refers to.")
+    constraints: list[Text] = Field(
+        [], max_length=MAX_CONSTRAINTS, description="Constraints that the answer must satisfy."
+    )
+    answers: int = Field(
+        1, ge=1, le=MAX_ANSWERS, description="Number of agents that solve each step and vote on the answer."
+    )
+    seconds: float = Field(30.0, gt=0, le=MAX_SECONDS, description="Request deadline, in seconds.")
     consent: StrictBool = Field(
-        False, description="the request and its answers may be shown to judges and trained on"
+        False, description="Allow the request and its answers to be shown to raters and used for training."
     )
 
     def to_request(self) -> Request:
@@ -53,7 +59,7 @@ class Said(BaseModel):
 
 
 class QuestionView(BaseModel):
-    """What has to be clarified first. choices: empty for a free answer."""
+    """A clarifying question. `choices` is empty if the answer is free text."""
 
     ambiguity: Literal["semantic", "specify", "generalise"]
     text: str
@@ -61,7 +67,10 @@ class QuestionView(BaseModel):
 
 
 class AnswerView(BaseModel):
-    """One agent's answer. id: names it in feedback; adapter: digest of the weights that answered; reward: 0 to 1."""
+    """One agent's answer.
+
+    Use `id` to send feedback. `adapter` is the digest of the agent's weights. `reward` ranges from 0 to 1.
+    """
 
     id: str
     text: str
@@ -72,7 +81,10 @@ class AnswerView(BaseModel):
 
 
 class BidView(BaseModel):
-    """An agent's offer to solve a step. promises: probability that it is right; asks: in units of the recipe."""
+    """An agent's offer to solve a step.
+
+    `promises` is the estimated probability of a correct answer. `asks` is the price, in the recipe's unit.
+    """
 
     agent: str
     promises: float
@@ -83,8 +95,8 @@ class BidView(BaseModel):
 class StepView(BaseModel):
     """One subtask.
 
-    needs: steps that come before it, from 0 on; bids: the best first; elected: id of the answer that counts; share: of
-    the votes; error: why there is none.
+    `needs` lists the zero-based indices of the steps it depends on. `bids` are sorted best first. `elected` is the
+    ID of the selected answer and `share` its share of the votes. `error` is set if the step failed.
     """
 
     skill: str
@@ -98,16 +110,18 @@ class StepView(BaseModel):
 
 
 class RequestView(BaseModel):
-    """A request and how far it is. rejected: no agent of this network offers anything like it."""
+    """A request and its progress. The state `rejected` means that no agent has a matching skill."""
 
     id: str
     state: State
-    created: float = Field(description="seconds since 1970")
+    created: float = Field(description="Creation time, as a Unix timestamp in seconds.")
     text: str
     question: QuestionView | None = None
     steps: list[StepView] = []
     answer: str | None = None
-    learnt: str = Field("", description="how far the agents had learnt, if they were still learning")
+    learnt: str = Field(
+        "", description="Training progress at the time of the answer. Empty if training had finished."
+    )
 
 
 def question_outcome(question: ClarifyingQuestion) -> dict[str, Any]:

@@ -69,7 +69,7 @@ def test_ask_score_and_compare_by_keyboard_alone(browser: Browser, served: str, 
     page.goto(f"{served}/score")
     page.keyboard.press("5")
     page.keyboard.press("Enter")
-    assert "Kept" in page.inner_text("[role=status]")
+    assert "Saved" in page.inner_text("[role=status]")
     pair = parts.judging.next_pair(parts.access.did)
     page.goto(f"{served}/compare")
     if pair is not None:  # the two agents have answered differently

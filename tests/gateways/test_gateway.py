@@ -79,7 +79,7 @@ def test_a_request_is_clarified_answered_and_known_to_its_author_alone(
 
 def test_what_no_agent_can_do_is_rejected_with_the_reason(client: TestClient, parts: Parts) -> None:
     found = _answered(client, _as(parts, "requester"), text="book a table for two")
-    assert found["state"] == "rejected" and "no agent of this network offers" in found["answer"]
+    assert found["state"] == "rejected" and "no agent in this network has a matching skill" in found["answer"]
 
 
 def test_operators_see_how_long_models_have_worked(client: TestClient, parts: Parts) -> None:

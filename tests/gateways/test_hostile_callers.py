@@ -103,7 +103,10 @@ def test_strangers_send_little_and_members_few_large_bodies(client: TestClient, 
     for path in ("/v1/requests", "/oauth/token", "/login", "/ask"):
         kind = "application/json" if path == "/v1/requests" else "application/x-www-form-urlencoded"
         answer = client.post(path, content=b"a" * (SMALL + 1), headers={"Content-Type": kind})
-        assert answer.status_code == 413 and f"at most {SMALL} bytes" in answer.json()["detail"]
+        assert (
+            answer.status_code == 413
+            and f"over {SMALL} bytes requires a valid token" in answer.json()["detail"]
+        )
     headers = _as(parts, "requester")
     large = {"text": "reverse abc", "document": "a" * (SMALL + 1)}
     assert client.post("/v1/requests", json=large, headers=headers).status_code == 202
@@ -155,7 +158,7 @@ def test_one_author_leaves_room_and_turns_to_the_others() -> None:
         for _ in range(3):
             with turns.admitted("greedy"):
                 pass
-        with pytest.raises(Refused, match="3 of your requests"), turns.admitted("greedy"):
+        with pytest.raises(Refused, match="you already have 3 requests"), turns.admitted("greedy"):
             pass
         for _ in range(2):
             with turns.admitted("other"):
@@ -315,7 +318,7 @@ def test_a_judgement_is_kept_once_though_the_gateway_died_on_the_way(
         parts.judging.score(judge, "reward_provider", entry, answer, 0.25)
     parts.judging.score(judge, "reward_provider", entry, answer, 0.25)
     assert _given(parts, judge) == 1
-    with pytest.raises(Refused, match="has judged it"):
+    with pytest.raises(Refused, match="already rated by"):
         parts.judging.score(judge, "reward_provider", entry, answer, 1.0)
 
 

@@ -22,7 +22,7 @@ RATIONALES = (
     "Both are right; it is complete.",
     "Both are right; it is easier to understand.",
     "Both are wrong; it is closer.",
-    "The other one states what is not so.",
+    "The other one makes a false claim.",
 )
 """Templates for why an answer is better."""
 RUBRIC = ((0.0, "wrong"), (0.25, "mostly wrong"), (0.5, "half right"), (0.75, "nearly right"), (1.0, "right"))
@@ -100,5 +100,5 @@ def _kept(keep: Callable[[], None]) -> str:
     except Refused as error:
         if error.status is not HTTPStatus.CONFLICT:
             raise
-        return "You had judged that already."
-    return "Kept. The agent learns from it."
+        return "You have already rated this."
+    return "Saved. The agent will train on your feedback."

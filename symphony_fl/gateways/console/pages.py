@@ -35,7 +35,7 @@ router = APIRouter(include_in_schema=False, dependencies=[Depends(own_site)])
 def static(name: str) -> FileResponse:
     """Style and scripts."""
     if name not in STATIC:
-        raise Refused(HTTPStatus.NOT_FOUND, f"no file {name[:40]!r}")
+        raise Refused(HTTPStatus.NOT_FOUND, f"file {name[:40]!r} not found")
     return FileResponse(STATIC[name], headers={"Cache-Control": "max-age=3600"})
 
 
@@ -153,4 +153,4 @@ def worth(
     """What an answer was worth, or what it should have been."""
     entry = gateway.desk.own(caller.did, request_id)
     gateway.judging.score(caller.did, "requester", entry, answer, reward, correction=correction.strip())
-    return HTMLResponse('<span class="thanks">Thank you. The agent learns from it.</span>')
+    return HTMLResponse('<span class="thanks">Thank you. The agent will train on your feedback.</span>')

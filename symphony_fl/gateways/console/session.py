@@ -53,7 +53,9 @@ class NotForYou(Exception):
     """The visitor lacks a role; the message names it."""
 
     def __init__(self, role: str, caller: Caller) -> None:
-        super().__init__(f"This page needs the role {role}. A token with it: symphony token --role {role}")
+        super().__init__(
+            f"This page needs the role {role}. Create a token with: symphony token --role {role}"
+        )
         self.caller = caller
 
 
@@ -70,7 +72,8 @@ def own_site(request: Request) -> None:
     )
     if not own:
         raise Refused(
-            HTTPStatus.FORBIDDEN, f"a form or link of {(origin or 'another site')[:80]} is not taken"
+            HTTPStatus.FORBIDDEN,
+            f"cross-site requests from {(origin or 'another site')[:80]} are not allowed",
         )
 
 

@@ -46,14 +46,16 @@ class BodyLimit:
                     message = await receive()
             except TimeoutError:
                 raise HTTPException(
-                    HTTPStatus.REQUEST_TIMEOUT, f"a body comes within {SECONDS:g} seconds"
+                    HTTPStatus.REQUEST_TIMEOUT, f"the request body did not arrive within {SECONDS:g} seconds"
                 ) from None
             taken += len(message.get("body", b""))
             whole = not message.get("more_body", False)
             if taken > SMALL and not sender:
                 sender = self._admit(scope)
             if taken > MOST:
-                raise HTTPException(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"a body has at most {MOST} bytes")
+                raise HTTPException(
+                    HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"the request body exceeds the limit of {MOST} bytes"
+                )
             return message
 
         try:
@@ -68,12 +70,13 @@ class BodyLimit:
         sender = self._sender(HTTPConnection(scope))
         if sender is None:
             raise HTTPException(
-                HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"a body has at most {SMALL} bytes without a valid token"
+                HTTPStatus.REQUEST_ENTITY_TOO_LARGE,
+                f"a request body over {SMALL} bytes requires a valid token",
             )
         if self._large[sender] >= OF_ONE or self._large.total() >= LARGE_AT_ONCE:
             raise HTTPException(
                 HTTPStatus.TOO_MANY_REQUESTS,
-                f"{OF_ONE} requests above {SMALL} bytes at a time",
+                f"too many concurrent requests over {SMALL} bytes (at most {OF_ONE} per caller); try again later",
                 {"Retry-After": "1"},
             )
         self._large[sender] += 1

@@ -59,9 +59,9 @@ class Turns:
 
     def _enter(self, author: str) -> None:
         if self._inside[author] >= self._most_each:
-            told = f"{self._most_each} of your requests are being answered"
+            told = f"you already have {self._most_each} requests in progress"
         elif len(self) >= self._most:
-            told = f"{self._most} requests are being answered"
+            told = f"the gateway already has {self._most} requests in progress"
         else:
             self._inside[author] += 1
             return

@@ -141,7 +141,7 @@ def agent_card(parts: Parts, url: str) -> AgentCard:
     """What other agents read first, signed."""
     card = AgentCard(
         name="Symphony-FL network",
-        description="Agents that learn from each other and from what they are told of their answers.",
+        description="Agents that learn from each other and from feedback on their answers.",
         version=__version__,
         supported_interfaces=[
             AgentInterface(url=url + PATH, protocol_binding="JSONRPC", protocol_version="1.0")
@@ -173,7 +173,9 @@ def install(app: FastAPI, parts: Parts, url: str) -> None:
     async def call(request: Request, caller: Requester) -> Response:
         """JSON-RPC 2.0, as the protocol has it."""
         if len(await request.body()) > MAX_MESSAGE:
-            raise Refused(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"a message has at most {MAX_MESSAGE} bytes")
+            raise Refused(
+                HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"the message exceeds the limit of {MAX_MESSAGE} bytes"
+            )
         request.state.did = caller.did
         answered: Response = await route.endpoint(request)
         return answered

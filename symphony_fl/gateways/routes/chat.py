@@ -34,14 +34,14 @@ router = APIRouter(prefix="/v1", tags=["chat completions"])
 
 
 class TextPart(BaseModel):
-    """A part of a message; only text is taken."""
+    """A part of a message; only text is supported."""
 
     type: Literal["text"]
     text: str
 
 
 class ChatMessage(BaseModel):
-    """As OpenAI has it."""
+    """A chat message in the OpenAI format."""
 
     role: Literal["system", "developer", "user", "assistant"]
     content: str | list[TextPart]
@@ -54,9 +54,9 @@ class ChatMessage(BaseModel):
 
 
 class ChatRequest(BaseModel):
-    """What is read of a chat completion request. Sampling options have no meaning here and are left unread.
+    """A chat completion request. Sampling options are ignored.
 
-    Programs send long instructions and whole conversations along. Only the request itself is bounded, as any other is.
+    The text length limit applies only to the user's request, not to system prompts or the conversation history.
     """
 
     model: str = Field(MODEL, max_length=200)
@@ -65,7 +65,7 @@ class ChatRequest(BaseModel):
 
 
 class Model(BaseModel):
-    """As OpenAI has it."""
+    """A model in the OpenAI format."""
 
     id: str = MODEL
     object: Literal["model"] = "model"
@@ -74,7 +74,7 @@ class Model(BaseModel):
 
 
 class ModelList(BaseModel):
-    """As OpenAI has it."""
+    """A list of models in the OpenAI format."""
 
     object: Literal["list"] = "list"
     data: list[Model]
@@ -82,13 +82,13 @@ class ModelList(BaseModel):
 
 @router.get("/models")
 def models(caller: Requester, gateway: Gateway) -> ModelList:
-    """The network is one model."""
+    """List the models. The whole network appears as a single model."""
     return ModelList(data=[Model(owned_by=gateway.access.did)])
 
 
 @router.get("/models/{name}", responses=documented(HTTPStatus.NOT_FOUND))
 def model(name: str, caller: Requester, gateway: Gateway) -> Model:
-    """One of them, by its name."""
+    """Get a model by name."""
     if name != MODEL:
         raise Refused(HTTPStatus.NOT_FOUND, f"model {name[:100]!r}: must be {MODEL!r}")
     return Model(owned_by=gateway.access.did)
@@ -98,9 +98,11 @@ def model(name: str, caller: Requester, gateway: Gateway) -> Model:
 async def complete(
     chat: ChatRequest, caller: Requester, gateway: Gateway
 ) -> dict[str, Any] | StreamingResponse:
-    """The network's answer to the last message of the user."""
+    """Answer the last user message."""
     if chat.messages[-1].role != "user" or not chat.messages[-1].text.strip():
-        raise Refused(HTTPStatus.CONFLICT, "messages: nothing is asked; the last one must be the user's")
+        raise Refused(
+            HTTPStatus.CONFLICT, "messages: the last message must have the role 'user' and must not be empty"
+        )
     reading = partial(_request_in, chat.messages, gateway.desk.orchestrator)
     text, said = await gateway.desk.read(caller.did, reading)
     entry = await gateway.desk.take(caller.did, Request(text), said)

@@ -18,7 +18,7 @@ comparisons = APIRouter(prefix="/v1/comparisons", tags=["vertical partners"])
 
 
 class AnswerToJudge(BaseModel):
-    """An answer without a name on it."""
+    """An anonymous answer to score."""
 
     id: str
     request: str
@@ -27,7 +27,7 @@ class AnswerToJudge(BaseModel):
 
 
 class Score(BaseModel):
-    """A judgement. errors: what is wrong, a phrase each; hallucination: the answer states what is not so."""
+    """A rating. `errors` lists the mistakes, one phrase each. `hallucination` marks a false claim."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -37,7 +37,7 @@ class Score(BaseModel):
 
 
 class PairToJudge(BaseModel):
-    """Two answers without names on them, in an order that differs from person to person."""
+    """Two anonymous answers, shuffled for each rater."""
 
     id: str
     request: str
@@ -47,7 +47,7 @@ class PairToJudge(BaseModel):
 
 
 class Verdict(BaseModel):
-    """Which one is better, and why."""
+    """The preferred answer and the reason for the choice."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -55,13 +55,13 @@ class Verdict(BaseModel):
     rationale: str = Field("", max_length=MAX_TEXT)
 
 
-NOTHING: dict[int | str, dict[str, Any]] = {204: {"description": "There is nothing to judge."}}
+NOTHING: dict[int | str, dict[str, Any]] = {204: {"description": "There is nothing to rate."}}
 REFUSALS = documented(HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT)
 
 
 @scores.get("/next", responses=NOTHING, response_model=AnswerToJudge)
 def next_answer(caller: RewardProvider, gateway: Gateway) -> AnswerToJudge | Response:
-    """An answer that the caller has not judged."""
+    """Get the next answer that the caller has not scored."""
     found = gateway.judging.next_answer(caller.did)
     if found is None:
         return Response(status_code=HTTPStatus.NO_CONTENT)
@@ -72,7 +72,7 @@ def next_answer(caller: RewardProvider, gateway: Gateway) -> AnswerToJudge | Res
 
 @scores.post("/{answer_id}/score", status_code=HTTPStatus.NO_CONTENT, responses=REFUSALS)
 def score(answer_id: str, score: Score, caller: RewardProvider, gateway: Gateway) -> None:
-    """What the answer is worth."""
+    """Score an answer."""
     judging = gateway.judging
     judging.score(
         caller.did,
@@ -87,7 +87,7 @@ def score(answer_id: str, score: Score, caller: RewardProvider, gateway: Gateway
 
 @comparisons.get("/next", responses=NOTHING, response_model=PairToJudge)
 def next_pair(caller: Expert, gateway: Gateway) -> PairToJudge | Response:
-    """Two different answers to one question that the caller has not compared."""
+    """Get two different answers to one question that the caller has not compared."""
     pair = gateway.judging.next_pair(caller.did)
     if pair is None:
         return Response(status_code=HTTPStatus.NO_CONTENT)
@@ -102,6 +102,6 @@ def next_pair(caller: Expert, gateway: Gateway) -> PairToJudge | Response:
 
 @comparisons.post("/{pair_id}", status_code=HTTPStatus.NO_CONTENT, responses=REFUSALS)
 def prefer(pair_id: str, verdict: Verdict, caller: Expert, gateway: Gateway) -> None:
-    """The better one of two answers."""
+    """Submit a preference between two answers."""
     pair = gateway.judging.pair(caller.did, pair_id)
     gateway.judging.prefer(caller.did, "expert", pair, verdict.preferred == "first", verdict.rationale)

@@ -22,7 +22,7 @@ router = APIRouter()
 
 
 class Token(BaseModel):
-    """As RFC 6749 has it."""
+    """An OAuth 2.0 access token response (RFC 6749)."""
 
     access_token: str
     token_type: Literal["Bearer"] = "Bearer"
@@ -31,7 +31,7 @@ class Token(BaseModel):
 
 
 class Health(BaseModel):
-    """requests: their number by state. reader: what understands them."""
+    """Gateway status. `requests` counts the requests by state. `reader` names the request parser."""
 
     status: Literal["ok"] = "ok"
     requests: dict[str, int]
@@ -39,23 +39,23 @@ class Health(BaseModel):
 
 
 class Network(BaseModel):
-    """What one has to know to take part. did: of the gateway, which assertions must name as their audience."""
+    """Public network details. `did` identifies the gateway; client assertions must use it as their audience."""
 
     did: str
     version: str
     base_model: str
-    skills: dict[str, str] = Field(description="skill -> what it does")
+    skills: dict[str, str] = Field(description="Description of each skill, by name.")
 
 
 class AgentView(BaseModel):
-    """skills: share of held-out tasks that it solved."""
+    """An agent and its held-out accuracy per skill."""
 
     did: str
     skills: dict[str, float]
 
 
 class Grant(BaseModel):
-    """A role that an agent gets, or loses."""
+    """A role to grant to an agent, or to revoke."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -74,7 +74,7 @@ def token(
     client_assertion: Annotated[str, Form(min_length=1, max_length=4096)],
     scope: Annotated[str, Form(max_length=200)] = "",
 ) -> Token:
-    """A token for who proves to hold the key of a did:key (client credentials with a signed assertion, RFC 7523)."""
+    """Issue an access token for a client assertion signed with the key of a did:key (RFC 7523)."""
     try:
         issued, roles = gateway.access.exchange(client_assertion, scope)
     except AccessDenied as error:
@@ -84,19 +84,19 @@ def token(
 
 @router.get("/healthz", tags=["operation"])
 def health(gateway: Gateway) -> Health:
-    """Whether requests are taken."""
+    """Check that the gateway is accepting requests."""
     return Health(requests=gateway.store.counts(), reader=gateway.desk.orchestrator.interpreter.name)
 
 
 @router.get("/metrics", tags=["operation"], response_class=PlainTextResponse)
 def metrics(gateway: Gateway) -> str:
-    """For Prometheus."""
+    """Get metrics in the Prometheus text format."""
     return generate_latest(gateway.desk.metrics).decode()
 
 
 @router.get("/v1/network", tags=["core team"])
 def network(gateway: Gateway) -> Network:
-    """Protocol, base model and skills of this network; open to all."""
+    """Get the network's version, base model and skills. No token is required."""
     return Network(
         did=gateway.access.did,
         version=__version__,
@@ -107,7 +107,7 @@ def network(gateway: Gateway) -> Network:
 
 @router.get("/v1/agents", tags=["compute providers"])
 def agents(caller: Member, gateway: Gateway) -> list[AgentView]:
-    """Who answers requests."""
+    """List the agents that answer requests."""
     return [AgentView(did=agent.did, skills=agent.skills) for agent in gateway.run.agents]
 
 
@@ -118,7 +118,7 @@ def agents(caller: Member, gateway: Gateway) -> list[AgentView]:
     responses=documented(HTTPStatus.NOT_FOUND),
 )
 def grant(grant: Grant, caller: Core, gateway: Gateway) -> None:
-    """Give an agent a role, or take it back; it is on record in the ledger."""
+    """Grant or revoke a role. The change is recorded in the ledger."""
     try:
         gateway.roles.grant(grant.agent, grant.role, grant.granted)
     except ValueError as error:

@@ -20,17 +20,17 @@ router = APIRouter(prefix="/v1/requests", tags=["task requesters"])
 
 
 class Worth(BaseModel):
-    """What an answer was worth to who asked."""
+    """The requester's feedback on an answer."""
 
     model_config = ConfigDict(extra="forbid")
 
-    answer: str = Field(max_length=80, description="id of the answer")
+    answer: str = Field(max_length=80, description="ID of the answer.")
     reward: float = Field(ge=0, le=1)
-    correction: str = Field("", max_length=MAX_TEXT, description="the right answer, if you know it")
+    correction: str = Field("", max_length=MAX_TEXT, description="The correct answer, if known.")
 
 
 class Page(BaseModel):
-    """How much of a list is shown."""
+    """The maximum number of items to return."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -39,13 +39,13 @@ class Page(BaseModel):
 
 @router.post("", status_code=HTTPStatus.ACCEPTED, responses=documented(HTTPStatus.TOO_MANY_REQUESTS))
 async def ask(asked: Asked, caller: Requester, gateway: Gateway) -> RequestView:
-    """Take a request. It is answered in the background; its state may be input-required: then reply."""
+    """Submit a request to be answered in the background. If its state is `input-required`, send a reply."""
     return view_of(await gateway.desk.take(caller.did, asked.to_request()))
 
 
-@router.get("")
+@router.get("", summary="List requests")
 def mine(caller: Requester, gateway: Gateway, page: Annotated[Page, Query()]) -> list[RequestView]:
-    """The caller's requests, the newest first."""
+    """List the caller's requests, newest first."""
     return [view_of(entry) for entry in gateway.store.of(caller.did, page.most)]
 
 
@@ -57,9 +57,9 @@ def _own(request_id: str, caller: Requester, gateway: Gateway) -> Entry:
 Own = Annotated[Entry, Depends(_own)]
 
 
-@router.get("/{request_id}", responses=documented(HTTPStatus.NOT_FOUND))
+@router.get("/{request_id}", summary="Get request", responses=documented(HTTPStatus.NOT_FOUND))
 def one(entry: Own, gateway: Gateway) -> RequestView:
-    """One of the caller's requests."""
+    """Get one of the caller's requests."""
     return view_of(gateway.desk.seen(entry))
 
 
@@ -77,7 +77,7 @@ async def reply(entry: Own, said: Said, gateway: Gateway) -> RequestView:
     "/{request_id}/events", response_class=EventSourceResponse, responses=documented(HTTPStatus.NOT_FOUND)
 )
 async def follow(entry: Own, gateway: Gateway) -> AsyncIterator[ServerSentEvent]:
-    """The request as it is now, when agents were chosen or have answered, and at its end."""
+    """Stream the request's state: immediately, when agents are chosen or answer, and when it ends."""
     async for one in gateway.desk.followed(entry):
         yield ServerSentEvent(data=view_of(one).model_dump(), event=one.state)
 
@@ -88,7 +88,7 @@ async def follow(entry: Own, gateway: Gateway) -> AsyncIterator[ServerSentEvent]
     responses=documented(HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT),
 )
 def feedback(entry: Own, worth: Worth, caller: Requester, gateway: Gateway) -> None:
-    """What an answer was worth: who gave it learns from that, and the router learns whom to ask."""
+    """Rate an answer. The rating trains both the agent that answered and the router."""
     gateway.judging.score(
         caller.did, "requester", entry, worth.answer, worth.reward, correction=worth.correction
     )

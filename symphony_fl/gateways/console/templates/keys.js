@@ -22,7 +22,7 @@ document.addEventListener("htmx:afterRequest", (event) => {
 // What was refused is said where it was asked.
 document.addEventListener("htmx:responseError", (event) => {
   if (event.detail.requestConfig.verb === "get") return;  // a look at how things are; the next one follows
-  let detail = "It did not work; try again.";
+  let detail = "The request failed; try again.";
   try { detail = JSON.parse(event.detail.xhr.responseText).detail; } catch { /* no problem detail */ }
   const form = event.target.closest("form") ?? event.target;
   let place = form.querySelector("[role=alert]");
