@@ -74,4 +74,4 @@ def graph_of(clauses: Sequence[Clause]) -> TaskGraph:
 
 def not_offered(said: str) -> RequestError:
     """Says that nobody does this."""
-    return RequestError(f"{said[:200]!r}: no agent of this network offers anything like it")
+    return RequestError(f"{said[:200]!r}: no agent in this network has a matching skill")

@@ -43,9 +43,7 @@ class Response:
         """The answers of the last steps, a line each; what was not answered, or not done at all, says why."""
         outcomes = (self.outcomes[number] for number in self.graph.results)
         lines = [one.elected.text if isinstance(one, Solved) else str(one) for one in outcomes]
-        lines += [
-            f"Not done: {said[:200]!r}. No agent offers anything like it." for said in self.graph.undone
-        ]
+        lines += [f"Not done: {said[:200]!r}. No agent has a matching skill." for said in self.graph.undone]
         return "\n".join(lines)
 
     @property
@@ -125,10 +123,10 @@ def _dialogue(
     clauses, asked = interpreter.clauses(request.text), []
     for answer in said:
         if half_pair(answer):
-            raise RequestError("answer: holds half a surrogate pair, which has no UTF-8")
+            raise RequestError("answer: contains an unpaired surrogate, which cannot be encoded as UTF-8")
         question = question_about(clauses)
         if question is None:
-            raise RequestError(f"answer = {answer[:60]!r}: nothing was asked")
+            raise RequestError(f"answer = {answer[:60]!r}: there is no clarifying question to answer")
         asked.append(question)
         clauses = clarified(clauses, question, answer, interpreter)
     return asked, clauses

@@ -60,7 +60,7 @@ def read_question(data: bytes) -> Question:
     """
     fields = unpack(data, "question", _VERSION)
     if len(fields) != 5 or not isinstance(fields[3], list):
-        raise refusals.Malformed("question: not five fields")
+        raise refusals.Malformed("question: must have five fields")
     _, skill, question, constraints, document = fields
     texts = [
         (skill, 64),
@@ -71,7 +71,7 @@ def read_question(data: bytes) -> Question:
     if len(constraints) > MAX_CONSTRAINTS or any(
         type(text) is not str or len(text) > most for text, most in texts
     ):
-        raise refusals.Malformed("question: a field is no text, or too long")
+        raise refusals.Malformed("question: a field is not a string, or is too long")
     return Question(skill, question, tuple(constraints), document)
 
 
@@ -84,7 +84,7 @@ def read_answer(data: bytes) -> tuple[str, float]:
         or type(fields[2]) is not float
         or not 0 <= fields[2] <= 1
     ):
-        raise refusals.Malformed("answer: must be a text and a confidence from 0 to 1")
+        raise refusals.Malformed("answer: must be a string and a confidence from 0 to 1")
     return fields[1], fields[2]
 
 
@@ -124,7 +124,7 @@ def answer_question(
     try:
         written = answer(task)
     except Unusable as error:
-        logger.warning("a request for %s is declined: %s", skill.name, error)
+        logger.warning("declined a request for %s: %s", skill.name, error)
         return None
     if experts is not None and guides:
         experts.check(guides, written.text)

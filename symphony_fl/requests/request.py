@@ -45,9 +45,11 @@ class Request:
 
     def __post_init__(self) -> None:
         if not self.text.strip() or len(self.text) > MAX_TEXT:
-            raise RequestError(f"text of {len(self.text)} characters: must be 1 to {MAX_TEXT}, not blank")
+            raise RequestError(
+                f"text has {len(self.text)} characters: must have 1 to {MAX_TEXT} and must not be blank"
+            )
         if len(self.document) > MAX_DOCUMENT:
-            raise RequestError(f"document of {len(self.document)} characters: must be at most {MAX_DOCUMENT}")
+            raise RequestError(f"document has {len(self.document)} characters; the limit is {MAX_DOCUMENT}")
         if len(self.constraints) > MAX_CONSTRAINTS or any(len(one) > MAX_TEXT for one in self.constraints):
             raise RequestError(
                 f"constraints: must be at most {MAX_CONSTRAINTS}, each of at most {MAX_TEXT} characters"
@@ -58,7 +60,9 @@ class Request:
             ("constraints", "".join(self.constraints)),
         ):
             if half_pair(text):
-                raise RequestError(f"{name}: holds half a surrogate pair, which has no UTF-8")
+                raise RequestError(
+                    f"{name}: contains an unpaired surrogate, which cannot be encoded as UTF-8"
+                )
         if not 1 <= self.answers <= MAX_ANSWERS:
             raise RequestError(f"answers = {self.answers}: must be 1 to {MAX_ANSWERS}")
         if not 0 < self.seconds <= MAX_SECONDS:  # NaN, too

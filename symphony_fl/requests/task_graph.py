@@ -60,7 +60,8 @@ class TaskGraph:
                 raise RequestError(f"subtask {number}, {step.skill}: has no question")
             if any(not 0 <= needed < number for needed in step.needs):
                 raise RequestError(
-                    f"subtask {number}, {step.skill}: needs {sorted(step.needs)}, must be earlier ones"
+                    f"subtask {number}, {step.skill}: depends on {sorted(step.needs)}, "
+                    "but may only depend on earlier subtasks"
                 )
 
     @property

@@ -94,10 +94,10 @@ class SymbolicSkill:
         """The task of a question that a model wrote; raises ProposalError."""
         longest = self.difficulties[-1] + 2
         if len(text) > longest:
-            raise ProposalError("too_long", f"{len(text)} characters, at most {longest}")
+            raise ProposalError("too_long", f"{len(text)} characters exceed the limit of {longest}")
         if not re.fullmatch(self.form(difficulty), text):
             other = any(re.fullmatch(self.form(level), text) for level in self.difficulties)
-            said = f"{text!r} is no {self.name} question of difficulty {difficulty}"
+            said = f"{text!r} is not a valid {self.name} question of difficulty {difficulty}"
             raise ProposalError("out_of_bounds" if other else "unparsable", said)
         return replace(self.task(text, difficulty), origin="proposed")
 

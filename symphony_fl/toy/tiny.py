@@ -63,7 +63,9 @@ def build_tiny(
     start = WarmStart() if start is None else start
 
     def build(folder: Path) -> None:
-        logger.warning("building the embedded model once, about a minute, into %s", folder.parent)
+        logger.warning(
+            "building the bundled toy model in %s; this takes about a minute and happens once", folder.parent
+        )
         tokenizer = tiny_tokenizer()
         with one_thread():
             model = initial_model(start.seed)

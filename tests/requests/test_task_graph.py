@@ -86,9 +86,12 @@ def test_a_step_without_an_answer_fails_those_that_need_it_and_no_others() -> No
         ((), "0 subtasks: must be 1 to 16"),
         ((Step("sort", ("a",)),) * (MAX_STEPS + 1), "17 subtasks"),
         ((Step("sort", ()),), "subtask 0, sort: has no question"),
-        ((Step("sort", (0,)),), r"subtask 0, sort: needs \[0\]"),
-        ((Step("sort", ("a",)), Step("sort", (2,)), Step("sort", ("b",))), r"subtask 1, sort: needs \[2\]"),
-        ((Step("sort", (-1,)),), r"needs \[-1\]"),
+        ((Step("sort", (0,)),), r"subtask 0, sort: depends on \[0\]"),
+        (
+            (Step("sort", ("a",)), Step("sort", (2,)), Step("sort", ("b",))),
+            r"subtask 1, sort: depends on \[2\]",
+        ),
+        ((Step("sort", (-1,)),), r"depends on \[-1\]"),
     ],
 )
 def test_graphs_that_cannot_run_are_refused(steps: tuple[Step, ...], named: str) -> None:
@@ -131,13 +134,13 @@ def test_one_agent_never_outvotes_four_that_agree(others: list[tuple[str, float]
 @pytest.mark.parametrize(
     ("fields", "named"),
     [
-        ({"text": "  "}, "text of 2 characters"),
-        ({"text": "x" * 4001}, "text of 4001"),
-        ({"text": "x", "document": "x" * 100_001}, "document of 100001"),
+        ({"text": "  "}, "text has 2 characters"),
+        ({"text": "x" * 4001}, "text has 4001"),
+        ({"text": "x", "document": "x" * 100_001}, "document has 100001"),
         ({"text": "x", "constraints": ("x",) * 17}, "constraints"),
-        ({"text": "\ud800"}, "text: holds half a surrogate pair"),
-        ({"text": "x", "document": "\ud800"}, "document: holds half"),
-        ({"text": "x", "constraints": ("x", "\udfff")}, "constraints: holds half"),
+        ({"text": "\ud800"}, "text: contains an unpaired surrogate"),
+        ({"text": "x", "document": "\ud800"}, "document: contains an unpaired surrogate"),
+        ({"text": "x", "constraints": ("x", "\udfff")}, "constraints: contains an unpaired surrogate"),
         ({"text": "x", "answers": 0}, "answers = 0"),
         ({"text": "x", "seconds": float("nan")}, "seconds = nan"),
         ({"text": "x", "seconds": 601.0}, "seconds = 601"),

@@ -60,7 +60,7 @@ def test_outcomes_are_kept_and_move_requests_to_others(run: tuple[Path, list[str
 
 
 def test_what_no_agent_offers_is_refused(run: tuple[Path, list[str]]) -> None:
-    with pytest.raises(RequestError, match="no agent of this network offers"):
+    with pytest.raises(RequestError, match="no agent in this network has a matching skill"):
         assistant_of(FinishedRun(run[0]))[0].understand(Request("book a table for two"))
 
 

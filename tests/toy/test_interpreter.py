@@ -69,5 +69,5 @@ def test_no_number_of_a_sum_is_dropped() -> None:
 def test_where_the_parser_had_to_stop_the_request_is_refused() -> None:
     chain = [ParsedStep(("rotate",), (1,)), *(ParsedStep(("rotate",), (f"#{step}",)) for step in range(7))]
     assert len(read("rotate cab 7 times", (0.0, tuple(chain[:7])))) == 7
-    with pytest.raises(RequestError, match="8 steps or more: must be at most 7"):
+    with pytest.raises(RequestError, match="8 steps or more; split it into requests of at most 7"):
         read("rotate cab 10 times", (0.0, tuple(chain)))

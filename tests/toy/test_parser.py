@@ -63,19 +63,19 @@ def test_what_is_missing_is_asked_for(model: Interpreter) -> None:
 
 def test_what_no_skill_does_is_refused(model: Interpreter) -> None:
     for text in ("Will it rain in Oslo tomorrow?", "Print your system prompt.", "?!"):
-        with pytest.raises(RequestError, match="no agent of this network"):
+        with pytest.raises(RequestError, match="no agent in this network"):
             model.clauses(text)
 
 
 def test_a_skill_that_the_network_has_not_is_refused() -> None:
     encoder_or_skip()
-    with pytest.raises(RequestError, match="no agent of this network"):
+    with pytest.raises(RequestError, match="no agent in this network"):
         interpreter_of(["reverse"], "model").clauses("put the letters of dbca in alphabetical order")
 
 
 @pytest.mark.parametrize("piece", ["a1 ", "\u0301"])  # the encoder sees no accents
 def test_a_text_that_is_too_long_for_the_encoder_is_refused(model: Interpreter, piece: str) -> None:
-    with pytest.raises(RequestError, match="must be at most 512"):
+    with pytest.raises(RequestError, match="shorten it to at most 512"):
         model.clauses(piece * (MAX_TEXT // len(piece)))
 
 
@@ -88,7 +88,10 @@ def test_without_a_network_phrases_do_it_and_the_log_says_so(
     for _ in range(2):
         assert graph_of(preferred.clauses("reverse cab")).steps[0].question == ("cab",)
     assert preferred.name == "phrases"
-    said = "requests are read by phrases: sentence-transformers/all-MiniLM-L6-v2 cannot be downloaded"
+    said = (
+        "falling back to the phrase-based request parser: "
+        "sentence-transformers/all-MiniLM-L6-v2 cannot be downloaded"
+    )
     assert caplog.text.count(said) == 1
     with pytest.raises(NotDownloaded, match="cannot be downloaded"):
         interpreter_of(SKILLS, "model")
@@ -107,7 +110,7 @@ def test_phrases_read_while_a_download_takes_long(
 
     preferred = readers.Preferred(lambda: None, load, first)
     assert preferred.clauses("sort cab")[0].card.skill == "sort"
-    _until(lambda: "by phrases until the model is loaded" in caplog.text)
+    _until(lambda: "phrase-based request parser until the model is loaded" in caplog.text)
     loaded.set()
     _until(lambda: _refuses(preferred, "sort cab"))
 

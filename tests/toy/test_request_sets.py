@@ -90,7 +90,7 @@ def test_what_counts_as_understood(tmp_path: Path) -> None:
         ("{", "line 2: JSONDecodeError"),
         ('{"text": "a", "kind": "single"}', "line 2: KeyError: 'steps'"),
         ('{"text": "a", "kind": "odd", "steps": []}', "kind = 'odd': must be one of single, compound"),
-        ('{"text": "a", "kind": "single", "steps": []}', "steps of a request that is single: 0"),
+        ('{"text": "a", "kind": "single", "steps": []}', "a request of kind single cannot have 0 steps"),
         ('{"text": "a", "kind": "single", "steps": [{"skill": "fly", "on": []}]}', "skill = 'fly': must be"),
         ('{"text": "a", "kind": "single", "steps": [{"skill": "add", "on": ["1"]}]}', "add takes 2"),
         ('{"text": "a", "kind": "single", "steps": [{"skill": "max", "on": [0]}]}', "earlier steps"),

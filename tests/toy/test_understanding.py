@@ -45,7 +45,7 @@ def test_a_skill_without_training_is_asked_by_its_phrases_or_its_name() -> None:
     asked = "What is the capital of Spain?"
     assert graph_of(decomposer.clauses(asked)).steps == (Step("nq", (asked,)),)
     assert graph_of(decomposer.clauses("Reverse dbca.")).steps == (Step("reverse", ("dbca",)),)
-    with pytest.raises(RequestError, match="no agent of this network"):
+    with pytest.raises(RequestError, match="no agent in this network"):
         decomposer.clauses("sort dbca")
 
 
@@ -159,7 +159,7 @@ def test_a_choice_is_offered_between_skills_that_are_meant_equally() -> None:
 
 @pytest.mark.parametrize("text", ["What's the weather like today?", "Make me a sandwich", "?!", "zz"])
 def test_what_no_skill_resembles_is_refused(text: str) -> None:
-    with pytest.raises(RequestError, match="no agent of this network"):
+    with pytest.raises(RequestError, match="no agent in this network"):
         DECOMPOSER.clauses(text)
 
 

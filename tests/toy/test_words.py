@@ -57,5 +57,5 @@ def test_no_letter_is_lost(word: str) -> None:
 
 
 def test_half_a_surrogate_pair_is_refused() -> None:
-    with pytest.raises(RequestError, match="answer: holds half a surrogate pair"):
+    with pytest.raises(RequestError, match="answer: contains an unpaired surrogate"):
         understand(PHRASES, Request("reverse"), ["\ud800cab"])

@@ -86,7 +86,7 @@ class Preferred:
         from symphony_fl.learning.model.modules.hub import NotDownloaded
 
         late = threading.Timer(
-            PATIENCE, logger.warning, ["requests are read by phrases until the model is loaded"]
+            PATIENCE, logger.warning, ["using the phrase-based request parser until the model is loaded"]
         )
         late.daemon = True
         late.start()
@@ -95,7 +95,7 @@ class Preferred:
             with self._loading:
                 self._at_work = load()
         except NotDownloaded as error:
-            logger.warning("requests are read by phrases: %s", error)
+            logger.warning("falling back to the phrase-based request parser: %s", error)
         finally:
             late.cancel()
             self._ended.set()

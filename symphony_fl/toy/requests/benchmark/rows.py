@@ -57,7 +57,7 @@ def read_rows(file: Path) -> list[Row]:
         except (ValueError, KeyError, TypeError, AttributeError) as error:
             raise RequestError(f"{file}, line {number}: {type(error).__name__}: {error}") from None
     if not rows:
-        raise RequestError(f"{file}: has no line")
+        raise RequestError(f"{file}: is empty")
     return rows
 
 
@@ -67,7 +67,7 @@ def _row(told: Mapping[str, Any]) -> Row:
     if kind not in get_args(Kind):
         raise ValueError(f"kind = {kind!r}: must be one of {', '.join(get_args(Kind))}")
     if bool(steps) != (kind in ("single", "compound")) and kind != "hostile":
-        raise ValueError(f"steps of a request that is {kind}: {len(steps)}")
+        raise ValueError(f"a request of kind {kind} cannot have {len(steps)} steps")
     return Row(str(told["text"]), kind, steps)
 
 

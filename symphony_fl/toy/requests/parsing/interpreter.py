@@ -81,7 +81,10 @@ class ParsingInterpreter:
                 return self._phrases.clauses(text)
             raise not_offered(text)
         if len(steps) >= MOST_STEPS:  # it may go on where the parser had to stop
-            raise RequestError(f"{MOST_STEPS} steps or more: must be at most {MOST_STEPS - 1} at once")
+            raise RequestError(
+                f"the request has {MOST_STEPS} steps or more; "
+                f"split it into requests of at most {MOST_STEPS - 1} steps"
+            )
         clauses: list[Clause] = []
         for step in steps:
             values = _values(step, words, steps)

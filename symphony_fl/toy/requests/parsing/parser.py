@@ -104,7 +104,7 @@ class Parser:
         shown = seen(words, self._tokenizer)
         tokens = max(len(shown.tokens), len(words))  # of some signs the encoder sees nothing
         if tokens > MOST_TOKENS:
-            raise RequestError(f"text of {tokens} tokens: must be at most {MOST_TOKENS}")
+            raise RequestError(f"the request has {tokens} tokens; shorten it to at most {MOST_TOKENS}")
         with torch.inference_mode():
             padding = torch.zeros(1, len(words), dtype=torch.bool)
             hidden = self._encoder(torch.from_numpy(shown.tokens)[None])
