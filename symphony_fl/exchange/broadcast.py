@@ -227,17 +227,19 @@ class Subscriber:
             chunk = open_chunk(data, self.session.run, trainer, self.chunk)
             most = -(-max(self.session.max_bytes, self.whole.max_bytes) // self.chunk)
             if chunk.count > most:
-                raise refusals.Oversized(f"{chunk.count} chunks, at most {most}")
+                raise refusals.Oversized(f"the update has {chunk.count} chunks; the limit is {most}")
             if chunk.version <= self.copy.version or chunk.version in self._waiting:
-                raise refusals.Replayed(f"version {chunk.version} is not new")
+                raise refusals.Replayed(f"version {chunk.version} is a duplicate or outdated")
             whole = self._assembly.add(chunk)
         if whole is None:
             return
         update = self._open(whole, trainer)
         if update.round in self._waiting:
-            raise refusals.Replayed(f"version {update.round} is not new")
+            raise refusals.Replayed(f"version {update.round} is a duplicate or outdated")
         if len(self._waiting) >= WAITING:
-            raise refusals.NoRoom(f"version {update.round}: {WAITING} others wait already")
+            raise refusals.NoRoom(
+                f"cannot queue version {update.round}: {WAITING} other versions are already waiting"
+            )
         self._waiting[update.round] = whole
 
     def advance(self, up_to: int, trainer: str) -> int:

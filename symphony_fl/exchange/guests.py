@@ -22,7 +22,7 @@ def with_guests(core: Topology, guests: int) -> Topology:
         The graph changes with the round.
     """
     if core.diameter() is None:
-        raise TopologyError(f"topology {core.name}: changes with the round, and so has no places for guests")
+        raise TopologyError(f"topology {core.name}: changes every round, so it does not support late joiners")
     graph = nx.Graph(core.graph(0))
     for place in range(guests):
         host = place % core.agents

@@ -135,7 +135,9 @@ class Topology:
                 return round + 1
             if self.period is not None and round + 1 == self.period * 4 and not self._joined():
                 break
-        raise TopologyError(f"topology {self.name}: some agents never meet")
+        raise TopologyError(
+            f"topology {self.name}: the agents do not reach consensus; check that the graph is connected"
+        )
 
     def _joined(self) -> bool:
         union = nx.compose_all([self.graph(round) for round in range(self.period or _HORIZON)])
@@ -183,7 +185,9 @@ def _regular(agents: int, degree: int, seed: int) -> nx.Graph:
             "and agents x degree even"
         )
     if degree == 1 and agents > 2:
-        raise TopologyError(f"topology k_regular: degree=1 cannot join {agents} agents; at least 2 is needed")
+        raise TopologyError(
+            f"topology k_regular: degree=1 cannot connect {agents} agents; at least 2 is needed"
+        )
     for attempt in range(1000):
         graph = nx.random_regular_graph(degree, agents, seed=seed * 1000 + attempt)
         if nx.is_connected(graph):
@@ -246,7 +250,9 @@ def _from_edges(agents: int, edges: Sequence[Sequence[int]] | None) -> nx.Graph:
             )
         graph.add_edge(int(edge[0]), int(edge[1]))
     if not nx.is_connected(graph):
-        raise TopologyError("topology edges: the graph is not connected, some agents could never learn")
+        raise TopologyError(
+            "topology edges: the graph is not connected; add edges so that every agent is reachable"
+        )
     return graph
 
 

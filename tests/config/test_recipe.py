@@ -46,11 +46,11 @@ def test_every_shipped_recipe_loads(path: Path) -> None:
         ("exchange.selection.density=nan", "exchange.selection.density = nan"),
         (
             "exchange.selection.schedule=adaptive exchange.selection=cyclic",
-            "cyclic: needs a density that the round alone",
+            "cyclic: needs a density that depends only on the round",
         ),
         (
             "exchange.selection.schedule=budget exchange.selection.schedule.bytes=20",
-            "budget=20: no entry fits",
+            "budget=20: too small for any parameter",
         ),
         ("exchange.selection.schedule=falling", "exchange.selection.schedule = 'falling': unknown"),
         ("selfplay=cells", "memory = 'none': must be 'episodic' for selfplay = 'cells'"),
@@ -74,14 +74,14 @@ def test_every_shipped_recipe_loads(path: Path) -> None:
         ("tasks.skills=[]", "tasks.skills = []: must list at least one"),
         ("adapter.targets=[]", "adapter.targets = []: must be [all-linear] or names of layers"),
         ("adapter.targets=[all-linear,q_proj]", "must be [all-linear] alone"),
-        ("adapter.targets=[q_proj,q_proj]", "none twice"),
+        ("adapter.targets=[q_proj,q_proj]", "without duplicates"),
         ("adapter.alpha=inf", "adapter.alpha = inf: must be finite"),
         ("adapter.alpha=1e39", "adapter.alpha = 1e+39: must be 0.0008 to 80000 for rank 8"),
         ("tasks.skills=[add,add]", "without duplicates"),
         ("tasks.sources=[gsm8k]", "tasks.sources: 'gsm8k': must look like skill=folder-or-hub-name:split"),
         (
             "tasks.sources=[gsm8k=a/b:train]",
-            "tasks.sources: 'gsm8k=a/b:train': 'gsm8k' is none of the skills",
+            "tasks.sources: 'gsm8k=a/b:train': 'gsm8k' is not one of the skills",
         ),
         (
             "tasks.skills=[nq,sort] tasks.sources=[nq=tests:train]",

@@ -81,7 +81,7 @@ def golomb_decode(data: bytes, count: int, limit: int) -> np.ndarray:
     if len(data) <= heads_at or codes.size != heads_at - 1 or int(codes.max()) >= _TABLE.size:
         raise CodeError("golomb: too short, or an unknown parameter")
     if int(_TABLE[codes].max()) > 2 * limit:
-        raise CodeError("golomb: a parameter beyond the range")
+        raise CodeError("golomb: a parameter is out of range")
     parameters = _spread(codes, count)
     stream = np.unpackbits(np.frombuffer(data, dtype=np.uint8, offset=heads_at))
     ends = np.flatnonzero(stream)[:count]

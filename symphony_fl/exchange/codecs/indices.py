@@ -57,7 +57,7 @@ def decode_indices(data: bytes, count: int, size: int) -> np.ndarray:
         The bytes are not what `encode_indices` writes for `count` indices below `size`.
     """
     if not data or not 1 <= count <= size <= MAX_SIZE:
-        raise IndicesError("empty, or a count outside 1 .. P")
+        raise IndicesError("the indices are empty, or their count is out of range")
     try:
         kind = _PCO_TYPES.get(data[0])
         gaps = golomb_decode(data, count, size) if kind is None else _pco_decode(data[1:], count, kind)

@@ -152,7 +152,7 @@ class Int4(_MaxScaled):
         nibbles = np.empty(2 * codes.size, dtype=np.uint8)
         nibbles[0::2], nibbles[1::2] = codes >> 4, codes & 15
         if not nibbles[:count].all() or nibbles[count:].any():
-            raise CodingError("int4: a code or the padding that no encoder writes")
+            raise CodingError("int4: invalid code or padding")
         levels: np.ndarray = nibbles[:count].astype(np.float32) - np.float32(8)
         return levels
 
@@ -192,7 +192,7 @@ class Int2(_Scaled):
     def _levels(self, codes: np.ndarray, count: int) -> np.ndarray:
         quads = (codes[:, None] >> np.array([6, 4, 2, 0], dtype=np.uint8) & 3).reshape(-1)
         if quads[count:].any():
-            raise CodingError("int2: padding that no encoder writes")
+            raise CodingError("int2: invalid padding")
         levels: np.ndarray = quads[:count].astype(np.float32) - np.float32(1.5)
         return levels
 
@@ -228,7 +228,7 @@ class Sign(_Scaled):
     def _levels(self, codes: np.ndarray, count: int) -> np.ndarray:
         bits = np.unpackbits(codes)
         if bits[count:].any():
-            raise CodingError("sign: padding that no encoder writes")
+            raise CodingError("sign: invalid padding")
         levels: np.ndarray = np.float32(1) - np.float32(2) * bits[:count].astype(np.float32)
         return levels
 

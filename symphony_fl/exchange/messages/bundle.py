@@ -48,12 +48,12 @@ def unpack_bundle(data: bytes, most: int) -> dict[str, bytes]:
             raise Oversized(f"more than {most} envelopes in a bundle")
         named, start = _read_piece(data, start)
         if len(named) > _MOST_LABEL_BYTES:
-            raise Oversized(f"a label of {len(named)} bytes in a bundle")
+            raise Oversized(f"a label in the bundle is too long ({len(named)} bytes)")
         envelope, start = _read_piece(data, start)
         try:
             label = named.decode()
         except UnicodeDecodeError:
-            raise Malformed("a bundle's label is no text") from None
+            raise Malformed("a bundle's label is not valid text") from None
         if label in envelopes:
             raise Malformed("a bundle has the same label twice")
         envelopes[label] = envelope
@@ -63,7 +63,7 @@ def unpack_bundle(data: bytes, most: int) -> dict[str, bytes]:
 def _read_piece(data: bytes, start: int) -> tuple[bytes, int]:
     size, start = _read_length(data, start)
     if size > len(data) - start:
-        raise Truncated("a bundle shorter than its pieces")
+        raise Truncated("the bundle is truncated")
     return data[start : start + size], start + size
 
 
@@ -80,7 +80,7 @@ def _read_length(data: bytes, start: int) -> tuple[int, int]:
     size = 0
     for place in range(_MOST_LENGTH_BYTES):
         if start + place >= len(data):
-            raise Truncated("a bundle that ends within a length")
+            raise Truncated("the bundle is truncated inside a length field")
         digit = data[start + place]
         size |= (digit & 0x7F) << (7 * place)
         if not digit & _CONTINUED:

@@ -58,7 +58,9 @@ def cut(run: bytes, private_key: bytes, version: int, data: bytes, size: int) ->
         return [data]
     count = -(-len(data) // size)
     if count > MAX_COUNT:
-        raise ValueError(f"an envelope of {len(data)} bytes in chunks of {size}: at most {MAX_COUNT} chunks")
+        raise ValueError(
+            f"an envelope of {len(data)} bytes in chunks of {size} bytes exceeds the limit of {MAX_COUNT} chunks"
+        )
     key = load_private_key(private_key)
     found = []
     for number in range(count):
@@ -83,14 +85,14 @@ def open_chunk(data: bytes, run: bytes, sender: str, size: int) -> Chunk:
         One of `refusal_order.CHUNK_REFUSALS`, looked for in that order, whatever the bytes; nothing else.
     """
     if len(data) > size + AROUND:
-        raise refusals.Oversized(f"{len(data)} bytes, at most {size + AROUND}")
+        raise refusals.Oversized(f"the message has {len(data)} bytes; the limit is {size + AROUND}")
     if len(data) <= len(MARK) + SIGNATURE_BYTES:
-        raise refusals.Truncated(f"{len(data)} bytes")
+        raise refusals.Truncated(f"the message is too short ({len(data)} bytes)")
     if not is_chunk(data):
-        raise refusals.Malformed("no chunk: does not begin with the mark")
+        raise refusals.Malformed("not a chunk: wrong magic bytes")
     hint, chunk = _read(data[len(MARK) : -SIGNATURE_BYTES], size)
     if hint != run[:HINT_BYTES]:
-        raise refusals.WrongRun("of another run")
+        raise refusals.WrongRun("the message belongs to another run")
     message = signed_message(_DOMAIN, run, data[:-SIGNATURE_BYTES])
     known_signer([sender], sender_hint(public_key_from_did(sender)), data[-SIGNATURE_BYTES:], message)
     return chunk
@@ -112,7 +114,9 @@ class Assembly:
         """
         pieces = self._pieces.setdefault(chunk.version, {})
         if chunk.number in pieces:
-            raise refusals.Replayed(f"chunk {chunk.number} of version {chunk.version} is not new")
+            raise refusals.Replayed(
+                f"chunk {chunk.number} of version {chunk.version} is a duplicate or outdated"
+            )
         pieces[chunk.number] = chunk
         if len(pieces) == chunk.count:
             del self._pieces[chunk.version]
@@ -152,5 +156,5 @@ def _read(body: bytes, size: int) -> tuple[bytes, Chunk]:
             f"chunk: version {version}, number {number} or count {count} is out of range"
         )
     if len(piece) != size and (not piece or number + 1 < count):
-        raise refusals.Malformed(f"chunk: a piece of {len(piece)} bytes, expected {size}")
+        raise refusals.Malformed(f"chunk: the payload has {len(piece)} bytes, expected {size}")
     return run, Chunk(version, number, count, piece)

@@ -84,7 +84,7 @@ def _split(data: bytes) -> tuple[list[bytes], bytes]:
     count = data[len(MARK)] if len(data) > len(MARK) else 0
     start = _HEAD + count * _ENTRY
     if len(data) < start + SIGNATURE_BYTES:
-        raise refusals.Truncated(f"{len(data)} bytes with {count} countersignatures")
+        raise refusals.Truncated(f"{len(data)} bytes are too few for {count} countersignatures")
     if not 1 <= count <= MOST:
         raise refusals.Malformed(f"{count} countersignatures, must be 1 to {MOST}")
     return [data[place : place + _ENTRY] for place in range(_HEAD, start, _ENTRY)], data[start:]

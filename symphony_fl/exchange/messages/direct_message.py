@@ -49,10 +49,13 @@ def pack_direct_message(run: bytes, round: int, pieces: Sequence[bytes]) -> byte
         Out of these bounds, or a body beyond DELIVERY_LIMIT.
     """
     if len(run) != DIGEST_BYTES or not 1 <= round < 1 << 32 or not 1 <= len(pieces) <= MAX_PIECES:
-        raise ValueError(f"delivery: run of {len(run)} bytes, round {round}, {len(pieces)} pieces")
+        raise ValueError(
+            f"delivery: the run digest ({len(run)} bytes), "
+            f"round ({round}) or message count ({len(pieces)}) is out of range"
+        )
     body = pack_bundle({str(place): piece for place, piece in enumerate(pieces)})
     if len(body) > DELIVERY_LIMIT:
-        raise ValueError(f"delivery: a body of {len(body)} bytes, at most {DELIVERY_LIMIT}")
+        raise ValueError(f"delivery: the body has {len(body)} bytes; the limit is {DELIVERY_LIMIT}")
     return _HEAD.pack(MAGIC, run, round, len(body)) + body
 
 
@@ -73,18 +76,18 @@ def read_head(data: bytes, run: bytes, last_round: int) -> Head:
         Round 0 or no body.
     """
     if len(data) != HEAD_BYTES:
-        raise refusals.Truncated(f"a head of {len(data)} bytes, not {HEAD_BYTES}")
+        raise refusals.Truncated(f"the header has {len(data)} bytes, expected {HEAD_BYTES}")
     magic, theirs, round, size = _HEAD.unpack(data)
     if magic != MAGIC:
-        raise refusals.WrongVersion(f"begins with {magic!r}, this version speaks {MAGIC!r}")
+        raise refusals.WrongVersion(f"the magic bytes are {magic!r}, expected {MAGIC!r}")
     if theirs != run:
-        raise refusals.WrongRun("of another run")
+        raise refusals.WrongRun("the message belongs to another run")
     if round > last_round:
-        raise refusals.FromTheFuture(f"round {round}, the run ends with {last_round}")
+        raise refusals.FromTheFuture(f"round {round} is after the run's last round, {last_round}")
     if not round or not size:
-        raise refusals.Malformed(f"round {round}, a body of {size} bytes")
+        raise refusals.Malformed(f"the round ({round}) and the body size ({size}) must be positive")
     if size > DELIVERY_LIMIT:
-        raise refusals.Oversized(f"a body of {size} bytes, at most {DELIVERY_LIMIT}")
+        raise refusals.Oversized(f"the body has {size} bytes; the limit is {DELIVERY_LIMIT}")
     return Head(theirs, round, size)
 
 
@@ -98,5 +101,5 @@ def read_body(data: bytes) -> list[bytes]:
     """
     pieces = unpack_bundle(data, MAX_PIECES)
     if not pieces or list(pieces) != [str(place) for place in range(len(pieces))]:
-        raise refusals.Malformed("the pieces of a delivery are labelled otherwise than 0, 1, 2, ...")
+        raise refusals.Malformed("the messages in a delivery must be labelled 0, 1, 2, ...")
     return list(pieces.values())

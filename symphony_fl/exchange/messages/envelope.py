@@ -93,7 +93,7 @@ def seal(
         Lengths that do not fit, a round or report out of range.
     """
     if indices.shape != values.shape or not 0 <= round < ROUND_LIMIT or len(adapter) != DIGEST_BYTES:
-        raise ValueError(f"indices {indices.shape}, values {values.shape}, round {round}: do not fit")
+        raise ValueError(f"invalid update: indices {indices.shape}, values {values.shape}, round {round}")
     shared = session.selection.shared
     index_code = b"" if shared else encode_indices(indices, session.selection.size)
     plain = session.codec.encode(values, rng)
@@ -145,7 +145,7 @@ def open_envelope(data: bytes, expectation: Expectation) -> Update:
     session = expectation.session
     header, payload = _split(data, session.max_bytes)
     if header.run != session.run[:HINT_BYTES]:
-        raise refusals.WrongRun("of another run")
+        raise refusals.WrongRun("the message belongs to another run")
     sender = _verified_sender(data, header, expectation)
     _check_round(header.round, sender, expectation)
     ours = session.base[:HINT_BYTES], session.layout[:HINT_BYTES]
@@ -154,9 +154,9 @@ def open_envelope(data: bytes, expectation: Expectation) -> Update:
             sender, header.round, session.kind, *_NONE, header.adapter, header.rewards, header.heard
         )
     if header.base != session.base[:HINT_BYTES]:
-        raise refusals.WrongBase("made for another base model")
+        raise refusals.WrongBase("the update is for another base model")
     if header.layout != session.layout[:HINT_BYTES]:
-        raise refusals.WrongLayout("made for another layout")
+        raise refusals.WrongLayout("the update is for another parameter layout")
     _check_terms(header, session)
     indices = _read_indices(header, payload[: header.index_bytes], session.selection)
     values = _read_values(header, payload[header.index_bytes :], session.codec)
@@ -182,18 +182,18 @@ def said_by(data: bytes) -> tuple[bytes, int]:
 
 def _split(data: bytes, max_bytes: int) -> tuple[Header, memoryview]:
     if len(data) > max_bytes:
-        raise refusals.Oversized(f"{len(data)} bytes, at most {max_bytes}")
+        raise refusals.Oversized(f"the message has {len(data)} bytes; the limit is {max_bytes}")
     if len(data) < LENGTH_BYTES + SIGNATURE_BYTES:
-        raise refusals.Truncated(f"{len(data)} bytes")
+        raise refusals.Truncated(f"the message is too short ({len(data)} bytes)")
     length = int.from_bytes(data[:LENGTH_BYTES], "big")
     if length > HEADER_LIMIT:
-        raise refusals.Oversized(f"a header of {length} bytes")
+        raise refusals.Oversized(f"the header is too large ({length} bytes)")
     start, end = LENGTH_BYTES + length, len(data) - SIGNATURE_BYTES
     if start > end:
-        raise refusals.Truncated("shorter than its header")
+        raise refusals.Truncated("the message is truncated inside its header")
     header = unpack_header(data[LENGTH_BYTES:start])
     if header.index_bytes > end - start:
-        raise refusals.Truncated("shorter than its indices")
+        raise refusals.Truncated("the message is truncated inside its indices")
     return header, memoryview(data)[start:end]
 
 
@@ -211,9 +211,11 @@ def _verified_sender(data: bytes, header: Header, expectation: Expectation) -> s
 
 def _check_round(round: int, sender: str, expectation: Expectation) -> None:
     if round > expectation.max_round:
-        raise refusals.FromTheFuture(f"round {round}, the run is at {expectation.max_round} at most")
+        raise refusals.FromTheFuture(
+            f"round {round} is in the future; expected at most {expectation.max_round}"
+        )
     if round <= expectation.newest.get(sender, -1) and round not in expectation.missing.get(sender, ()):
-        raise refusals.Replayed(f"round {round} of {sender} is not new")
+        raise refusals.Replayed(f"round {round} from {sender} is a duplicate or outdated")
 
 
 def _check_terms(header: Header, session: Session) -> None:
@@ -224,7 +226,9 @@ def _check_terms(header: Header, session: Session) -> None:
         raise refusals.WrongSelection(f"selection {header.selection}, expected {selection.name}")
     expected = selection.count(header.round)
     if not 1 <= header.count <= selection.size or (expected is not None and header.count != expected):
-        raise refusals.WrongSelection(f"{header.count} entries, expected {expected or selection.size}")
+        raise refusals.WrongSelection(
+            f"the update has {header.count} parameters, expected {expected or selection.size}"
+        )
     if header.coding != code_of(session.codec.name, CODING_CODES):
         raise refusals.WrongCoding(f"coding {header.coding}, expected {session.codec.name}")
 
@@ -236,7 +240,7 @@ def _read_indices(header: Header, data: memoryview, selection: Selection) -> np.
         except IndicesError as error:
             raise refusals.BadIndices(str(error)) from None
     if len(data):
-        raise refusals.BadIndices("indices where the selection is shared")
+        raise refusals.BadIndices("the update must not carry indices when the selection is shared")
     try:
         return selection.indices(header.round, header.count)
     except SelectionError as error:
@@ -275,7 +279,7 @@ def decompress(data: memoryview, expected: int) -> bytes:
     try:
         announced = zstandard.get_frame_parameters(data, format=_FORMAT).content_size
         if announced != expected:
-            raise refusals.Bomb(f"values of {announced} bytes, expected {expected}")
+            raise refusals.Bomb(f"the values have {announced} bytes, expected {expected}")
         reader = zstandard.ZstdDecompressor(format=_FORMAT)
         return reader.decompress(data, max_output_size=expected, allow_extra_data=False)
     except zstandard.ZstdError as error:

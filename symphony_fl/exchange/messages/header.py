@@ -185,7 +185,7 @@ def _checked(fields: list[Any]) -> Header:
 
 def _reports(rewards: Any) -> tuple[RewardReport, ...]:
     if not isinstance(rewards, list) or len(rewards) > MAX_REPORTS:
-        raise Malformed(f"header: the reports are no list of at most {MAX_REPORTS}")
+        raise Malformed(f"header: the reports must be a list of at most {MAX_REPORTS}")
     found = []
     for entry in rewards:
         if not isinstance(entry, list) or [type(part) for part in entry] != [str, float, int]:

@@ -116,14 +116,14 @@ def open_rollouts(data: bytes, form: Form, senders: Collection[str]) -> tuple[st
         One of the first seven of `refusal_order.ROLLOUT_REFUSALS`, whatever the bytes; nothing else.
     """
     if len(data) > form.max_bytes:
-        raise refusals.Oversized(f"{len(data)} bytes, at most {form.max_bytes}")
+        raise refusals.Oversized(f"the message has {len(data)} bytes; the limit is {form.max_bytes}")
     if len(data) <= len(MARK) + SIGNATURE_BYTES:
-        raise refusals.Truncated(f"{len(data)} bytes")
+        raise refusals.Truncated(f"the message is too short ({len(data)} bytes)")
     if not data.startswith(MARK):
-        raise refusals.Malformed("no rollouts: does not begin with the mark")
+        raise refusals.Malformed("not a rollout message: wrong magic bytes")
     run, hint, rollouts = _read(data[len(MARK) : -SIGNATURE_BYTES], form)
     if run != form.run[:HINT_BYTES]:
-        raise refusals.WrongRun("of another run")
+        raise refusals.WrongRun("the message belongs to another run")
     message = signed_message(_DOMAIN, form.run, data[:-SIGNATURE_BYTES])
     return known_signer(senders, hint, data[-SIGNATURE_BYTES:], message), rollouts
 
@@ -143,13 +143,15 @@ def check_completions(rollouts: Rollouts, form: Form, rows: int) -> None:
     """
     lengths, ids = rollouts.lengths, rollouts.ids
     if lengths.size != rows:
-        raise refusals.WrongTask(f"{lengths.size} completions, {rows} were asked for")
+        raise refusals.WrongTask(f"received {lengths.size} completions, expected {rows}")
     if ids.size and int(ids.max()) >= form.vocabulary:
-        raise refusals.BadTokens(f"token {int(ids.max())}, the model has {form.vocabulary}")
+        raise refusals.BadTokens(
+            f"token {int(ids.max())} is outside the model's vocabulary of {form.vocabulary}"
+        )
     last = np.cumsum(lengths) - 1  # where completions end
     ends = np.isin(ids, form.ends)
     if int(ends.sum()) != int(ends[last].sum()):
-        raise refusals.BadTokens("a completion goes on after its end")
+        raise refusals.BadTokens("a completion continues after its end token")
     if not (np.isfinite(rollouts.logprobs).all() and (rollouts.logprobs <= 0).all()):
         raise refusals.NotFinite("a log-probability is not finite, or above 0")
 
@@ -158,7 +160,7 @@ def _read(body: bytes, form: Form) -> tuple[bytes, bytes, Rollouts]:
     """(run hint, sender hint, rollouts) behind canonical bytes."""
     fields = unpack(body, "rollouts", FORMAT)
     if [type(field) for field in fields[1:]] != [bytes, bytes, int, int, int, bytes, bytes, bytes, bytes]:
-        raise refusals.Malformed("rollouts: a field is missing or of another type")
+        raise refusals.Malformed("rollouts: a field is missing or has the wrong type")
     _, run, sender, step, part, version, policy, lengths, ids, logprobs = fields
     for what, length in ((run, HINT_BYTES), (sender, SENDER_HINT_BYTES), (policy, DIGEST_BYTES)):
         if len(what) != length:
@@ -170,12 +172,12 @@ def _read(body: bytes, form: Form) -> tuple[bytes, bytes, Rollouts]:
     if not counts.size or not (1 <= counts.min() and counts.max() <= form.longest):
         raise refusals.Malformed(f"rollouts: a completion must have 1 to {form.longest} tokens")
     if not int(counts.sum()) == arrays[1].size == arrays[2].size:
-        raise refusals.Malformed("rollouts: lengths, tokens and log-probabilities do not fit each other")
+        raise refusals.Malformed("rollouts: lengths, tokens and log-probabilities do not match")
     tokens = arrays[1].astype(np.int64)
     return run, sender, Rollouts(step, part, version, policy, counts, tokens, arrays[2].astype(np.float32))
 
 
 def _array(data: bytes, kind: Any) -> np.ndarray:
     if len(data) % np.dtype(kind).itemsize:
-        raise refusals.Malformed("rollouts: an array is cut short")
+        raise refusals.Malformed("rollouts: an array is truncated")
     return np.frombuffer(data, kind)

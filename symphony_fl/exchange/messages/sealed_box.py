@@ -84,11 +84,15 @@ class SealedBoxes:
             A sequence out of range, too many pieces or bytes.
         """
         if not 0 <= sequence < ROUND_LIMIT or len(pieces) > MAX_PIECES:
-            raise ValueError(f"sequence {sequence}, {len(pieces)} pieces: out of range")
+            raise ValueError(
+                f"the sequence number ({sequence}) or message count ({len(pieces)}) is out of range"
+            )
         theirs = public_key_from_did(recipient)
         plain = pack_bundle({str(place): piece for place, piece in enumerate(pieces)})
         if len(plain) + OVERHEAD > PARCEL_LIMIT:
-            raise ValueError(f"a sealed box of {len(plain) + OVERHEAD} bytes: at most {PARCEL_LIMIT}")
+            raise ValueError(
+                f"the encrypted message has {len(plain) + OVERHEAD} bytes; the limit is {PARCEL_LIMIT}"
+            )
         head = bytes([VERSION]) + _hint(theirs)
         # A round that was killed and is sealed again has the same number: eight random bytes keep nonces apart.
         nonce = sequence.to_bytes(SEQUENCE_BYTES, "big") + os.urandom(NONCE_BYTES - SEQUENCE_BYTES)
@@ -109,16 +113,18 @@ class SealedBoxes:
             One of `refusal_order.SEALED_BOX_REFUSALS`, whatever the bytes; nothing else.
         """
         if len(data) > PARCEL_LIMIT:
-            raise refusals.Oversized(f"{len(data)} bytes, at most {PARCEL_LIMIT}")
+            raise refusals.Oversized(f"the message has {len(data)} bytes; the limit is {PARCEL_LIMIT}")
         if data[:1] != bytes([VERSION]):
             if data and data[0] in VERSIONS:
-                raise refusals.WrongVersion(f"sealed box of version {data[0]:#x}, this is {VERSION:#x}")
-            raise refusals.NotSealed("not encrypted for this agent, where the run demands it")
+                raise refusals.WrongVersion(
+                    f"the encrypted message has version {data[0]:#x}, expected {VERSION:#x}"
+                )
+            raise refusals.NotSealed("the message is not encrypted, but this run requires encryption")
         if len(data) < OVERHEAD:
-            raise refusals.Truncated(f"{len(data)} bytes")
+            raise refusals.Truncated(f"the message is too short ({len(data)} bytes)")
         head, nonce = data[:HEAD_BYTES], data[HEAD_BYTES : HEAD_BYTES + NONCE_BYTES]
         if head[1:] != _hint(self._public_key):
-            raise refusals.Misdirected("sealed for another agent")
+            raise refusals.Misdirected("the message is encrypted for another agent")
         try:
             theirs = public_key_from_did(sender)
             cipher = self._cipher(theirs, sender=theirs, recipient=self._public_key)
@@ -126,10 +132,14 @@ class SealedBoxes:
         except IdentityError as error:
             raise refusals.WrongPeer(str(error)) from None
         except InvalidTag:
-            raise refusals.BadSeal(f"not sealed by {sender} for this agent and this run") from None
+            raise refusals.BadSeal(
+                f"the message was not encrypted by {sender} for this agent and this run"
+            ) from None
         sequence = int.from_bytes(nonce[:SEQUENCE_BYTES], "big")
         if sequence > most:
-            raise refusals.FromTheFuture(f"sealed box {sequence}, the run is at {most} at most")
+            raise refusals.FromTheFuture(
+                f"encrypted message {sequence} is for a future round; expected at most {most}"
+            )
         return sequence, list(unpack_bundle(plain, MAX_PIECES).values())
 
     def _cipher(self, theirs: bytes, *, sender: bytes, recipient: bytes) -> ChaCha20Poly1305:

@@ -54,10 +54,10 @@ def open_start(data: bytes, bound: bytes, size: int, senders: Collection[str]) -
     expected = SENDER_HINT_BYTES + _ENTRY.itemsize * size + SIGNATURE_BYTES
     if len(data) != expected:
         wrong = refusals.Oversized if len(data) > expected else refusals.Truncated
-        raise wrong(f"a start of {len(data)} bytes, must be {expected}")
+        raise wrong(f"the initial adapter has {len(data)} bytes, expected {expected}")
     body, signature = data[:-SIGNATURE_BYTES], data[-SIGNATURE_BYTES:]
     known_signer(senders, body[:SENDER_HINT_BYTES], signature, signed_message(_DOMAIN, bound, body))
     start = np.frombuffer(body[SENDER_HINT_BYTES:], _ENTRY).astype(np.float32)
     if not np.isfinite(start).all():
-        raise refusals.NotFinite("an entry of the start is not finite")
+        raise refusals.NotFinite("a parameter of the initial adapter is not finite")
     return start

@@ -77,10 +77,10 @@ def read_digest(data: bytes, size: int) -> tuple[bytes, bytes, bytes]:
     """
     most = _HEAD_BYTES + 2 * size * _TOTAL.itemsize
     if len(data) > most:
-        raise Oversized(f"a state of {len(data)} bytes, at most {most}")
+        raise Oversized(f"the state has {len(data)} bytes; the limit is {most}")
     fields = unpack(data, "state", _VERSION)
     if len(fields) != 3 or any(type(field) is not bytes for field in fields[1:]):
-        raise Malformed("state: must be a head and a total")
+        raise Malformed("state: must contain a header and the summed updates")
     _, head, packed = fields
     total = decompress(memoryview(packed), size * _TOTAL.itemsize)
     return _digest(head, total), head, total
@@ -116,9 +116,9 @@ def open_vouch(data: bytes, run: bytes, round: int) -> tuple[str, bytes]:
     """
     did, fields = open_statement(_DOMAIN, data, "vouch", _VERSION, VOUCH_BYTES)
     if len(fields) != 4 or type(fields[3]) is not bytes or len(fields[3]) != DIGEST_BYTES:
-        raise Malformed("vouch: must name a run, a round and a digest")
+        raise Malformed("state confirmation: must name a run, a round and a digest")
     if fields[1:3] != [run, round]:
-        raise WrongRun("a vouch for another run or round")
+        raise WrongRun("the state confirmation is for another run or round")
     return did, fields[3]
 
 

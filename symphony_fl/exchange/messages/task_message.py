@@ -111,12 +111,14 @@ def seal_task_message(run: bytes, private_key: bytes, round: int, tasks: Sequenc
     try:
         _tasks(rows)
     except refusals.Refusal as error:
-        raise ValueError(f"tasks of a message: {error}") from None
+        raise ValueError(f"invalid tasks in a message: {error}") from None
     sender = sender_hint(public_key_of(private_key))
     body = MARK + pack([VERSION, run[:HINT_BYTES], sender, round, rows])
     signature = load_private_key(private_key).sign(signed_message(_DOMAIN, run, body))
     if len(body) + len(signature) > LETTER_LIMIT:
-        raise ValueError(f"a task message of {len(body) + len(signature)} bytes: at most {LETTER_LIMIT}")
+        raise ValueError(
+            f"the task message has {len(body) + len(signature)} bytes; the limit is {LETTER_LIMIT}"
+        )
     return body + signature
 
 
@@ -138,20 +140,20 @@ def open_task_message(
         One of `refusal_order.TASK_MESSAGE_REFUSALS`, looked for in that order, whatever the bytes; nothing else.
     """
     if len(data) > LETTER_LIMIT:
-        raise refusals.Oversized(f"{len(data)} bytes, at most {LETTER_LIMIT}")
+        raise refusals.Oversized(f"the message has {len(data)} bytes; the limit is {LETTER_LIMIT}")
     if len(data) <= _AROUND:
-        raise refusals.Truncated(f"{len(data)} bytes, more than {_AROUND} are needed")
+        raise refusals.Truncated(f"the message has {len(data)} bytes, expected more than {_AROUND}")
     if not is_task_message(data):
-        raise refusals.Malformed("no task message: does not begin with the mark")
+        raise refusals.Malformed("not a task message: wrong magic bytes")
     head, round, tasks = _read(data[len(MARK) : -SIGNATURE_BYTES])
     if head[0] != run[:HINT_BYTES]:
-        raise refusals.WrongRun("of another run")
+        raise refusals.WrongRun("the message belongs to another run")
     message = signed_message(_DOMAIN, run, data[:-SIGNATURE_BYTES])
     sender = known_signer(senders, head[1], data[-SIGNATURE_BYTES:], message)
     if round <= newest.get(sender, -1):
-        raise refusals.Replayed(f"round {round} of {sender} is not new")
+        raise refusals.Replayed(f"round {round} from {sender} is a duplicate or outdated")
     if round > max_round:
-        raise refusals.FromTheFuture(f"round {round}, the run is at {max_round} at most")
+        raise refusals.FromTheFuture(f"round {round} is in the future; expected at most {max_round}")
     return TaskMessage(sender, round, tasks)
 
 
@@ -171,9 +173,9 @@ def _read(body: bytes) -> tuple[tuple[bytes, bytes], int, tuple[SharedTask, ...]
 
 def _tasks(rows: Any) -> tuple[SharedTask, ...]:
     if not isinstance(rows, list):
-        raise refusals.Malformed("task message: the tasks are no list")
+        raise refusals.Malformed("task message: the tasks must be a list")
     if len(rows) > MAX_TASKS:
-        raise refusals.TooMany(f"{len(rows)} tasks, at most {MAX_TASKS}")
+        raise refusals.TooMany(f"the message has {len(rows)} tasks; the limit is {MAX_TASKS}")
     return tuple(map(_task, rows))
 
 
@@ -183,7 +185,7 @@ def _task(row: Any) -> SharedTask:
     skill, difficulty, text, success, attempts = row
     for what, value, most in (("skill", skill, MAX_SKILL), ("text", text, MAX_TEXT)):
         if len(value.encode()) > most:
-            raise refusals.TooLong(f"{what} of {len(value.encode())} bytes, at most {most}")
+            raise refusals.TooLong(f"{what} has {len(value.encode())} bytes; the limit is {most}")
     if not math.isfinite(success):
         raise refusals.NotFinite(f"success = {success}")
     if not (0 <= difficulty <= MAX_DIFFICULTY and 0 <= success <= 1 and 1 <= attempts <= MAX_ATTEMPTS):

@@ -35,7 +35,10 @@ class Downloads:
             return None
         if not end <= chunk.size <= limit:
             path.unlink(missing_ok=True)
-            raise Oversized(f"a chunk up to byte {end} of a blob of {chunk.size} bytes, at most {limit}")
+            raise Oversized(
+                f"a chunk ending at byte {end} of a {chunk.size}-byte blob is out of range; "
+                f"the blob size limit is {limit}"
+            )
         if end < chunk.size:
             with path.open("ab") as file:
                 file.write(chunk.data)

@@ -142,7 +142,7 @@ class Replicator:
             if numbers.get(did) in (None, self.members.number):
                 raise UnknownSender(f"{did} is not a peer in this run")
             if packet.recipient != self.members.number:
-                raise Misdirected(f"a packet for agent {packet.recipient}")
+                raise Misdirected(f"the packet is addressed to agent {packet.recipient}")
             peer = self._peers.setdefault(numbers[did], _Peer())
             self.members.contacts[numbers[did]] = now
             self._read_inventory(peer, packet)
@@ -176,7 +176,7 @@ class Replicator:
     def _read_inventory(self, peer: _Peer, packet: Packet) -> None:
         offered = (set() if packet.reset else peer.offered).difference(packet.removed).union(packet.added)
         if len(offered) > 2 * self.terms.span * len(self.roster) + 1 + packets.MAX_CHANGES:
-            raise TooMany(f"an inventory of {len(offered)} blobs")
+            raise TooMany(f"the inventory lists too many blobs ({len(offered)})")
         peer.offered = offered
         peer.resend = packets.hash_inventory(offered) != packet.inventory
         if packet.resend:

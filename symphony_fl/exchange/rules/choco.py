@@ -58,7 +58,7 @@ class Choco:
         for name, array in state.items():
             known = self.state.get(name)
             if known is None and not name.startswith(_NEIGHBOUR):
-                raise MergeError(f"state {name!r}: not one of choco's")
+                raise MergeError(f"state {name!r}: unexpected key for choco")
             if array.shape != ((self.size,) if known is None else known.shape):
                 raise MergeError(f"state {name!r} has shape {array.shape}")
         if not set(self.state) <= set(state):

@@ -36,7 +36,7 @@ class _Wrapper:
 
     def __init__(self, rule: Rule, size: int) -> None:
         if rule.kind not in ("values", "deltas") or rule.forwards:
-            raise MergeError(f"a robust wrapper cannot hold a rule of kind {rule.kind!r}")
+            raise MergeError(f"robust aggregation does not support a rule of kind {rule.kind!r}")
         self.rule = rule
         self.kind = rule.kind
         self._start = np.zeros(size, dtype=np.float32)
@@ -47,7 +47,7 @@ class _Wrapper:
 
     def load_state(self, state: Mapping[str, np.ndarray]) -> None:
         if "start" not in state or state["start"].shape != self._start.shape:
-            raise MergeError("state: 'start' is missing or of another size")
+            raise MergeError("state: 'start' is missing or has the wrong size")
         self._start = np.array(state["start"])
         self.rule.load_state(
             {name.removeprefix(_PREFIX): array for name, array in state.items() if name.startswith(_PREFIX)}

@@ -153,7 +153,9 @@ def density_for_budget(budget: int, size: int, bits: float, shared: bool, overhe
         else:
             high = middle - 1
     if low < 1:
-        raise DensityError(f"budget={budget}: no entry fits beside {overhead} bytes of header and signature")
+        raise DensityError(
+            f"budget={budget}: too small for any parameter after {overhead} bytes of header and signature"
+        )
     return Constant(low / size)
 
 

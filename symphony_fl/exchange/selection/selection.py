@@ -72,7 +72,7 @@ class Dense:
 
     def indices(self, round: int, count: int) -> Indices:
         if count != self.size:
-            raise SelectionError(f"dense: {count} entries of {self.size}")
+            raise SelectionError(f"dense: got {count} parameters, expected {self.size}")
         return np.arange(self.size, dtype=np.int64)
 
 
@@ -114,7 +114,7 @@ class Cyclic:
 
     def __init__(self, size: int, density: Density, seed: int) -> None:
         if not density.scheduled:
-            raise SelectionError("cyclic: needs a density that the round alone determines")
+            raise SelectionError("cyclic: needs a density that depends only on the round")
         self.size = _size(size)
         self.density = density
         self.seed = seed
@@ -129,7 +129,9 @@ class Cyclic:
 
     def indices(self, round: int, count: int) -> Indices:
         if count != self._count(round):
-            raise SelectionError(f"cyclic: {count} entries where round {round} has {self._count(round)}")
+            raise SelectionError(
+                f"cyclic: got {count} parameters, but round {round} selects {self._count(round)}"
+            )
         start = self._start(round)
         positions = (np.arange(start, start + count, dtype=np.int64)) % self.size
         return np.sort(permute(positions, self.size, permutation_key(self.seed, 2)))
@@ -179,7 +181,7 @@ class TopK:
         return sum(count_of(density, part.stop - part.start) for part in self.parts)
 
     def indices(self, round: int, count: int) -> Indices:
-        raise SelectionError("topk: indices depend on the data and travel with the update")
+        raise SelectionError("topk: indices depend on the data and must be sent with the update")
 
 
 class Threshold:
@@ -220,7 +222,7 @@ class Threshold:
         return None
 
     def indices(self, round: int, count: int) -> Indices:
-        raise SelectionError("threshold: indices depend on the data and travel with the update")
+        raise SelectionError("threshold: indices depend on the data and must be sent with the update")
 
 
 SELECTIONS: dict[str, type[Selection]] = {
@@ -277,7 +279,7 @@ def build_selection(
 
 def _size(size: int) -> int:
     if size < 1:
-        raise SelectionError(f"size={size}: an adapter has at least one entry")
+        raise SelectionError(f"size={size}: an adapter must have at least one parameter")
     return size
 
 

@@ -102,7 +102,7 @@ def test_a_neighbour_with_a_key_can_seal_nonsense_and_no_more() -> None:
 def test_what_cannot_be_sealed() -> None:
     with pytest.raises(ValueError, match="out of range"):
         EDGES[0].seal(DIDS[1], 2**31, [])
-    with pytest.raises(ValueError, match="4097 pieces"):
+    with pytest.raises(ValueError, match=r"message count \(4097\)"):
         EDGES[0].seal(DIDS[1], 1, [b""] * 4097)
     with pytest.raises(ValueError, match="digest of 16 bytes"):
         SealedBoxes(b"short", KEYS[0])
