@@ -129,7 +129,7 @@ class Meter:
         try:
             yield
         except Unusable as error:
-            logger.warning("a step is skipped: %s", error)
+            logger.warning("skipping a step: %s", error)
             self.skips[error.name] += 1
 
     def add(self, name: str, total: float, count: int = 1) -> None:

@@ -43,7 +43,7 @@ def load_adapter(folder: Path, layout: Layout) -> np.ndarray:
         )
     vector = np.concatenate([np.ravel(tensors[name]).astype(np.float32) for name in layout.names])
     if not np.isfinite(vector).all():
-        raise ModelError(f"{folder}: holds values that are not finite")
+        raise ModelError(f"{folder}: contains values that are not finite")
     return vector
 
 

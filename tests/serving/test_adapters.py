@@ -52,7 +52,7 @@ def test_tasks_of_a_file_are_asked(run: Path, tmp_path: Path, capsys: pytest.Cap
     assert found["score"] == 0.5 and [task["reward"] for task in found["tasks"]] == [1.0, 0.0]
     file.write_text(json.dumps({"prompt": "Hello, world", "answer": "!"}))
     assert main(["eval", str(file), "--run", str(run)]) == 2
-    assert "the model has no token for a part of 'Hello, world'" in capsys.readouterr().err
+    assert "the model's tokenizer cannot encode part of 'Hello, world'" in capsys.readouterr().err
     assert main(["eval", str(file), "--run", str(run), "--agent", "2"]) == 2
 
 

@@ -172,7 +172,7 @@ def test_chat_uses_the_run_prompts(
     monkeypatch.setattr("sys.stdin", io.StringIO("\n".join(["x" * 2000, *(text for text, _ in TEST)])))
     assert main(["chat", "--run", str(run.folder)]) == 0
     _, too_long, *replies, _ = capsys.readouterr().out.split("> ")
-    assert "the model reads 1024" in too_long
+    assert "the model's context length of 1024" in too_long
     assert [reply.rpartition("  (")[0] for reply in replies] == expected
 
 

@@ -58,7 +58,7 @@ def read_layers(hello: bytes) -> tuple[str, ...]:
     try:
         message = json.loads(hello)
     except ValueError:
-        raise SandboxError("the confined process ended before it was ready") from None
+        raise SandboxError("the sandbox process exited before it was ready") from None
     if "layers" not in message:
-        raise SandboxError(f"the process cannot be confined here: {message.get('broken')}")
+        raise SandboxError(f"cannot sandbox the process on this system: {message.get('broken')}")
     return tuple(message["layers"])

@@ -143,7 +143,8 @@ def sandbox_layers() -> tuple[str, ...]:
 def _refusal(call: Call, limits: PythonLimits) -> Outcome | None:
     if not is_plain(call.arguments):
         raise ValueError(
-            f"arguments {call.arguments!r:.80}: allowed are None, bool, int, float, str, list, tuple, dict"
+            f"arguments {call.arguments!r:.80}: the allowed types are None, bool, int, float, str, list, "
+            "tuple, dict"
         )
     try:
         parse_program(call.program, limits.program_chars)
@@ -181,7 +182,7 @@ def _talk(
                 break
             outcomes.append(_read_outcome(line, limits))
     except BrokenPipeError:
-        raise SandboxError("the confined process ended before it read its calls") from None
+        raise SandboxError("the sandbox process exited before it read its input") from None
     except TimeoutError:
         late = True
     finally:
@@ -214,7 +215,7 @@ def _lines(process: subprocess.Popen[bytes], limits: PythonLimits, allowance: Al
             if started and (whole or not read):
                 allowance.spend(time.monotonic() - began)
             if not ready and not started:
-                raise SandboxError(f"the confined process did not start within {START_SECONDS:g} s")
+                raise SandboxError(f"the sandbox process did not start within {START_SECONDS:g} s")
             if not ready:
                 raise TimeoutError
             if not read:

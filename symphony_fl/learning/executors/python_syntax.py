@@ -102,7 +102,7 @@ class PythonError(ValueError):
     """A program or an argument list is refused before it runs. ``reason``: too_long, unparsable or forbidden."""
 
     def __init__(self, reason: str, detail: str) -> None:
-        super().__init__(f"program refused, {reason}: {detail}")
+        super().__init__(f"program rejected, {reason}: {detail}")
         self.reason = reason
 
 
@@ -126,7 +126,7 @@ def parse_program(source: str, max_chars: int) -> ast.Module:
 
 def _parse(source: str, max_chars: int) -> ast.Module:
     if len(source) > max_chars:
-        raise PythonError("too_long", f"{len(source)} characters, at most {max_chars}")
+        raise PythonError("too_long", f"{len(source)} characters exceed the limit of {max_chars}")
     try:
         return ast.parse(source)
     except (SyntaxError, ValueError, RecursionError, MemoryError) as error:  # of text too deep, or with a NUL
@@ -163,14 +163,15 @@ def read_literals(text: str, max_chars: int) -> tuple[object, ...]:
         Too long, not literals, or values of other types.
     """
     if len(text) > max_chars:
-        raise PythonError("too_long", f"{len(text)} characters, at most {max_chars}")
+        raise PythonError("too_long", f"{len(text)} characters exceed the limit of {max_chars}")
     try:
         values = ast.literal_eval(f"({text.strip()},)")
     except (SyntaxError, ValueError, TypeError, RecursionError, MemoryError):
-        raise PythonError("unparsable", f"{text[:80]!r} is no list of literals") from None
+        raise PythonError("unparsable", f"{text[:80]!r} is not a list of literals") from None
     if not isinstance(values, tuple) or not is_plain(values):
         raise PythonError(
-            "forbidden", f"{text[:80]!r}: allowed are None, bool, int, float, str, list, tuple, dict"
+            "forbidden",
+            f"{text[:80]!r}: the allowed types are None, bool, int, float, str, list, tuple, dict",
         )
     return values
 

@@ -77,7 +77,7 @@ class Database:
 
     def _query(self, sql: str, limits: SqlLimits, backwards: bool) -> list[Row]:
         if len(sql) > limits.query_chars:
-            raise SqlError("too_long", f"{len(sql)} characters, at most {limits.query_chars}")
+            raise SqlError("too_long", f"{len(sql)} characters exceed the limit of {limits.query_chars}")
         if "\0" in sql or half_pair(sql):
             raise SqlError("invalid", "NUL or surrogate in the text")
         return PROCESS.query(self._source, self._key, sql, limits, backwards)

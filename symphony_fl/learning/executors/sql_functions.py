@@ -143,7 +143,7 @@ def _calendar() -> sqlite3.Connection:
 def _date(name: str, *arguments: Cell) -> Cell:
     times = arguments[_DATES[name] :]
     if not times or any(isinstance(one, str) and one.lower() in _HERE_AND_NOW for one in times):
-        raise ValueError(f"{name}: depends on when and where it is asked")
+        raise ValueError(f"{name}: the result depends on the current time or time zone")
     found: Cell = (
         _calendar().execute(f"SELECT {name}({', '.join('?' * len(arguments))})", arguments).fetchone()[0]
     )

@@ -46,7 +46,7 @@ class SqlError(ValueError):
     """A query gave no result. ``reason``: forbidden, time, memory, too_long, too_large, invalid, or died."""
 
     def __init__(self, reason: str, detail: str) -> None:
-        super().__init__(f"query refused, {reason}: {detail}")
+        super().__init__(f"query rejected, {reason}: {detail}")
         self.reason = reason
         self.detail = detail
 
@@ -111,7 +111,7 @@ class Guard:
         except (sqlite3.Error, sqlite3.Warning) as error:  # Warning: several statements, in Python 3.11
             raise SqlError(_reason(error), str(error)) from None
         except MemoryError:
-            raise SqlError("memory", f"SQLite held {HEAP_BYTES} bytes") from None
+            raise SqlError("memory", f"SQLite reached its memory limit of {HEAP_BYTES} bytes") from None
         finally:
             self._connection.set_progress_handler(None, 0)
             if backwards:

@@ -122,7 +122,7 @@ class SqlProcess:
                 except (EOFError, BrokenPipeError):
                     self.close()
                     if last:
-                        raise SqlError("died", "the process that ran it ended") from None
+                        raise SqlError("died", "the SQL worker exited while running the query") from None
         raise AssertionError
 
     def _worker(self, source: File | str) -> subprocess.Popen[bytes]:
@@ -152,9 +152,9 @@ class SqlProcess:
             _send(worker, {"files": [str(file.path) for file in self._files]}, deadline)
             read_layers(_receive(worker, _HELLO_BYTES, deadline))
         except (EOFError, BrokenPipeError, ValueError):
-            raise SandboxError("the confined process ended before it was ready") from None
+            raise SandboxError("the sandbox process exited before it was ready") from None
         except TimeoutError:
-            raise SandboxError(f"the confined process did not start within {START_SECONDS:g} s") from None
+            raise SandboxError(f"the sandbox process did not start within {START_SECONDS:g} s") from None
 
     def _request(
         self, source: File | str, script: int, sql: str, limits: SqlLimits, backwards: bool
@@ -183,7 +183,9 @@ class SqlProcess:
             return _read_answer(_receive(worker, longest, deadline), limits)
         except TimeoutError:
             self.close()
-            raise SqlError("time", f"no answer within {limits.seconds:g} s: its process was killed") from None
+            raise SqlError(
+                "time", f"the query timed out after {limits.seconds:g} s, and the SQL worker was killed"
+            ) from None
         except SqlError as error:
             if error.reason == "died":
                 self.close()
@@ -209,9 +211,9 @@ def _read_answer(body: bytes, limits: SqlLimits) -> list[Row]:
     except SqlError:
         raise
     except (ValueError, TypeError, KeyError, RecursionError, MemoryError):
-        raise SqlError("died", "its process answered what is no result") from None
+        raise SqlError("died", "the SQL worker returned a malformed result") from None
     if len(rows) > limits.rows:
-        raise SqlError("died", f"its process answered with {len(rows)} rows")
+        raise SqlError("died", f"the SQL worker returned too many rows ({len(rows)})")
     return rows
 
 
@@ -259,7 +261,7 @@ def _receive(worker: subprocess.Popen[bytes], longest: int, deadline: float) -> 
         if wanted == 4 and len(held) >= 4:
             wanted += int.from_bytes(held[:4], "big")
         if max(wanted, len(held)) > longest or len(held) > max(4, wanted):
-            raise SqlError("died", f"its process answered with {max(wanted, len(held))} bytes")
+            raise SqlError("died", f"the SQL worker returned too many bytes ({max(wanted, len(held))})")
     return bytes(held[4:])
 
 

@@ -91,7 +91,7 @@ def _write_frame(message: dict[str, Any]) -> None:
     try:
         body = json.dumps(message, default=_hex).encode()
     except MemoryError:
-        body = json.dumps({"error": "memory", "detail": "the result's text"}).encode()
+        body = json.dumps({"error": "memory", "detail": "out of memory while encoding the result"}).encode()
     view = memoryview(len(body).to_bytes(4, "big") + body)
     while view:
         view = view[os.write(1, view) :]

@@ -42,19 +42,21 @@ def check_text(name: str, value: object, *, empty: bool = False, most: int = MAX
     if not isinstance(value, str) or (not value and not empty):
         raise RecordError(f"{name} = {shown(value)}: must be text{'' if empty else ', and not empty'}")
     if len(value) > most:
-        raise RecordError(f"{name}: {len(value)} characters, at most {most}")
+        raise RecordError(f"{name}: has {len(value)} characters; the limit is {most}")
     if half_pair(value):
-        raise RecordError(f"{name} = {shown(value)}: holds half a surrogate pair, which has no UTF-8")
+        raise RecordError(
+            f"{name} = {shown(value)}: contains an unpaired surrogate, which cannot be encoded as UTF-8"
+        )
 
 
 def check_texts(name: str, values: object, *, most: int = MAX_TEXT) -> None:
     """The same of a few texts, which have that length together."""
     if not isinstance(values, tuple) or len(values) > MAX_ITEMS:
-        raise RecordError(f"{name} = {shown(values)}: must be a list of at most {MAX_ITEMS} texts")
+        raise RecordError(f"{name} = {shown(values)}: must be a list of at most {MAX_ITEMS} strings")
     for value in values:
         check_text(name, value, most=most)
     if (length := sum(map(len, values))) > MAX_TEXT:
-        raise RecordError(f"{name}: {length} characters together, at most {MAX_TEXT}")
+        raise RecordError(f"{name}: has {length} characters in total; the limit is {MAX_TEXT}")
 
 
 def content_length(content: Content) -> int:
@@ -107,7 +109,7 @@ class Preference:
         check_text("rejected", self.rejected, empty=True)
         check_text("rationale", self.rationale, empty=True)
         if self.chosen == self.rejected:
-            raise RecordError(f"rejected = {shown(self.rejected)}: must be another text than chosen")
+            raise RecordError(f"rejected = {shown(self.rejected)}: must differ from chosen")
 
 
 @dataclass(frozen=True)
@@ -180,7 +182,7 @@ class Guide:
     def __post_init__(self) -> None:
         check_text("name", self.name, most=MAX_ELEMENT)
         if type(self.revision) is not int or not 1 <= self.revision < 2**31:
-            raise RecordError(f"revision = {shown(self.revision)}: must be a whole number from 1 on")
+            raise RecordError(f"revision = {shown(self.revision)}: must be a positive integer")
         check_text("text", self.text, most=MAX_GUIDE)
 
 

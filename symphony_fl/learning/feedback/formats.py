@@ -45,7 +45,7 @@ def read(values: object, provenance: Provenance) -> list[Record]:
         It is none of the formats above, or a field of it is not allowed.
     """
     if not isinstance(values, dict):
-        raise RecordError(f"a {type(values).__name__}: must be a JSON object")
+        raise RecordError(f"must be a JSON object, got {type(values).__name__}")
     if "kind" in values:
         return [_own(values, provenance)]
     if "query" in values:
@@ -103,9 +103,9 @@ def _trl(values: Mapping[str, Any]) -> Content:
 def _label_studio(task: Mapping[str, Any]) -> list[Preference]:
     data, annotations = task.get("data"), task["annotations"]
     if not isinstance(data, dict) or not {"prompt", "answer1", "answer2"} <= data.keys():
-        raise RecordError("data: must hold prompt, answer1 and answer2")
+        raise RecordError("data: must contain prompt, answer1 and answer2")
     if isinstance(annotations, list) and len(annotations) > MAX_ITEMS:
-        raise RecordError(f"annotations: {len(annotations)} of one task, at most {MAX_ITEMS}")
+        raise RecordError(f"annotations: one task has {len(annotations)}; the limit is {MAX_ITEMS}")
     found = [_selected(part) for part in annotations] if isinstance(annotations, list) else []
     chosen = [side for side in found if side]
     if not chosen:
@@ -127,7 +127,7 @@ def _selected(annotation: object) -> str:
 
 def _is_list(name: str, value: object) -> bool:
     if name in _LISTS and not isinstance(value, list):
-        raise RecordError(f"{name} = {shown(value)}: must be a list of texts")
+        raise RecordError(f"{name} = {shown(value)}: must be a list of strings")
     return name in _LISTS
 
 
@@ -135,10 +135,12 @@ def _check_names(values: Mapping[str, Any], needed: Sequence[str], optional: Seq
     """All of `needed` are there, and nothing but these and `optional`; None: anything else may be."""
     for name in needed:
         if name not in values:
-            raise RecordError(f"{name}: missing; must be there beside {', '.join(values)}"[:200])
+            raise RecordError(f"{name}: missing; the record has only these fields: {', '.join(values)}"[:200])
     others = [name for name in values if name not in needed and name not in (optional or ())]
     if others and optional is not None:
-        raise RecordError(f"{others[0]!r}: unknown; known are {', '.join((*needed, *optional))}"[:200])
+        raise RecordError(
+            f"{others[0]!r}: unknown field; expected one of {', '.join((*needed, *optional))}"[:200]
+        )
 
 
 def write(record: Record) -> dict[str, Any]:

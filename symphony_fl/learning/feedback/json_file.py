@@ -56,7 +56,7 @@ def _parsed(line: bytes) -> Any:
     try:
         return json.loads(line.decode("utf-8"))
     except (ValueError, RecursionError) as error:
-        return NotJSON(f"no JSON ({error})")
+        return NotJSON(f"invalid JSON ({error})")
 
 
 def _elements(path: Path, file: BinaryIO) -> Iterator[tuple[int, Any]]:
@@ -103,12 +103,14 @@ class _Text:
                 if end < len(self._held):  # a number might go on
                     self._pass(end)
                     return found
-                problem = "the file ends in it"
+                problem = "unexpected end of file"
             except (ValueError, RecursionError) as error:
                 problem = str(error)
             wanted = max(_PIECE, len(self._held))  # twice as much each time: tried a few times only
             if len(self._held) > MAX_VALUE or not self._more(wanted):
-                raise FeedbackError(f"{self._path}, line {self.line}: an element that is no JSON ({problem})")
+                raise FeedbackError(
+                    f"{self._path}, line {self.line}: an element is not valid JSON ({problem})"
+                )
 
     def _more(self, count: int = _PIECE) -> bool:
         data = self._file.read(count)

@@ -61,7 +61,7 @@ class Provenance:
         if self.role not in ROLES:
             raise RecordError(f"role = {shown(self.role)}: must be one of {', '.join(ROLES)}")
         if type(self.time) is not int or not 0 <= self.time < 2**40:
-            raise RecordError(f"time = {shown(self.time)}: must be whole seconds since 1970")
+            raise RecordError(f"time = {shown(self.time)}: must be a Unix timestamp in whole seconds")
         check_text("domain", self.domain, empty=True, most=100)
         if not isinstance(self.consent, bool):
             raise RecordError(f"consent = {shown(self.consent)}: must be true or false")
@@ -87,7 +87,7 @@ class Record:
         if not self.signature:
             return
         if not self.provenance.giver or len(self.signature) != SIGNATURE_BYTES:
-            raise RecordError(f"signature: must be of {SIGNATURE_BYTES} bytes, by a giver that is named")
+            raise RecordError(f"signature: must have {SIGNATURE_BYTES} bytes, and requires the field giver")
         key = Ed25519PublicKey.from_public_bytes(public_key_from_did(self.provenance.giver))
         try:
             key.verify(self.signature, _signed(self.content, self.provenance))

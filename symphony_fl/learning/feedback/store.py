@@ -74,7 +74,7 @@ class FeedbackStore:
             self._open()
         except sqlite3.DatabaseError as error:
             self._database.close()
-            raise FeedbackFileError(f"{path}: cannot be opened as feedback ({error})") from None
+            raise FeedbackFileError(f"{path}: cannot be opened as a feedback database ({error})") from None
         except FeedbackFileError:
             self._database.close()
             raise
@@ -110,7 +110,9 @@ class FeedbackStore:
             )
             guides = sum(self._database.execute(_COUNT_GUIDES, (kind,)).fetchone()[0] for kind in _GUIDES)
             if guides > MAX_GUIDES:
-                raise FeedbackFileError(f"{self.path}: {guides} guides with these, at most {MAX_GUIDES}")
+                raise FeedbackFileError(
+                    f"{self.path}: adding these records would store {guides} guides; the limit is {MAX_GUIDES}"
+                )
             self._database.execute("COMMIT")
         except BaseException:
             if self._database.in_transaction:  # a full disk may have ended it already

@@ -111,9 +111,11 @@ def _accepted(record: Record, private_key: bytes) -> Record:
             consent=told.consent,
         )
     if isinstance(record.content, Guide) and not record.signature:
-        raise RecordError(f"signature: missing; a {record.content.kind} is signed by its expert (--sign)")
+        raise RecordError(
+            f"signature: missing; a {record.content.kind} must be signed by its author (--sign)"
+        )
     if record.provenance.giver and not record.signature:
-        raise RecordError(f"signature: missing; must be there beside giver = {record.provenance.giver!r}")
+        raise RecordError(f"signature: missing; it is required when giver = {record.provenance.giver!r}")
     return record
 
 

@@ -77,7 +77,7 @@ class CollabEval:
         self, panel: Sequence[SwappedJudge], final: SwappedJudge, *, rounds: int = 3, seed: int = 0
     ) -> None:
         if len(panel) < 2:
-            raise JudgeError(f"panel of {len(panel)}: must be at least 2 judges")
+            raise JudgeError(f"a panel needs at least 2 judges, got {len(panel)}")
         if rounds < 0:
             raise JudgeError(f"rounds = {rounds}: must be at least 0")
         self.panel = tuple(panel)

@@ -61,7 +61,9 @@ def cohen_kappa(first: Sequence[Hashable], second: Sequence[Hashable]) -> float:
         The sequences are empty or not of one length.
     """
     if not first or len(first) != len(second):
-        raise ValueError(f"kappa of {len(first)} and {len(second)} labels: must be as many, and at least one")
+        raise ValueError(
+            f"kappa needs two non-empty label lists of equal length, got {len(first)} and {len(second)}"
+        )
     observed = sum(a == b for a, b in zip(first, second, strict=True)) / len(first)
     left, right = Counter(first), Counter(second)
     chance = sum(left[label] * right[label] for label in left) / len(first) ** 2

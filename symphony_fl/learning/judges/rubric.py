@@ -47,7 +47,7 @@ class Rubric:
     def __post_init__(self) -> None:
         names = [criterion.name for criterion in self.criteria]
         if not names or len(set(names)) < len(names):
-            raise JudgeError(f"criteria = {names}: must be at least one, each with a name of its own")
+            raise JudgeError(f"criteria = {names}: must be non-empty and have unique names")
         for criterion in self.criteria:
             if not (math.isfinite(criterion.weight) and criterion.weight > 0):
                 raise JudgeError(

@@ -61,7 +61,9 @@ class Episode:
             ("answer", self.task.answer),
         ):
             if half_pair(text):
-                raise ValueError(f"{name} = {text!r}: holds half a surrogate pair, which has no UTF-8")
+                raise ValueError(
+                    f"{name} = {text!r}: contains an unpaired surrogate, which cannot be encoded as UTF-8"
+                )
 
     @property
     def solved(self) -> bool:

@@ -73,7 +73,7 @@ class Memory:
             self._open()
         except sqlite3.DatabaseError as error:
             self._database.close()
-            raise MemoryFileError(f"{path}: cannot be opened as a memory ({error})") from None
+            raise MemoryFileError(f"{path}: cannot be opened as an episode memory ({error})") from None
         except MemoryFileError:
             self._database.close()
             raise
@@ -107,7 +107,7 @@ class Memory:
         """
         others = sorted({episode.round for episode in episodes} - {round})
         if others:
-            raise ValueError(f"round = {round}: got episodes of round {others[0]}, too")
+            raise ValueError(f"round = {round}: some episodes belong to round {others[0]}")
         newest, size = self.newest(), len(self)
         if round <= newest:
             raise ValueError(
@@ -115,7 +115,8 @@ class Memory:
             )
         if size > self.capacity:
             raise MemoryFileError(
-                f"{self.path}: {size} episodes, capacity {self.capacity}: rewind({newest}) evicts"
+                f"{self.path}: {size} episodes exceed the capacity of {self.capacity}; "
+                f"call rewind({newest}) to evict the excess"
             )
         with self._transaction():
             places = {task: self._places(task) for task in dict.fromkeys(one.task for one in episodes)}

@@ -104,7 +104,7 @@ class Policy:
         self._flat = _gather(self._trained, self.layout.size)
         self.modules_because = self._reason_for_modules() if plain else "asked for"
         logger.info(
-            "%s with %s: forward pass by %s",
+            "%s with %s: forward pass uses %s",
             base.name,
             kind,
             "llama_forward" if self.modules_because is None else f"transformers ({self.modules_because})",
@@ -250,7 +250,9 @@ class Policy:
         address = self._flat.data_ptr()
         for parameter in self._trained.values():
             if parameter.data_ptr() != address:
-                raise RuntimeError("the adapter's parameters were replaced from outside; its vector is stale")
+                raise RuntimeError(
+                    "the adapter's parameters were replaced externally, so its flat vector is stale"
+                )
             address += parameter.numel() * self._flat.element_size()
 
 

@@ -269,7 +269,7 @@ def load_modules(source: str, *, quantized: bool = False, **options: Any) -> Pre
     if found["missing_keys"]:
         raise ValueError(f"its files lack the weights {', '.join(sorted(found['missing_keys'])[:3])}")
     if not (quantized or quantizing) and getattr(model.config, "quantization_config", None):
-        raise ValueError("its weights are quantized; name the original model, and model.quantization=nf4")
+        raise ValueError("its weights are quantized; use the original model with model.quantization=nf4")
     return model
 
 

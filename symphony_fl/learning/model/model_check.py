@@ -127,7 +127,7 @@ def check_adapter(kind: str, rank: int, alpha: float, targets: str | Sequence[st
         raise ModelError(f"adapter.targets = {names}: must be [all-linear] or names of layers")
     if len(set(names)) != len(names) or (ALL_LINEAR in names and len(names) > 1):
         raise ModelError(
-            f"adapter.targets = {names}: must be [all-linear] alone, or names of layers, none twice"
+            f"adapter.targets = {names}: must be [all-linear] alone, or layer names without duplicates"
         )
 
 
@@ -147,6 +147,6 @@ def _check_folder(name: str) -> None:
     if not (folder / "config.json").is_file():
         raise ModelError(f"model.name = {name!r}: not a model folder (no config.json in it)")
     if not any(folder.glob("*.safetensors")):  # a *.bin is a pickle, which may run whatever it likes
-        raise ModelError(f"model.name = {name!r}: holds no weights (*.safetensors)")
+        raise ModelError(f"model.name = {name!r}: contains no weights (*.safetensors)")
     if not any(path for pattern in _TOKENIZERS for path in folder.glob(pattern)):
-        raise ModelError(f"model.name = {name!r}: holds no tokenizer (tokenizer.json)")
+        raise ModelError(f"model.name = {name!r}: contains no tokenizer (tokenizer.json)")

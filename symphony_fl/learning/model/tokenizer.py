@@ -76,7 +76,9 @@ class FastTokenizer:
             encoded = self._backend.encode_batch(text, add_special_tokens=add_special_tokens)
         except Exception as error:  # tokenizers raises nothing narrower where a character is unknown to it
             shown = next((one for one in text if not self._reads(one)), "")
-            raise UnreadableText(f"the model has no token for a part of {shown[:60]!r} ({error})") from None
+            raise UnreadableText(
+                f"the model's tokenizer cannot encode part of {shown[:60]!r} ({error})"
+            ) from None
         return {"input_ids": [one.ids for one in encoded]}
 
     def batch_decode(self, ids: list[list[int]], *, skip_special_tokens: bool = False) -> list[str]:
@@ -140,5 +142,6 @@ def check_tokens(tokenizer: Tokenizer, vocabulary: int) -> None:
     for what, token in (("padding", tokenizer.pad_token_id), ("end of sequence", tokenizer.eos_token_id)):
         if not 0 <= token < vocabulary:
             raise ValueError(
-                f"its tokenizer's {what} is token {token}, its embeddings know 0 to {vocabulary - 1}"
+                f"its tokenizer's {what} token has ID {token}, "
+                f"but its embeddings only cover IDs 0 to {vocabulary - 1}"
             )

@@ -57,7 +57,7 @@ class Experts:
                     if isinstance(record.content, Template):
                         store.count_check(record, bool(missing(record.content, answer)))
         except FeedbackFileError as error:
-            logger.warning("an answer was not counted: %s", error)
+            logger.warning("failed to record the template check of an answer: %s", error)
 
 
 def missing(template: Template, answer: str) -> list[str]:

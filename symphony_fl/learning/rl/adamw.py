@@ -114,9 +114,9 @@ def load_optimizer_arrays(
     size = sum(parameter.numel() for parameter in parameters)
     for key in _MOMENTS:
         if key not in arrays or arrays[key].shape != (size,):
-            raise ValueError(f"optimizer state: {key!r} must be there with {size} entries")
+            raise ValueError(f"optimizer state: {key!r} must be present and have {size} elements")
     if "step" not in arrays:
-        raise ValueError("optimizer state: 'step' must be there")
+        raise ValueError("optimizer state: 'step' must be present")
     start = 0
     for parameter in parameters:
         part = slice(start, start + parameter.numel())

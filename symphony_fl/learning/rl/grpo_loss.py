@@ -27,7 +27,7 @@ def group_advantages(rewards: torch.Tensor, scale: str = "none") -> torch.Tensor
         return centred
     if scale == "group":
         return centred / (rewards.std(dim=1, keepdim=True) + 1e-4)  # n - 1 in the variance, as TRL
-    raise ValueError(f"scale_rewards {scale!r}: one of {', '.join(SCALES)}")
+    raise ValueError(f"scale_rewards {scale!r}: must be one of {', '.join(SCALES)}")
 
 
 def mixed_advantages(
@@ -123,7 +123,7 @@ def grpo_loss(
         weights = ratios.detach().clamp(max=ratio_cap) if ratio == "truncated" else torch.ones_like(ratios)
         terms = -weights * advantage * logprobs
     else:
-        raise ValueError(f"ratio {ratio!r}: one of {', '.join(RATIOS)}")
+        raise ValueError(f"ratio {ratio!r}: must be one of {', '.join(RATIOS)}")
     if kl > 0:
         if ref_logprobs is None:
             raise ValueError("a KL term needs ref_logprobs")
@@ -136,4 +136,4 @@ def grpo_loss(
         return terms.sum() / lengths.sum().clamp(min=1)
     if normalization == "sequence":
         return (terms.sum(dim=1) / lengths.clamp(min=1)).mean()
-    raise ValueError(f"normalization {normalization!r}: one of {', '.join(NORMALIZATIONS)}")
+    raise ValueError(f"normalization {normalization!r}: must be one of {', '.join(NORMALIZATIONS)}")

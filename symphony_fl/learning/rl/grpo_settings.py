@@ -57,8 +57,10 @@ class GRPOSettings:
         if not self.temperature > 0:
             raise ValueError(f"temperature {self.temperature}: must be above 0")
         if self.normalization not in NORMALIZATIONS:
-            raise ValueError(f"normalization {self.normalization!r}: one of {', '.join(NORMALIZATIONS)}")
+            raise ValueError(
+                f"normalization {self.normalization!r}: must be one of {', '.join(NORMALIZATIONS)}"
+            )
         if self.scale_rewards not in SCALES:
-            raise ValueError(f"scale_rewards {self.scale_rewards!r}: one of {', '.join(SCALES)}")
+            raise ValueError(f"scale_rewards {self.scale_rewards!r}: must be one of {', '.join(SCALES)}")
         if self.ratio not in RATIOS:
-            raise ValueError(f"ratio {self.ratio!r}: one of {', '.join(RATIOS)}")
+            raise ValueError(f"ratio {self.ratio!r}: must be one of {', '.join(RATIOS)}")

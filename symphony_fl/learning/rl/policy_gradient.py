@@ -169,7 +169,10 @@ class PolicyGradient:
         ours = self.digest()
         for one in scored:
             if one.policy != ours and one.policy not in earlier:
-                raise PolicyMismatch(f"adapter {one.policy.hex()} generated, {ours.hex()} is to be trained")
+                raise PolicyMismatch(
+                    f"the rollouts were sampled with adapter {one.policy.hex()}, "
+                    f"but the adapter being trained is {ours.hex()}"
+                )
         batches = [(self._batch(one), one.weight) for one in scored]
         if extra_losses is None and not any(len(batch.advantages) for batch, _ in batches):
             return

@@ -51,7 +51,7 @@ def score_groups(
     rewards, scores = score_completions(repeated, texts, ids, step)
     if np.isnan(scores).any():
         raise NotFinite(
-            f"skill {repeated[np.isnan(scores).argmax()].skill!r} gave a reward that is no number"
+            f"skill {repeated[np.isnan(scores).argmax()].skill!r} returned a reward that is not a number"
         )
     rewards_NG = torch.tensor(rewards, dtype=torch.float32).reshape(len(tasks), -1)
     means_N1 = rewards_NG.nanmean(dim=1, keepdim=True).nan_to_num()

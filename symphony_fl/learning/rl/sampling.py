@@ -139,7 +139,9 @@ def decode_completions(tokenizer: Tokenizer, prompts: Sequence[Prompt], ids: tor
 
 def _check_length(prompt: int, new: int, context: int | None) -> None:
     if context is not None and prompt + new > context:
-        raise TooLong(f"a prompt of {prompt} tokens and {new} new ones: the model reads {context}")
+        raise TooLong(
+            f"a prompt of {prompt} tokens plus {new} new tokens exceeds the model's context length of {context}"
+        )
 
 
 def encode_prompts(
@@ -199,7 +201,7 @@ def answer_greedily(
                 end_ids=end_ids,
             )
         except LogitsNotFinite as error:
-            logger.warning("%d tasks have no answer: %s", len(batch), error)
+            logger.warning("generation failed for %d tasks: %s", len(batch), error)
             skips[error.name] += len(batch)
             continue
         rewards, scores = score_completions(
@@ -328,5 +330,5 @@ def uniforms(rows: int, length: int, temperature: float, seed: int | None) -> to
     if temperature == 0:
         return torch.zeros(rows, length, dtype=torch.float64)
     if seed is None:
-        raise ValueError("sampling at a temperature needs a seed")
+        raise ValueError("sampling with a temperature above 0 needs a seed")
     return torch.rand(rows, length, dtype=torch.float64, generator=torch.Generator().manual_seed(seed))

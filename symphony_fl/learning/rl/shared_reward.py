@@ -89,7 +89,9 @@ class SharedReward:
         if not 0 <= number < agents:
             raise ValueError(f"number = {number}: must be in 0..{agents - 1}, there are {agents} agents")
         if not skills or len(set(skills)) != len(skills):
-            raise ValueError(f"skills = {', '.join(skills) or 'none'}: must be at least one, none twice")
+            raise ValueError(
+                f"skills = {', '.join(skills) or 'none'}: must be non-empty and have no duplicates"
+            )
         if window < 1:
             raise ValueError(f"window = {window}: must be at least 1")
         if delay < 0:

@@ -177,7 +177,9 @@ class TRLGRPO:
         found = readable_tasks(tasks, self.policy.base, settings.form, settings.max_new_tokens)
         self._meter.skips[TooLong.name] += len(tasks) - len(found)
         if not found:
-            raise TooLong("no task of a step fits the model's context")
+            raise TooLong(
+                "no task in this step fits the model's context; shorten the prompts or lower learner.max_new_tokens"
+            )
         return repeated(found, len(tasks))
 
     def _only_finite(self, *_: object) -> None:

@@ -65,7 +65,10 @@ def common_start(
     initial = policy.initial(seed)  # draws what stays frozen, too
 
     def build(folder: Path) -> None:
-        logger.warning("teaching the form of a proposal once, for all agents, into %s", folder.parent)
+        logger.warning(
+            "training the initial adapter on the proposal format, once for all agents; caching it in %s",
+            folder.parent,
+        )
         before = policy.get()
         policy.set(initial)
         try:
@@ -80,8 +83,8 @@ def common_start(
     start: np.ndarray = np.load(folder / _FILE, allow_pickle=False)
     if start.dtype != np.float32 or start.shape != initial.shape or not np.isfinite(start).all():
         raise ValueError(
-            f"{folder / _FILE}: {start.dtype} {list(start.shape)}, must be finite float32 {list(initial.shape)}; "
-            "remove the folder to have it built anew"
+            f"{folder / _FILE}: {start.dtype} {list(start.shape)}, "
+            f"must be finite float32 {list(initial.shape)}; remove the folder to rebuild it"
         )
     return start
 

@@ -160,7 +160,9 @@ def free_prompt(skills: Sequence[ProposingSkill], tokenizer: Tokenizer) -> Promp
     requests = [skill.propose_prompt([], level) for skill in skills for level in skill.difficulties]
     shared = commonprefix(tokenizer(requests)["input_ids"])
     if not shared:
-        raise SkillError("the requests for these skills have no common beginning: a proposer cannot choose")
+        raise SkillError(
+            "the proposer cannot choose among these skills, because their proposal prompts have no common prefix"
+        )
     first, *others = (skill.proposal_stop for skill in skills)
     stop = tuple(one for one in first if all(one in other for other in others))
     return Prompt(tokenizer.batch_decode([shared])[0], stop)

@@ -126,15 +126,18 @@ def install_rows(entries: Sequence[str], skills: Sequence[str]) -> None:
     for entry in entries:
         source = parse_source(entry)
         if source.skill not in skills:
-            raise SkillError(f"{entry!r}: {source.skill!r} is none of the skills {', '.join(skills)}")
+            raise SkillError(f"{entry!r}: {source.skill!r} is not one of the skills {', '.join(skills)}")
         if source.skill in wanted:
-            raise SkillError(f"{entry!r}: {source.skill!r} has {str(wanted[source.skill])!r} already")
+            raise SkillError(
+                f"{entry!r}: {source.skill!r} already has the source {str(wanted[source.skill])!r}"
+            )
         wanted[source.skill] = source
     for name in skills:
         if name in _INSTALLED and _INSTALLED[name] != wanted.get(name):
-            asked = repr(str(wanted[name])) if name in wanted else "the shipped rows"
+            asked = repr(str(wanted[name])) if name in wanted else "the bundled rows"
             raise SkillError(
-                f"{asked}: this process has read {str(_INSTALLED[name])!r} already; give each its own process"
+                f"{asked}: this process has already loaded {str(_INSTALLED[name])!r}; "
+                "use a separate process for each source"
             )
     for name in wanted.keys() - _INSTALLED.keys():
         try:

@@ -57,9 +57,9 @@ def check_answer(metric: str, answer: str) -> str | None:
     _get_metric(metric)
     gold = without_thoughts(answer).strip()
     if not gold:
-        return "the answer holds only a reasoning block" if answer.strip() else "the answer is empty"
+        return "the answer contains only a reasoning block" if answer.strip() else "the answer is empty"
     if metric == "numeric" and extract_number(gold) is None:
-        return f"answer {answer[:60]!r} holds no number as its result (metric 'numeric')"
+        return f"answer {answer[:60]!r} has no numeric result (metric 'numeric')"
     if metric == "python" and not _parse_cases(gold):
         return (
             f"answer {answer[:60]!r} must be 1 to {MAX_CASES} pairs [[arguments, value], ...] as JSON "

@@ -89,7 +89,7 @@ def _read(form: re.Pattern[str], question: str) -> tuple[str, ...]:
     """
     found = form.fullmatch(question)
     if found is None:
-        raise ProposalError("unparsable", f"{question[:60]!r} has not the form {form.pattern!r}")
+        raise ProposalError("unparsable", f"{question[:60]!r} does not match the pattern {form.pattern!r}")
     return found.groups(default="")
 
 
@@ -169,13 +169,13 @@ def _solve_word_problem(question: str, difficulty: int) -> str:
     had, verb, changed, more = _read(_STORY, question)
     a, b, adds = int(had), int(changed), verb in _PROPOSED_MORE
     if not adds and (more or verb not in _PROPOSED_LESS):
-        raise ProposalError("unparsable", f"'{verb} {changed}{more}' is not known to add or to take away")
+        raise ProposalError("unparsable", f"'{verb} {changed}{more}' is not a known addition or subtraction")
     if adds == (difficulty == 2):
-        raise ProposalError("out_of_bounds", f"{verb!r} is not of difficulty {difficulty}")
+        raise ProposalError("out_of_bounds", f"{verb!r} is not allowed at difficulty {difficulty}")
     _require(a, _PROPOSED_HAD[difficulty])
     _require(b, _CHANGED)
     if b > a and not adds:
-        raise ProposalError("out_of_bounds", f"{b} of {a} cannot be lost")
+        raise ProposalError("out_of_bounds", f"cannot subtract {b} from {a}")
     return str(a + b if adds else a - b)
 
 

@@ -44,7 +44,7 @@ class ProposalError(SkillError):
     """
 
     def __init__(self, reason: ProposalReason, detail: str) -> None:
-        super().__init__(f"proposal refused, {reason}: {detail}")
+        super().__init__(f"proposal rejected, {reason}: {detail}")
         self.reason = reason
 
 

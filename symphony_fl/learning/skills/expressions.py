@@ -31,7 +31,7 @@ def evaluate(expression: str) -> tuple[Fraction, int]:
         )
     if not _ALLOWED.fullmatch(text):
         raise ProposalError(
-            "unparsable", f"bad expression: {text!r} must hold numbers, + - * / and brackets only"
+            "unparsable", f"bad expression: {text!r} may only contain numbers, + - * / and brackets"
         )
     try:
         tree = ast.parse(text, mode="eval").body

@@ -116,7 +116,7 @@ class FewShotSkill:
         check_difficulty(self.difficulties, difficulty, self.name)
         line = " ".join(first_line(text).split())
         if len(line) > LONGEST:
-            raise ProposalError("too_long", f"{len(line)} characters, at most {LONGEST}")
+            raise ProposalError("too_long", f"{len(line)} characters exceed the limit of {LONGEST}")
         self.solve(line, difficulty)
         return self._task(line, difficulty, "proposed")
 

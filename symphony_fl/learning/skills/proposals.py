@@ -72,7 +72,7 @@ def read_fields(text: str, labels: Sequence[str]) -> list[str]:
         if not colon or found != label:
             raise ProposalError("unparsable", f"missing line: expected {label!r}: got {line[:40]!r}")
         if not content.strip():
-            raise ProposalError("unparsable", f"empty line: nothing behind {label!r}")
+            raise ProposalError("unparsable", f"empty line: nothing follows {label!r}")
         contents.append(" ".join(content.split()))
     return contents
 

@@ -45,7 +45,7 @@ class Form:
         """
         shown = self._shown()
         if not (prompt.startswith(shown) and prompt.endswith("\nA:")):
-            raise SkillError(f"prompt of another form: {prompt[:60]!r}")
+            raise SkillError(f"unexpected prompt format: {prompt[:60]!r}")
         return prompt[len(shown) : -len("\nA:")]
 
     def chat(self, question: str) -> list[dict[str, str]]:

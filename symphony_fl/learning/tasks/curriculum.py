@@ -100,7 +100,9 @@ class Curriculum:
         needs: Mapping[Cell, float] | None = None,
     ) -> None:
         if not skills or len(set(skills)) != len(skills):
-            raise SkillError(f"skills = {', '.join(skills) or 'none'}: must be at least one, none twice")
+            raise SkillError(
+                f"skills = {', '.join(skills) or 'none'}: must be non-empty and have no duplicates"
+            )
         if not 0 <= floor <= 1:
             raise ValueError(f"floor = {floor}: must be in [0, 1]")
         if not 0 < mastery < 1:

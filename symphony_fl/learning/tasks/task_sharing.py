@@ -42,7 +42,7 @@ class TaskRefused(ValueError):
     """
 
     def __init__(self, reason: str, detail: str) -> None:
-        super().__init__(f"task refused, {reason}: {detail}")
+        super().__init__(f"task rejected, {reason}: {detail}")
         self.reason = reason
 
 
@@ -82,7 +82,10 @@ def accept(
     if not isinstance(skill, ProposingSkill):
         raise TaskRefused("not_proposing", f"skill = {name!r}: no agent can propose its tasks")
     if not can_be_shared(name):
-        raise TaskRefused("not_computed", f"skill = {name!r}: a proposal brings its answer along")
+        raise TaskRefused(
+            "not_computed",
+            f"skill = {name!r}: its tasks cannot be shared, because the receiver cannot compute their answers",
+        )
     if proposal.difficulty not in skill.difficulties:
         levels = f"{skill.difficulties[0]} to {skill.difficulties[-1]}"
         raise TaskRefused("wrong_difficulty", f"difficulty = {proposal.difficulty}: must be {levels}")
@@ -91,9 +94,9 @@ def accept(
     except ProposalError as error:
         raise TaskRefused(error.reason, str(error)) from None
     if is_reserved(task.prompt):
-        raise TaskRefused("reserved", f"{proposal.text[:60]!r} is kept for evaluation")
+        raise TaskRefused("reserved", f"{proposal.text[:60]!r} is held out for evaluation")
     if task.prompt in known:
-        raise TaskRefused("duplicate", f"{proposal.text[:60]!r} is there already")
+        raise TaskRefused("duplicate", f"{proposal.text[:60]!r} is a duplicate")
     return replace(task, origin="received")
 
 

@@ -95,7 +95,9 @@ def test_templates_are_signed_by_their_expert(path: Path, tmp_path: Path) -> Non
     store, file = FeedbackStore(path), tmp_path / "in.jsonl"
     fields = {"version": 1, "kind": "template", "name": "icd", "revision": 1, "text": "Cite.", "required": []}
     file.write_text(json.dumps(fields))
-    with pytest.raises(FeedbackError, match=r"in.jsonl, line 1: signature: missing; a template is signed"):
+    with pytest.raises(
+        FeedbackError, match=r"in.jsonl, line 1: signature: missing; a template must be signed"
+    ):
         import_file(store, file, SAID)
     import_file(store, file, SAID, private_key=EXPERT)
     assert import_file(store, file, SAID, private_key=EXPERT).new == 0
@@ -112,8 +114,8 @@ def test_templates_are_signed_by_their_expert(path: Path, tmp_path: Path) -> Non
 @pytest.mark.parametrize(
     ("make", "refused"),
     [
-        (lambda: Scheme("s", 0, "t"), "revision = 0: must be a whole number from 1 on"),
-        (lambda: Scheme("s", 1, "t" * 2001), "text: 2001 characters, at most 2000"),
+        (lambda: Scheme("s", 0, "t"), "revision = 0: must be a positive integer"),
+        (lambda: Scheme("s", 1, "t" * 2001), "text: has 2001 characters; the limit is 2000"),
         (lambda: Template("s", 1, "t", ("",)), "required = '': must be text, and not empty"),
         (lambda: Record(Scheme("s", 1, "t")), "domain = '': must name the skill that the scheme is for"),
     ],

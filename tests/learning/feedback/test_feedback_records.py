@@ -27,10 +27,13 @@ PAIR = Preference("2+2=", "4", "5", "four it is")
         (lambda: Reward("q", "a", float("nan")), "reward = nan: must be from -1e+06 to 1e+06"),
         (lambda: Reward("q", "a", True), "reward = True: must be a number"),
         (lambda: Reward("", "a", 1.0), "prompt = '': must be text, and not empty"),
-        (lambda: Preference("q", "a", "a"), "rejected = 'a': must be another text than chosen"),
+        (lambda: Preference("q", "a", "a"), "rejected = 'a': must differ from chosen"),
         (lambda: Preference("q", 1, "a"), "chosen = 1: must be text"),  # type: ignore[arg-type]
-        (lambda: Preference("q", "a\ud800", "a"), r"chosen = 'a\\ud800': holds half a surrogate pair"),
-        (lambda: Demonstration("q", "x" * (MAX_TEXT + 1)), f"completion: {MAX_TEXT + 1} characters, at most"),
+        (lambda: Preference("q", "a\ud800", "a"), r"chosen = 'a\\ud800': contains an unpaired surrogate"),
+        (
+            lambda: Demonstration("q", "x" * (MAX_TEXT + 1)),
+            f"completion: has {MAX_TEXT + 1} characters; the limit is",
+        ),
         (lambda: Ranking("q", ("a", "b", "a")), "must be two or more different texts"),
         (lambda: Annotation("q", "a", "typo"), "errors = 'typo': must be a list"),  # type: ignore[arg-type]
         (
@@ -38,7 +41,7 @@ PAIR = Preference("2+2=", "4", "5", "four it is")
             "role = 'king': must be one of requester, reward_provider, expert, judge",
         ),
         (lambda: Provenance(giver="did:key:zabc"), "giver: must be a did:key"),
-        (lambda: Provenance(time=-1), "time = -1: must be whole seconds"),
+        (lambda: Provenance(time=-1), "time = -1: must be a Unix timestamp in whole seconds"),
     ],
 )
 def test_what_is_no_feedback_is_refused_by_field_and_value(make: object, said: str) -> None:

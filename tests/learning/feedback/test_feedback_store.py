@@ -116,8 +116,8 @@ def test_comparisons_survive_every_format(content: Preference | Ranking) -> None
 @pytest.mark.parametrize(
     ("bad", "said"),
     [
-        ("{", "no JSON"),
-        ("[1, 2]", "a list: must be a JSON object"),
+        ("{", "invalid JSON"),
+        ("[1, 2]", "must be a JSON object, got list"),
         ({"prompt": "q", "chosen": "a"}, "rejected: missing"),
         (
             {"query": "q", "response_A": "x", "response_B": "y", "preferred": "C"},
@@ -126,7 +126,7 @@ def test_comparisons_survive_every_format(content: Preference | Ranking) -> None
         ({"kind": "preference", "version": 9, **PAIR}, "version = 9: must be 1"),
         ({"kind": "preference", "version": 1, "rationale": "", "hops": 1, **PAIR}, "'hops': unknown"),
         ({"prompt": [{"role": "user", "content": "q"}], "completion": "a"}, "prompt = .*: must be text"),
-        ("[" * 5000, "no JSON|longer"),
+        ("[" * 5000, "invalid JSON|longer"),
     ],
 )
 def test_a_bad_line_is_named_and_can_be_skipped(

@@ -46,9 +46,14 @@ def test_a_small_file_does_not_grow_in_memory(store: FeedbackStore, tmp_path: Pa
     """Each annotator of a task is a record with the task's texts: 600 kB took 900 MB."""
     chosen = {"result": [{"type": "pairwise", "value": {"selected": "left"}}]}
     task = {"data": {"prompt": "p", "answer1": "a", "answer2": "b"}, "annotations": [chosen] * 65}
-    _refused(store, tmp_path, task, "annotations: 65 of one task, at most 64")
+    _refused(store, tmp_path, task, "annotations: one task has 65; the limit is 64")
     ranking = {"version": 1, "kind": "ranking", "prompt": "p", "completions": ["a" * MAX_TEXT, "b"]}
-    _refused(store, tmp_path, ranking, f"completions: {MAX_TEXT + 1} characters together, at most {MAX_TEXT}")
+    _refused(
+        store,
+        tmp_path,
+        ranking,
+        f"completions: has {MAX_TEXT + 1} characters in total; the limit is {MAX_TEXT}",
+    )
 
 
 @pytest.mark.parametrize(
@@ -92,7 +97,7 @@ def test_nobody_speaks_for_others(store: FeedbackStore, tmp_path: Path, content:
     real = signed(content, EXPERT, role="expert", time=1, domain="nq", consent=True)
     forged = {name: value for name, value in write(real).items() if name != "signature"}
     _refused(
-        store, tmp_path, forged, "signature: missing; must be there beside giver|signature: missing; a scheme"
+        store, tmp_path, forged, "signature: missing; it is required when giver|signature: missing; a scheme"
     )
 
 
@@ -108,7 +113,7 @@ def test_what_leaves_unsigned_names_no_giver(store: FeedbackStore, tmp_path: Pat
 def test_guides_are_so_few_that_every_question_can_read_them(store: FeedbackStore) -> None:
     told = Provenance(domain="nq")
     store.add(Record(Scheme(f"s{number}", 1, "t"), told) for number in range(MAX_GUIDES))
-    with pytest.raises(FeedbackError, match=f"{MAX_GUIDES + 1} guides with these, at most {MAX_GUIDES}"):
+    with pytest.raises(FeedbackError, match=f"{MAX_GUIDES + 1} guides; the limit is {MAX_GUIDES}"):
         store.add([Record(Scheme("more", 1, "t"), told)])
     assert len(store) == MAX_GUIDES
 

@@ -181,7 +181,7 @@ def test_a_judge_that_always_says_the_same_digit_grades_nothing(digit: str, conf
 
 @pytest.mark.parametrize(
     ("criteria", "named"),
-    [((), "at least one"), ((Criterion("a", ""), Criterion("a", "")), "a name of its own")]
+    [((), "must be non-empty"), ((Criterion("a", ""), Criterion("a", "")), "unique names")]
     + [((Criterion("a", "", weight),), "above 0") for weight in (0.0, -1.0, float("nan"), float("inf"))],
 )
 def test_a_rubric_that_cannot_weigh_is_refused(criteria: tuple[Criterion, ...], named: str) -> None:
@@ -224,7 +224,7 @@ def test_discussion_ends_when_the_panel_agrees() -> None:
 
 
 def test_a_panel_has_at_least_two_judges() -> None:
-    with pytest.raises(JudgeError, match="panel of 1"):
+    with pytest.raises(JudgeError, match="at least 2 judges, got 1"):
         CollabEval([_votes("A")], _votes("A"))
     with pytest.raises(JudgeError, match="rounds = -1"):
         CollabEval([_votes("A")] * 2, _votes("A"), rounds=-1)

@@ -108,7 +108,7 @@ def test_a_round_is_recorded_once_and_whole(memory: Memory) -> None:
     before = _dump(memory)
     with pytest.raises(ValueError, match="round = 2: must be above 2"):
         memory.record(2, [_episode(2, "cd")])
-    with pytest.raises(ValueError, match="round = 3: got episodes of round 4"):
+    with pytest.raises(ValueError, match="round = 3: some episodes belong to round 4"):
         memory.record(3, [_episode(3, "cd"), _episode(4, "cd")])
     broken = _episode(3, "ef")
     object.__setattr__(broken, "policy", "no hex")  # fails in the middle of the transaction
@@ -150,7 +150,7 @@ def test_improper_arguments_are_refused(memory: Memory) -> None:
 
 def test_what_is_no_memory_is_refused(tmp_path: Path) -> None:
     (tmp_path / "text").write_text("no database at all, but long enough to have a header " * 9)
-    with pytest.raises(MemoryFileError, match="cannot be opened as a memory"):
+    with pytest.raises(MemoryFileError, match="cannot be opened as an episode memory"):
         Memory(tmp_path / "text", capacity=1)
     other = sqlite3.connect(tmp_path / "other")
     other.execute("CREATE TABLE something (x)")
@@ -176,7 +176,9 @@ def test_the_oldest_of_the_most_crowded_cell_go_first(tmp_path: Path) -> None:
     memory = Memory(tmp_path / "memory.sqlite", capacity=5)
     memory.record(1, [_episode(1, "ab", level=2), *(_episode(1, f"old {number}") for number in range(4))])
     memory.record(2, [_episode(2, f"new {number}") for number in range(3)])
-    with pytest.raises(MemoryFileError, match=r"8 episodes, capacity 5: rewind\(2\) evicts"):
+    with pytest.raises(
+        MemoryFileError, match=r"8 episodes exceed the capacity of 5; call rewind\(2\) to evict"
+    ):
         memory.record(3, [])
     memory.rewind(2)
     assert len(memory) == 5

@@ -54,20 +54,20 @@ DAMAGE: dict[str, tuple[Callable[[Path], object], str]] = {
         lambda f: _change_weights(f, lambda state, name: state[name].fill_(torch.nan)),
         "are not finite",
     ),
-    "no tokenizer": (lambda f: [path.unlink() for path in f.glob("tokenizer*")], "holds no tokenizer"),
+    "no tokenizer": (lambda f: [path.unlink() for path in f.glob("tokenizer*")], "contains no tokenizer"),
     "a damaged tokenizer": (lambda f: (f / "tokenizer.json").write_text("{"), "cannot be loaded: "),
     "padding beyond the embeddings": (
         lambda f: _special_token(f, "pad_token"),
-        "padding is token 76, its embeddings know 0 to 75",
+        "padding token has ID 76, but its embeddings only cover IDs 0 to 75",
     ),
     "an end beyond the embeddings": (
         lambda f: _special_token(f, "eos_token"),
-        "end of sequence is token 76, its embeddings know 0 to 75",
+        "end of sequence token has ID 76, but its embeddings only cover IDs 0 to 75",
     ),
     "a damaged configuration": (lambda f: (f / "config.json").write_text("{"), "not a valid JSON file"),
     "an unknown model": (lambda f: (f / "config.json").write_text('{"model_type": "abacus"}'), "`abacus`"),
     "no causal LM": (lambda f: (f / "config.json").write_text('{"model_type": "t5"}'), "cannot be loaded: "),
-    "quantized weights": (_quantize, "its weights are quantized; name the original model"),
+    "quantized weights": (_quantize, "its weights are quantized; use the original model"),
 }
 
 
@@ -89,5 +89,5 @@ def test_a_folder_without_a_tokenizer_is_refused_before_anything_is_loaded(tmp_p
     check_model(str(folder))
     for path in folder.glob("tokenizer*"):
         path.unlink()
-    with pytest.raises(ModelError, match="holds no tokenizer"):
+    with pytest.raises(ModelError, match="contains no tokenizer"):
         check_model(str(folder))

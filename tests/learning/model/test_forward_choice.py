@@ -22,9 +22,9 @@ def test_a_policy_says_which_way_it_takes(caplog: pytest.LogCaptureFixture) -> N
         asked = Policy(plain.base, rank=2, alpha=4.0, plain=False)
         dropping = Policy(plain.base, rank=2, alpha=4.0, dropout=0.1)
     assert [record.getMessage().split(": ", 1)[1] for record in caplog.records] == [
-        "forward pass by llama_forward",
-        "forward pass by transformers (asked for)",
-        "forward pass by transformers (dropout in the adapter)",
+        "forward pass uses llama_forward",
+        "forward pass uses transformers (asked for)",
+        "forward pass uses transformers (dropout in the adapter)",
     ]
     assert isinstance(plain.forward(train=True), LlamaForward)
     for policy in (asked, dropping):

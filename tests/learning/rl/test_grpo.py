@@ -185,10 +185,10 @@ def test_state_carries_the_optimizer_to_the_last_bit(base: Base) -> None:
 def test_a_state_that_does_not_fit_is_refused(base: Base, missing: str) -> None:
     learner = _learner(_policy(base))
     state = learner.state()
-    with pytest.raises(ValueError, match=f"'{missing}' must be there"):
+    with pytest.raises(ValueError, match=f"'{missing}' must be present"):
         learner.load_state({key: array for key, array in state.items() if key != missing})
     if missing != "step":
-        with pytest.raises(ValueError, match=f"'{missing}' must be there with"):
+        with pytest.raises(ValueError, match=f"'{missing}' must be present and have"):
             learner.load_state({**state, missing: state[missing][:-1]})
 
 
@@ -262,8 +262,8 @@ def test_kl_holds_the_policy_back(base: Base) -> None:
         ({"samples": 1}, "samples 1: must be at least 2"),
         ({"prompts": 0}, "prompts 0: must be at least 1"),
         ({"temperature": 0.0}, "temperature 0.0: must be above 0"),
-        ({"normalization": "none"}, "normalization 'none': one of"),
-        ({"scale_rewards": "batch"}, "scale_rewards 'batch': one of"),
+        ({"normalization": "none"}, "normalization 'none': must be one of"),
+        ({"scale_rewards": "batch"}, "scale_rewards 'batch': must be one of"),
     ],
 )
 def test_senseless_settings_are_refused(base: Base, options: dict, message: str) -> None:

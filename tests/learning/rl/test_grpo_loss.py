@@ -222,7 +222,7 @@ def test_gradient_by_finite_differences(normalization: str) -> None:
 
 def test_an_unknown_normalization_is_refused() -> None:
     logprobs, old, advantages, mask = _batch()
-    with pytest.raises(ValueError, match="normalization 'mean': one of dr_grpo, token, sequence"):
+    with pytest.raises(ValueError, match="normalization 'mean': must be one of dr_grpo, token, sequence"):
         grpo_loss(logprobs, old, advantages, mask, normalization="mean", max_tokens=5)
 
 

@@ -66,7 +66,10 @@ def _skill(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_prompt_beyond_the_context_is_refused_with_both_lengths(policy: Policy) -> None:
     base = policy.base
     for prompt, new in (("a" * 200, 4), ("a" * POSITIONS, 1), ("a" * (POSITIONS - 3), 4)):
-        with pytest.raises(TooLong, match=f"{len(prompt)} tokens and {new} new ones: the model reads 64"):
+        with pytest.raises(
+            TooLong,
+            match=f"{len(prompt)} tokens plus {new} new tokens exceeds the model's context length of 64",
+        ):
             generate(
                 policy.forward(train=False),
                 base.tokenizer,

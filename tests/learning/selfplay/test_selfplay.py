@@ -178,7 +178,7 @@ def test_a_free_proposer_writes_the_request_as_well(base: Base) -> None:
 
 
 def test_a_free_proposer_needs_something_to_ask(base: Base) -> None:
-    with pytest.raises(SkillError, match="no common beginning"):
+    with pytest.raises(SkillError, match="no common prefix"):
         free_prompt([SYMBOLIC[0], Shouted()], base.tokenizer)
 
 

@@ -86,7 +86,7 @@ def test_lines_are_read_as_people_and_programs_write_them(
         ([], "exact", "no usable rows"),
         ([{"prompt": "a"}], "exact", "no column 'answer'"),
         ([{"prompt": "a", "answer": " "}], "exact", "row 1: no answer"),
-        ([{"prompt": "a", "answer": "x"}], "numeric", "holds no number"),
+        ([{"prompt": "a", "answer": "x"}], "numeric", "has no numeric result"),
         ([{"prompt": "a", "answer": "x"}], "python", "as JSON"),
         ([{"prompt": "a", "answer": "[[1, 2]]"}], "python", "as JSON"),
     ],

@@ -167,8 +167,8 @@ def test_excluded_prompts_are_not_drawn() -> None:
 @pytest.mark.parametrize(
     ("make", "message"),
     [
-        (lambda: Curriculum([], {}, 0), "at least one"),
-        (lambda: Curriculum(["max", "max"], {}, 0), "none twice"),
+        (lambda: Curriculum([], {}, 0), "must be non-empty"),
+        (lambda: Curriculum(["max", "max"], {}, 0), "no duplicates"),
         (lambda: Curriculum(["maxx"], {}, 0), "mean 'max'"),
         (lambda: Curriculum(["max"], {}, 0, floor=1.5), "floor = 1.5"),
         (lambda: Curriculum(["max"], {}, 0, mastery=1.0), "mastery = 1.0"),

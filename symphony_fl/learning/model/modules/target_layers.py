@@ -69,8 +69,8 @@ def unfit(model: PreTrainedModel, targets: Sequence[str]) -> ModelError:
     """The refusal of these targets."""
     names = sorted({_last(name) for name in adaptable(model)})
     return ModelError(
-        f"adapter.targets = {', '.join(targets)}: must be linear layers of {type(model).__name__} with weights of "
-        f"their own, such as [{', '.join(names)}]"
+        f"adapter.targets = {', '.join(targets)}: must be linear layers of {type(model).__name__} with "
+        f"untied weights, such as [{', '.join(names)}]"
     )
 
 

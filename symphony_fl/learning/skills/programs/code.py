@@ -121,7 +121,7 @@ class CodeSkill:
         ]
         for task in examples:
             if task.skill != self.name:
-                raise SkillError(f"skill {self.name!r}: an example of skill {task.skill!r}")
+                raise SkillError(f"skill {self.name!r}: the example belongs to skill {task.skill!r}")
             shown.append(self.read(question_of(task.prompt), task.answer))
         for program, inputs in shown:
             lines.append(f"Task: {program}  # {', '.join(f'f({text})' for text in inputs)}")
@@ -134,10 +134,10 @@ class CodeSkill:
         level = self._level(difficulty)
         block = answer_block(text).removeprefix("Task:").strip()
         if len(block) > _PROPOSAL_CHARS:
-            raise ProposalError("too_long", f"{len(block)} characters, at most {_PROPOSAL_CHARS}")
+            raise ProposalError("too_long", f"{len(block)} characters exceed the limit of {_PROPOSAL_CHARS}")
         source, mark, rest = block.rpartition("# f(")
         if not mark:
-            raise ProposalError("unparsable", "no '# f(' with the calls")
+            raise ProposalError("unparsable", "the calls are missing; expected '# f('")
         try:
             tree = parse_program(source.strip(), PROGRAM_CHARS)
             count, unused = operations(tree), unused_parameters(tree)
@@ -175,13 +175,13 @@ def _outputs(calls: Sequence[Call], allowance: Allowance) -> tuple[str, ...]:
     outcomes = run_twice(calls, _PROPOSAL_LIMITS, allowance, all_or_none=True)
     for outcome in outcomes:
         if outcome.error == "non_deterministic":
-            raise ProposalError("non_deterministic", "two runs gave two results")
+            raise ProposalError("non_deterministic", "the program is not deterministic")
         if outcome.error:
             raise ProposalError("executor", outcome.error)
     texts = tuple(repr(outcome.value) for outcome in outcomes)
     if max(map(len, texts)) > VALUE_CHARS:
         raise ProposalError(
-            "too_long", f"a result of {max(map(len, texts))} characters, at most {VALUE_CHARS}"
+            "too_long", f"a result has {max(map(len, texts))} characters; the limit is {VALUE_CHARS}"
         )
     if len(texts) > 1 and len(set(texts)) == 1:
         raise ProposalError("trivial", "all results are equal")
@@ -199,12 +199,12 @@ def _calls(text: str) -> list[str]:
     try:
         node = ast.parse(text.strip().rstrip(".,;"), mode="eval").body
     except (SyntaxError, ValueError, RecursionError, MemoryError):
-        raise PythonError("unparsable", f"{text[:80]!r} are no calls of f") from None
+        raise PythonError("unparsable", f"{text[:80]!r} is not a list of calls to f") from None
     calls = node.elts if isinstance(node, ast.Tuple) else [node]
     found = []
     for call in calls:
         if not isinstance(call, ast.Call) or ast.unparse(call.func) != "f" or call.keywords:
-            raise PythonError("unparsable", f"{text[:80]!r} are no calls of f")
+            raise PythonError("unparsable", f"{text[:80]!r} is not a list of calls to f")
         found.append(", ".join(map(ast.unparse, call.args)))
     return found
 

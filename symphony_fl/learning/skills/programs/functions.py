@@ -200,7 +200,7 @@ def canonical(tree: ast.Module) -> str:
     parts = [part for node in ast.walk(tree) if isinstance(node, ast.JoinedStr) for part in ast.walk(node)]
     several_lines = any(isinstance(part, ast.Constant) and "\n" in str(part.value) for part in parts)
     if several_lines or ast.dump(parse_program(program, PROGRAM_CHARS)) != ast.dump(tree):
-        raise PythonError("unparsable", "a string of several lines")
+        raise PythonError("unparsable", "multi-line strings are not supported")
     return program
 
 

@@ -66,7 +66,7 @@ def prepare(name: str, source: Path, folder: Path, most: int) -> dict[str, Split
             continue
         for needed in (part.tables, part.databases):
             if not (source / needed).exists():
-                raise SkillError(f"folder {source}: {files[0].name} is there, but no {needed}")
+                raise SkillError(f"folder {source}: contains {files[0].name}, but {needed} is missing")
         headers = read_headers(source / part.tables)
         tables |= {entry["db_id"]: entry for entry in read_file(source / part.tables)}
         rows = [_question(row, file) for file in files for row in read_file(file)]
@@ -74,14 +74,14 @@ def prepare(name: str, source: Path, folder: Path, most: int) -> dict[str, Split
         left_out = Counter({"beyond --most": len(rows) - len(chosen)})
         right = _judged(chosen, source / part.databases, headers, left_out)
         if not right:
-            raise SkillError(f"{files[0]}: no row can be judged: {dict(left_out)}")
+            raise SkillError(f"{files[0]}: no row can be scored: {dict(left_out)}")
         (folder / f"{split}.json").write_text(json.dumps(right, ensure_ascii=False, indent=1), "utf-8")
         for database in sorted({row["db_id"] for row in right}):
             _link(source / part.databases / _file(database), folder / "database" / _file(database))
         found[split] = Split(len(right), +left_out, {})
     if not found:
         looked = ", ".join(part.rows[0] for part in PUBLISHED[name].values())
-        raise SkillError(f"folder {source}: no files of {name} in it, such as {looked}")
+        raise SkillError(f"folder {source}: no files of {name} in it; expected {looked}")
     (folder / "tables.json").write_text(json.dumps(list(tables.values()), ensure_ascii=False), "utf-8")
     return {split: _with_files(folder, split, one) for split, one in found.items()}
 
@@ -92,7 +92,7 @@ def _question(row: Row, file: Path) -> Row:
     texts = {"db_id": row.get("db_id"), "question": row.get("question"), "query": query}
     for field, text in texts.items():
         if not isinstance(text, str) or not text.strip():
-            raise SkillError(f"{file}: a row's {field} must be text, is {str(text)[:40]!r}")
+            raise SkillError(f"{file}: a row's {field} must be text, got {str(text)[:40]!r}")
     hint = " ".join(str(row.get("evidence") or "").split())
     asked = " ".join(str(texts["question"]).split())
     return texts | {"question": f"{asked} (Hint: {hint})" if hint else asked}

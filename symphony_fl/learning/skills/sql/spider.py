@@ -110,7 +110,7 @@ class SpiderWorld:
         levels = sorted(self._levels)
         if not levels or levels != [*range(levels[0], levels[-1] + 1)]:
             raise SkillError(
-                f"{self._source}: questions of difficulties {levels}: must be 1 to 3, without a gap"
+                f"{self._source}: question difficulties must be consecutive levels within 1 to 3, got {levels}"
             )
         return range(levels[0], levels[-1] + 1)
 

@@ -66,22 +66,23 @@ def parse_schema(text: str) -> tuple[Table, ...]:
         It is no such schema, or exceeds 4 tables, 8 columns each or ``HEADER_CHARS``.
     """
     if len(text) > HEADER_CHARS:
-        raise SchemaError(f"a schema of {len(text)} characters: at most {HEADER_CHARS}")
+        raise SchemaError(f"the schema has {len(text)} characters; the limit is {HEADER_CHARS}")
     tables = []
     for part in text.strip().rstrip(";").split(";"):
         table = _TABLE.fullmatch(part.strip())
         columns = [_COLUMN.fullmatch(column.strip()) for column in table[2].split(",")] if table else []
         if table is None or not all(columns):
             raise SchemaError(
-                f"table {part.strip()[:60]!r}: must read name(column type, ...), types int, text, real"
+                f"table {part.strip()[:60]!r}: must have the form name(column type, ...), with types int, "
+                "text or real"
             )
         tables.append(Table(table[1], tuple((column[1], column[2]) for column in columns if column)))
     names = [table.name for table in tables]
     if len(tables) not in _TABLES or len(set(names)) < len(names):
-        raise SchemaError(f"tables {', '.join(names)[:60]}: 1 to 4, none twice")
+        raise SchemaError(f"tables {', '.join(names)[:60]}: expected 1 to 4 tables with unique names")
     for one in tables:
         if len(one.columns) not in _COLUMNS or len(dict(one.columns)) < len(one.columns):
-            raise SchemaError(f"table {one.name}: 2 to 8 columns, none twice")
+            raise SchemaError(f"table {one.name}: expected 2 to 8 columns with unique names")
     return tuple(tables)
 
 

@@ -161,9 +161,7 @@ class Text2SQL:
                 gold = [gold_rows(database, task.answer) for database in databases]
                 ordered = is_ordered(task.answer)
             except (SchemaError, SqlError) as error:
-                _LOG.warning(
-                    "skill %s: a task that cannot be judged: %s: %.200s", self.name, error, task.answer
-                )
+                _LOG.warning("skill %s: cannot score a task: %s: %.200s", self.name, error, task.answer)
                 return 0.0
             try:
                 return float(
@@ -188,7 +186,7 @@ class Text2SQL:
         shown = [(shot.header, shot.question, shot.query) for shot in self.world.shots(difficulty)]
         for task in examples:
             if task.skill != self.name:
-                raise SkillError(f"skill {self.name!r}: an example of skill {task.skill!r}")
+                raise SkillError(f"skill {self.name!r}: the example belongs to skill {task.skill!r}")
             shown.append((*_read(task), task.answer))
         lines += [f"Task: {' | '.join(fields)}" for fields in shown]
         return "\n".join([*lines, "Task:"])
@@ -197,10 +195,13 @@ class Text2SQL:
         level = self._level(difficulty)
         fields = answer_line(text).removeprefix("Task:").split("|", 2)
         if len(fields) != 3:
-            raise ProposalError("unparsable", "must read tables | question | query")
+            raise ProposalError("unparsable", "must have the form tables | question | query")
         header, question, query = (field.strip() for field in fields)
         if len(header) > HEADER_CHARS or len(question) > QUESTION_CHARS[-1] or len(query) > QUERY_CHARS:
-            raise ProposalError("too_long", f"{len(header)}, {len(question)}, {len(query)} characters")
+            raise ProposalError(
+                "too_long",
+                f"tables, question or query too long: {len(header)}, {len(question)} and {len(query)} characters",
+            )
         if len(question) not in QUESTION_CHARS or not question.isprintable():
             raise ProposalError(
                 "unparsable", f"the question must be {QUESTION_CHARS[0]} printable characters or more"
@@ -209,7 +210,7 @@ class Text2SQL:
             header = self.world.header(header)
             found = difficulty_of(query)
             if found != level:
-                raise ProposalError("out_of_bounds", f"a query of difficulty {found}, not {level}")
+                raise ProposalError("out_of_bounds", f"the query has difficulty {found}, expected {level}")
             self._check_results(header, query)
         except SchemaError as error:
             raise ProposalError("unparsable", str(error)) from None

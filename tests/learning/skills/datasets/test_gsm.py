@@ -170,5 +170,5 @@ def test_the_prompt_shows_the_form_and_the_examples() -> None:
     assert prompt.count("\nE: ") == 4
     with pytest.raises(SkillError, match="'gsm8k': difficulty 4 is outside 1..3"):
         GSM[0].propose_prompt([], 4)
-    with pytest.raises(SkillError, match="prompt of another form"):
+    with pytest.raises(SkillError, match="unexpected prompt format"):
         GSM[0].propose_prompt([Task("sort", "<sort>cab=", "abc")], 1)

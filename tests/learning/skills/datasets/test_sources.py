@@ -108,13 +108,13 @@ def test_installing_again_reads_nothing_and_other_rows_are_refused(folder: Path)
     install_rows([entry], ["gsm8k"])
     install_rows([], ["nq", "sort"])  # a recipe that does not use the skill
     for other in ([f"gsm8k={SHIPPED / 'gsm8k'}:train"], []):
-        with pytest.raises(SkillError, match="this process has read .* already"):
+        with pytest.raises(SkillError, match="this process has already loaded"):
             install_rows(other, ["gsm8k"])
     assert "plus one" in _question("gsm8k")
 
 
 def test_one_skill_has_one_source(folder: Path) -> None:
-    with pytest.raises(SkillError, match="'gsm8k' has .* already"):
+    with pytest.raises(SkillError, match="'gsm8k' already has the source"):
         install_rows([f"gsm8k={folder}:train", f"gsm8k={folder}:test"], ["gsm8k"])
 
 
@@ -136,7 +136,7 @@ def test_a_recipe_is_evaluated_on_its_rows(folder: Path) -> None:
     tasks = held_out_tasks(recipe)  # in a process that has checked no recipe
     assert len(tasks) == 5 and all("plus one" in task.prompt and is_reserved(task.prompt) for task in tasks)
     assert check_recipe(recipe) is recipe
-    with pytest.raises(RecipeError, match="tasks.sources: the shipped rows: this process has read"):
+    with pytest.raises(RecipeError, match="tasks.sources: the bundled rows: this process has already loaded"):
         check_recipe(load_recipe("gsm8k"))
     (folder / "train.jsonl").write_text("{}\n")
     with pytest.raises(RecipeError, match="row 1: no field 'question'"):

@@ -200,7 +200,7 @@ def test_difficulties_and_examples_of_others_are_refused() -> None:
         DEDUCTION.propose_prompt([], 4)
     with pytest.raises(SkillError, match="difficulty 0 is outside 1..3"):
         DEDUCTION.parse_proposal("", 0)
-    with pytest.raises(SkillError, match="example of skill 'add'"):
+    with pytest.raises(SkillError, match="example belongs to skill 'add'"):
         DEDUCTION.propose_prompt([Task("add", "", "")], 1)
 
 

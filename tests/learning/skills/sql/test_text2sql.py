@@ -113,7 +113,7 @@ def test_a_task_that_cannot_be_judged_ends_no_round(caplog: pytest.LogCaptureFix
     ):
         caplog.clear()
         assert TEXT2SQL.verify(broken, broken.answer) == 0.0
-        assert "cannot be judged" in caplog.text
+        assert "cannot score a task" in caplog.text
 
 
 @pytest.mark.parametrize(
