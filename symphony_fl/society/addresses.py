@@ -11,4 +11,4 @@ def check_addresses(values: object) -> None:
     if type(values) is not list or len(values) > MAX_ADDRESSES:
         raise ValueError(f"addresses: must be a list of at most {MAX_ADDRESSES}")
     if not all(type(one) is str and len(one) <= MAX_ADDRESS and one.isascii() for one in values):
-        raise ValueError(f"addresses: must be ASCII texts of at most {MAX_ADDRESS} characters")
+        raise ValueError(f"addresses: must be ASCII strings of at most {MAX_ADDRESS} characters")

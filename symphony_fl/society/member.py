@@ -100,13 +100,13 @@ class Member:
         """Take a message that the agent `peer` brought. What is refused is counted by name and changes nothing."""
         try:
             if not self._admits(peer):
-                raise refusals.UnknownSender(f"{peer} is no member")
+                raise refusals.UnknownSender(f"{peer} is not a member")
             if not self._peers.take(peer, now):
-                raise TooFast(f"messages of {peer}")
+                raise TooFast(f"messages from {peer} exceed the rate limit")
             if kind in self._receivers:
                 return self._receivers[kind](peer, data, now)
             if self.registry is None:
-                raise refusals.WrongKind(f"a message of kind {kind[:40]!r}")
+                raise refusals.WrongKind(f"unknown message kind {kind[:40]!r}")
             return list(self.registry.receive(peer, kind, data, now))
         except Refusal as error:
             self.refused[error.name] += 1
@@ -167,7 +167,7 @@ class Member:
 
     def _beacon(self, peer: str, data: bytes, now: float) -> list[Action]:
         if len(data) > BEACON_LIMIT:
-            raise refusals.Oversized(f"beacon of {len(data)} bytes, at most {BEACON_LIMIT}")
+            raise refusals.Oversized(f"the beacon has {len(data)} bytes; the limit is {BEACON_LIMIT}")
         hop, statement = unpack_beacon(data)
         try:
             beacon = self._log.accept(hop, statement, now)
@@ -185,7 +185,7 @@ class Member:
         """Two beacons that contradict each other: their author is banned, and the neighbours are told once."""
         fields = unpack(data, "proof of equivocation", 1)
         if len(fields) != 3 or not all(isinstance(part, bytes) for part in fields[1:]):
-            raise refusals.Malformed("proof of equivocation: not two statements")
+            raise refusals.Malformed("proof of equivocation: must contain two statements")
         if not self._log.convict(fields[1], fields[2], now):
             return []
         return [Send(did, "proof", data) for did in self.neighbours if did != peer]

@@ -50,11 +50,11 @@ class Requirements:
         if type(self.vector) is not bytes or len(self.vector) > MAX_VECTOR:
             raise ValueError(f"vector: must be at most {MAX_VECTOR} bytes")
         if type(self.encoder) is not str or bool(self.encoder) != bool(self.vector):
-            raise ValueError("encoder: must be named where there is a vector, and only there")
+            raise ValueError("encoder: must be set if and only if vector is set")
         if self.encoder:
             _check_name("encoder", self.encoder)
         if not self.skills and not self.vector:
-            raise ValueError("skills: must name at least one where there is no vector")
+            raise ValueError("skills: must name at least one skill unless vector is set")
 
 
 def _check_name(what: str, value: object) -> None:

@@ -68,7 +68,7 @@ def test_damage_is_status_1_and_named(home: Path, capsys: pytest.CaptureFixture[
         database.commit()
     assert main(["ledger", "verify", str(home)]) == 1
     lines = [line for line in capsys.readouterr().out.splitlines() if line.startswith("edited: did:key:")]
-    assert len(lines) == 2 and all("is not what the author signed" in line for line in lines)
+    assert len(lines) == 2 and all("does not match the author's signature" in line for line in lines)
 
 
 def test_an_export_is_verified_anywhere(home: Path, tmp_path: Path) -> None:
@@ -90,8 +90,8 @@ def test_roles_are_granted_and_withdrawn(home: Path, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("words", "said"),
     [
-        (["ledger", "verify", "{home}/nothing"], "no ledger to read"),
-        (["ledger", "verify", "{home}/key"], "is no ledger"),
+        (["ledger", "verify", "{home}/nothing"], "cannot read the ledger"),
+        (["ledger", "verify", "{home}/key"], "is not a ledger"),
         (["ledger", "export", "{home}"], "--out"),
         (["ledger", "prune", "{home}"], "prune"),
         (["grant", "{home}", "did:web:example.com", "core"], "did:key"),

@@ -133,16 +133,16 @@ def pack_beacon(hop: Hop, data: bytes) -> bytes:
 def unpack_beacon(wire: bytes) -> tuple[Hop, bytes]:
     """(hop, statement), neither of them checked. Raises Truncated where there is no room for both."""
     if len(wire) <= _HEAD:
-        raise refusals.Truncated(f"beacon of {len(wire)} bytes")
+        raise refusals.Truncated(f"the beacon is too short ({len(wire)} bytes)")
     return Hop(wire[0], wire[1:_HEAD]), wire[_HEAD:]
 
 
 def check_hop(beacon: Beacon, hop: Hop) -> None:
     """Raise WrongHops unless the beacon may have come this far, and has."""
     if not 1 <= hop.count <= beacon.scope:
-        raise WrongHops(f"hop {hop.count} of a beacon that may travel {beacon.scope}")
+        raise WrongHops(f"the beacon's hop count is {hop.count}, expected 1 to {beacon.scope}")
     if _hashed(hop.proof, beacon.scope - hop.count) != beacon.anchor:
-        raise WrongHops(f"a relay did not come by hop {hop.count} as it says")
+        raise WrongHops(f"the relay's proof for hop {hop.count} is invalid")
 
 
 def _read(author: str, fields: list[Any], data: bytes) -> Beacon:

@@ -64,16 +64,16 @@ class BeaconLog:
         self._check_time(beacon, now)
         check_hop(beacon, hop)
         if self._banned.get(beacon.author, 0.0) > now:
-            raise Banned(f"{beacon.author} was found to lie")
+            raise Banned(f"{beacon.author} is banned for signing conflicting beacons")
         if not self._admits(beacon.author):
-            raise refusals.UnknownSender(f"{beacon.author} is no member")
+            raise refusals.UnknownSender(f"{beacon.author} is not a member")
         key = beacon.author, beacon.number
         if key in self._numbers:
-            raise refusals.Equivocation(f"{beacon.author} signed two beacons {beacon.number}")
+            raise refusals.Equivocation(f"{beacon.author} signed two beacons with number {beacon.number}")
         if not self._authors.take(beacon.author, now):
-            raise TooFast(f"beacons of {beacon.author}")
+            raise TooFast(f"beacons from {beacon.author} exceed the rate limit")
         if len(self._numbers) >= MOST:
-            raise refusals.Crowded(f"{MOST} beacons are under way already")
+            raise refusals.Crowded(f"reached the limit of {MOST} active beacons")
         self._numbers[key] = data
         self._digests.add(digest)
         # A number may lie CLOCK_SKEW in the future, and is accepted for LIFETIME + CLOCK_SKEW after it.
@@ -95,21 +95,21 @@ class BeaconLog:
         """
         one, two = self._open(first), self._open(second)
         if (one.author, one.number) != (two.author, two.number) or first == second:
-            raise refusals.Malformed("two beacons that do not contradict each other")
+            raise refusals.Malformed("invalid proof of equivocation: the two beacons do not conflict")
         if self._banned.get(one.author, 0.0) > now:
             return False
         for author in [author for author, until in self._banned.items() if until <= now]:
             del self._banned[author]
         if len(self._banned) >= MAX_AUTHORS:
-            raise refusals.NoRoom(f"{MAX_AUTHORS} authors are banned already")
+            raise refusals.NoRoom(f"reached the limit of {MAX_AUTHORS} banned authors")
         self._banned[one.author] = now + BAN
         return True
 
     def _check_time(self, beacon: Beacon, now: float) -> None:
         if beacon.issued > now + CLOCK_SKEW:
-            raise refusals.FromTheFuture(f"beacon issued {beacon.issued - now:.0f} s from now")
+            raise refusals.FromTheFuture(f"the beacon is dated {beacon.issued - now:.0f} s in the future")
         if min(beacon.issued + LIFETIME + CLOCK_SKEW, beacon.deadline) < now:
-            raise refusals.Expired(f"beacon issued {now - beacon.issued:.0f} s ago")
+            raise refusals.Expired(f"the beacon was issued {now - beacon.issued:.0f} s ago and has expired")
 
     def _forget(self, now: float) -> None:
         while self._order and self._order[0][0] < now:

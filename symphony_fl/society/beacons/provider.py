@@ -70,14 +70,14 @@ class Provider:
         self._forget(now)
         award = open_award(data)
         if award.provider != self._did:
-            raise refusals.Misdirected(f"a task for {award.provider}")
+            raise refusals.Misdirected(f"the task is addressed to {award.provider}")
         promise = self._promises.get(award.beacon)
         if promise is None:
-            raise NotOffered(f"{award.author} awards a task without a bid that holds")
+            raise NotOffered(f"{award.author} awarded a task without a valid bid")
         if promise.beacon.author != award.author:
-            raise refusals.UnknownSender(f"{award.author} awards a task that another agent announced")
+            raise refusals.UnknownSender(f"{award.author} awarded a task that another agent announced")
         if len(self._tasks) >= MOST:
-            raise refusals.Crowded(f"{MOST} tasks are under way")
+            raise refusals.Crowded(f"reached the limit of {MOST} tasks in progress")
         self._drop(award.beacon)
         self._tasks[award.digest] = promise.beacon
         return [Work(award, promise.beacon.requirements, promise.beacon.deadline)]

@@ -139,9 +139,9 @@ class Requester:
         if not 1 <= answers <= MOST_BIDS:
             raise ValueError(f"answers = {answers}: must be 1 to {MOST_BIDS}")
         if deadline <= now:
-            raise ValueError(f"deadline: must lie ahead, is over since {now - deadline:.1f} s")
+            raise ValueError(f"deadline: must be in the future, but passed {now - deadline:.1f} s ago")
         if len(self._requests) >= MOST_OPEN:
-            raise ValueError(f"{MOST_OPEN} requests are open, at most {MOST_OPEN}")
+            raise ValueError(f"reached the limit of {MOST_OPEN} open requests")
         number = self._next_number(now)
         stage = _first_stage(requirements)
         search_until = now + SEARCH * (deadline - now)
@@ -183,10 +183,10 @@ class Requester:
         open request."""
         bid = open_bid(data)
         if bid.provider != peer:
-            raise refusals.UnknownSender(f"{peer} brings a bid of {bid.provider}")
+            raise refusals.UnknownSender(f"{peer} sent a bid that belongs to {bid.provider}")
         number = self._beacons.get(bid.beacon)
         if number is None:
-            raise NotAsked(f"{bid.provider} bids on no beacon of an open request")
+            raise NotAsked(f"the bid from {bid.provider} matches no open request")
         request = self._requests[number]
         if bid.provider in request.heard:
             raise refusals.Replayed(f"{bid.provider} has bid before")

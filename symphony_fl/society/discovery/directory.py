@@ -101,7 +101,7 @@ class Directory:
             Too many lookups are open.
         """
         if len(self._lookups) >= MOST_OPEN:
-            raise ValueError(f"{MOST_OPEN} lookups are open, at most {MOST_OPEN}")
+            raise ValueError(f"reached the limit of {MOST_OPEN} open lookups")
         self._last += 1
         message = pack_message(self._last, list(skills), memory)
         self._lookups[self._last] = _Lookup(tuple(skills), about, message, now + PATIENCE, 1, self._current)
@@ -133,4 +133,4 @@ class Directory:
 
     def _check(self, peer: str) -> None:
         if peer not in self._registries:
-            raise WrongRole(f"{peer} is no registry")
+            raise WrongRole(f"{peer} is not a registry")

@@ -111,9 +111,9 @@ def open_lease(data: bytes, now: float) -> Lease:
         raise refusals.UnknownSender(f"{agent} sends the capabilities of {capabilities.issuer}")
     lease = Lease(number, leaves, load, addresses, capabilities, data)
     if number / 1000 > now + CLOCK_SKEW:
-        raise refusals.FromTheFuture(f"lease from {number / 1000 - now:.0f} s from now")
+        raise refusals.FromTheFuture(f"the lease is dated {number / 1000 - now:.0f} s in the future")
     if not lease.matters(now):
-        raise refusals.Expired(f"lease of {now - number / 1000:.0f} s ago")
+        raise refusals.Expired(f"the lease was issued {now - number / 1000:.0f} s ago and has expired")
     return lease
 
 

@@ -118,21 +118,21 @@ class Registry:
 
     def _check_access(self, peer: str, kind: str) -> None:
         if kind not in self._receivers:
-            raise refusals.WrongKind(f"a message of kind {kind[:40]!r}")
+            raise refusals.WrongKind(f"unknown message kind {kind[:40]!r}")
         if kind not in ROLES:
             if peer not in self._others:
-                raise WrongRole(f"{peer} is no registry")
+                raise WrongRole(f"{peer} is not a registry")
             return
         roles = set(self._roles(peer))
         if not roles:
-            raise refusals.UnknownSender(f"{peer} is no member")
+            raise refusals.UnknownSender(f"{peer} is not a member")
         if not roles & ROLES[kind]:
             raise WrongRole(f"{peer} may not {kind}: must be {' or '.join(sorted(ROLES[kind]))}")
 
     def _register(self, peer: str, data: bytes, now: float) -> list[Send]:
         lease = open_lease(data, now)
         if lease.agent != peer:
-            raise refusals.UnknownSender(f"{peer} registers {lease.agent}")
+            raise refusals.UnknownSender(f"{peer} cannot register on behalf of {lease.agent}")
         passed_on = self._keep([lease])
         return [Send(peer, "registered", pack_message(lease.number)), *passed_on]
 
@@ -145,7 +145,9 @@ class Registry:
         leases = [open_lease(one, now) for one in read_leases(data)]
         strangers = [lease.agent for lease in leases if not ROLES["register"] & set(self._roles(lease.agent))]
         if strangers:
-            raise refusals.UnknownSender(f"{peer} passes on leases of {strangers[0]}, who may not register")
+            raise refusals.UnknownSender(
+                f"{peer} forwarded leases for {strangers[0]}, which may not register"
+            )
         return self._keep(leases, peer)
 
     def _held(self, peer: str, data: bytes, now: float) -> list[Send]:

@@ -62,11 +62,11 @@ def _fields(
 ) -> list[Any]:
     """The fields after the version, of those types; `rest` of all that follow, at most `most`."""
     if len(data) > MESSAGE_LIMIT:
-        raise refusals.Oversized(f"{what} of {len(data)} bytes, at most {MESSAGE_LIMIT}")
+        raise refusals.Oversized(f"{what} has {len(data)} bytes; the limit is {MESSAGE_LIMIT}")
     fields = unpack(data, what, _VERSION)[1:]
     extra = len(fields) - len(first)
     if not 0 <= extra <= most:
-        raise refusals.Malformed(f"{what}: {len(fields)} fields")
+        raise refusals.Malformed(f"{what}: unexpected number of fields ({len(fields)})")
     if [type(field) for field in fields] != [*first, *[rest] * extra]:
-        raise refusals.Malformed(f"{what}: a field of another type")
+        raise refusals.Malformed(f"{what}: a field has the wrong type")
     return fields

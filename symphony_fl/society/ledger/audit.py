@@ -65,7 +65,7 @@ def audit(copy: Copy) -> Audit:
                 Finding("forked", copy.log, f"its author signed two histories (checkpoints {sizes})")
             )
         except Refusal as error:
-            findings.append(Finding("forged", copy.log, f"the proof of a fork proves none: {error}"))
+            findings.append(Finding("forged", copy.log, f"the fork proof is invalid: {error}"))
     return Audit(copy, signed, frozenset(replay.signers), tuple(findings))
 
 
@@ -128,7 +128,7 @@ def _damage(copy: Copy, replay: _Replay, signed: int) -> list[Finding]:
     first = next((place for place, one in enumerate(replay.others) if replay.is_true(one)), None)
     findings = []
     if first != 0 and replay.others:
-        text = f"checkpoint {replay.others[0].size} is not what the author signed"
+        text = f"checkpoint {replay.others[0].size} does not match the author's signature"
         findings.append(Finding("forged", copy.log, text))
     if copy.missing is not None:
         findings.append(Finding("removed", copy.log, f"record {copy.missing + 1} is missing"))
@@ -158,23 +158,23 @@ def _explained(copy: Copy, signed: int, wrong: Checkpoint, *, removed: bool) -> 
             tree = Tree.restored(signed, before.nodes)
             tree.append(leaf_hash(copy.records[place]))
             if tree.root == wrong.root:
-                return Finding("moved", copy.log, f"{which} stands at place {place + 1}")
+                return Finding("moved", copy.log, f"{which} was moved to position {place + 1}")
     if removed:
         return Finding("removed", copy.log, f"{which} was removed")
-    return Finding("edited", copy.log, f"{which} is not what the author signed")
+    return Finding("edited", copy.log, f"{which} does not match the author's signature")
 
 
 def _cosignatures(copy: Copy, replay: _Replay) -> list[Finding]:
     findings = []
     for one in copy.cosignatures:
         if one.log != copy.log or not one.is_signed:
-            text = f"the cosignature of {one.witness} is not its own"
+            text = f"the cosignature of {one.witness} is invalid"
             findings.append(Finding("forged", copy.log, text))
         elif one.size > len(replay.records):
-            text = f"{one.witness} saw {one.size} records, {len(replay.records)} are here"
+            text = f"{one.witness} cosigned {one.size} records, but this copy has {len(replay.records)}"
             findings.append(Finding("truncated", copy.log, text))
         elif replay.roots.get(one.size) != one.root:
-            text = f"{one.witness} saw other records up to {one.size}"
+            text = f"{one.witness} cosigned different records up to {one.size}"
             findings.append(Finding("edited", copy.log, text))
     return findings
 

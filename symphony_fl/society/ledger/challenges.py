@@ -40,7 +40,7 @@ def solve(nonce: bytes, did: str, weights: Weights) -> bytes:
         The nonce has another length.
     """
     if len(nonce) != NONCE_BYTES:
-        raise ValueError(f"a nonce of {len(nonce)} bytes, must be {NONCE_BYTES}")
+        raise ValueError(f"the nonce has {len(nonce)} bytes, expected {NONCE_BYTES}")
     salt = _DOMAIN + nonce + did.encode()
     chosen = hashlib.shake_256(salt).digest(8 * _SAMPLES)
     samples = hashlib.sha256()

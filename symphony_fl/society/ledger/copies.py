@@ -73,12 +73,12 @@ def read_copies(path: Path) -> list[Copy]:
             exported = stream.read(len(FILE_MARK)) == FILE_MARK
     except OSError as error:
         raise LedgerError(
-            f"{file}: no ledger to read ({error.strerror}); runs keep some with ledger=true"
+            f"{file}: cannot read the ledger ({error.strerror}); a run only writes ledgers with ledger=true"
         ) from None
     try:
         return _read_export(file) if exported else _read_database(file)
     except (sqlite3.DatabaseError, Refusal, ValueError, TypeError) as error:
-        raise LedgerError(f"{file}: is no ledger, or cannot be read ({error})") from None
+        raise LedgerError(f"{file}: is not a ledger, or cannot be read ({error})") from None
 
 
 def export_copies(copies: Sequence[Copy]) -> bytes:
@@ -108,7 +108,7 @@ def _read_row(source: str, row: Any) -> Copy:
     key, records, missing, checkpoints, cosignatures, fork = row
     log = did_from_public_key(key)
     if missing is not None and (type(missing) is not int or not 0 <= missing < len(records)):
-        raise ValueError("missing: must be a place among the records")
+        raise ValueError("missing: must be a record index")
     return Copy(
         source,
         log,
@@ -129,7 +129,7 @@ def _read_database(file: Path) -> list[Copy]:
         database.execute("PRAGMA trusted_schema = OFF")
         version = database.execute("PRAGMA user_version").fetchone()[0]
         if version != FORMAT or not has_schema(database):
-            raise ValueError(f"format {version}, or other tables than format {FORMAT} has")
+            raise ValueError(f"its format ({version}) or its tables do not match format {FORMAT}")
         database.execute("BEGIN")  # one state of it, while its agent may go on writing
         logs = database.execute("SELECT name, own, fork FROM log ORDER BY own DESC, name").fetchall()
         return [_read_log(database, str(file), *row) for row in logs]

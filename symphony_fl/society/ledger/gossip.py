@@ -96,7 +96,7 @@ class LedgerGossip:
             self._admit(item)
             self.ledger.extend(item.start, item.records, item.checkpoint)
         elif item.witness not in self.authors:  # or any number of made-up witnesses would be kept
-            raise UnknownSender(f"{item.log}: cosigned by {item.witness}")
+            raise UnknownSender(f"{item.log}: cosigned by unknown witness {item.witness}")
         elif item.log in self.ledger.logs():
             self.ledger.keep_cosignature(item)
 

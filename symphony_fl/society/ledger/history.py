@@ -62,7 +62,7 @@ class History:
             It is not signed by the key that speaks for the log here.
         """
         if (checkpoint.log, checkpoint.size, checkpoint.root) != (self.log, self.size, self.tree.root):
-            raise WrongHistory(f"{self.log}: checkpoint {checkpoint.size} is not of these records")
+            raise WrongHistory(f"{self.log}: checkpoint {checkpoint.size} does not match these records")
         if not checkpoint.is_signed_by(self.signer):
             raise BadSignature(f"{self.log}: checkpoint {checkpoint.size} is not signed by {self.signer}")
 
@@ -90,13 +90,15 @@ class Fork:
         """
         log, size = self.later.log, self.earlier.size
         if self.earlier.log != log or not 0 < size <= self.later.size:
-            raise WrongHistory(f"{log}: no two checkpoints of one log")
+            raise WrongHistory(f"{log}: a fork proof needs two checkpoints of the same log")
         try:
             root = earlier_root(self.nodes, size, self.later.size, self.later.root)
         except ValueError as error:
             raise WrongHistory(f"{log}: {error}") from None
         if root == self.earlier.root:
-            raise WrongHistory(f"{log}: checkpoint {self.later.size} continues {size}")
+            raise WrongHistory(
+                f"{log}: checkpoint {self.later.size} is consistent with checkpoint {size}, so there is no fork"
+            )
         for checkpoint in (self.earlier, self.later):
             if not any(checkpoint.is_signed_by(did) for did in signers):
-                raise BadSignature(f"{log}: checkpoint {checkpoint.size} is not its author's")
+                raise BadSignature(f"{log}: checkpoint {checkpoint.size} is not signed by the log's author")

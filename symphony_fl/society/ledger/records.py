@@ -67,7 +67,7 @@ class Contribution:
         for hint, round in _rows("merged", self.merged, 2, MAX_MERGED):
             check_number("round", round, 0, MAX_COUNT)
             if type(hint) is not bytes or len(hint) != SENDER_HINT_BYTES:
-                raise ValueError(f"merged: the hint of a key has {SENDER_HINT_BYTES} bytes")
+                raise ValueError(f"merged: a key hint must have {SENDER_HINT_BYTES} bytes")
 
 
 @dataclass(frozen=True)
@@ -147,12 +147,12 @@ def decode(data: bytes) -> Record:
         Oversized, WrongVersion or Malformed; the author wrote no record that this version reads.
     """
     if len(data) > RECORD_LIMIT:
-        raise Oversized(f"record of {len(data)} bytes, at most {RECORD_LIMIT}")
+        raise Oversized(f"a record has {len(data)} bytes; the limit is {RECORD_LIMIT}")
     _, *fields = unpack(data, "record", _VERSION)
     name = fields.pop(0) if fields else None
     kind = _KINDS.get(name) if isinstance(name, str) else None
     if kind is None:
-        raise Malformed(f"record of kind {str(name)[:40]!r}")
+        raise Malformed(f"unknown record kind {str(name)[:40]!r}")
     try:
         if kind is RoleRecord:
             fields[0] = did_from_public_key(fields[0])

@@ -95,9 +95,9 @@ class Ledger:
             A record that others would refuse, or more than `BATCH_BYTES` at once, which no message could carry.
         """
         if any(len(data) > RECORD_LIMIT for data in records):
-            raise ValueError(f"a record of {max(map(len, records))} bytes, at most {RECORD_LIMIT}")
+            raise ValueError(f"a record has {max(map(len, records))} bytes; the limit is {RECORD_LIMIT}")
         if size_of(records) > BATCH_BYTES:
-            raise ValueError(f"{size_of(records)} bytes of records, at most {BATCH_BYTES} at once")
+            raise ValueError(f"the batch of records has {size_of(records)} bytes; the limit is {BATCH_BYTES}")
         with self.transaction():
             return self._append(records)
 
@@ -112,7 +112,8 @@ class Ledger:
         with self.transaction():
             if self.history(self.log).size < place:
                 raise LedgerError(
-                    f"{self.path}: {self.history(self.log).size} records, there were {place}; restore it from a backup"
+                    f"{self.path}: has {self.history(self.log).size} records, expected at least {place}; "
+                    "restore it from a backup"
                 )
             query = "SELECT 1 FROM record WHERE log = ? AND place >= ? AND data = ?"
             if self._database.execute(query, (self.log, place, record)).fetchone() is None:
@@ -143,26 +144,30 @@ class Ledger:
             histories. NoRoom: as many logs, or bytes of one, as are kept. Oversized: no message could pass them on.
         """
         if size_of(records) > BATCH_BYTES:
-            raise Oversized(f"{checkpoint.log}: {size_of(records)} bytes at once, at most {BATCH_BYTES}")
+            raise Oversized(
+                f"{checkpoint.log}: the batch of records has {size_of(records)} bytes; the limit is {BATCH_BYTES}"
+            )
         with self.transaction():
             history = self.history(checkpoint.log)
             if self.fork(checkpoint.log) is not None:
-                raise Forked(f"{checkpoint.log}: two histories are signed")
+                raise Forked(f"{checkpoint.log}: its author signed two histories")
             if start > history.size:
-                raise WrongHistory(f"{checkpoint.log}: records from {start} on, {history.size} are known")
+                raise WrongHistory(
+                    f"{checkpoint.log}: the received records start at {start}, but only {history.size} are known"
+                )
             known, new = history.size, records[history.size - start :]
             if not new:
                 return 0
             used = self._number("SELECT bytes FROM log WHERE name = ?", checkpoint.log)
             if used + size_of(new) > MAX_LOG_BYTES or (not known and len(self.logs()) >= MAX_LOGS):
-                raise NoRoom(f"{checkpoint.log}: no room for {len(new)} more records")
+                raise NoRoom(f"{checkpoint.log}: {len(new)} more records would exceed the storage limit")
             for data in new:
                 signer = history.signer
                 history.append(data)
                 if (
                     is_rotation(data) and history.signer == signer
                 ):  # each would cost every reader of the log time
-                    raise WrongHistory(f"{checkpoint.log}: record {history.size} is no change of its key")
+                    raise WrongHistory(f"{checkpoint.log}: record {history.size} is not a valid key rotation")
             history.check(checkpoint)
             self._write(history, known, new, checkpoint)
             return len(new)
@@ -291,7 +296,7 @@ class Ledger:
             self._database.execute("PRAGMA journal_mode = WAL")
             self._database.executescript(f"BEGIN IMMEDIATE; {SCHEMA} COMMIT;")
         elif self._number("PRAGMA user_version") != FORMAT or not has_schema(self._database):
-            raise LedgerError(f"{self.path}: no ledger of format {FORMAT}")
+            raise LedgerError(f"{self.path}: not a ledger of format {FORMAT}")
         self._database.execute("PRAGMA synchronous = FULL")
 
     def _own_log(self, rotations: bytes) -> str:
@@ -307,7 +312,9 @@ class Ledger:
         if signer != self.did:
             steps = follow(signer, read_rotations(rotations), counter)
             if not steps or steps[-1].new != self.did:
-                raise LedgerError(f"{self.path}: the ledger of {signer}, this key is {self.did}")
+                raise LedgerError(
+                    f"{self.path}: the ledger belongs to {signer}, but this agent's key is {self.did}"
+                )
             self.append([encode(RotationRecord(step.data)) for step in steps])
         return self.log
 

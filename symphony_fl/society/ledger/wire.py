@@ -99,9 +99,9 @@ def pack_message(message: Message) -> bytes:
 def unpack_message(data: bytes) -> Message:
     """The message behind bytes. Nothing in it is verified yet. Raises Oversized, WrongVersion or Malformed."""
     if len(data) > MESSAGE_LIMIT:
-        raise Oversized(f"ledger message of {len(data)} bytes, at most {MESSAGE_LIMIT}")
+        raise Oversized(f"the ledger message has {len(data)} bytes; the limit is {MESSAGE_LIMIT}")
     if not is_ledger_message(data):
-        raise Malformed("no ledger message: does not begin with the mark")
+        raise Malformed("not a ledger message: wrong magic bytes")
     fields = unpack(data[len(MARK) :], "ledger message", _VERSION)
 
     def read() -> Message:

@@ -48,7 +48,7 @@ def test_an_intact_log(tmp_path: Path) -> None:
 
 def test_an_edited_record(tmp_path: Path) -> None:
     found = _damaged(tmp_path / "a", "UPDATE record SET data = x'00' WHERE place = 3")
-    assert found == [Finding("edited", DID, "record 4 is not what the author signed")]
+    assert found == [Finding("edited", DID, "record 4 does not match the author's signature")]
 
 
 def test_a_removed_record(tmp_path: Path) -> None:
@@ -61,7 +61,7 @@ def test_a_removed_record(tmp_path: Path) -> None:
 
 def test_reordered_records(tmp_path: Path) -> None:
     swap = [f"UPDATE record SET place = {new} WHERE place = {old}" for old, new in ((3, 99), (5, 3), (99, 5))]
-    assert _damaged(tmp_path / "a", *swap) == [Finding("moved", DID, "record 4 stands at place 6")]
+    assert _damaged(tmp_path / "a", *swap) == [Finding("moved", DID, "record 4 was moved to position 6")]
 
 
 def test_a_truncated_log(tmp_path: Path) -> None:

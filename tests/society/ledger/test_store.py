@@ -65,7 +65,7 @@ def test_a_record_is_added_once(tmp_path: Path) -> None:
     assert ledger.records(DIDS[0]) == [b"first", b"second"]
     ledger.append_once(b"second", 2)  # made later: another one
     assert ledger.history(DIDS[0]).size == 3
-    with pytest.raises(LedgerError, match="3 records, there were 4"):
+    with pytest.raises(LedgerError, match="3 records, expected at least 4"):
         ledger.append_once(b"third", 4)
 
 
@@ -74,7 +74,7 @@ def test_the_log_goes_on_under_a_new_key(tmp_path: Path) -> None:
     first = Ledger(path, KEYS[0])
     first.append([b"by the first key"])
     first.close()
-    with pytest.raises(LedgerError, match="this key is"):
+    with pytest.raises(LedgerError, match="this agent's key is"):
         Ledger(path, KEYS[1])
     rotations = seal_rotation(KEYS[0], KEYS[1], 1) + seal_rotation(KEYS[1], KEYS[2], 2)
     second = Ledger(path, KEYS[2], rotations)
@@ -117,9 +117,9 @@ def test_tables_of_another_form_are_not_read(tmp_path: Path) -> None:
     endless = "WITH RECURSIVE n (i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n) SELECT '', i, x'00' FROM n"
     with closing(sqlite3.connect(path)) as database:
         database.executescript(f"DROP TABLE record; CREATE VIEW record (log, place, data) AS {endless};")
-    with pytest.raises(LedgerError, match="other tables"):
+    with pytest.raises(LedgerError, match="its tables do not match"):
         read_copies(path)
-    with pytest.raises(LedgerError, match="no ledger of format"):
+    with pytest.raises(LedgerError, match="not a ledger of format"):
         Ledger(path, KEYS[0])
 
 
