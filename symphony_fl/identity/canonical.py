@@ -42,7 +42,7 @@ def unpack(data: bytes, what: str, version: int) -> list[Any]:
     if not isinstance(fields, list) or not fields:
         raise Malformed(f"{what}: not an array")
     if type(fields[0]) is not int or fields[0] != version:
-        raise WrongVersion(f"{what} of version {str(fields[0])[:20]}, this is {version}")
+        raise WrongVersion(f"{what} has version {str(fields[0])[:20]}, expected {version}")
     if not canonical:
         raise Malformed(f"{what}: not in canonical form")
     return fields

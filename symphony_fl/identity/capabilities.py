@@ -114,7 +114,7 @@ def seal_capabilities(
         raise ValueError(str(error)) from None
     data = seal_statement(_DOMAIN, private_key, fields)
     if len(data) > CAPABILITIES_LIMIT:
-        raise ValueError(f"a capability statement of {len(data)} bytes: at most {CAPABILITIES_LIMIT}")
+        raise ValueError(f"the capability statement has {len(data)} bytes; the limit is {CAPABILITIES_LIMIT}")
     return data
 
 
@@ -133,14 +133,20 @@ def open_capabilities(data: bytes, now: float, known: Capabilities | None = None
     issuer, fields = open_statement(_DOMAIN, data, "capability statement", _VERSION, CAPABILITIES_LIMIT)
     statement = _read(issuer, fields, data)
     if statement.issued > now + CLOCK_SKEW:
-        raise refusals.FromTheFuture(f"capability statement issued {statement.issued - now:.0f} s from now")
+        raise refusals.FromTheFuture(
+            f"capability statement is dated {statement.issued - now:.0f} s in the future"
+        )
     if statement.expires <= now:
         raise refusals.Expired(f"capability statement expired {now - statement.expires:.0f} s ago")
     if known is not None and known.issuer == issuer and known.data != data:
         if statement.counter < known.counter:
-            raise refusals.Replayed(f"capability statement {statement.counter}, {known.counter} is known")
+            raise refusals.Replayed(
+                f"capability statement {statement.counter} is older than the known statement {known.counter}"
+            )
         if statement.counter == known.counter:
-            raise refusals.Equivocation(f"{issuer} signed two capability statements {statement.counter}")
+            raise refusals.Equivocation(
+                f"{issuer} signed two capability statements with counter {statement.counter}"
+            )
     return statement
 
 
@@ -157,7 +163,7 @@ def _read(issuer: str, fields: list[Any], data: bytes) -> Capabilities:
         machine = Resources(*resources)
         opened = tuple(map(open_endorsement, endorsements))
         if any(one.subject != issuer or one.endorser == issuer for one in opened):
-            raise ValueError("an endorsement is not another agent's of the issuer")
+            raise ValueError("an endorsement must be about the issuer and signed by another agent")
         _check_distinct(
             "endorsements", [(one.endorser, one.measured.skill, one.measured.kind) for one in opened]
         )
@@ -175,4 +181,4 @@ def _check_list(what: str, value: Any, most: int) -> None:
 
 def _check_distinct(what: str, keys: list[tuple[str, ...]]) -> None:
     if len(set(keys)) < len(keys):
-        raise ValueError(f"{what}: one stands there twice")
+        raise ValueError(f"{what}: contains a duplicate")

@@ -27,7 +27,7 @@ def generate_private_key() -> bytes:
 def load_private_key(raw: bytes) -> Ed25519PrivateKey:
     """The signing key of 32 raw bytes. Raises IdentityError for any other length."""
     if len(raw) != KEY_BYTES:
-        raise IdentityError(f"a private key has {KEY_BYTES} bytes, got {len(raw)}")
+        raise IdentityError(f"a private key must have {KEY_BYTES} bytes, got {len(raw)}")
     return Ed25519PrivateKey.from_private_bytes(raw)
 
 
@@ -39,7 +39,7 @@ def public_key_of(private_key: bytes) -> bytes:
 def did_from_public_key(public_key: bytes) -> str:
     """The did:key of an Ed25519 public key of 32 raw bytes."""
     if len(public_key) != KEY_BYTES:
-        raise IdentityError(f"a public key has {KEY_BYTES} bytes, got {len(public_key)}")
+        raise IdentityError(f"a public key must have {KEY_BYTES} bytes, got {len(public_key)}")
     return "did:key:" + multibase(_ED25519_PREFIX + public_key)
 
 
@@ -73,5 +73,5 @@ def public_key_from_did(did: str) -> bytes:
     if len(raw) != KEY_BYTES + 2 or not raw.startswith(_ED25519_PREFIX):
         raise IdentityError(f"not an Ed25519 did:key: {did[:80]!r}")
     if did_from_public_key(raw[2:]) != did:  # a leading '1' would be a second spelling of the same key
-        raise IdentityError(f"not the canonical spelling: {did[:80]!r}")
+        raise IdentityError(f"not in canonical form: {did[:80]!r}")
     return raw[2:]

@@ -21,7 +21,7 @@ _FIELD = 2**255 - 19
 def agreement_private_key(private_key: bytes) -> X25519PrivateKey:
     """The X25519 half of an Ed25519 private key of 32 raw bytes: the scalar of RFC 8032, section 5.1.5."""
     if len(private_key) != KEY_BYTES:
-        raise IdentityError(f"a private key has {KEY_BYTES} bytes, got {len(private_key)}")
+        raise IdentityError(f"a private key must have {KEY_BYTES} bytes, got {len(private_key)}")
     return X25519PrivateKey.from_private_bytes(hashlib.sha512(private_key).digest()[:KEY_BYTES])
 
 
@@ -34,12 +34,12 @@ def agreement_public_key(public_key: bytes) -> X25519PublicKey:
         No encoding of a point of the curve's large subgroup that this map is made for.
     """
     if len(public_key) != KEY_BYTES:
-        raise IdentityError(f"a public key has {KEY_BYTES} bytes, got {len(public_key)}")
+        raise IdentityError(f"a public key must have {KEY_BYTES} bytes, got {len(public_key)}")
     y = int.from_bytes(public_key, "little") & (
         (1 << 255) - 1
     )  # the highest bit is the sign of x, which u ignores
     if y >= _FIELD or y == 1:  # not canonical; the neutral element
-        raise IdentityError("a public key that is no point to agree on keys with")
+        raise IdentityError("the public key is not a valid curve point for key agreement")
     u = (1 + y) * pow(1 - y, -1, _FIELD) % _FIELD
     return X25519PublicKey.from_public_bytes(u.to_bytes(KEY_BYTES, "little"))
 
@@ -55,4 +55,4 @@ def shared_secret(private_key: bytes, public_key: bytes) -> bytes:
     try:
         return agreement_private_key(private_key).exchange(agreement_public_key(public_key))
     except ValueError as error:
-        raise IdentityError(f"no key can be agreed on with this public key ({error})") from None
+        raise IdentityError(f"key agreement failed with this public key ({error})") from None

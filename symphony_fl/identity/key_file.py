@@ -109,8 +109,8 @@ def open_key_file(path: Path, *, accept: bool = False) -> KeyFile:
     if not os.path.lexists(path):
         if known:
             raise KeyFileError(
-                f"{path}: missing, though this is the folder of {record.did or 'an agent with a state'}; restore it "
-                f"from a backup, or take a new identity by: symphony key {folder} --accept"
+                f"{path}: missing, but this folder belongs to {record.did or 'an agent with saved state'}; "
+                f"restore it from a backup, or create a new identity with: symphony key {folder} --accept"
             )
         write_atomically(path, KeyFile(generate_private_key(), b"").to_bytes(), mode=0o600)
     data = secret_file(path, None, _open_to_others)
@@ -121,10 +121,10 @@ def open_key_file(path: Path, *, accept: bool = False) -> KeyFile:
         _remember(folder, record, adopted)
         record = adopted
     if known and not (record.did and found.has_been(record.did)):
-        what = f"is of {record.did}" if record.did else f"has a state and no {RECORD_FILE}"
+        what = f"belongs to {record.did}" if record.did else f"has saved state and no {RECORD_FILE}"
         raise KeyFileError(
-            f"{path}: the key of {found.did}, but this folder {what}; restore what was there, or if that is whom this "
-            f"agent is to be: symphony key {folder} --accept"
+            f"{path}: contains the key of {found.did}, but this folder {what}; restore the original files, "
+            f"or accept this identity with: symphony key {folder} --accept"
         )
     if not data.startswith(MAGIC):
         write_atomically(path, found.to_bytes(), mode=0o600)
@@ -144,7 +144,9 @@ def rotate_key(path: Path) -> KeyFile:
     old = open_key_file(path)
     made = read_rotations(old.rotations)
     if len(made) == MAX_ROTATIONS:
-        raise KeyFileError(f"{path}: {MAX_ROTATIONS} rotations, at most {MAX_ROTATIONS}: take a new identity")
+        raise KeyFileError(
+            f"{path}: reached the limit of {MAX_ROTATIONS} key rotations; create a new identity"
+        )
     fresh = generate_private_key()
     counter = made[-1].counter + 1 if made else 1
     statement = seal_rotation(old.private_key, fresh, counter)
@@ -159,8 +161,8 @@ def check_pins(folder: Path, refusal: Callable[[str], Exception]) -> None:
         _remember(folder, record, replace(record, pins=True))
     elif record.pins:
         raise refusal(
-            f"{folder / PINS_FILE}: missing, though this agent had pins; restore it, or do without by: "
-            f"symphony key {folder} --accept"
+            f"{folder / PINS_FILE}: missing, but this agent had pins; restore it, "
+            f"or continue without pins with: symphony key {folder} --accept"
         )
 
 
@@ -180,10 +182,11 @@ def read_record(folder: Path) -> Record:
         check_version(values, path, error=KeyFileError)
         did, pins = values["did"], values["pins"]
         if not isinstance(did, str) or type(pins) is not bool:
-            raise ValueError("did must be text and pins true or false")
+            raise ValueError("did must be a string and pins must be a boolean")
     except (OSError, ValueError, KeyError, TypeError, RecursionError) as error:
         raise KeyFileError(
-            f"{path}: damaged ({error}); if key and {PINS_FILE} are as they should be: symphony key {folder} --accept"
+            f"{path}: corrupt ({error}); if the key and {PINS_FILE} are correct, "
+            f"run: symphony key {folder} --accept"
         ) from None
     return Record(did, pins)
 
@@ -210,14 +213,14 @@ def _read(path: Path, data: bytes) -> KeyFile:
     private_key, rotations = data[start : start + KEY_BYTES], data[start + KEY_BYTES : end]
     if end - start < KEY_BYTES or len(rotations) % ROTATION_BYTES:
         raise KeyFileError(
-            f"{path}: {len(data)} bytes, must be a key of {KEY_BYTES} and rotations of {ROTATION_BYTES} each "
-            f"(beside form and checksum); {again}"
+            f"{path}: has {len(data)} bytes; expected a {KEY_BYTES}-byte key and {ROTATION_BYTES} bytes per "
+            f"rotation, plus header and checksum; {again}"
         )
     if start and hashlib.sha256(data[:end]).digest() != data[end:]:
-        raise KeyFileError(f"{path}: damaged (its content is not what was written); {again}")
+        raise KeyFileError(f"{path}: corrupt (checksum mismatch); {again}")
     found = KeyFile(private_key, rotations)
     if rotations and read_rotations(rotations)[-1].new != found.did:
-        raise KeyFileError(f"{path}: damaged (its rotations lead to another key); {again}")
+        raise KeyFileError(f"{path}: corrupt (its rotations lead to another key); {again}")
     return found
 
 
@@ -232,11 +235,13 @@ def _has_only_legacy_state(folder: Path) -> bool:
 
 def _open_to_others(why: str) -> KeyFileError:
     return KeyFileError(
-        f"{why} (if others could use it: symphony key --rotate; if it is lost: restore it from a backup)"
+        f"{why} (if the key may have leaked, run symphony key --rotate; if it is lost, restore it from a backup)"
     )
 
 
 def _check_folder(folder: Path) -> None:
     mode = stat.S_IMODE(folder.stat().st_mode)
     if os.name == "posix" and mode & 0o022:
-        raise KeyFileError(f"{folder}: mode {mode:04o}, others may replace the key in it: chmod go-w it")
+        raise KeyFileError(
+            f"{folder}: mode {mode:04o} lets other users replace the key; run chmod go-w on this folder"
+        )

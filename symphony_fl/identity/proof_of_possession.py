@@ -48,10 +48,10 @@ def check_proof(did: str, run: str, nonce: bytes, agent: int, proof: bytes) -> N
     try:
         key.verify(proof, _message(run, nonce, agent))
     except InvalidSignature:
-        raise BadSignature(f"agent {agent} does not show that it holds the key of {did}") from None
+        raise BadSignature(f"agent {agent} failed to prove that it holds the key of {did}") from None
 
 
 def _message(run: str, nonce: bytes, agent: int) -> bytes:
     if len(nonce) != NONCE_BYTES:
-        raise ValueError(f"a nonce of {len(nonce)} bytes, must be {NONCE_BYTES}")
+        raise ValueError(f"the nonce has {len(nonce)} bytes, expected {NONCE_BYTES}")
     return signed_message(_DOMAIN, run.encode(), nonce + str(agent).encode())

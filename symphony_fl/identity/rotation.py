@@ -53,7 +53,7 @@ def seal_rotation(old_private_key: bytes, new_private_key: bytes, counter: int) 
 def read_rotations(data: bytes) -> list[Rotation]:
     """Statements one after the other, not yet verified. Raises Truncated where the last is not whole."""
     if len(data) % ROTATION_BYTES:
-        raise Truncated(f"rotations of {len(data)} bytes, must be a multiple of {ROTATION_BYTES}")
+        raise Truncated(f"the key rotations have {len(data)} bytes, expected a multiple of {ROTATION_BYTES}")
     starts = range(0, len(data), ROTATION_BYTES)
     return [_read(data[start : start + ROTATION_BYTES]) for start in starts]
 
@@ -78,7 +78,7 @@ def follow(did: str, rotations: Sequence[Rotation], counter: int = 0) -> list[Ro
             break
         signed = [item for item in onward if _is_signed(item)]
         if not signed:
-            raise BadRotation(f"{did} did not hand over to {onward[0].new}")
+            raise BadRotation(f"{did} did not sign the key rotation to {onward[0].new}")
         chain.append(min(signed, key=lambda item: item.counter))
         did, counter = chain[-1].new, chain[-1].counter
     return chain

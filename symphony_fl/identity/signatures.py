@@ -94,7 +94,7 @@ def known_signer(senders: Collection[str], hint: bytes, signature: bytes, messag
         return did
     if named:
         raise refusals.BadSignature("not signed by its sender for this run")
-    raise refusals.UnknownSender("not among the known senders")
+    raise refusals.UnknownSender("unknown sender")
 
 
 def seal_statement(domain: bytes, private_key: bytes, fields: Sequence[object]) -> bytes:
@@ -119,9 +119,9 @@ def open_statement(domain: bytes, data: bytes, what: str, version: int, most: in
         Oversized, Truncated, WrongVersion, Malformed or BadSignature, looked for in this order.
     """
     if len(data) > most:
-        raise refusals.Oversized(f"{what} of {len(data)} bytes, at most {most}")
+        raise refusals.Oversized(f"{what} has {len(data)} bytes; the limit is {most}")
     if len(data) <= KEY_BYTES + SIGNATURE_BYTES:
-        raise refusals.Truncated(f"{what} of {len(data)} bytes")
+        raise refusals.Truncated(f"{what} is too short ({len(data)} bytes)")
     fields = unpack(data[KEY_BYTES:-SIGNATURE_BYTES], what, version)
     message = signed_message(domain, b"", data[:-SIGNATURE_BYTES])
     try:

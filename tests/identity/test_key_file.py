@@ -42,7 +42,7 @@ def test_a_key_that_others_may_replace_is_refused(tmp_path: Path, mode: int) -> 
     home = tmp_path / "home"
     home.mkdir(mode=0o700)
     home.chmod(mode)
-    with pytest.raises(KeyFileError, match=f"home: mode 0{mode:o}, others may replace"):
+    with pytest.raises(KeyFileError, match=f"home: mode 0{mode:o} lets other users replace"):
         open_key_file(home / "key")
     assert not (home / "key").exists()
 
@@ -51,7 +51,7 @@ def test_a_key_that_others_may_replace_is_refused(tmp_path: Path, mode: int) -> 
 def test_a_damaged_file_is_refused(tmp_path: Path, size: int) -> None:
     (tmp_path / "key").write_bytes(bytes(size))
     (tmp_path / "key").chmod(0o600)
-    with pytest.raises(KeyFileError, match=f"{size} bytes, must be a key of 32"):
+    with pytest.raises(KeyFileError, match=f"{size} bytes; expected a 32-byte key"):
         open_key_file(tmp_path / "key")
 
 
@@ -70,7 +70,7 @@ def test_rotations_are_bounded(tmp_path: Path) -> None:
     first = open_key_file(tmp_path / "key")
     for _ in range(MAX_ROTATIONS):
         rotate_key(tmp_path / "key")
-    with pytest.raises(KeyFileError, match="at most 64"):
+    with pytest.raises(KeyFileError, match="limit of 64 key rotations"):
         rotate_key(tmp_path / "key")
     assert len(follow(first.did, read_rotations(open_key_file(tmp_path / "key").rotations))) == MAX_ROTATIONS
 

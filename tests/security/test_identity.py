@@ -117,11 +117,13 @@ def test_key_and_record_lost_together_are_missed_beside_a_state(tmp_path: Path) 
     Home(tmp_path / "homes" / "run").commit(State(adapter=ADAPTER))
     for place in (tmp_path, tmp_path / "homes" / "run"):
         place.chmod(0o700)
-        with pytest.raises(KeyFileError, match="missing, though this is the folder of an agent with a state"):
+        with pytest.raises(
+            KeyFileError, match="missing, but this folder belongs to an agent with saved state"
+        ):
             open_key_file(place / "key")
     (tmp_path / "key").write_bytes(bytes(range(32)))
     (tmp_path / "key").chmod(0o600)
-    with pytest.raises(KeyFileError, match=r"has a state and no identity\.json"):
+    with pytest.raises(KeyFileError, match=r"has saved state and no identity\.json"):
         open_key_file(tmp_path / "key")
 
 
@@ -133,7 +135,7 @@ def test_a_raw_key_is_taken_into_a_new_home_only_and_gets_a_checksum(folder: Pat
         (place / "key").chmod(0o600)
     assert open_key_file(new / "key").private_key == bytes(range(32))
     assert len((new / "key").read_bytes()) == 72
-    with pytest.raises(KeyFileError, match="but this folder is of did:key"):
+    with pytest.raises(KeyFileError, match="but this folder belongs to did:key"):
         open_key_file(folder / "key")
 
 
@@ -151,7 +153,7 @@ def test_killed_between_key_and_record_it_goes_on(folder: Path) -> None:
 @pytest.mark.parametrize("harm", [_dangling, _folder, _empty, _pipe])
 def test_a_harmed_record_is_refused(folder: Path, harm: Harm) -> None:
     harm(folder / "identity.json")
-    with pytest.raises(KeyFileError, match=r"identity\.json: damaged"):
+    with pytest.raises(KeyFileError, match=r"identity\.json: corrupt"):
         open_key_file(folder / "key")
 
 
@@ -169,7 +171,7 @@ def test_pins_that_were_there_are_missed(folder: Path, harm: Harm) -> None:
         Home(folder).found("run", RECIPE.to_json())
     assert not (folder / FOUNDING).exists()
     if harm is _gone:
-        with pytest.raises(KeyFileError, match="do without by: symphony key"):
+        with pytest.raises(KeyFileError, match="continue without pins with: symphony key"):
             identity(folder)
         assert main(["key", str(folder), "--accept"]) == 0
         assert Home(folder).pins() is None
@@ -182,7 +184,7 @@ def test_what_a_home_was_founded_for_is_missed_beside_its_state(tmp_path: Path, 
     home.commit(State(adapter=ADAPTER))
     harm(tmp_path / FOUNDING)
     for use in (home.founding, lambda: home.found("run", RECIPE.to_json())):
-        with pytest.raises(HomeError, match=r"founding\.json: (missing|damaged)"):
+        with pytest.raises(HomeError, match=r"founding\.json: (missing|corrupt)"):
             use()
 
 
@@ -191,7 +193,7 @@ def test_what_a_home_was_founded_for_is_missed_beside_its_state(tmp_path: Path, 
 )
 def test_a_founding_that_is_none(tmp_path: Path, text: str) -> None:
     (tmp_path / FOUNDING).write_text(text)
-    with pytest.raises(HomeError, match="damaged"):
+    with pytest.raises(HomeError, match="corrupt"):
         Home(tmp_path).founding()
 
 
@@ -201,7 +203,7 @@ def test_a_state_that_is_no_file_is_no_new_one(tmp_path: Path, harm: Harm) -> No
     home.commit(State(adapter=ADAPTER))
     for name in (STATE, COPY):
         harm(tmp_path / name)
-    with pytest.raises(HomeError, match="damaged"):
+    with pytest.raises(HomeError, match="corrupt"):
         home.open()
 
 
@@ -290,7 +292,7 @@ def test_homes_that_were_not_trained_in_give_way_and_others_never(
     )
     for name in ("run-10", "run-11"):
         Home(tmp_path / "homes" / name).commit(State(adapter=ADAPTER, round=1))
-    with pytest.raises(HomeError, match="remove those that are over"):
+    with pytest.raises(HomeError, match="delete the directories of finished runs"):
         homes.home_of("one-more").make()
     assert not homes.home_of("run-2").make(), "known runs go on"
     (tmp_path / "homes" / "run-3" / STATE).write_bytes(b"harmed")
