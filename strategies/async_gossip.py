@@ -182,7 +182,7 @@ class AsyncGossip:
                 self._begin_job(dispatcher, member)
 
     def _join(self, member: Member) -> None:
-        log(INFO, "agent %d joins, %d rounds behind it", member.agent, member.round)
+        log(INFO, "agent %d joins with %d rounds completed", member.agent, member.round)
         self._known.add(member.agent)
         for own in sorted(member.outbox):
             if own <= self.recorded.get(member.agent, 0):
@@ -280,7 +280,7 @@ class AsyncGossip:
 
     def _check_life(self, dispatcher: Dispatcher, timeout: float) -> None:
         if dispatcher.hopeless():
-            raise SilenceError("every agent fails again and again; what they say is above")
+            raise SilenceError("all agents failed repeatedly; see the errors above")
         silent = time.monotonic() - dispatcher.last_sign
         if silent > timeout and set(dispatcher.jobs) <= dispatcher.away():
             raise SilenceError(
@@ -294,7 +294,8 @@ class AsyncGossip:
             behind = self.clock.behind_barrier(self.roster.agents, self._round)
             log(
                 INFO,
-                "symphony: %.0f virtual seconds; behind a barrier the computing of as many rounds takes %.0f",
+                "symphony: %.0f virtual seconds; "
+                "the same rounds would take %.0f of compute time if run synchronously",
                 self.clock.now,
                 behind,
             )

@@ -88,7 +88,7 @@ def _isolated(recipe: Recipe, roster: Roster, recorder: Recorder, finished: int)
 def _fedavg(recipe: Recipe, roster: Roster, recorder: Recorder, finished: int) -> Loop:
     if finished:
         raise RecipeError(
-            "strategy = 'fedavg': cannot be resumed; the global adapter lived in the stopped server"
+            "strategy = 'fedavg': cannot be resumed, because the server does not persist the global adapter"
         )
     return RecordedFedAvg(roster, recorder)
 

@@ -116,7 +116,7 @@ class Centralized(Strategy):
         step = self.finished + server_round
         done = self._take(step, step + 1, replies)
         if TRAINER not in done:
-            raise TrainerError(f"the trainer did not do step {step}; see the log above")
+            raise TrainerError(f"the trainer did not complete step {step}; see the log above")
         self._rejections.check(step)
         if not self.recorder.evaluates(step):
             self.recorder.round_finished(step)
@@ -228,7 +228,7 @@ class Centralized(Strategy):
         if missing:
             log(
                 INFO,
-                "agent %d generates with weights %d steps old; served directly",
+                "agent %d samples with weights %d steps old; sending it the updates directly",
                 worker,
                 step - 1 - version,
             )

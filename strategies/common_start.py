@@ -47,7 +47,7 @@ def agree_on_start(grid: Grid, roster: Roster, recipe: Recipe, config: ConfigRec
         (most, _), *others = Counter(member.start for member in alike).most_common()
         if others:
             if not recipe.gossips:
-                raise RosterError(f"the agents begin with different adapters ({_named(alike)})")
+                raise RosterError(f"the agents have different initial adapters ({_named(alike)})")
             _pass_on(grid, roster, alike, most, config, recipe.limits.round_timeout)
         expected |= {agent: most for agent in ranks if ranks[agent] == rank}
     roster.begin_with(expected)
@@ -61,10 +61,10 @@ def _pass_on(
     holder = next(member for member in members if member.start == start)
     others = [member for member in members if member.start != start]
     asked = Message(RecordDict({CONFIG: config}), holder.node, START_QUERY)
-    failed = f"the agents begin with different adapters ({_named(members)}), and"
+    failed = f"the agents have different initial adapters ({_named(members)}), and"
     shown = list(grid.send_and_receive([asked], timeout=timeout))
     if not shown or shown[0].has_error():
-        raise RosterError(f"{failed} agent {holder.agent} did not show its own{_reason(shown)}")
+        raise RosterError(f"{failed} agent {holder.agent} did not send its adapter{_reason(shown)}")
     brought = shown[0].content.array_records.get(OUTBOX)
     content = RecordDict({CONFIG: config})
     if brought is not None:
@@ -72,16 +72,19 @@ def _pass_on(
     for member in others:
         taken = list(grid.send_and_receive([Message(content, member.node, START_QUERY)], timeout=timeout))
         if not taken or taken[0].has_error():
-            said = f"agent {member.agent} did not take that of agent {holder.agent}{_reason(taken)}"
+            said = f"agent {member.agent} did not load the adapter of agent {holder.agent}{_reason(taken)}"
             raise RosterError(f"{failed} {said}")
         try:
             member.start = config_value(taken[0].content, START, str)
         except MessageError as error:
-            raise RosterError(f"{failed} agent {member.agent} answered with no digest: {error}") from None
+            raise RosterError(f"{failed} agent {member.agent} replied without a digest: {error}") from None
         if member.start != start:
             raise RosterError(f"{failed} agent {member.agent} now has {member.start!r:.80}")
         log(
-            INFO, "agent %d begins with the adapter of agent %d: its own differed", member.agent, holder.agent
+            INFO,
+            "agent %d had a different initial adapter and now uses the adapter of agent %d",
+            member.agent,
+            holder.agent,
         )
 
 

@@ -134,7 +134,7 @@ class Gossip(Strategy):
                 raise RosterError(f"no agent has been connected for {waited:.0f} s")
             time.sleep(POLL_SECONDS)
         if self._took_part - here:
-            log(INFO, "going on without agents %s", sorted(self._took_part - here))
+            log(INFO, "continuing without agents %s", sorted(self._took_part - here))
         self._took_part = here
 
     def _answers(self, replies: Iterable[Message]) -> list[tuple[int, Message]]:

@@ -44,7 +44,7 @@ class Template:
         ours, theirs = socket.socketpair()
         with self._lock, theirs:
             if self._closed:
-                raise ConnectionError("the run is about to end")
+                raise ConnectionError("the run is shutting down")
             self._hired = True
             if self._process.poll() is not None:
                 self._start()

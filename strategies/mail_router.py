@@ -115,7 +115,7 @@ class MailRouter:
         node."""
         for round in sorted(member.outbox):
             if self._posted[member.agent] < round < number:
-                log(INFO, "agent %d is back with its envelopes of round %d", member.agent, round)
+                log(INFO, "agent %d reconnected with its updates for round %d", member.agent, round)
                 self.post(member.agent, round, member.outbox[round])
 
     def answered(self, agent: int) -> None:

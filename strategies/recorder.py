@@ -131,7 +131,13 @@ class Recorder:
             if name.startswith(FALLBACK)
         ]
         if fallen:
-            log(INFO, "agent %d, round %d: edges by the mailbox (%s)", agent, round, ", ".join(fallen))
+            log(
+                INFO,
+                "agent %d, round %d: direct delivery fell back to the server (%s)",
+                agent,
+                round,
+                ", ".join(fallen),
+            )
         return report
 
     def validate(self, kind: str, details: Mapping[str, object]) -> Report:
@@ -174,7 +180,7 @@ class Recorder:
 
     def refused(self, round: int, agent: int, error: MessageError) -> None:
         """Log and count something unreadable that an agent sent; the run goes on."""
-        log(WARNING, "agent %d, round %d: refused: %s", agent, round, error)
+        log(WARNING, "agent %d, round %d: report rejected: %s", agent, round, error)
         self.first_failure = self.first_failure or f"agent {agent}: report rejected: {printable(str(error))}"
         self._bytes[agent]["refused/message"] += 1
 
@@ -347,7 +353,7 @@ def _direct_bytes(metrics: Mapping[str, float], agents: int) -> dict[int, int]:
     found = {name.removeprefix(DIRECT): value for name, value in metrics.items() if name.startswith(DIRECT)}
     for name, value in found.items():
         if not name.isdecimal() or len(name) > 10 or int(name) >= agents or not 0 <= value <= MAX_DIRECT:
-            raise MessageError(f"metrics: {DIRECT}{name} = {value}: must be an agent's number, and bytes")
+            raise MessageError(f"metrics: {DIRECT}{name} = {value}: must be an agent number and a byte count")
     return {int(name): int(value) for name, value in found.items()}
 
 
@@ -356,7 +362,7 @@ def _check_accuracies(metrics: Mapping[str, float], skills: Sequence[str]) -> No
     for name in ("accuracy/mean", *(f"accuracy/{skill}" for skill in skills)):
         value = metrics.get(name)
         if value is None or not 0 <= value <= 1:
-            raise MessageError(f"metrics: {name} = {value}: must be there and in [0, 1]")
+            raise MessageError(f"metrics: {name} = {value}: must be present and in [0, 1]")
     for name, count in metrics.items():
         if name.startswith("held_out/") and not (count.is_integer() and 1 <= count <= MAX_HELD_OUT):
             raise MessageError(f"metrics: {name} = {count}: must be an integer from 1 to {MAX_HELD_OUT}")
@@ -365,4 +371,4 @@ def _check_accuracies(metrics: Mapping[str, float], skills: Sequence[str]) -> No
 def _check_solved(solved: object) -> None:
     """Outcomes by task, of which MAX_DETAILS bounds the number."""
     if not isinstance(solved, str) or set(solved) - {"0", "1"}:
-        raise MessageError(f"solved: {solved!r:.80}: must be a text of 0 and 1")
+        raise MessageError(f"solved: {solved!r:.80}: must be a string of 0s and 1s")

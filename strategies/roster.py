@@ -123,12 +123,12 @@ class Roster:
             if hopeless or idle > timeout or now - came > timeout + GREETING_TIMEOUT:
                 loading = not hopeless and self._at_work()
                 hint = "; if the model is still loading, raise limits.wait_for_nodes" if loading else ""
-                raise RosterError(f"after {now - came:.0f} s without a new one, {self._who()}{hint}")
+                raise RosterError(f"no new agent joined for {now - came:.0f} s; {self._who()}{hint}")
             time.sleep(POLL_SECONDS)
         found = {member.base for member in self.members()}
         if len(found) > 1:
             named = ", ".join(f"agent {m.agent}: {m.base}" for m in self.members())
-            raise RosterError(f"the agents hold different base models ({named})")
+            raise RosterError(f"the agents have different base models ({named})")
         self._base = found.pop()
 
     def restore(self, members: Iterable[Member]) -> None:
@@ -158,7 +158,7 @@ class Roster:
         waiting = {g.node for g in self._greetings.values() if now - g.sent < UNHEARD_SECONDS}
         nodes = sorted(self._present - self._greeted - waiting)
         if nodes:
-            log(INFO, "greeting %d node(s)", len(nodes))
+            log(INFO, "starting the handshake with %d node(s)", len(nodes))
             greetings = {node: new_nonce() for node in nodes}
             messages = [self._hello(node, nonce) for node, nonce in greetings.items()]
             taken = set(grid.push_messages(messages))
@@ -203,7 +203,7 @@ class Roster:
             self._faults[node] = printable(said(str(reply.error.reason)))
             # Its disk may be full, or its agent away. A member may hold envelopes that were never delivered.
             self._again[node] = time.monotonic() + (0.0 if node in self._agents else AGAIN_SECONDS)
-            log(WARNING, "node %d does not take part: %s", node, self._faults[node])
+            log(WARNING, "node %d cannot join: %s", node, self._faults[node])
         else:
             self._admit(node, reply.content, greeting.nonce)
 
@@ -274,11 +274,16 @@ class Roster:
         if known is not None and not same_agent(known, member):
             # The first key heard is the agent's; another node claiming its number is turned away, unless that key
             # signed over to this one. The agents check for themselves what they are told.
-            log(WARNING, "node %d claims to be agent %d with another key: ignored", node, member.agent)
+            log(
+                WARNING,
+                "ignoring node %d: it claims to be agent %d but has a different key",
+                node,
+                member.agent,
+            )
             return
         if any(other.did == member.did and other.agent != member.agent for other in self._members.values()):
             # Figures recorded by did:key, such as capabilities, must belong to one agent.
-            return self._refuse(node, f"agent {member.agent}: the key {member.did} is another agent's")
+            return self._refuse(node, f"agent {member.agent}: the key {member.did} belongs to another agent")
         if self._unlike(member):
             return self._refuse(node, self._unlike(member))
         self._members[member.agent] = member
@@ -292,12 +297,12 @@ class Roster:
             ("initial adapter", member.start, start),
         ):
             if theirs != ours:
-                return f"agent {member.agent}: {what} {theirs}, the others' is {ours}"
+                return f"agent {member.agent}: has {what} {theirs}, but the other agents have {ours}"
         return ""
 
     def _refuse(self, node: int, why: str) -> None:
         self._faults[node] = printable(why)
-        log(WARNING, "node %d does not take part: %s", node, self._faults[node])
+        log(WARNING, "node %d cannot join: %s", node, self._faults[node])
 
     def _who(self) -> str:
         """Who has come and who has not, such as `1 of 3 agents here: 0; missing 1, 2`."""
@@ -305,5 +310,5 @@ class Roster:
         here = ", ".join(map(str, members)) or "none"
         missing = ", ".join(str(agent) for agent in range(self.agents) if agent not in members)
         reasons = "; ".join(sorted(set(self._faults.values())))
-        refused = f"; refused: {reasons}" if reasons else ""
-        return f"{len(members)} of {self.agents} agents here: {here}; missing {missing}{refused}"
+        refused = f"; rejected: {reasons}" if reasons else ""
+        return f"{len(members)} of {self.agents} agents connected: {here}; missing {missing}{refused}"

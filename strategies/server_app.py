@@ -210,7 +210,7 @@ def _drive_rounds(grid: Grid, run: Run, roster: Roster, recorder: Recorder) -> N
         evaluate_config=config,
     )
     last = 1 if recipe.asynchronous else recipe.rounds
-    why = recorder.first_failure or "no answer came"
+    why = recorder.first_failure or "no reply"
     if max(history.rounds("train"), default=0) < last:
         raise NoRoundError(f"no agent finished round {last}; the first failure: {why}")
     evaluated = max(history.rounds("evaluate"), default=0)
@@ -275,7 +275,7 @@ def _initial_arrays(grid: Grid, roster: Roster, recipe: Recipe, config: ConfigRe
     message = Message(RecordDict({CONFIG: config}), first.node, ADAPTER_QUERY)
     (reply,) = grid.send_and_receive([message], timeout=recipe.limits.round_timeout)
     if reply.has_error():
-        raise RuntimeError(f"agent {first.agent} could not give its adapter: {reply.error.reason}")
+        raise RuntimeError(f"agent {first.agent} could not send its adapter: {reply.error.reason}")
     return reply.content.array_records[ARRAYS]
 
 

@@ -101,7 +101,7 @@ class Dispatcher:
     def begin(self, agent: int, job: Job) -> None:
         """Have a job done. The agent must have none."""
         if agent in self.jobs:
-            raise ValueError(f"agent {agent}: has a job already")
+            raise ValueError(f"agent {agent} already has a job")
         self.jobs[agent] = job
 
     def take(self, agent: int) -> Answer:
@@ -140,7 +140,7 @@ class Dispatcher:
     def _see_to(self, job: Job, member: Member, present: bool, now: float) -> None:
         moved = job.node not in (0, member.node)
         if job.sent is not None and moved:
-            log(INFO, "agent %d is back under another node id", member.agent)
+            log(INFO, "agent %d reconnected with a new node ID", member.agent)
             self._forget(job)
             job.again = now
         if job.sent is not None:
@@ -160,7 +160,7 @@ class Dispatcher:
         job.node = member.node
         job.sent = self._push(message)
         if job.sent is None:
-            self._fail(member.agent, job, "Flower does not know its node")
+            self._fail(member.agent, job, "its node is not registered with Flower")
             return
         self._sent[job.sent] = member.agent
         job.first = now if job.first is None else job.first
@@ -199,7 +199,7 @@ class Dispatcher:
         job.broken = broken
         pause = min(MOST_BACKOFF, BACKOFF_SECONDS * 2.0 ** min(job.failures - 1, 16))
         job.again = time.monotonic() + pause
-        log(WARNING, "agent %d: %s; asked again in %.0f s (%d)", agent, why, pause, job.failures)
+        log(WARNING, "agent %d: %s; retrying in %.0f s (failure %d)", agent, why, pause, job.failures)
 
     def _forget(self, job: Job) -> None:
         """Whatever is answered to the message under way, it comes too late."""

@@ -177,7 +177,7 @@ class Poller:
         progress, reports = _read_progress(content), config_value(content, REPORTS, list)
         limit = max(MAX_REPORTS_BYTES, MAX_DETAILS)
         if not all(isinstance(text, str) and text for text in reports) or sum(map(len, reports)) > limit:
-            raise MessageError(f"{REPORTS}: must be texts of at most {limit} characters in total")
+            raise MessageError(f"{REPORTS}: must be strings of at most {limit} characters in total")
         confirmed = self._collector.confirmed[agent]
         self._collector.store(agent, reports)
         finished = progress.phase == "finished"

@@ -93,7 +93,7 @@ class InMemoryGrid(OurGrid):
             for message in messages:
                 node = message.metadata.dst_node_id
                 if node not in self._nodes:
-                    raise ValueError(f"message to node {node}: must be one of {self._nodes}")
+                    raise ValueError(f"cannot send to unknown node {node}; must be one of {self._nodes}")
                 name = str(uuid4())
                 message.metadata.__dict__["_message_id"] = name  # as Flower's own grids do
                 self._jobs[name] = _Job(message, node)
@@ -143,7 +143,7 @@ class InMemoryGrid(OurGrid):
         for name in [name for name in self._jobs if name in wanted]:
             job = self._jobs[name]
             if job.reply is None and job.expired:
-                job.reply = _failure(job, ErrorCode.MESSAGE_UNAVAILABLE, "its time-to-live is over")
+                job.reply = _failure(job, ErrorCode.MESSAGE_UNAVAILABLE, "the message's time-to-live expired")
             if job.reply is not None:
                 found.append(job.reply)
                 del self._jobs[name]
@@ -184,7 +184,7 @@ class InMemoryGrid(OurGrid):
                 worker = worker or self._hire()
                 answered, body = worker.ask(job.node - FIRST_NODE, kind, content)
             except OSError as error:
-                why = f"a worker process died over it ({error})"
+                why = f"a worker process died while handling the message ({error})"
                 log(WARNING, "node %d, %s: %s", job.node, kind, why)
                 if worker is not None:
                     worker.close()

@@ -90,13 +90,15 @@ class MultiplexGrid(GridWrapper):
         parts = self._waiting.pop(reply.metadata.reply_to_message_id, {})
         answers: dict[str, bytes] = {}
         failure = (
-            reply.error if reply.has_error() else Error(CLIENT_ERROR, "the node's reply does not hold it")
+            reply.error
+            if reply.has_error()
+            else Error(CLIENT_ERROR, "the node's reply has no result for this agent")
         )
         if not reply.has_error():
             try:
                 answers = unpack_batch(reply.content)
             except MessageError as error:
-                log(WARNING, "node %d: refused: %s", reply.metadata.src_node_id, error)
+                log(WARNING, "node %d: rejected: %s", reply.metadata.src_node_id, error)
         for slot, message in parts.items():
             answer = failure
             if slot + FAILED in answers:

@@ -95,7 +95,7 @@ class PerMessageGrid(GridWrapper):
             except ObjectPushError as error:
                 log(
                     WARNING,
-                    "the SuperLink has not taken %d messages as a whole; again (%s)",
+                    "failed to push %d messages to the SuperLink; retrying (%s)",
                     len(messages),
                     error,
                 )
@@ -164,8 +164,8 @@ class PerMessageGrid(GridWrapper):
         stub = self._sent[name]
         del self._pulls[name]
         self._answered(name)
-        why = f"its reply has been arriving for more than {self._longest:g} s"
-        log(WARNING, "node %d: %s; given up", stub.metadata.dst_node_id, why)
+        why = f"receiving its reply took more than {self._longest:g} s"
+        log(WARNING, "node %d: %s; giving up", stub.metadata.dst_node_id, why)
         return Message(Error(ErrorCode.MESSAGE_UNAVAILABLE, why), reply_to=stub)
 
     def _answered(self, name: str) -> None:

@@ -105,6 +105,11 @@ class RetryGrid(GridWrapper):
             message = Message(question.message.content, told.dst_node_id, told.message_type, ttl=told.ttl)
             taken = set(self.push_messages([message]))  # which gives the message its name
             if message.metadata.message_id in taken:
-                log(WARNING, "node %d has not answered; asked again (%d)", told.dst_node_id, question.times)
+                log(
+                    WARNING,
+                    "node %d has not replied; resending the message (%d)",
+                    told.dst_node_id,
+                    question.times,
+                )
                 again[message.metadata.message_id] = question
         return again

@@ -111,7 +111,7 @@ class Guests:
                 reason = printable(str(error))
                 log(
                     WARNING,
-                    "agent %d does not take the state of agent %d: %s",
+                    "agent %d did not load the state of agent %d: %s",
                     guest.agent,
                     host.agent,
                     reason,

@@ -46,7 +46,7 @@ def same_agent(known: Member, member: Member) -> bool:
     try:
         steps = follow(known.did, read_rotations(member.rotations))
     except Refusal as error:
-        log(WARNING, "node %d, agent %d: refused: %s", member.node, member.agent, error)
+        log(WARNING, "node %d, agent %d: rejected: %s", member.node, member.agent, error)
         return False
     return any(step.new == member.did for step in steps)
 
@@ -66,7 +66,7 @@ def read_introduction(node: int, content: RecordDict, last_round: int) -> Member
         number, _, label = key.partition("/")
         if not number.isdecimal() or len(number) > 10 or int(number) > last_round:
             raise MessageError(
-                f"{OUTBOX}: label {key!r:.80}: must be ROUND/LABEL, of round {last_round} at most"
+                f"{OUTBOX}: label {key!r:.80}: must be ROUND/LABEL, with a round of at most {last_round}"
             )
         outbox.setdefault(int(number), {})[label] = data
     agent, round = config_value(content, "agent", int), config_value(content, "round", int)
@@ -74,7 +74,7 @@ def read_introduction(node: int, content: RecordDict, last_round: int) -> Member
         raise MessageError(f"{CONFIG}.round = {round}: must be from 0 to {last_round}")
     rotations = unpack_rotations(content)
     if len(rotations) > MAX_ROTATIONS * ROTATION_BYTES or len(rotations) % ROTATION_BYTES:
-        raise MessageError(f"{CONFIG}.{ROTATIONS}: {len(rotations)} bytes")
+        raise MessageError(f"{CONFIG}.{ROTATIONS}: invalid length of {len(rotations)} bytes")
     base = config_value(content, "base", str)[:64]
     version, start = (str(content.config_records[CONFIG].get(name, ""))[:64] for name in ("version", "start"))
     addresses = unpack_addresses(content)

@@ -84,7 +84,7 @@ class Starter:
             command += ["--root-certificates", spec.root_certificates_path]
         if spec.parent_pid is not None:
             command += ["--parent-pid", str(spec.parent_pid)]
-        assert threading.active_count() == 1, "a fork copies one thread only"
+        assert threading.active_count() == 1, "cannot fork while other threads are running"
         sys.stdout.flush()
         process = os.fork()
         if not process:
@@ -133,7 +133,7 @@ def install() -> None:
     def launch(self: SubprocessExecutor, spec: ExecutionSpec) -> LaunchResult:
         if starter.start(spec):
             return LaunchResult.accepted()
-        return LaunchResult.failed(f"tasks of kind {spec.task_type} are not started on this network")
+        return LaunchResult.failed(f"this network does not allow tasks of type {spec.task_type}")
 
     def reconcile(self: SubprocessExecutor) -> None:
         starter.clean()

@@ -148,7 +148,7 @@ def guarded(flower: Flower, config: Any, operator: bytes, fleet: bytes | None) -
     app = flower.create_app(config, flower.lifespan)
     if not config.superexec_auth_secret or app.state.superexec_auth_secret != config.superexec_auth_secret:
         raise UnknownFlower(
-            "--superexec-auth-secret-file: Flower does not use it, so that anybody could take a task"
+            "--superexec-auth-secret-file: Flower is not using this secret, so anyone could claim a task"
         )
     factory = app.state.runtime_state_factory
     return Guard(app, operator, fleet, lambda token: factory.state().get_task_by_token(token) is not None)
@@ -157,12 +157,17 @@ def guarded(flower: Flower, config: Any, operator: bytes, fleet: bytes | None) -
 def main() -> int:
     """Entry point; with --check 0 if Flower's insides are as expected, 3 and the reason if not."""
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0] if __doc__ else None)
-    parser.add_argument("--operator", metavar="FILE", type=Path, help="the operators' credential")
+    parser.add_argument("--operator", metavar="FILE", type=Path, help="File with the operator credential.")
     parser.add_argument(
-        "--fleet", metavar="FILE", type=Path, help="the proxy's; without it no node is served"
+        "--fleet",
+        metavar="FILE",
+        type=Path,
+        help="File with the proxy credential. Required for nodes to connect.",
     )
     parser.add_argument(
-        "--check", action="store_true", help="only say whether this version of Flower is known"
+        "--check",
+        action="store_true",
+        help="Check that the installed Flower version is supported, then exit.",
     )
     cut = sys.argv.index("--") if "--" in sys.argv else len(sys.argv)
     options = parser.parse_args(sys.argv[1:cut])
@@ -176,7 +181,7 @@ def main() -> int:
             raise EdgeError("--operator: missing")
         unguarded = [name for name in GRPC if os.environ.get(name)]
         if unguarded:
-            raise EdgeError(f"{unguarded[0]}: must not be set, it opens a port without a guard")
+            raise EdgeError(f"{unguarded[0]}: must not be set, because it opens an unauthenticated port")
         operator = private_file(options.operator, None)
         fleet = None if options.fleet is None else private_file(options.fleet, None)
         config = flower.configuration()

@@ -24,9 +24,11 @@ from symphony_fl.launch.prctl import end_with_parent
 def main() -> int:
     """Entry point."""
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0] if __doc__ else None)
-    parser.add_argument("--operator", metavar="FILE", required=True, help="the operators' credential")
-    parser.add_argument("--secret", metavar="FILE", required=True, help="the executor's")
-    parser.add_argument("--port", required=True, help="on loopback")
+    parser.add_argument(
+        "--operator", metavar="FILE", required=True, help="File with the operator credential."
+    )
+    parser.add_argument("--secret", metavar="FILE", required=True, help="File with the executor's secret.")
+    parser.add_argument("--port", required=True, help="Loopback port to listen on.")
     parser.add_argument("--folder", type=Path, required=True)
     options = parser.parse_args()
     try:
@@ -54,7 +56,7 @@ def _end_with(forked: int) -> None:
     """End this process, and say so, once the executor has ended."""
     _, status = os.waitpid(forked, 0)
     ended = how_ended(os.waitstatus_to_exitcode(status))
-    print(f"Error: the executor of simulations {ended}", file=sys.stderr, flush=True)
+    print(f"Error: the simulation executor {ended}", file=sys.stderr, flush=True)
     os._exit(1)
 
 

@@ -79,7 +79,7 @@ def test_a_slow_agent_costs_the_others_less_than_a_twentieth_of_their_updates(
     alone = run("async_gossip", *cheap, "agents=7", "rounds=22", "clock.speeds=[]", folder="alone")
     pace, without = (_pace(tmp_path / name) for name in ("slow", "alone"))
     log = (tmp_path / "slow" / "flower.log").read_text()
-    barrier = float(re.findall(r"behind a barrier the computing of as many rounds takes (\d+)", log)[-1])
+    barrier = float(re.findall(r"the same rounds would take (\d+) of compute time", log)[-1])
     in_step = 7 * slow["rounds"] / barrier
     print(slow["own_rounds"], alone["own_rounds"], pace / without, in_step / without)
     assert slow["own_rounds"]["7"] >= 1 and pace >= 0.95 * without

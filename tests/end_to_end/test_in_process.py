@@ -128,7 +128,7 @@ def _homes_of_another_recipe(run: Path) -> None:
         found(home, run.name, "{}", has_state=False)
 
 
-NAMED = "missing 0, 1, 2; refused: {}.*belongs to another recipe"
+NAMED = "missing 0, 1, 2; rejected: {}.*belongs to another recipe"
 
 
 def test_agents_that_fail_are_named(play: Run, tmp_path: Path) -> None:

@@ -33,7 +33,7 @@ UNABLE = ("model.device=cuda:77", "limits.wait_for_nodes=60")
 
 
 def test_a_run_that_cannot_work_is_booked_as_failed(play: Run, tmp_path: Path) -> None:
-    with pytest.raises(RuntimeError, match="missing 0, 1, 2; refused: .*cuda:77"):
+    with pytest.raises(RuntimeError, match="missing 0, 1, 2; rejected: .*cuda:77"):
         play("smoke", *UNABLE)
     result = json.loads((tmp_path / "run" / "result.json").read_text())
     assert result["status"] == "failed" and "missing 0, 1, 2" in result["error"]

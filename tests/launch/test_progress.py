@@ -19,7 +19,7 @@ def test_a_step_is_read_as_it_was_logged(step: Step, before: str) -> None:
 @pytest.mark.parametrize(
     "line",
     [
-        "WARNING :   node 5 does not take part: " + TRAIN.line(),  # an agent's words
+        "WARNING :   node 5 cannot join: " + TRAIN.line(),  # an agent's words
         TRAIN.line()[:-1],
         STEP + "[]",
         STEP + "{}",

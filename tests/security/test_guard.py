@@ -142,11 +142,11 @@ def test_the_insides_of_flower_that_are_relied_on_are_there_and_others_are_refus
     check_shapes("executor")
     with monkeypatch.context() as patch:
         patch.setattr(SubprocessExecutor, "launch", lambda self, spec, more: None)
-        with pytest.raises(UnknownFlower, match="launch takes self, spec, more; known is self, spec"):
+        with pytest.raises(UnknownFlower, match="launch takes self, spec, more; expected self, spec"):
             check_shapes("executor")
     with monkeypatch.context() as patch:
         patch.setattr(main, "create_app", lambda config: None)
-        with pytest.raises(UnknownFlower, match="create_app takes config; known is config, superlink_life"):
+        with pytest.raises(UnknownFlower, match="create_app takes config; expected config, superlink_life"):
             known()
     with monkeypatch.context() as patch:
         patch.delattr(SubprocessExecutor, "reconcile")
@@ -184,7 +184,7 @@ def test_flowers_other_doors_stay_shut(
 
 
 def test_without_flowers_secret_there_is_no_superlink(refused_start: Callable[[], str]) -> None:
-    assert "anybody could take a task" in refused_start()
+    assert "anyone could claim a task" in refused_start()
 
 
 def test_as_a_process_it_refuses_too(tmp_path: Path) -> None:
@@ -196,7 +196,7 @@ def test_as_a_process_it_refuses_too(tmp_path: Path) -> None:
         text=True,
         timeout=60,
     )
-    assert done.returncode == 3 and "anybody could take a task" in done.stderr
+    assert done.returncode == 3 and "anyone could claim a task" in done.stderr
 
 
 def test_flower_reads_the_credential_as_its_own(tmp_path: Path) -> None:

@@ -281,7 +281,7 @@ def test_a_run_that_is_stopped_leaves_nothing_open(tmp_path_factory: pytest.Temp
     ("above", "says"),
     [
         (0, "the task's process was killed by SIGKILL"),
-        (1, "the executor of simulations was killed by SIGKILL"),
+        (1, "the simulation executor was killed by SIGKILL"),
         (2, "Flower's SuperLink was killed by SIGKILL"),
     ],
     ids=["simulation", "executor", "superlink"],

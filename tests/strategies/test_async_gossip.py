@@ -245,7 +245,7 @@ def test_one_that_always_fails_is_left_behind_and_all_failing_is_an_error(play: 
         return scripted(agent, message)
 
     loop.handler = fail_training
-    with pytest.raises(SilenceError, match="fails again and again"):
+    with pytest.raises(SilenceError, match="all agents failed repeatedly"):
         play(recipe, loop, name="all")
     loop = network(recipe)
     loop.handler.broken = {2}

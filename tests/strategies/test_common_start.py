@@ -62,7 +62,7 @@ def test_agents_that_do_not_gossip_are_refused_by_name(
 ) -> None:
     _machines(monkeypatch, 0.0, 1e-6, 0.0)
     recipe = check_recipe(load_recipe("fedavg", ["agents=3", "tasks.skills=[reverse,sort,max]"]))
-    with pytest.raises(RosterError, match=r"begin with different adapters \(agent 0: \w+, agent 1: "):
+    with pytest.raises(RosterError, match=r"have different initial adapters \(agent 0: \w+, agent 1: "):
         _gathered(tmp_path, recipe)
 
 

@@ -70,7 +70,7 @@ def test_only_time_in_which_nobody_is_at_work_counts(
     if found == 3:
         roster.gather(grid, 180.0)  # type: ignore[arg-type]
     else:
-        with pytest.raises(roster_module.RosterError, match=f"{found} of 3 agents here: "):
+        with pytest.raises(roster_module.RosterError, match=f"{found} of 3 agents connected: "):
             roster.gather(grid, 180.0)  # type: ignore[arg-type]
     assert len(roster.members()) == found
     assert ends <= now[0] <= ends + 2.0
@@ -96,4 +96,4 @@ def test_what_ray_says_of_a_failure_is_cut_to_what_the_app_said(monkeypatch: pyt
 
     with pytest.raises(roster_module.RosterError) as error:
         Roster(1, ConfigRecord({"run": RUN})).gather(Grid(), 180.0)  # type: ignore[arg-type]
-    assert str(error.value).endswith("missing 0; refused: invalid syntax (agent.py, line 34)")
+    assert str(error.value).endswith("missing 0; rejected: invalid syntax (agent.py, line 34)")

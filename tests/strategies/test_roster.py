@@ -69,7 +69,10 @@ def test_latecomers_that_begin_with_another_adapter_are_refused_by_name(
     roster.gather(Grid(), 1.0, least=2)
     roster.begin_with({0: "aa", 1: "aa", 2: "aa"})
     roster._admit(13, introduction(2, keys[2], start="bb"), NONCE_SENT)
-    assert len(roster.members()) == 2 and "initial adapter bb, the others' is aa" in roster._faults[13]
+    assert (
+        len(roster.members()) == 2
+        and "initial adapter bb, but the other agents have aa" in roster._faults[13]
+    )
     roster._admit(13, introduction(2, keys[2], start="aa"), NONCE_SENT)
     assert len(roster.members()) == 3
 
@@ -224,7 +227,7 @@ def test_no_agent_is_further_than_the_run_reaches() -> None:
     ahead[OUTBOX] = pack_envelopes({"21/0": b"x"})
     roster._admit(13, ahead, NONCE_SENT)
     assert [member.agent for member in roster.members()] == [1]
-    assert "from 0 to 20" in roster._faults[11] and "of round 20 at most" in roster._faults[13]
+    assert "from 0 to 20" in roster._faults[11] and "with a round of at most 20" in roster._faults[13]
 
 
 def test_a_run_goes_on_where_the_network_was_and_not_where_its_slowest_agent_is(tmp_path: Path) -> None:

@@ -110,11 +110,14 @@ def test_each_agent_is_asked_its_own_and_one_that_fails_harms_no_other() -> None
 def test_what_a_node_says_badly_is_an_error_of_its_agents_only() -> None:
     strange = pack_content(RecordDict({"config": ConfigRecord({"said": "me"})}))
     cases: list[tuple[Damage, str]] = [
-        (lambda parts: RecordDict(), "the node's reply does not hold it"),
-        (lambda parts: pack_batch({}), "the node's reply does not hold it"),
+        (lambda parts: RecordDict(), "the node's reply has no result for this agent"),
+        (lambda parts: pack_batch({}), "the node's reply has no result for this agent"),
         (lambda parts: pack_batch({slot: b"\xff\xff\xff" for slot in parts}), "batch: "),
         (lambda parts: pack_batch({f"{slot}{FAILED}": b"\xff" for slot in "012"}), "\ufffd"),
-        (lambda parts: pack_batch({"7": strange, "700": strange}), "the node's reply does not hold it"),
+        (
+            lambda parts: pack_batch({"7": strange, "700": strange}),
+            "the node's reply has no result for this agent",
+        ),
     ]
     for damage, reason in cases:
         said = _ask(Loop(damage))

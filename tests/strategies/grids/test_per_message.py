@@ -142,7 +142,7 @@ def test_one_that_takes_too_long_is_given_up_by_an_error_that_names_it(grid: Gri
     replies = list(apart.send_and_receive(_messages([11, 12, 13]), timeout=20.0))
     failed = [reply for reply in replies if reply.has_error()]
     assert _nodes(replies) == [11, 12, 13] and _nodes(failed) == [12]
-    assert "arriving for more than 1.5 s" in failed[0].error.reason
+    assert "receiving its reply took more than 1.5 s" in failed[0].error.reason
     assert grid.clock.now == 2.0, "at the first look after that"
 
 
