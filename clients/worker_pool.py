@@ -110,7 +110,7 @@ def _load(folder: Path) -> None:
         if built:
             recipe_policy(recipe)
     except ModelError as error:
-        log(WARNING, "the model was not loaded: %s", error)
+        log(WARNING, "failed to load the model: %s", error)
 
 
 def _is_child() -> bool:

@@ -94,7 +94,8 @@ class Agent(BaseAgent):
             raise self.not_served()
         if adapter.shape != self.state.adapter.shape or not np.isfinite(adapter).all():
             raise AgentError(
-                f"adapter received: shape {adapter.shape} or values not finite; P = {self.state.adapter.size}"
+                f"the received adapter (shape {adapter.shape}) must be a vector of {self.state.adapter.size} "
+                "finite values"
             )
         moved = float(np.linalg.norm(self.state.adapter - self.initial))
         if moved:
@@ -236,13 +237,13 @@ class Agent(BaseAgent):
             try:
                 return self._learn(round)
             except FloatingPointError as error:
-                log(WARNING, "agent %d, round %d: %s; it goes back", self.number, round, error)
+                log(WARNING, "agent %d, round %d: %s; rolling back the adapter", self.number, round, error)
                 self.count({f"refused/{Diverged.name}": 1.0})
                 self._go_back(earlier())
         try:
             return self._learn(round)
         except FloatingPointError as error:
-            raise AgentError(f"{error}, even with the adapter that all agents begin with") from None
+            raise AgentError(f"{error}, even with the initial adapter") from None
 
     def _go_back(self, earlier: State | None) -> None:
         """Take adapter, optimizer and exchange of an earlier state, or those of the beginning."""

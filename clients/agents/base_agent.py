@@ -87,7 +87,7 @@ class BaseAgent:
     def not_served(self) -> AgentError:
         """An adapter leaves a device, or comes to it, as a whole only where the recipe says so: a relay could ask."""
         return AgentError(
-            f"a whole adapter is not exchanged with the server under {self.recipe.strategy.name!r}"
+            f"strategy {self.recipe.strategy.name!r} does not exchange full adapters with the server"
         )
 
     def admit(self, roster: Mapping[int, str], rotations: bytes, newest: int | None = None) -> None:
@@ -132,7 +132,8 @@ class BaseAgent:
             return Report(kept["averaged"], kept["metrics"] | self.metrics, kept["adapter"], outbox)
         if round <= self.state.round:
             raise AgentError(
-                f"{self.unit} {round} was asked for, {self.unit} {self.state.round} is finished, its report is gone"
+                f"cannot repeat {self.unit} {round}: the agent has finished {self.unit} {self.state.round} "
+                "and no longer has that report"
             )
         return None
 

@@ -55,14 +55,17 @@ def take_start(agent: Agent, data: bytes, roster: dict[int, str]) -> np.ndarray:
         See `open_start`.
     """
     if agent.state.round:
-        raise AgentError(f"round {agent.state.round} is finished: an agent begins once")
+        raise AgentError(f"cannot replace the initial adapter: round {agent.state.round} is already finished")
     agent.admit(roster, b"")
     others = [did for did in agent.state.roster.values() if did != agent.did]
     start = open_start(data, _bound(agent), agent.initial.size, others)
     untrained = agent.policy.initial(agent.recipe.seed)
     way, most = _distance(start, untrained), FARTHEST * _distance(agent.initial, untrained)
     if way > most:
-        raise AgentError(f"a neighbour's start lies {way:.3g} from the untrained adapter: at most {most:.3g}")
+        raise AgentError(
+            f"a neighbour's initial adapter is at distance {way:.3g} from the untrained adapter; "
+            f"the limit is {most:.3g}"
+        )
     agent.begin_with(start)
     return start
 

@@ -107,7 +107,9 @@ def _send_chunk(agent: Agent, round: int, offset: int, length: int) -> RecordDic
 def show_state(agent: Agent, round: int, whole: bool) -> dict[str, bytes]:
     """What a newcomer needs of this agent, which has finished that round. Raises AgentError where it has not."""
     if agent.state.round != round:
-        raise AgentError(f"round {agent.state.round} is finished here, not {round}")
+        raise AgentError(
+            f"cannot share the state of round {round}: this agent is at round {agent.state.round}"
+        )
     shared, later = shared_state(agent.exchange, agent.state)
     vouch = seal_vouch(agent.key, agent.exchange.session.run, round, shared.digest)
     if not whole:
@@ -128,10 +130,12 @@ def take_state(agent: Agent, brought: Mapping[str, bytes], round: int) -> None:
     """
     agents = agent.recipe.agents
     if agent.number < agents:
-        raise AgentError(f"agent {agent.number} is no guest: the recipe's agents are 0 to {agents - 1}")
+        raise AgentError(
+            f"agent {agent.number} cannot join late: agents 0 to {agents - 1} are the recipe's initial agents"
+        )
     if agent.state.round > round:
         raise AgentError(
-            f"round {agent.state.round} is finished here, and the state is that after round {round}"
+            f"cannot load the state of round {round}: this agent has already finished round {agent.state.round}"
         )
     digest, head, total = read_digest(brought.get(STATE, b""), agent.exchange.layout.size)
     known = {did for number, did in agent.state.roster.items() if int(number) < agents}
@@ -147,7 +151,9 @@ def take_state(agent: Agent, brought: Mapping[str, bytes], round: int) -> None:
                 said.setdefault(did, theirs)
     votes = Counter(said.values())[digest]
     if votes <= agents // 2:
-        raise WrongState(f"{votes} of {agents} agents vouch for this state, must be {agents // 2 + 1}")
+        raise WrongState(
+            f"only {votes} of {agents} agents confirmed this state; {agents // 2 + 1} are required"
+        )
     go_on_from(agent.exchange, agent.state, read_state(head, total), round)
     later = [data for label, data in brought.items() if label.startswith(LATER)]
     mail = {mail_label(agent.number, round, place): data for place, data in enumerate(later)}

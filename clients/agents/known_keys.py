@@ -52,7 +52,7 @@ class KnownKeys:
         if pins is not None:
             mine = pins.agents.get(number, "none")
             if did not in (mine, *(step.new for step in follow(mine, read_rotations(rotations)))):
-                raise PinsError(f"{pins.source}: agents.{number} = {mine}; this home's key is {did}")
+                raise PinsError(f"{pins.source}: agents.{number} = {mine}, but this agent's key is {did}")
             kept = read_rotations(_kept(state))
             known = {
                 other: [pin, *(step.new for step in follow(pin, kept))][-1]
@@ -76,7 +76,7 @@ class KnownKeys:
         counts: Counter[str] = Counter()
         try:
             if len(rotations) > MOST_ROTATIONS * ROTATION_BYTES:
-                raise Oversized(f"rotations of {len(rotations)} bytes")
+                raise Oversized(f"the key rotations are too large ({len(rotations)} bytes)")
             statements = read_rotations(rotations)
         except Refusal as error:
             counts[f"refused/{error.name}"] += 1
@@ -96,9 +96,9 @@ class KnownKeys:
             self._rotate(state, number, known, did, statements, newest)
             return
         if self.pins is not None or not 0 <= number < self.agents:
-            raise WrongPeer(f"no agent {number} is known to this one")
+            raise WrongPeer(f"unknown agent {number}")
         if did in state.roster.values():
-            raise WrongPeer(f"agent {number}: the key {did} is another agent's")
+            raise WrongPeer(f"agent {number}: the key {did} belongs to another agent")
         try:
             agreement_public_key(public_key_from_did(did))
         except IdentityError as error:
@@ -115,7 +115,7 @@ class KnownKeys:
         chain = follow(known, statements, counter) if number != self.number else []
         places = [place for place, step in enumerate(chain) if step.new == did]
         if not places or did in state.roster.values():
-            raise WrongPeer(f"agent {number} is {known}, not {did}")
+            raise WrongPeer(f"agent {number} has the key {known}, not {did}")
         steps = chain[: places[0] + 1]
         state.arrays[KEPT] = np.frombuffer(_kept(state) + b"".join(step.data for step in steps), np.uint8)
         state.roster[str(number)] = did

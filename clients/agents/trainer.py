@@ -90,7 +90,7 @@ class Trainer(RolloutAgent):
         if answered is not None:
             return answered
         if round != self.state.round + 1:
-            raise AgentError(f"step {round} was asked for, step {self.state.round + 1} is next")
+            raise AgentError(f"cannot run step {round}: the next step is {self.state.round + 1}")
         meter = Meter()
         with self.timed("verify"):
             parts = self._verified(round)
@@ -107,7 +107,7 @@ class Trainer(RolloutAgent):
             self.record(report)
             self.metrics["clip_fraction"] = report.clip_fraction
         else:
-            log(WARNING, "trainer: no rollouts for step %d hold; nothing is learnt", round)
+            log(WARNING, "trainer: no valid rollouts for step %d; skipping the update", round)
         with self.timed("seal"):
             outbox = self._publish(round)
         self.keep(OPTIMIZER, self.learner.state())
@@ -133,23 +133,27 @@ class Trainer(RolloutAgent):
         step = self.state.round + 1
         if rollouts.step > step or rollouts.version >= step:
             raise refusals.FromTheFuture(
-                f"step {rollouts.step} of version {rollouts.version}, step {step} is next"
+                f"rollouts for step {rollouts.step} (policy version {rollouts.version}) arrived too early; "
+                f"the next step is {step}"
             )
         if rollouts.step < step or rollouts.version < self._find_oldest_version(step - 1):
             raise refusals.TooStale(
-                f"step {rollouts.step} of version {rollouts.version}, step {step} is next"
+                f"rollouts for step {rollouts.step} (policy version {rollouts.version}) are stale; "
+                f"the next step is {step}"
             )
         if rollouts.part not in parts_of(known[did], self.recipe.agents, options.parts):
-            raise refusals.WrongTask(f"part {rollouts.part} was not dealt to agent {known[did]}")
+            raise refusals.WrongTask(f"part {rollouts.part} was not assigned to agent {known[did]}")
         if rollouts.part in self.rollouts:
-            raise refusals.Replayed(f"part {rollouts.part} of step {step} is here already")
+            raise refusals.Replayed(f"part {rollouts.part} of step {step} was already received")
         prompts = self._prompts(step, rollouts.part)
         check_completions(rollouts, self.form, len(prompts))
         if not ends_as_sampled(self.policy.base, prompts, rollouts.lengths, rollouts.ids, self.form.longest):
-            raise refusals.BadTokens("a completion does not end as sampling ends")
+            raise refusals.BadTokens("a completion does not end at a valid stopping point")
         weights = self.versions.get(rollouts.version)
         if weights is None or digest(weights) != rollouts.policy:
-            raise refusals.WrongPolicy(f"version {rollouts.version} was never sent out so")
+            raise refusals.WrongPolicy(
+                f"policy version {rollouts.version} does not match any weights that the trainer sent"
+            )
         return rollouts
 
     def _find_oldest_version(self, finished: int) -> int:
@@ -211,9 +215,14 @@ class Trainer(RolloutAgent):
         )
         tolerance, chance_tolerance = derive_rollout_tolerances(self.recipe)
         if apart > tolerance:
-            raise refusals.WrongLogprobs(f"log-probabilities differ by {apart:.3g}, at most {tolerance:g}")
+            raise refusals.WrongLogprobs(
+                f"log-probabilities differ by {apart:.3g}; the tolerance is {tolerance:g}"
+            )
         if missed > chance_tolerance:
-            raise refusals.NotSampled(f"chance is off by {missed:.3g}, at most {chance_tolerance:g}")
+            raise refusals.NotSampled(
+                f"a token's uniform draw is {missed:.3g} away from its CDF interval; "
+                f"the tolerance is {chance_tolerance:g}"
+            )
         return Sampled(tasks, rollout, rollouts.policy), apart
 
     def _sampled(self, step: int, meter: Meter) -> list[Sampled]:

@@ -79,7 +79,7 @@ class Worker(RolloutAgent):
 
     def evaluate(self, round: int) -> Report:
         """Always an error: workers are never evaluated."""
-        raise AgentError("a rollout worker is not evaluated: the weights are the trainer's")
+        raise AgentError("cannot evaluate a rollout worker; evaluate the trainer instead")
 
     def _commit_weights(self) -> None:
         self.keep(BROADCAST, self.broadcast.arrays())

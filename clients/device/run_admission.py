@@ -33,5 +33,5 @@ def admit_run(run: Run) -> None:
     if run.primary_task_type not in ("", TaskType.SERVER_APP):
         raise RunRefused(
             "agent_app",
-            f"task type = {run.primary_task_type!r:.100}: this device takes messages of ServerApps only",
+            f"task type = {run.primary_task_type!r:.100}: this device only accepts messages from ServerApps",
         )

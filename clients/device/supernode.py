@@ -96,10 +96,10 @@ class InstalledAppOnly:
             if state.get_run(run_id) is None:
                 self._introduce(get_run(run_id), state, node_config)
         except RunNotRunningException:
-            log(logging.INFO, "run %d has ended: message %s is ignored", run_id, message.metadata.message_id)
+            log(logging.INFO, "run %d has ended; ignoring message %s", run_id, message.metadata.message_id)
             return None
         except RunRefused as error:
-            log(logging.WARNING, "run %d refused: %s", run_id, error)
+            log(logging.WARNING, "run %d rejected: %s", run_id, error)
             count_refused_run(_device(node_config), error.name)
             answer = Message(Error(ErrorCode.INVALID_FAB, str(error)), reply_to=message)
             node._insert_message(answer, state, object_store)  # noqa: SLF001
@@ -134,7 +134,7 @@ class InstalledAppOnly:
 
 
 def _no_fab(fab_hash: str, run_id: int) -> Fab:
-    raise RuntimeError(f"run {run_id}: Flower asks for a bundle, which a device never fetches")
+    raise RuntimeError(f"run {run_id}: Flower requested an app bundle, but devices never download bundles")
 
 
 def _bounded(pull_object: Callable[[int, str], bytes]) -> Callable[[int, str], bytes]:
@@ -146,7 +146,7 @@ def _bounded(pull_object: Callable[[int, str], bytes]) -> Callable[[int, str], b
         content = pull_object(run_id, object_id)
         pulled += len(content)
         if pulled > MAX_BODY:
-            raise ValueError(f"run {run_id}: a message of more than {MAX_BODY} bytes")
+            raise ValueError(f"run {run_id}: a message exceeds the limit of {MAX_BODY} bytes")
         return content
 
     return bounded

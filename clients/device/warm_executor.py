@@ -56,7 +56,11 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0] if __doc__ else None)
     parser.add_argument("--runtime-api-address", metavar="HOST:PORT", required=True)
     parser.add_argument(
-        "--secret-file", metavar="FILE", type=Path, required=True, help="the node's SuperExec secret"
+        "--secret-file",
+        metavar="FILE",
+        type=Path,
+        required=True,
+        help="File with the node's SuperExec secret.",
     )
     options = parser.parse_args()
     try:
@@ -76,7 +80,7 @@ def main() -> int:
 def serve(address: str, secret: bytes, app: ClientApp) -> None:
     """Fork a child for every task of the node at `address`, for ever. Starts no thread: forks copy none."""
     acquire = _task_source(address, secret)
-    log(INFO, "executor: asking %s for messages", address)
+    log(INFO, "executor: polling %s for messages", address)
     while True:
         answer = acquire()
         if answer.HasField("task") and answer.token:
@@ -120,7 +124,7 @@ def answer_task(address: str, token: str, app: ClientApp, parent: int) -> None:
 
 def _fork(work: Callable[[], None]) -> None:
     """Do the work in a child process, which ends whatever happens."""
-    assert threading.active_count() == 1, "a fork copies one thread only"
+    assert threading.active_count() == 1, "cannot fork while other threads are running"
     if os.fork():
         return
     status = 1
@@ -128,7 +132,7 @@ def _fork(work: Callable[[], None]) -> None:
         work()
         status = 0
     except BaseException as error:  # a child must end here
-        log(ERROR, "executor: a message was not answered", exc_info=error)
+        log(ERROR, "executor: failed to handle a message", exc_info=error)
     finally:
         with suppress(OSError):  # the log may lie on a full disk; the child must end here all the same
             sys.stdout.flush()
@@ -143,7 +147,7 @@ def _reap() -> None:
             child, _, used = os.wait4(-1, os.WNOHANG)
             if not child:
                 return
-            log(INFO, "executor: a message took %.2f s of processor time", used.ru_utime + used.ru_stime)
+            log(INFO, "executor: a message took %.2f s of CPU time", used.ru_utime + used.ru_stime)
     except ChildProcessError:
         return
 

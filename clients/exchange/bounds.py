@@ -63,4 +63,6 @@ class Bounds:
         most = self.largest(update.round)
         most += ROUNDING * (most + float(np.abs(still).max(initial=0.0)))
         if not found <= most:
-            raise TooLarge(f"an entry moved by {found:.3g}, at most {most:.3g} in round {update.round}")
+            raise TooLarge(
+                f"a parameter changed by {found:.3g}; the limit is {most:.3g} in round {update.round}"
+            )

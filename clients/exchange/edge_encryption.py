@@ -92,8 +92,8 @@ class EdgeEncryption:
         said = handed_over_by(label)
         did = None if said == str(self.number) else state.roster.get(said)
         if did is None:
-            raise UnknownSender(f"agent {said:.20} has no business to send to this one")
+            raise UnknownSender(f"agent {said:.20} is not allowed to send to this agent")
         round, opened = self._edges.open(parcel, did, newest)
         if not seen.add(int(said), round):
-            raise Replayed(f"sealed box {round} of agent {said} is not new")
+            raise Replayed(f"encrypted message {round} from agent {said} is a duplicate or outdated")
         return int(said), round, opened

@@ -284,7 +284,7 @@ class Exchange:
         state.heard[update.sender] = state.round
         if age > self.max_staleness and self.rule.kind != "difference" and not self.rule.forwards:
             state.last_seen[update.sender] = update.round
-            raise TooStale(f"{age} rounds, at most {self.max_staleness}")
+            raise TooStale(f"the update is {age} rounds old; the limit is {self.max_staleness}")
         return age
 
     def _passes_on(self, state: State, update: Update) -> bool:

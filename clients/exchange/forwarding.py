@@ -118,9 +118,9 @@ class Forwarding:
         self._check_time(state, author, round, came)
         contradictions.see(author, round, came)
         if not held_counts(state, author, round, came.envelope, self.settled):
-            raise Equivocation(f"agent {author} is excluded, and round {round} of it does not count")
+            raise Equivocation(f"agent {author} is excluded; ignoring its update for round {round}")
         if contradict(state.held.get(_name(round, author), came.envelope), came.envelope):
-            raise Equivocation(f"agent {author} said two things of round {round}")
+            raise Equivocation(f"agent {author} signed conflicting updates for round {round}")
         self.hold(state, author, round, came.envelope)
 
     def look(self, state: State, author: int, round: int, came: Came, contradictions: Contradictions) -> None:
@@ -194,15 +194,18 @@ class Forwarding:
             assert isinstance(rule, Epidemic)  # no other passes updates on
             if self._before_joining(state, rule, author, first):
                 raise AgentError(
-                    f"agent {author} is excluded from round {first} on, before this guest joined"
+                    f"agent {author} was excluded from round {first} onward, before this agent joined"
                 )
             rounds = sorted({_round(name) for name in state.held if _round(name) >= first})
             before = [self._counted(state, round) for round in rounds]
             if not exclude(state, author, first, both):
                 continue
-            log(WARNING, "agent %d contradicts itself in round %d: excluded", author, first)
+            log(WARNING, "agent %d signed conflicting updates for round %d and is excluded", author, first)
             if author == self.number and state.roster[str(author)] in state.excluded:
-                log(ERROR, "this agent's key is used twice; symphony key DIR --rotate makes another")
+                log(
+                    ERROR,
+                    "this agent's key is also in use elsewhere; replace it with: symphony key DIR --rotate",
+                )
             for round, counted in zip(rounds, before, strict=True):
                 left = self._counted(state, round)
                 if len(left) < len(counted):
@@ -234,7 +237,9 @@ class Forwarding:
         most = max(self.lag, self.window - lacking * spread)
         late = max(mail_order(came.label)[0], state.round) - round
         if late > most:
-            raise TooStale(f"round {round} was handed over {late} rounds late, at most {most}")
+            raise TooStale(
+                f"the update for round {round} was forwarded {late} rounds late; the limit is {most}"
+            )
 
     def _counted(self, state: State, round: int) -> dict[int, bytes]:
         """The envelopes of a round that count, by author in ascending order."""

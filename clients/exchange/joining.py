@@ -56,7 +56,9 @@ def go_on_from(exchange: Exchange, state: State, shared: SharedState, round: int
     places = exchange.forwarding.topology.agents
     most = places * max(1, shared.round) * exchange.bounds.largest(0) / UNIT
     if max(-float(shared.total.min()), float(shared.total.max())) > 1.01 * most:
-        raise TooLarge(f"a state with an entry beyond {most * UNIT:.3g}, after {shared.round} rounds")
+        raise TooLarge(
+            f"a parameter of the shared state exceeds {most * UNIT:.3g}, the limit after {shared.round} rounds"
+        )
     missing: dict[int, set[int]] = {author: set() for author in range(places)}
     for author, old in shared.missing:
         missing.get(author, set()).add(old)

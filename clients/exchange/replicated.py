@@ -105,10 +105,14 @@ class ReplicatedExchange(Exchange):
         assert self.topology is not None
         rounds, total = checkpoint.info.round, checkpoint.read_arrays().get(TOTAL, np.zeros(1))
         if rounds > self.last_round:
-            raise FromTheFuture(f"a checkpoint of round {rounds}, at most {self.last_round}")
+            raise FromTheFuture(
+                f"the checkpoint is for round {rounds}, but the last round is {self.last_round}"
+            )
         limit = self.topology.agents * rounds * self.bounds.largest(0)
         if max(-float(total.min()), float(total.max())) * UNIT > 1.01 * limit:
-            raise TooLarge(f"a checkpoint with a parameter beyond {limit:.3g} after {rounds} rounds")
+            raise TooLarge(
+                f"a parameter of the checkpoint exceeds {limit:.3g}, the limit after {rounds} rounds"
+            )
         self.checkpoint = checkpoint
         self._rebuild(state)
 

@@ -158,7 +158,7 @@ def _difference(shape: Shape) -> str:
     if shape.arguments is not None:
         arguments = tuple(inspect.signature(found).parameters)
         if arguments != shape.arguments:
-            return f"takes {', '.join(arguments) or 'nothing'}; known is {', '.join(shape.arguments)}"
+            return f"takes {', '.join(arguments) or 'nothing'}; expected {', '.join(shape.arguments)}"
     missing = set(shape.fields or ()) - set(getattr(found, "__dataclass_fields__", ()))
     return f"has no {', '.join(sorted(missing))}" if missing else ""
 

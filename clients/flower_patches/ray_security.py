@@ -50,8 +50,8 @@ def secure_ray() -> None:
     """
     if os.environ.get("RAY_ADDRESS"):
         raise UnsecuredRay(
-            f"RAY_ADDRESS = {os.environ['RAY_ADDRESS']!r}: must not be set, a simulation starts a Ray of its own; "
-            "unset it and restart the local SuperLink"
+            f"RAY_ADDRESS = {os.environ['RAY_ADDRESS']!r}: must not be set, "
+            "because a simulation starts its own Ray cluster; unset it and restart the local SuperLink"
         )
     os.umask(0o077)
     os.environ.pop("RAY_AUTH_TOKEN_PATH", None)
@@ -73,7 +73,9 @@ def secure_ray() -> None:
     from ray._private.node import Node
 
     if ray_constants.ENABLE_RAY_CLUSTER or not is_token_auth_enabled():
-        raise UnsecuredRay(f"Ray was loaded before our ClientApp, and would run code for strangers: {CURE}")
+        raise UnsecuredRay(
+            f"Ray was imported before the ClientApp and would accept unauthenticated jobs: {CURE}"
+        )
     Node.start_monitor = _nothing
     Node.start_api_server = _nothing
     services.get_node = partial(_await_node, services.get_node)

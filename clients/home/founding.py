@@ -21,8 +21,8 @@ from symphony_fl.storage.folders import read_file, write_atomically
 from symphony_fl.storage.versions import add_version, check_version
 
 FOUNDING = "founding.json"
-NOT_GREETED = "run: none of that name has greeted this agent"
-AGAIN = "restore it from a backup, or remove the whole home to begin this run anew"
+NOT_GREETED = "run: this agent has not joined a run with that name"
+AGAIN = "restore it from a backup, or delete the state directory to restart this run"
 
 
 class HomeError(LocalError, RuntimeError):
@@ -43,14 +43,14 @@ def found(folder: Path, run: str, recipe_json: str, *, has_state: bool, pinned: 
     founding = {"run": run, "recipe_json": recipe_json}
     if not os.path.lexists(path):
         if has_state:
-            raise HomeError(f"{path}: missing, though there is a state; {AGAIN}")
+            raise HomeError(f"{path}: missing, but the directory has saved state; {AGAIN}")
     elif (ours := read_founding(folder)) == founding:
         return
     elif ours["run"] != run or not _can_resume(recipe_json, ours["recipe_json"]):
         what = "another recipe" if ours["run"] == run else f"run {ours['run']!r}"
         raise HomeError(
-            f"{path}: this home belongs to {what}, not to {run!r} with the recipe received",
-            "run: the agent's home of that name belongs to another run or recipe",
+            f"{path}: this state directory belongs to {what}, not to {run!r} with the received recipe",
+            "run: the agent's state directory with that name belongs to another run or recipe",
         )
     elif _is_translation(recipe_json, ours["recipe_json"]):
         return  # the owner may have pinned the digest of the original text
@@ -93,16 +93,16 @@ def read_founding(folder: Path) -> dict[str, str]:
     """
     path = folder / FOUNDING
     if not os.path.lexists(path):
-        raise HomeError(f"{path}: missing; no run has greeted this agent yet", NOT_GREETED)
+        raise HomeError(f"{path}: missing; this agent has not joined a run yet", NOT_GREETED)
     try:
         values = json.loads(read_file(path))
         check_version(values, path, error=HomeError)
         founding = {name: str(values[name]) for name in ("run", "recipe_json")}
         is_legacy = "sha256" not in values and compute_legacy_digest(founding["recipe_json"])
         if not is_legacy and values["sha256"] != _checksum(founding):
-            raise ValueError("its content is not what was written")
+            raise ValueError("checksum mismatch")
     except (OSError, ValueError, KeyError, TypeError, RecursionError) as error:
-        raise HomeError(f"{path}: damaged ({error}); {AGAIN}") from None
+        raise HomeError(f"{path}: corrupt ({error}); {AGAIN}") from None
     return founding
 
 

@@ -92,11 +92,11 @@ class Home:
             There is no home, or another process still holds it after `timeout` seconds.
         """
         if not self.folder.is_dir():
-            raise HomeError(f"{self.folder}: there is no home", NOT_GREETED)
+            raise HomeError(f"{self.folder}: no such state directory", NOT_GREETED)
         with locked(
             self.folder / "home.lock",
             timeout,
-            HomeError(f"{self.folder}: another process works in this home"),
+            HomeError(f"{self.folder}: another process is using this state directory"),
         ):
             yield
 

@@ -75,15 +75,16 @@ class Homes:
             else:
                 log(
                     INFO,
-                    "homes: %s, in which no round was finished, gives its place to another run",
+                    "deleting the state directory %s, which has no finished round, to make space for another run",
                     path.name,
                 )
                 Home(path, self.device).discard()
                 surplus -= 1
         if surplus > 0:
             raise HomeError(
-                f"{self.folder}: holds {MAX_HOMES} runs that were trained in; remove those that are over",
-                "run: this device takes part in as many runs as it keeps; its owner must remove some",
+                f"{self.folder}: reached the limit of {MAX_HOMES} trained runs; "
+                "delete the directories of finished runs",
+                "run: this device has reached its limit of stored runs; its owner must remove some",
             )
 
     def _all(self) -> Iterator[Path]:

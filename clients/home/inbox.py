@@ -62,11 +62,11 @@ class Inbox:
             The sender's share, or the disk, is full.
         """
         if len(body) > self.room(sender, round, share):
-            raise NoRoom(f"agent {sender} has no room left")
+            raise NoRoom(f"the inbox quota for agent {sender} is used up")
         try:
             write_atomically(self._folder / f"{sender}-{round}", body, mode=0o600)
         except OSError as error:
-            raise NoRoom(f"not written: {error}") from None
+            raise NoRoom(f"cannot write to the inbox: {error}") from None
         with self._lock:
             self._sizes[sender, round] = len(body)
 

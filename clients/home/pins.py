@@ -46,14 +46,15 @@ class Pins:
         recipe = recipe_from_json(recipe_json)
         if self.encryption and recipe.exchange.encryption != self.encryption:
             raise PinsError(
-                f"recipe received: exchange.encryption = {recipe.exchange.encryption!r}; "
-                f"{self.source} demands {self.encryption!r}",
-                f"exchange.encryption = {recipe.exchange.encryption!r}: not what the device's owner demands",
+                f"the received recipe has exchange.encryption = {recipe.exchange.encryption!r}, "
+                f"but {self.source} requires {self.encryption!r}",
+                f"exchange.encryption = {recipe.exchange.encryption!r}: the device's owner requires a "
+                "different setting",
             )
         if self.recipe and recipe.digest != self.recipe:
             raise PinsError(
-                f"recipe received: digest {recipe.digest}; {self.source} demands {self.recipe}",
-                f"recipe: digest {recipe.digest} is not the one that the device's owner demands",
+                f"the received recipe has digest {recipe.digest}, but {self.source} requires {self.recipe}",
+                f"recipe: digest {recipe.digest} does not match the recipe pinned by the device's owner",
             )
 
 
@@ -76,7 +77,9 @@ def read_pins(home: Path) -> Pins | None:
         raise PinsError(f"{path}: not JSON ({error})") from None
     check_version(values, path, error=PinsError)
     if not isinstance(values, dict) or not set(values) <= _KEYS or "agents" not in values:
-        raise PinsError(f"{path}: must be an object with agents, and perhaps encryption and recipe")
+        raise PinsError(
+            f"{path}: must be an object with the key agents, and optionally encryption and recipe"
+        )
     encryption, recipe = values.get("encryption", ""), values.get("recipe", "")
     if encryption not in ("", "edge"):
         raise PinsError(f"{path}: encryption = {encryption!r}: must be 'edge' or left out")
@@ -87,7 +90,7 @@ def read_pins(home: Path) -> Pins | None:
 
 def _agents(path: Path, values: Any) -> dict[int, str]:
     if not isinstance(values, dict):
-        raise PinsError(f"{path}: agents: must be an object of numbers to did:keys")
+        raise PinsError(f"{path}: agents: must map agent numbers to did:keys")
     agents: dict[int, str] = {}
     for number, did in values.items():
         try:
@@ -96,5 +99,5 @@ def _agents(path: Path, values: Any) -> dict[int, str]:
         except (IdentityError, ValueError) as error:
             raise PinsError(f"{path}: agents.{number}: {error}") from None
     if len(set(agents.values())) != len(values):
-        raise PinsError(f"{path}: agents: two of them have the same number or the same key")
+        raise PinsError(f"{path}: agents: contains a duplicate number or key")
     return agents

@@ -192,14 +192,14 @@ def _file(meta: Mapping[str, Any], tensors: Mapping[str, np.ndarray]) -> tuple[b
 def _read(path: Path) -> tuple[dict[str, Any], dict[str, np.ndarray], str]:
     """(metadata, arrays, checksum) of a file that `_file` made."""
     if os.path.lexists(path) and not path.is_file():
-        raise DamagedError(f"{path}: damaged (is no file)")
+        raise DamagedError(f"{path}: corrupt (not a regular file)")
     try:
         with safe_open(path, framework="numpy") as file:
             text, checksum = file.metadata()["state"], file.metadata()["sha256"]
             arrays = {name: file.get_tensor(name) for name in file.keys()}
         meta: dict[str, Any] = dict(json.loads(text))
     except (SafetensorError, KeyError, TypeError, ValueError, OSError) as error:
-        raise DamagedError(f"{path}: damaged ({error})") from None
+        raise DamagedError(f"{path}: corrupt ({error})") from None
     if meta.get("format") == LEGACY_FORMAT and compute_legacy_checksum(text, arrays) == checksum:
         return *upgrade_state(meta, arrays), checksum
     intact = compute_checksum(text, {name: hash_array(array) for name, array in arrays.items()}) == checksum
@@ -208,7 +208,7 @@ def _read(path: Path) -> tuple[dict[str, Any], dict[str, np.ndarray], str]:
             f"{path}: format {meta['format']!r}, this version reads {FORMAT!r}; use the release that wrote it"
         )
     if not intact:
-        raise DamagedError(f"{path}: damaged (its content is not what was committed)")
+        raise DamagedError(f"{path}: corrupt (checksum mismatch)")
     arrays |= {name: arrays[other].copy() for name, other in meta["same"].items()}
     return meta, arrays | {name: _widened(arrays[name]) for name in meta["whole"]}, checksum
 

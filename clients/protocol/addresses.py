@@ -26,7 +26,7 @@ def checked_address(text: object) -> str:
         It is neither, or an address no agent can be reached at.
     """
     if not isinstance(text, str) or len(text) > MAX_TEXT:
-        raise AddressError(f"address {text!r:.80}: must be a text of at most {MAX_TEXT} characters")
+        raise AddressError(f"address {text!r:.80}: must be a string of at most {MAX_TEXT} characters")
     host, _, port = text.rpartition(":")
     bare = host[1:-1] if host.startswith("[") and host.endswith("]") else host
     try:
@@ -56,7 +56,7 @@ def read_address_book(text: str) -> dict[int, tuple[str, ...]]:
     """Agent number -> its addresses, out of JSON. Raises AddressError."""
     values = _json(text)
     if not isinstance(values, dict) or not all(name.isdecimal() and len(name) <= 10 for name in values):
-        raise AddressError("addresses: must be an object of agent numbers")
+        raise AddressError("addresses: must be an object keyed by agent number")
     return {int(name): checked_addresses(found) for name, found in values.items()}
 
 

@@ -49,5 +49,5 @@ def refusing(message: Message, context: Context, call_next: Handler) -> Message:
             raise
         reference = new_reference()
         kind = message.metadata.message_type
-        log(ERROR, "%s: not answered (%s)", kind, reference, exc_info=error)
+        log(ERROR, "failed to handle a %s message (%s)", kind, reference, exc_info=error)
         raise Refused(told(error, reference)) from None

@@ -42,7 +42,9 @@ def read_greeting(content: RecordDict, allowed: Allowed | None) -> Greeting:
     recipe = recipe_from_json(config_value(content, "recipe", str), files=allowed is None)
     digest = config_value(content, "digest", str)
     if digest != recipe.digest:
-        raise RecipeError(f"digest = {digest!r:.80}: must be {recipe.digest!r}, that of the recipe beside it")
+        raise RecipeError(
+            f"digest = {digest!r:.80}: must be {recipe.digest!r}, the digest of the received recipe"
+        )
     if allowed is not None:
         allowed.check(recipe)
     check_recipe(recipe)

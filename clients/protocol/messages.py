@@ -64,7 +64,10 @@ def check_protocol(content: RecordDict) -> None:
     """Raises MessageError for a greeting by a server whose messages are of another version."""
     theirs = config_value(content, "protocol", int)
     if theirs != PROTOCOL:
-        raise MessageError(f"{CONFIG}.protocol = {theirs}: must be {PROTOCOL}, as of the code installed here")
+        raise MessageError(
+            f"{CONFIG}.protocol = {theirs}: must be {PROTOCOL}; "
+            "install the same symphony-fl release on the server and the devices"
+        )
 
 
 def pack_envelopes(envelopes: Mapping[str, bytes]) -> ArrayRecord:
@@ -85,7 +88,7 @@ def unpack_envelopes(content: RecordDict, key: str) -> dict[str, bytes]:
     if record is None:
         return {}
     if BUNDLE not in record:
-        raise MessageError(f"{key}: holds no {BUNDLE!r}")
+        raise MessageError(f"{key}: {BUNDLE!r} is missing")
     try:
         return unpack_bundle(record[BUNDLE].data, MAX_ENVELOPES)
     except Refusal as error:

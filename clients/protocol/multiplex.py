@@ -89,7 +89,8 @@ def unpack_content(data: bytes) -> RecordDict:
 def _context_of(context: Context, per_node: int, slot: str) -> Context:
     if not slot.isdecimal() or len(slot) > 4 or not int(slot) < per_node <= MAX_AGENTS:
         raise MessageError(
-            f"{BATCH}: slot {slot!r:.80} of {per_node}: must be below {PER_NODE}, {MAX_AGENTS} at most"
+            f"{BATCH}: invalid slot {slot!r:.80} of {per_node}; the slot must be below {PER_NODE}, "
+            f"which is limited to {MAX_AGENTS}"
         )
     number = int(context.node_config["partition-id"]) * per_node + int(slot)
     config = {**context.node_config, "partition-id": number}

@@ -163,7 +163,7 @@ class AgentProcess:
             return OK, to_bytes(self.service.answer(kind, from_bytes(body)))
         except Exception as error:  # every message gets an answer; the next one may well be answerable
             reference = new_reference()
-            log(ERROR, "agent process: %s refused (%s)", kind, reference, exc_info=error)
+            log(ERROR, "agent process: %s rejected (%s)", kind, reference, exc_info=error)
             self._scheduler.counts["errors"] += 1
             return REFUSED, told(error, reference).encode()
 
@@ -182,9 +182,9 @@ class AgentProcess:
         """The reply to this device's user, who asks the other devices."""
         society = self._scheduler.society
         if society is None:
-            return REFUSED, b"this device takes part in no run whose devices answer requests (requests=true)"
+            return REFUSED, b"this device is not in a run that serves requests; start one with requests=true"
         if not self._asking.acquire(blocking=False):
-            return REFUSED, f"{ASKING} requests are under way, at most {ASKING}".encode()
+            return REFUSED, f"too many concurrent requests; the limit is {ASKING}".encode()
         try:
             return OK, answer_user(society, word, body)
         except (Refusal, ValueError, KeyError, RequestServiceError) as error:
@@ -248,7 +248,7 @@ def _awaited(request: Request) -> tuple[str, bytes]:
         except queue.Empty:
             if request.is_abandoned():
                 request.body = b""
-                raise FrameError(f"the node that asked to {request.kind} is gone") from None
+                raise FrameError(f"the node disconnected during its {request.kind} request") from None
 
 
 def _listen(listener: socket.socket, path: Path) -> None:
@@ -262,12 +262,27 @@ def _listen(listener: socket.socket, path: Path) -> None:
 def main() -> None:
     """Entry point."""
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0] if __doc__ else None)
-    parser.add_argument("--device", metavar="FOLDER", type=Path, required=True, help="the device's folder")
-    parser.add_argument("--number", metavar="N", type=int, required=True, help="the agent's number")
-    parser.add_argument("--direct", metavar="IP:PORT", default="", help="where neighbours reach it directly")
-    parser.add_argument("--announce", metavar="IP:PORT", default="", help="the same, as they see it")
-    parser.add_argument("--model", metavar="NAME", action="append", default=[], help="a recipe may name it")
-    parser.add_argument("--source", metavar="ENTRY", action="append", default=[], help="a recipe may name it")
+    parser.add_argument("--device", metavar="FOLDER", type=Path, required=True, help="Device directory.")
+    parser.add_argument("--number", metavar="N", type=int, required=True, help="Agent number.")
+    parser.add_argument(
+        "--direct",
+        metavar="IP:PORT",
+        default="",
+        help="Address to listen on for direct connections from neighbours.",
+    )
+    parser.add_argument(
+        "--announce", metavar="IP:PORT", default="", help="Public address to announce to neighbours."
+    )
+    parser.add_argument(
+        "--model", metavar="NAME", action="append", default=[], help="Allow recipes to use this model."
+    )
+    parser.add_argument(
+        "--source",
+        metavar="ENTRY",
+        action="append",
+        default=[],
+        help="Allow recipes to use this data source.",
+    )
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, _stop)
     options.device.mkdir(parents=True, exist_ok=True, mode=0o700)

@@ -62,7 +62,7 @@ def mail_of(agent: Resident, content: RecordDict) -> dict[str, bytes]:
     try:
         return unpack_envelopes(content, MAIL)
     except MessageError as error:
-        log(WARNING, "agent %d: mail refused: %s", agent.number, error)
+        log(WARNING, "agent %d: message rejected: %s", agent.number, error)
         agent.metrics["refused/message"] = 1.0
         return {}
 

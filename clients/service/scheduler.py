@@ -200,7 +200,7 @@ class Scheduler:
                     self._close_self_play()  # the run's adapter has changed
                     return True
             except Exception:  # the round is repeated from the last commit
-                self._log_failure("working ahead")
+                self._log_failure("background training")
         return False
 
     def _advance_self_play(self) -> bool:

@@ -134,7 +134,9 @@ class Service:
             The message cannot be answered; nothing was changed by it. A lasting agent is opened anew from its home.
         """
         if kind not in self._answers:
-            raise MessageError(f"message of kind {kind!r:.80}: known are {', '.join(self._answers)}")
+            raise MessageError(
+                f"unknown message kind {kind!r:.80}; expected one of {', '.join(self._answers)}"
+            )
         return self._answers[kind](content)
 
     def ahead(self, *, paused: bool = False) -> bool:
@@ -192,8 +194,8 @@ class Service:
             return RecordDict({CONFIG: ConfigRecord({"agent": self.number})})
         if recipe.exchange.transport == "iroh" and self._endpoint_of is None:
             raise RecipeError(
-                "exchange.transport = 'iroh': must be 'superlink' in simulation, where no agent is there between two "
-                "messages; for devices see `symphony up`"
+                "exchange.transport = 'iroh': must be 'superlink' in simulation, "
+                "where agents do not run between messages; for devices, see `symphony up`"
             )
         home = self.home_of(greeting.run)
         home.check(greeting.recipe)
@@ -341,7 +343,7 @@ class Service:
         try:
             self.peer_to_peer.know(unpack_address_book(content))
         except MessageError as error:  # without addresses, mail goes through the mailbox
-            log(WARNING, "agent %d: addresses refused: %s", agent.number, error)
+            log(WARNING, "agent %d: addresses rejected: %s", agent.number, error)
             agent.metrics["refused/message"] = 1.0
         return names
 
@@ -367,7 +369,8 @@ class Service:
                 if theirs != ours:
                     said = f"{key} = {theirs!r:.80}: "
                     raise RecipeError(
-                        f"{said}this agent belongs to {ours!r}", f"{said}not what greeted this agent"
+                        f"{said}this agent belongs to {ours!r}",
+                        f"{said}does not match the run that this agent joined",
                     )
             with self._undone_on_failure():
                 agent.begin()
@@ -404,7 +407,12 @@ class Service:
             home.release()
             raise
         if self.agent.damage:
-            log(WARNING, "agent %d: HomeError: %s; restored from its copy", self.number, self.agent.damage)
+            log(
+                WARNING,
+                "agent %d: HomeError: %s; restored from the backup copy",
+                self.number,
+                self.agent.damage,
+            )
         return self.agent
 
     @contextmanager

@@ -56,7 +56,7 @@ def call_agent(path: Path, kind: str, content: RecordDict, patience: float = PAT
                 lost += 1
                 log(
                     WARNING,
-                    "the agent process went away over a %s message (%s); handing it over again",
+                    "lost the connection to the agent process during a %s message (%s); retrying",
                     kind,
                     error,
                 )

@@ -208,7 +208,7 @@ class Endpoint:
         """One connection attempt; whatever goes wrong with it goes wrong with it alone."""
         try:
             if crowded:
-                self._count(refusals.Crowded("too many handshakes under way"))
+                self._count(refusals.Crowded("too many concurrent handshakes"))
                 await incoming.refuse()
             else:
                 await self._receive(incoming)
@@ -240,9 +240,9 @@ class Endpoint:
         """Raises Refusal for whatever is not accepted."""
         handler = self._desk
         if handler is None or not handler.admits(did):
-            raise refusals.UnknownSender(f"{did} is no neighbour of this agent")
+            raise refusals.UnknownSender(f"{did} is not a neighbour of this agent")
         if did in self._busy:
-            raise refusals.Crowded(f"{did} delivers already")
+            raise refusals.Crowded(f"{did} already has a delivery in progress")
         self._busy.add(did)
         try:
             if connection.alpn() == CHALLENGE:
@@ -258,7 +258,7 @@ class Endpoint:
                 await stream.send().finish()
             await self._closed(connection)
         except TimeoutError:
-            raise refusals.Slow(f"a delivery of {did}") from None
+            raise refusals.Slow(f"a delivery from {did} timed out") from None
         finally:
             self._busy.discard(did)
 
@@ -284,7 +284,7 @@ class Endpoint:
         try:
             return stream, await stream.recv().read_exact(HEAD_BYTES)
         except self._iroh.IrohError as error:
-            raise refusals.Truncated(f"no head: {_brief(error)}") from None
+            raise refusals.Truncated(f"cannot read the header: {_brief(error)}") from None
 
     async def _body(self, stream: Any, size: int) -> bytes:
         """Exactly `size` bytes to the end; memory grows with what arrives, not with what was announced."""
@@ -295,11 +295,11 @@ class Endpoint:
                 break
             data += piece
         if len(data) != size:
-            raise refusals.Truncated(f"a body of {size} bytes was announced, {len(data)} or more came")
+            raise refusals.Truncated(f"expected a body of {size} bytes, received at least {len(data)}")
         return bytes(data)
 
     def _count(self, error: Refusal) -> None:
-        log(WARNING, "endpoint: refused: %s: %s", error.name, error)
+        log(WARNING, "endpoint: rejected: %s: %s", error.name, error)
         if self._desk is not None:
             self._desk.refused(error)
 

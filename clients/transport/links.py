@@ -142,10 +142,10 @@ class Links:
         except TimeoutError:
             raise refusals.Slow("a message") from None
         except self._failure:
-            raise refusals.Truncated(f"a message broke off, or has more than {MESSAGE_LIMIT} bytes") from None
+            raise refusals.Truncated(f"the message is truncated or exceeds {MESSAGE_LIMIT} bytes") from None
         kind = message[1 : 1 + message[0]] if message else b""
         if not kind or not kind.isascii():
-            raise refusals.Malformed("a message without its kind")
+            raise refusals.Malformed("the message does not specify its kind")
         return kind.decode(), message[1 + message[0] :]
 
     async def _connection(self, to: str, addresses: Sequence[str]) -> Any:
@@ -174,7 +174,7 @@ class Links:
         try:
             await self._serve(connection, did)
         except Refusal as error:
-            log(WARNING, "links: refused: %s: %s", error.name, error)
+            log(WARNING, "links: rejected: %s: %s", error.name, error)
             connection.close(1, error.name.encode())
 
     def _keep(self, did: str, connection: Any) -> None:

@@ -86,7 +86,7 @@ class PeerToPeer:
 
     def answer(self, did: str, question: bytes) -> bytes:
         if self._checks is None:
-            raise WrongKind("a challenge in a run without ledgers")
+            raise WrongKind("received a resource challenge, but this run has no ledger")
         return self._checks.answer(did, question)
 
     def refused(self, error: Refusal) -> None:
@@ -128,7 +128,13 @@ class PeerToPeer:
             try:
                 pieces = read_body(self._inbox.body((sender, round)))
             except (Refusal, OSError) as error:
-                log(WARNING, "mail of agent %d, round %d: lost on disk: %s", sender, round, error)
+                log(
+                    WARNING,
+                    "cannot read the stored messages from agent %d for round %d: %s",
+                    sender,
+                    round,
+                    error,
+                )
                 counts["refused/malformed"] += 1
                 continue
             # Numbers the mailbox does not use: what comes both ways must not hide other pieces.
@@ -177,7 +183,9 @@ class PeerToPeer:
             if why in (UNREACHABLE, TIMED_OUT):
                 self._failures[number] = self._failures.get(number, 0) + 1
             counts[f"fallback/{why}"] += 1
-            log(WARNING, "round %d: mail for agent %d goes by the mailbox: %s", round, number, why)
+            log(
+                WARNING, "round %d: relaying messages for agent %d through the server: %s", round, number, why
+            )
         self._write_delivered()
         if self._checks is not None:
             roster = self._agent.state.roster
@@ -222,11 +230,11 @@ class PeerToPeer:
         """(sender, head). Raises Refusal."""
         sender = self._peers.get(did)
         if sender is None:  # the graph of another round by now
-            raise UnknownSender(f"{did} is no neighbour of this agent")
+            raise UnknownSender(f"{did} is not a neighbour of this agent")
         head = read_head(data, self._run, self._last_round)
         room = self._inbox.room(sender, head.round, self._share())
         if head.size > room:
-            raise NoRoom(f"agent {sender}: a body of {head.size} bytes, there is room for {room}")
+            raise NoRoom(f"agent {sender}: the body has {head.size} bytes, but only {room} fit in the inbox")
         return sender, head
 
     def _share(self) -> int:

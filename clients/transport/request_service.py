@@ -152,7 +152,7 @@ class RequestService:
 
     def _joined(self) -> SocietyNode:
         if self._node is None:
-            raise RequestServiceError("this agent does not know the others yet: their run has not begun")
+            raise RequestServiceError("this agent has no peers yet because the run has not started")
         return self._node
 
     def _join(self, registries: list[str]) -> SocietyNode:

@@ -65,9 +65,9 @@ class ResourceChecks:
     def answer(self, did: str, question: bytes) -> bytes:
         """The answer to a neighbour's challenge; called from the endpoint's thread. Raises Crowded, Malformed."""
         if did in self._answered:
-            raise Crowded(f"{did} has had an answer since this agent's last round")
+            raise Crowded(f"{did} has already sent a challenge in this round")
         if len(question) != NONCE_BYTES:
-            raise Malformed(f"a challenge of {len(question)} bytes, must be {NONCE_BYTES}")
+            raise Malformed(f"the challenge has {len(question)} bytes, expected {NONCE_BYTES}")
         self._answered.add(did)
         return solve(question, self._agent.did, self._weights)
 
@@ -84,5 +84,5 @@ class ResourceChecks:
             return
         self._checked.add(did)
         passed = said == solve(nonce, did, self._weights)
-        log(INFO, "resources of %s: %s", did, "there" if passed else "not shown")
+        log(INFO, "resource check of %s: %s", did, "passed" if passed else "failed")
         ledger.checked(did, passed, nonce)

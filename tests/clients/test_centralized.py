@@ -299,7 +299,7 @@ def test_where_nothing_holds_nothing_is_learnt_and_no_reward_is_booked(tmp_path:
 def test_the_trainer_does_not_skip_and_hands_out_no_adapter(tmp_path: Path) -> None:
     recipe = small("async1_centralized")
     trainer = Trainer(Home(tmp_path / "0"), 0, recipe, "a-run")
-    with pytest.raises(AgentError, match="step 2 was asked for, step 1 is next"):
+    with pytest.raises(AgentError, match="cannot run step 2: the next step is 1"):
         trainer.train(2)
     for resident in (trainer, Worker(Home(tmp_path / "1"), 1, recipe, "a-run")):
         with pytest.raises(AgentError):

@@ -48,9 +48,9 @@ def test_a_damaged_file_changes_no_number_and_is_told(
     harmed, told = _run(tmp_path / "harmed", {2: [STATE], 3: [COPY]})
     assert harmed == calm
     assert untold == {1: 0.0, 2: 0.0, 3: 0.0} and told == {1: 0.0, 2: 1.0, 3: 1.0}
-    assert "agent 0: HomeError:" in caplog.text and "restored from its copy" in caplog.text
+    assert "agent 0: HomeError:" in caplog.text and "restored from the backup copy" in caplog.text
 
 
 def test_an_agent_whose_files_are_both_damaged_refuses_by_name(tmp_path: Path) -> None:
-    with pytest.raises(HomeError, match="state.safetensors: damaged.*state.copy.safetensors: damaged"):
+    with pytest.raises(HomeError, match="state.safetensors: corrupt.*state.copy.safetensors: corrupt"):
         _run(tmp_path, {2: [STATE, COPY]})

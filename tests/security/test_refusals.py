@@ -122,7 +122,7 @@ def test_errors_that_nobody_foresaw_are_a_name_and_a_reference(device: Path) -> 
     name, _, reference = said.partition("; for details, search the device's log for ")
     assert name == "ModelError" and len(reference) == 8
     line = next(line for line in (device / "agent.log").read_text().splitlines() if reference in line)
-    assert "hello refused" in line
+    assert "hello rejected" in line
 
 
 def test_other_runs_and_their_recipes_are_not_told_of(device: Path) -> None:

@@ -164,7 +164,7 @@ def test_a_corrupt_old_state_is_restored_from_its_copy(unpack):
     original = file.read_bytes()
     file.write_bytes(original[:-1] + bytes([original[-1] ^ 1]))
     state, damage = home.open()
-    assert state.round == 2 and "damaged" in damage and file.read_bytes() == original
+    assert state.round == 2 and "corrupt" in damage and file.read_bytes() == original
 
 
 @pytest.mark.parametrize("name", [*VERSIONS, "state.safetensors"])

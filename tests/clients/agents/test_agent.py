@@ -96,7 +96,10 @@ def test_a_round_asked_for_twice_is_trained_once(tmp_path: Path) -> None:
     late = _open(tmp_path, 0, recipe).train(1)
     assert (late.outbox, late.adapter, late.averaged) == (first.outbox, first.adapter, first.averaged)
     _open(tmp_path, 0, recipe).train(3)
-    with pytest.raises(AgentError, match="round 1 was asked for, round 3 is finished, its report is gone"):
+    with pytest.raises(
+        AgentError,
+        match="cannot repeat round 1: the agent has finished round 3 and no longer has that report",
+    ):
         _open(tmp_path, 0, recipe).train(1)
 
 
@@ -133,7 +136,7 @@ def test_who_is_no_neighbour_is_refused(tmp_path: Path) -> None:
 def test_an_adapter_from_a_server_must_fit(tmp_path: Path) -> None:
     agent = _open(tmp_path, 0, load_recipe("fedavg", ["agents=2"]))
     for wrong in (np.zeros(3, np.float32), np.full(agent.state.adapter.size, np.nan, np.float32)):
-        with pytest.raises(AgentError, match="not finite"):
+        with pytest.raises(AgentError, match=r"must be a vector of \d+ finite values"):
             agent.adopt(wrong)
 
 
@@ -141,9 +144,9 @@ def test_a_whole_adapter_leaves_under_fedavg_only(tmp_path: Path) -> None:
     """The SuperLink's operator could ask for it, and would read everything at once."""
     recipe, _ = _pair(tmp_path)
     agent = _open(tmp_path, 0, recipe)
-    with pytest.raises(AgentError, match="not exchanged with the server under 'gossip'"):
+    with pytest.raises(AgentError, match="'gossip' does not exchange full adapters with the server"):
         agent.give()
-    with pytest.raises(AgentError, match="not exchanged with the server under 'gossip'"):
+    with pytest.raises(AgentError, match="'gossip' does not exchange full adapters with the server"):
         agent.adopt(agent.state.adapter)
     averaged = _open(tmp_path / "fedavg", 0, load_recipe("fedavg", ["agents=2"]))
     assert np.array_equal(averaged.give(), averaged.state.adapter)

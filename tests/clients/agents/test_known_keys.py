@@ -136,7 +136,7 @@ def test_bad_statements_are_counted_and_move_nobody() -> None:
 
 def test_pins_for_another_key_than_the_homes_are_refused_at_opening() -> None:
     network = Network(3)
-    with pytest.raises(PinsError, match=r"agents\.0 = did:key.*this home's key is did:key"):
+    with pytest.raises(PinsError, match=r"agents\.0 = did:key.*this agent's key is did:key"):
         Node(0, 3, key=FRESH, pins=_pins(network))
     rotated = Node(0, 3, pins=_pins(network))
     statement = seal_rotation(rotated.key, FRESH, 1)

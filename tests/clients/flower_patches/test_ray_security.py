@@ -31,7 +31,7 @@ def test_it_is_protected_whatever_the_environment_says() -> None:
 @pytest.mark.parametrize(
     ("before", "environment", "said"),
     [
-        ("import ray; ray.is_initialized()", {}, "Ray was loaded before our ClientApp"),
+        ("import ray; ray.is_initialized()", {}, "Ray was imported before the ClientApp"),
         ("pass", {"RAY_ADDRESS": "127.0.0.1:6379"}, "RAY_ADDRESS = '127.0.0.1:6379': must not be set"),
     ],
 )

@@ -133,7 +133,7 @@ def test_a_damaged_file_of_kept_mail_is_replaced_by_the_other(tmp_path: Path, na
         _harm(tmp_path / name, damage)
     mail, said = _kept(tmp_path)
     assert mail == SENT
-    assert (f"{name}: damaged" in said) == ((name, damage) != (MAIL_COPY, "gone"))
+    assert (f"{name}: corrupt" in said) == ((name, damage) != (MAIL_COPY, "gone"))
     assert (tmp_path / MAIL).read_bytes() == (tmp_path / MAIL_COPY).read_bytes()
 
 
@@ -141,7 +141,7 @@ def test_kept_mail_of_which_no_file_is_whole_is_refused(tmp_path: Path) -> None:
     _keeping(tmp_path)
     for name in (MAIL, MAIL_COPY):
         _harm(tmp_path / name, "truncate")
-    with pytest.raises(HomeError, match="mail.safetensors: damaged.*mail.copy.safetensors: damaged"):
+    with pytest.raises(HomeError, match="mail.safetensors: corrupt.*mail.copy.safetensors: corrupt"):
         _kept(tmp_path)
 
 
@@ -181,7 +181,7 @@ def test_the_key_is_private_and_lasting(tmp_path: Path) -> None:
 def test_a_key_of_the_wrong_length_is_refused(tmp_path: Path) -> None:
     (tmp_path / "key").write_bytes(b"short")
     (tmp_path / "key").chmod(0o600)
-    with pytest.raises(KeyFileError, match="must be a key of 32"):
+    with pytest.raises(KeyFileError, match="expected a 32-byte key"):
         Home(tmp_path).key()
 
 
@@ -220,7 +220,7 @@ def test_damage_of_both_files_is_noticed(tmp_path: Path, damage: str) -> None:
     for name in (STATE, COPY):
         _harm(tmp_path / name, damage)
     for use in (home.load, home.open):
-        with pytest.raises(HomeError, match="state.safetensors: damaged.*state.copy.safetensors: damaged"):
+        with pytest.raises(HomeError, match="state.safetensors: corrupt.*state.copy.safetensors: corrupt"):
             use()
 
 
@@ -240,7 +240,7 @@ def test_a_damaged_file_is_replaced_by_the_other(tmp_path: Path, name: str, dama
     assert ((tmp_path / STATE).exists() and (tmp_path / STATE).read_bytes()) == before, "load changes nothing"
     state, said = home.open()
     assert state is not None and state.round == 4
-    assert said == "" if (name, damage) == (COPY, "gone") else f"{name}: damaged" in said
+    assert said == "" if (name, damage) == (COPY, "gone") else f"{name}: corrupt" in said
     assert (tmp_path / STATE).read_bytes() == (tmp_path / COPY).read_bytes() == whole
 
 
@@ -281,7 +281,7 @@ def test_killed_between_the_two_files_it_is_the_newer_commit_that_both_hold_befo
     assert state is not None and state.round == 2 and said == ""
     _harm(tmp_path / STATE, "flip")
     state, said = home.open()
-    assert state is not None and state.round == 2 and "damaged" in said
+    assert state is not None and state.round == 2 and "corrupt" in said
 
 
 def test_a_home_of_another_version_is_no_damaged_one(tmp_path: Path) -> None:

@@ -43,7 +43,7 @@ def test_a_sender_that_floods_crowds_out_its_own_mail_only(tmp_path: Path) -> No
 def test_a_full_disk_is_a_refusal(tmp_path: Path) -> None:
     inbox = Inbox(tmp_path / "inbox")
     (tmp_path / "inbox").rmdir()  # as good as full: nothing can be written
-    with pytest.raises(NoRoom, match="not written"):
+    with pytest.raises(NoRoom, match="cannot write to the inbox"):
         inbox.put(1, 1, b"x", 100)
     assert inbox.names(before=9) == []
 

@@ -184,7 +184,7 @@ def test_what_cannot_be_answered_is_refused_and_the_next_message_answered(
     recipe: Recipe, device: Path
 ) -> None:
     path = device / "agent.sock"
-    with pytest.raises(AgentRefused, match="known are hello"):
+    with pytest.raises(AgentRefused, match="expected one of hello"):
         call_agent(path, "dance", RecordDict())
     with pytest.raises(AgentRefused, match="config.run = None: must be str"):
         call_agent(path, "train", RecordDict())

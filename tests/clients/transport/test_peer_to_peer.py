@@ -93,7 +93,7 @@ def test_mail_for_an_agent_that_cannot_be_reached_goes_by_the_mailbox_and_this_i
     assert all(direct[number] == received[number] > 0 for number in (0, 2, 3))
     assert received == mailed.total("bytes/received")
     for number in (0, 2):  # its neighbours
-        assert "mail for agent 1 goes by the mailbox: unreachable" in devices.said(number)
+        assert "relaying messages for agent 1 through the server: unreachable" in devices.said(number)
 
 
 def test_what_only_devices_can_do_is_refused_elsewhere(

@@ -214,7 +214,7 @@ class Chaos:
         harmed = Counter(one.agent for one in storm.done if "corrupted" in one.fault.name)
         for number in range(self.plan.agents):
             log = self.world.device(number) / "logs" / "agent.log"
-            said = log.read_text(errors="replace").count("damaged")
+            said = log.read_text(errors="replace").count(": corrupt (")
             self.outcome.restored += said
             if said < harmed[number]:
                 self.outcome.broken.append(f"agent {number}: {harmed[number]} homes harmed, {said} noticed")
