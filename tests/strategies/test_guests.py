@@ -150,7 +150,7 @@ def test_a_guest_goes_on_from_what_the_others_share_and_they_learn_from_it(tmp_p
     network.play(1)
     guest = network.open(GUEST)
     assert network.roster.guests == {GUEST} and guest.state.round == 7
-    assert network.refused == ["1 of 4 agents confirmed this state; 3 are required"], (
+    assert network.refused == ["only 1 of 4 agents confirmed this state; 3 are required"], (
         "agent 0 lies, agent 1 does not"
     )
     assert guest.state.adapter.tobytes() != guest.initial.tobytes()
