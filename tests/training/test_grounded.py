@@ -54,6 +54,8 @@ def test_answer_must_be_a_whole_span(answer):
     [
         ("rodelburg.", "Where did Anka move?", ""),
         ("Anka Reiss", "Who is Reiss?", "leaked_answer"),
+        ("in 1999", "Which year did Anka move in?", ""),
+        ("a bakery", "How many ovens did Anka have?", "wrong_type"),
         ("1999", "When was the railway station closed?", "off_topic"),
         (PASSAGE, "What happened?", "long_answer"),
     ],

@@ -19,6 +19,13 @@ MAX_LEAK = 0.5  # share of the answer's words that the question must not reach
 MIN_OVERLAP = 0.6  # share of the question's words that must occur in the passage
 _STEM = 4  # shorter words are mostly function words; longer ones are compared by this prefix
 _PROPOSAL = re.compile(r"(?P<question>[^\n?？]+[?？])\s*Answer:(?P<answer>[^\n]+)\s*")
+_PREPOSITIONS = frozenset({"at", "by", "for", "from", "in", "of", "on", "to", "with"})
+_ASKS_NUMBER = re.compile(r"\b(how many|(what|which) (year|percent(age)?))\b", re.IGNORECASE)
+_NUMBER = re.compile(
+    r"\d|\b(no|none|one|two|three|four|five|six|seven|eight|nine|ten|eleven|twelve|\w+teen|half"
+    r"|(twen|thir|for|fif|six|seven|eigh|nine)ty|(dozen|hundred|thousand|million|billion)s?)\b",
+    re.IGNORECASE,
+)
 
 
 class Question(NamedTuple):
@@ -66,8 +73,11 @@ def find_text_fault(proposal: Question) -> str:
     answer, question = (normalise_answer(text).split() for text in (proposal.answer, proposal.question))
     if len(answer) > MAX_ANSWER_WORDS:
         return "long_answer"
-    if sum(word in question for word in answer) >= MAX_LEAK * len(answer):
+    content = [word for word in answer if word not in _PREPOSITIONS]
+    if sum(word in question for word in content) >= MAX_LEAK * len(content):
         return "leaked_answer"
+    if _ASKS_NUMBER.search(proposal.question) and not _NUMBER.search(proposal.answer):
+        return "wrong_type"
     stems = {word[:_STEM] for word in normalise_answer(proposal.context).split()}
     # The first two words mostly name the kind of answer: "how many", "which year".
     words = [word[:_STEM] for word in question[2:] if len(word) >= _STEM]
