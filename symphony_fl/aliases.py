@@ -131,6 +131,8 @@ ALIASES: dict[str, str | int | tuple[str, ...]] = {
     "learning.skills.symbolic": "toy.symbolic",
     "requests.interpretation:results_of": "toy.requests.results:results_of",
     "requests.parsing": "toy.requests.parsing",
+    "requests.parsing.encoder": "requests.encoder",
+    "requests.parsing.pretrained": "requests.pretrained",
     "requests.phrases": "toy.requests.phrases",
     "requests.readers:PATIENCE": "toy.requests.readers:PATIENCE",
     "requests.readers:Preferred": "toy.requests.readers:Preferred",

@@ -8,7 +8,7 @@ import re
 import shlex
 import site
 import sys
-from collections.abc import MutableMapping
+from collections.abc import MutableMapping, Sequence
 from importlib.machinery import PathFinder
 from importlib.util import find_spec
 from pathlib import Path
@@ -29,10 +29,15 @@ class MissingExtraError(ImportError):
 
 def require_gateway_extra() -> None:
     """Raise MissingExtraError unless the gateway's dependencies are installed."""
-    if missing := [name for name in GATEWAY_MODULES if find_spec(name) is None]:
+    require_extra("gateway", GATEWAY_MODULES, "this command")
+
+
+def require_extra(extra: str, modules: Sequence[str], feature: str) -> None:
+    """Raise MissingExtraError, on behalf of `feature`, unless the modules of an extra are installed."""
+    if missing := [name for name in modules if find_spec(name) is None]:
         raise MissingExtraError(
-            f"this command needs the gateway extra (missing: {', '.join(missing)}); "
-            f"run: {format_install_command('gateway')}"
+            f"{feature} needs the {extra} extra (missing: {', '.join(missing)}); "
+            f"run: {format_install_command(extra)}"
         )
 
 

@@ -100,6 +100,8 @@ def build_row_skill(recipe: Recipe, options: RowsOptions, agent: int = 0) -> Pro
         reward_range=tuple(rows.reward_range),
         max_steps=recipe.rounds * recipe.learner.steps,
         agent=owners.index(agent) if agent in owners else 0,
+        description=rows.description,
+        example_requests=tuple(rows.examples),
     )
 
 

@@ -12,7 +12,7 @@ from symphony_fl.build.local_data import localize_rows
 from symphony_fl.config.learning import GRPOOptions, SelfPlayOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import LocalRecipeError, RecipeError
-from symphony_fl.config.rows import MAX_LABELS, RowsOptions
+from symphony_fl.config.rows import MAX_DESCRIPTION, MAX_EXAMPLE_LENGTH, MAX_EXAMPLES, MAX_LABELS, RowsOptions
 from symphony_fl.data.tables import DataError
 from symphony_fl.data.templates import parse_template
 from symphony_fl.learning.skills import get_skill
@@ -74,6 +74,17 @@ def _check_row_options(recipe: Recipe, rows: RowsOptions) -> None:
             "answer",
             not rows.documents or rows.test or not (rows.source or rows.files),
             "documents have no answers; it needs test data",
+        ),
+        (
+            "description",
+            len(rows.description) <= MAX_DESCRIPTION and rows.description.isprintable(),
+            f"must be one line of at most {MAX_DESCRIPTION} characters",
+        ),
+        (
+            "examples",
+            len(rows.examples) <= MAX_EXAMPLES
+            and all(text.strip() and len(text) <= MAX_EXAMPLE_LENGTH for text in rows.examples),
+            f"must be at most {MAX_EXAMPLES} requests of 1 to {MAX_EXAMPLE_LENGTH} characters",
         ),
         ("passage_words", rows.documents, "needs documents"),
         ("labels", rows.levels == "auto", "needs levels auto"),

@@ -9,6 +9,7 @@ ask.py               one request; routing.py: routing quality; gateway.py: the H
 feedback.py          feedback import and export; impact.py: its effect; teach.py: training on it
 ledger.py            commands about what agents have on record; bench.py: what the parts do and cost
 arguments.py         arguments that several commands share, and how they are completed
+planner.py           the --planner option
 watched.py           runs that people watch
 compare.py           what is read from a tracking store; timing.py: simulated time
 experiment.py        the paper's experiment

@@ -7,12 +7,22 @@ from typing import Literal
 from symphony_fl.config.option import Options, option
 
 MAX_LABELS = 200
+MAX_DESCRIPTION = 200  # characters
+MAX_EXAMPLES = 128
+MAX_EXAMPLE_LENGTH = 1000  # characters
 
 
 class RowsOptions(Options):
     """A skill defined by your own rows. List its name in `tasks.skills`."""
 
     name: str = option("", "name of the skill")
+    description: str = option(
+        "",
+        "what the skill does, such as 'answer questions about bank cards'; public, and used to route requests",
+    )
+    examples: list[str] = option(
+        [], "example requests, used to route requests among several skills; public, unlike the rows"
+    )
     source: str = option(
         "",
         "training data: a file or folder, relative to the recipe, or a hub dataset owner/name; empty: `files`, or "

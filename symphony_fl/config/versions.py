@@ -79,6 +79,8 @@ ADDED: dict[type[Options], dict[str, Any]] = {
         "reward_range": [0.0, 1.0],
         "documents": False,
         "passage_words": 60,
+        "description": "",
+        "examples": [],
     },
 }
 

@@ -1,21 +1,26 @@
-"""Choice of the interpreter for a run's skills: the whole text, or a plug-in's request parser."""
+"""Construction of a run's interpreter from its skills, request parsers, classifier and planner."""
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Literal, get_args
 
 from symphony_fl import registry
-from symphony_fl.learning.skills import SKILLS
-from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
-from symphony_fl.learning.skills.questions import QuestionSkill
+from symphony_fl.environment import require_extra
 from symphony_fl.requests.interpretation import Interpreter
-from symphony_fl.requests.skill_cards import SkillCard, cards_of
-from symphony_fl.requests.whole_text import WholeTextInterpreter
+from symphony_fl.requests.planning import Planner
+from symphony_fl.requests.request import RequestError
+from symphony_fl.requests.routing import SkillRouter, collect_examples
+from symphony_fl.requests.skill_cards import SkillCard, cards_of, is_open_ended
+from symphony_fl.requests.skill_classifier import LAYERS, SkillClassifier
 
 ReaderName = Literal["auto", "model", "phrases"]
 READERS: tuple[ReaderName, ...] = get_args(ReaderName)
+
+logger = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True)
@@ -34,32 +39,65 @@ class RequestParser:
     build: Callable[[Sequence[SkillCard], ReaderName], Interpreter]
 
 
-def interpreter_of(skills: Sequence[str], reader: ReaderName) -> Interpreter:
-    """What understands requests for these skills; its name says which it is.
+def interpreter_of(skills: Sequence[str], reader: ReaderName, planner: str = "") -> SkillRouter:
+    """Build the interpreter of requests for these skills.
 
     Parameters
     ----------
-    reader : `model` is a pretrained encoder with a small decoder, downloaded once; `phrases` needs no download and
-        knows fewer wordings; `auto` prefers the model.
+    reader : `model` routes and parses with a pretrained encoder, downloaded once; `phrases` needs no download, knows
+        fewer wordings and asks the requester to choose among skills that take free text; `auto` prefers the model.
+    planner : the model that clarifies and decomposes requests: a hub name, a folder, or an OpenAI-compatible endpoint
+        as `URL#MODEL`, with its key in `SYMPHONY_PLANNER_API_KEY`. Empty to answer requests whole.
 
     Raises
     ------
     NotDownloaded
-        `model`: the encoder is not on this machine, and the hub does not give it.
+        `model`: the encoder is needed, is not cached and cannot be downloaded.
+    RequestError, ModelError, MissingExtraError
+        The planner cannot be used.
     """
     cards = cards_of(skills)
-    whole = [card for card in cards if _takes_whole_text(card, alone=len(cards) == 1)]
-    if not whole:
-        return _build_parser(cards, reader)
-    others = [card for card in cards if card not in whole]
-    return WholeTextInterpreter(whole, _build_parser(others, reader) if others else None)
+    claimed = [card for parser in _list_parsers() for card in parser.cards]
+    whole = [card for card in cards if card.takes == "text" and card not in claimed]
+    parsed = [card for card in cards if card not in whole]
+    return SkillRouter(
+        cards,
+        whole,
+        planner=_build_planner(planner, whole) if planner else None,
+        parser=_build_parser(parsed, reader) if parsed or not whole else None,
+        classifier=_build_classifier(whole, parsed, reader),
+    )
 
 
-def _takes_whole_text(card: SkillCard, *, alone: bool) -> bool:
-    if any(card in parser.cards for parser in _list_parsers()):
-        return False
-    skill = SKILLS.get(card.skill)
-    return isinstance(skill, PromptAnswer) or (alone and isinstance(skill, QuestionSkill))
+def _build_classifier(
+    whole: Sequence[SkillCard], parsed: Sequence[SkillCard], reader: ReaderName
+) -> SkillClassifier | None:
+    if reader == "phrases" or not (examples := collect_examples(whole, parsed)):
+        return None
+    from symphony_fl.learning.model.modules.hub import NotDownloaded
+    from symphony_fl.requests.encoder import SentenceEncoder  # loads torch
+
+    try:
+        return SkillClassifier(examples, partial(SentenceEncoder().embed, layers=LAYERS))
+    except NotDownloaded as error:
+        if reader == "model":
+            raise
+        logger.warning("requesters will be asked to choose a skill: %s", error)
+        return None
+
+
+def _build_planner(name: str, whole: Sequence[SkillCard]) -> Planner:
+    summaries = [card.summary for card in whole if is_open_ended(card)]
+    if not summaries:
+        raise RequestError("planner: needs a skill that takes free text, and this run has none")
+    if name.lower().startswith(("http://", "https://")):
+        from symphony_fl.requests.planner_endpoint import EndpointModel
+
+        return Planner(EndpointModel(name), summaries)
+    require_extra("planner", ("llguidance",), "a local planner")
+    from symphony_fl.requests.planner_model import LocalModel  # loads torch
+
+    return Planner(LocalModel(name), summaries)
 
 
 def _build_parser(cards: Sequence[SkillCard], reader: ReaderName) -> Interpreter:

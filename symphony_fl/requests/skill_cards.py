@@ -1,7 +1,7 @@
 """Skills as people know them: what turns "flip abcd" into a task.
 
-Request parsers register the cards of their skills. A skill without a card is asked by its name, with the request's
-words as the question.
+Request parsers register the cards of their skills. Any other skill takes the whole request, and may describe itself
+with the attributes `description` and `example_requests`.
 """
 
 from __future__ import annotations
@@ -13,8 +13,9 @@ from itertools import permutations
 from typing import Literal
 
 from symphony_fl import registry
-from symphony_fl.learning.skills import get_skill
+from symphony_fl.learning.skills import SKILLS, get_skill
 from symphony_fl.learning.skills.requested import requested_task
+from symphony_fl.requests import example_requests
 from symphony_fl.requests.task_graph import Part
 
 Takes = Literal["word", "digits", "numbers", "text"]
@@ -33,6 +34,7 @@ class SkillCard:
     forms : how its question is written; `{0}`, `{1}` are what it is applied to, in any order that the skill accepts.
     meaning : its label in a trained request parser, if any.
     phrases : else ways to ask for it; `{}` stands for what it is applied to.
+    examples : requests for it, from which routing is learned.
     """
 
     skill: str
@@ -41,6 +43,12 @@ class SkillCard:
     forms: tuple[str, ...] = ("{0}",)
     meaning: str = ""
     phrases: tuple[str, ...] = ()
+    examples: tuple[str, ...] = ()
+
+    @property
+    def is_described(self) -> bool:
+        """Whether the card says more than the skill's name."""
+        return bool(self.examples) or self.summary != self.skill.replace("_", " ")
 
 
 CARDS: tuple[SkillCard, ...] = (
@@ -93,25 +101,20 @@ CARDS: tuple[SkillCard, ...] = (
         ),
     ),
     SkillCard(
-        "gsm8k",
-        "solve a word problem of grade-school mathematics",
+        "gsm8k", "solve a word problem of grade-school mathematics", "text", examples=example_requests.GSM8K
+    ),
+    SkillCard("nq", "answer a question about facts", "text", examples=example_requests.NQ),
+    SkillCard(
+        "hotpotqa",
+        "answer a question that combines several facts",
         "text",
-        phrases=(
-            "solve this word problem",
-            "how many are there in total",
-            "how much money does she have left",
-        ),
+        examples=example_requests.HOTPOTQA,
     ),
     SkillCard(
-        "nq",
-        "answer a question about facts",
+        "text2sql",
+        "write a SQL query for a question about a database",
         "text",
-        phrases=(
-            "who was the first to do it",
-            "when did it happen",
-            "where is it",
-            "what is the capital of it",
-        ),
+        examples=example_requests.TEXT2SQL,
     ),
 )
 """Cards of the built-in skills."""
@@ -122,6 +125,11 @@ def cards_of(skills: Iterable[str]) -> tuple[SkillCard, ...]:
     registered = (card for parser, _ in registry.items("request_parsers").values() for card in parser.cards)
     known = {card.skill: card for card in (*CARDS, *registered)}
     return tuple(known.get(skill) or _build_default_card(skill) for skill in skills)
+
+
+def is_open_ended(card: SkillCard) -> bool:
+    """Return whether a skill takes any text, unlike one that computes the answer from a fixed form."""
+    return card.takes == "text" and not getattr(get_skill(card.skill), "computes_answer", False)
 
 
 def question_of(card: SkillCard, values: Sequence[Part]) -> tuple[Part, ...]:
@@ -159,6 +167,7 @@ def _filled(form: str, values: Sequence[Part]) -> tuple[Part, ...]:
     return tuple(parts)
 
 
-def _build_default_card(skill: str) -> SkillCard:
-    words = skill.replace("_", " ")
-    return SkillCard(skill, words, "text", phrases=(words,))
+def _build_default_card(name: str) -> SkillCard:
+    skill = SKILLS.get(name)
+    summary = " ".join(getattr(skill, "description", "").split()) or name.replace("_", " ")
+    return SkillCard(name, summary, "text", examples=tuple(getattr(skill, "example_requests", ())))

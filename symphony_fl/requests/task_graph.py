@@ -42,6 +42,7 @@ class TaskGraph:
     ----------
     steps : the subtasks.
     undone : parts of the request that no skill does, in its own words; the answer names them.
+    fallback : replaces the last step if that is not answered; the whole request behind a plan.
 
     Raises
     ------
@@ -51,6 +52,7 @@ class TaskGraph:
 
     steps: tuple[Step, ...]
     undone: tuple[str, ...] = ()
+    fallback: Step | None = None
 
     def __post_init__(self) -> None:
         if not 1 <= len(self.steps) <= MAX_STEPS:

@@ -9,12 +9,13 @@ import numpy as np
 import pytest
 
 from symphony_fl.requests.interpretation import graph_of
-from symphony_fl.requests.readers import interpreter_of
 from symphony_fl.requests.request import RequestError
+from symphony_fl.requests.skill_cards import cards_of
 from symphony_fl.toy.requests.parsing.interpreter import ParsingInterpreter
 from symphony_fl.toy.requests.parsing.parser import Parsed, Parser
 from symphony_fl.toy.requests.parsing.programs import ParsedStep
 from symphony_fl.toy.requests.phrases.decomposition import Decomposer
+from symphony_fl.toy.requests.readers import PARSER
 from symphony_fl.toy.requests.words import Word
 from symphony_fl.toy.symbolic import SYMBOLIC
 
@@ -33,7 +34,7 @@ class Likely:
 
 def read(text: str, *programs: tuple[float, Steps]) -> list[tuple[str, tuple[str | int, ...]]]:
     """The steps that become of a request."""
-    phrases = cast(Decomposer, interpreter_of([skill.name for skill in SYMBOLIC], "phrases"))
+    phrases = cast(Decomposer, PARSER.build(cards_of([skill.name for skill in SYMBOLIC]), "phrases"))
     interpreter = ParsingInterpreter(cast(Parser, Likely(*programs)), phrases)
     return [(step.skill, step.question) for step in graph_of(interpreter.clauses(text)).steps]
 
@@ -59,7 +60,7 @@ def test_digits_can_be_listed_with_or() -> None:
 
 
 def test_no_number_of_a_sum_is_dropped() -> None:
-    phrases = cast(Decomposer, interpreter_of([skill.name for skill in SYMBOLIC], "phrases"))
+    phrases = cast(Decomposer, PARSER.build(cards_of([skill.name for skill in SYMBOLIC]), "phrases"))
     steps = (ParsedStep(("add",), (0, 2)), ParsedStep(("add",), ("#0", 4)))
     interpreter = ParsingInterpreter(cast(Parser, Likely((0.0, steps))), phrases)
     assert graph_of(interpreter.clauses("17 + 2 + 1")).undone == ()

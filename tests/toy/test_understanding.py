@@ -37,13 +37,13 @@ def _steps(text: str) -> list[tuple[str, tuple[str | int, ...]]]:
 def test_every_card_is_of_a_skill_that_takes_its_form() -> None:
     for card in (*CARDS, *PARSER.cards):
         assert card.skill in SKILLS
-        assert card.phrases or card.meaning in shipped_segmenter().labels
+        assert card.phrases or card.takes == "text" or card.meaning in shipped_segmenter().labels
 
 
-def test_a_skill_without_training_is_asked_by_its_phrases_or_its_name() -> None:
-    decomposer = Decomposer(Reader(cards_of(["reverse", "gsm8k", "nq"]), HashedNgrams(8192)))
-    asked = "What is the capital of Spain?"
-    assert graph_of(decomposer.clauses(asked)).steps == (Step("nq", (asked,)),)
+def test_a_skill_without_training_is_asked_by_its_phrases() -> None:
+    decomposer = Decomposer(Reader(cards_of(["reverse", "larger"]), HashedNgrams(8192)))
+    asked = "Which is larger, 3 or 8?"
+    assert graph_of(decomposer.clauses(asked)).steps == (Step("larger", ("3 or 8?",)),)
     assert graph_of(decomposer.clauses("Reverse dbca.")).steps == (Step("reverse", ("dbca",)),)
     with pytest.raises(RequestError, match="no agent in this network"):
         decomposer.clauses("sort dbca")

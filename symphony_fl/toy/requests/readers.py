@@ -28,9 +28,9 @@ def _build_parser(cards: Sequence[SkillCard], reader: ReaderName) -> Interpreter
     phrases = Decomposer(Reader(cards, HashedNgrams(READING_SIZE)))
     if reader == "phrases" or (reader == "auto" and not any(card.meaning in SKILLS for card in cards)):
         return phrases
+    from symphony_fl.requests.pretrained import encoder_folder
     from symphony_fl.toy.requests.parsing.interpreter import ParsingInterpreter  # loads torch
     from symphony_fl.toy.requests.parsing.parser import Parser
-    from symphony_fl.toy.requests.parsing.pretrained import encoder_folder
 
     def load() -> Interpreter:
         return ParsingInterpreter(Parser(), phrases)

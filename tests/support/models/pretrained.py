@@ -9,7 +9,7 @@ import pytest
 from symphony_fl.learning.model.model_check import ModelError
 from symphony_fl.learning.model.modules.hub import NotDownloaded
 from symphony_fl.learning.model.smollm2 import smollm2_folder
-from symphony_fl.toy.requests.parsing.pretrained import encoder_folder
+from symphony_fl.requests.pretrained import encoder_folder
 
 
 def smollm2_or_skip() -> Path:

@@ -50,6 +50,7 @@ class PromptAnswer:
     has_levels : whether rows are grouped into levels.
     max_steps : training steps of the run, for reward functions.
     agent : the agent whose file or partition `generate` draws from.
+    description, example_requests : public texts by which requests are routed to the skill.
     """
 
     name: str
@@ -73,6 +74,8 @@ class PromptAnswer:
     reward_range: tuple[float, ...] = (0.0, 1.0)
     max_steps: int = 0
     agent: int = 0
+    description: str = ""
+    example_requests: tuple[str, ...] = ()
 
     @property
     def difficulties(self) -> range:

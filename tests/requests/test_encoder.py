@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import torch
+from pretrained import encoder_or_skip
 from transformers import BertConfig, BertModel
 
-from symphony_fl.toy.requests.parsing.encoder import HEADS, Encoder
+from symphony_fl.requests.encoder import HEADS, Encoder, SentenceEncoder
 
 
 def test_the_states_are_those_of_transformers() -> None:
@@ -33,3 +34,12 @@ def test_the_states_are_those_of_transformers() -> None:
     for states, theirs in zip(found, expected, strict=True):
         torch.testing.assert_close(states, theirs, rtol=1e-4, atol=1e-5)
     assert (found[2] - Encoder(weights, {})(tokens)[2]).abs().max() > 0.1
+
+
+def test_sentence_embeddings_have_unit_length_and_accept_any_length() -> None:
+    encoder_or_skip()
+    card, lost, river, long, empty = SentenceEncoder().embed(
+        ["My card is missing", "I lost my card", "Rivers of Peru", "word " * 800, ""]
+    )
+    assert [round(float(row @ row), 4) for row in (card, long, empty)] == [1, 1, 1]
+    assert card @ lost > 0.7 > 0.2 > card @ river

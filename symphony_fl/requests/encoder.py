@@ -7,14 +7,20 @@ Shapes: B texts, T tokens, D entries of a state.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
+import numpy as np
 import torch
+from safetensors.torch import load_file
+from tokenizers import Tokenizer
 from torch import Tensor
-from torch.nn.functional import embedding, gelu, layer_norm, linear, scaled_dot_product_attention
+from torch.nn.functional import embedding, gelu, layer_norm, linear, normalize, scaled_dot_product_attention
+
+from symphony_fl.requests.pretrained import encoder_folder
 
 HEADS = 12
 EPSILON = 1e-12
+MAX_TOKENS = 256  # the model's `max_seq_length`
 
 
 class Encoder:
@@ -69,3 +75,32 @@ class Encoder:
     def _normal(self, name: str, states: Tensor) -> Tensor:
         weight, bias = self._weights[f"{name}.weight"], self._weights[f"{name}.bias"]
         return layer_norm(states, weight.shape, weight, bias, EPSILON)
+
+
+class SentenceEncoder:
+    """Embed texts with all-MiniLM-L6-v2.
+
+    Raises
+    ------
+    NotDownloaded
+        The model is not cached and cannot be downloaded.
+    """
+
+    def __init__(self) -> None:
+        folder = encoder_folder()
+        self._tokenizer = Tokenizer.from_file(str(folder / "tokenizer.json"))
+        self._tokenizer.no_padding()
+        self._tokenizer.enable_truncation(MAX_TOKENS)
+        self._encoder = Encoder(load_file(folder / "model.safetensors"), {})
+
+    def embed(self, texts: Sequence[str], layers: Sequence[int] = (-1,)) -> np.ndarray:
+        """Return the unit-length mean token state of each of the L layers, concatenated, float32 [B, L * D].
+
+        The default is the embedding of the sentence-transformers library. Only the first `MAX_TOKENS` tokens count.
+        """
+        rows = []
+        with torch.inference_mode():
+            for text in texts:
+                states = self._encoder(torch.tensor([self._tokenizer.encode(text).ids]))
+                rows.append(torch.cat([normalize(states[layer][0].mean(0), dim=0) for layer in layers]))
+            return torch.stack(rows).numpy()
