@@ -1,9 +1,10 @@
 """Reading and partitioning datasets. Nothing here imports torch.
 
-tables.py       `read_table`: rows of a file, a folder or a hub dataset
+tables.py       `read_table`: rows of a file, a folder or a hub dataset; `stream_table`: the same in bounded memory
 formats.py      one reader per file format; text_files.py: compression and encodings; sheets.py: CSV, TSV and XLSX
 examples.py     `load_examples`: rows as prompts and answers
 columns.py      choice of the prompt and answer columns; values.py: cells as text, answers and messages
+conversations.py  conversations as text: JSON and Human/Assistant transcripts
 templates.py    prompt templates over columns
 partitions.py   division of rows among agents
 documents.py    `read_documents`: a folder tree or a text column; document_formats.py: text, Markdown, HTML, PDF

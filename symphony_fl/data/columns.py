@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import json
 import re
 import unicodedata
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
+from symphony_fl.data.conversations import encode_conversation
 from symphony_fl.data.errors import DataError, RowError
 from symphony_fl.data.templates import Template, parse_template
 from symphony_fl.data.values import Messages, is_conversation, to_answers, to_messages, to_text
@@ -22,7 +22,7 @@ ANSWER_NAMES = (
     *("answer", "answers", "completion", "output", "response", "target", "targets", "solution"),
     *("ground_truth", "label", "labels", "label_text", "category", "intent", "class", "sentiment"),
 )
-KNOWN_NAMES = frozenset(PROMPT_NAMES + ANSWER_NAMES)
+KNOWN_NAMES = frozenset((*PROMPT_NAMES, *ANSWER_NAMES, "chosen", "rejected"))
 
 _IDENTIFIER = re.compile(r"(.*_)?(id|idx|index|uuid)|(column|unnamed:)_\d+|_index_level_\d+_")
 _ALPACA_LITERALS = ("", "\n\n", "")
@@ -54,7 +54,7 @@ class Columns:
                 messages = messages[:-1]
             if not any(message["role"] == "user" and message["content"].strip() for message in messages):
                 raise RowError(f"no user message in {self.prompt!r}")
-            text = messages[0]["content"] if len(messages) == 1 else json.dumps(messages, ensure_ascii=False)
+            text = encode_conversation(messages)
         elif isinstance(value, list | dict):
             raise RowError(f"{self.prompt!r} must be text; use `template` to include nested values")
         else:

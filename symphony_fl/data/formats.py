@@ -11,14 +11,21 @@ import json
 import re
 import zipfile
 import zlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 from symphony_fl.data.columns import list_names
 from symphony_fl.data.errors import DataError, RowError
 from symphony_fl.data.sheets import Records, read_delimited, read_workbook
-from symphony_fl.data.text_files import check_size, detect_encoding, open_binary, open_text, read_lines
+from symphony_fl.data.text_files import (
+    MAX_LINE,
+    check_size,
+    detect_encoding,
+    open_binary,
+    open_text,
+    read_lines,
+)
 from symphony_fl.data.values import is_conversation
 
 FORMATS = {
@@ -34,10 +41,16 @@ FORMATS = {
     ".parquet": "parquet",
 }
 MAX_JSON = 256 * 2**20
-"""Longest JSON document, in characters. Unlike the other formats, it is parsed in one piece."""
+"""Longest JSON object, in characters. Unlike an array or the other formats, it is parsed in one piece."""
 BATCH_ROWS = 4096
 
+RowTest = Callable[[Mapping[str, Any]], bool]
+"""Recognizes a JSON object as one row, where it could also be a container of rows."""
+
+_CHUNK = 2**20
 _NON_SPACE = re.compile(r"\S")
+_JSON_START = re.compile(rb'(\xef\xbb\xbf)?\s*(\[\s*)?\{\s*"')
+_JSON_ADVICE = "check for comments, code fences, trailing commas or a truncated file"
 _PARSER_ERRORS = (
     *(OSError, EOFError, ValueError, KeyError, SyntaxError, RecursionError, NotImplementedError),
     *(TypeError, OverflowError, csv.Error, zlib.error, zipfile.BadZipFile),
@@ -49,12 +62,26 @@ def get_format(file: Path) -> str | None:
     return FORMATS.get(Path(file.name.lower().removesuffix(".gz")).suffix)
 
 
-def read_records(file: Path, notes: list[str], *, split: str = "train", sheet: str = "") -> Records:
+def detect_format(file: Path) -> str | None:
+    """Return a file's format by its name, or JSONL if the name says little and the content starts like JSON."""
+    kind = get_format(file)
+    if kind not in (None, "TSV"):
+        return kind
+    try:
+        with open_binary(file) as stream:
+            return "JSONL" if _JSON_START.match(stream.read(4096)) else kind
+    except _PARSER_ERRORS as error:
+        raise DataError(f"{file}: not readable: {error}") from None
+
+
+def read_records(
+    file: Path, notes: list[str], *, split: str = "train", sheet: str = "", is_row: RowTest | None = None
+) -> Records:
     """Yield a file's numbered rows, with a `RowError` in place of each unreadable one.
 
     Guesses about the file are appended to `notes`. Raises `DataError` if the file as a whole is unreadable.
     """
-    kind = get_format(file)
+    kind = detect_format(file)
     if kind is None:
         raise DataError(f"{file}: unsupported file type; save it as one of {', '.join(FORMATS)}")
     if sheet and kind != "XLSX":
@@ -68,29 +95,29 @@ def read_records(file: Path, notes: list[str], *, split: str = "train", sheet: s
         elif kind in ("CSV", "TSV"):
             yield from read_delimited(file, "," if kind == "CSV" else "\t", notes)
         else:
-            yield from _read_json(file, kind == "JSONL", split, notes)
+            yield from _read_json(file, kind == "JSONL", split, notes, is_row)
     except DataError:
         raise
     except json.JSONDecodeError as error:
         near = error.doc[max(0, error.pos - 20) : error.pos + 20]
-        raise DataError(
-            f"{file}: not readable as JSON: {error}, near {near!r}; "
-            "check for comments, code fences, trailing commas or a truncated file"
-        ) from None
+        raise DataError(f"{file}: not readable as JSON: {error}, near {near!r}; {_JSON_ADVICE}") from None
     except _PARSER_ERRORS as error:
         raise DataError(f"{file}: not readable as {kind}: {error}") from None
 
 
-def _read_json(file: Path, lines: bool, split: str, notes: list[str]) -> Records:
+def _read_json(file: Path, lines: bool, split: str, notes: list[str], is_row: RowTest | None) -> Records:
     """Read a JSON document or JSON Lines. The content decides, since the two suffixes are often swapped."""
     encoding = detect_encoding(file, notes)
     with open_text(file, encoding) as stream:
-        text = stream.read(2**20)
+        text = stream.read(_CHUNK)
         first, _, rest = text.lstrip().partition("\n")
         if first.rstrip() in ("[", "{") or re.match(r"\[\s*\{", first):
             lines = False
         elif not first or (first[0] == "{" and first.rstrip()[-1] == "}" and rest.lstrip().startswith("{")):
             lines = True
+        if not lines and first.startswith("["):
+            yield from _ArrayReader(file, stream, text).read_rows()
+            return
         if not lines:
             text += stream.read(MAX_JSON + 1 - len(text))
     if lines:
@@ -107,13 +134,77 @@ def _read_json(file: Path, lines: bool, split: str, notes: list[str]) -> Records
     while start := _NON_SPACE.search(text, position):  # jq writes one indented object after another
         document, position = decoder.raw_decode(text, start.start())
         documents.append(document)
-    yield from enumerate(documents if len(documents) > 1 else _find_rows(documents[0], file, split), start=1)
+    if len(documents) > 1 or (is_row and isinstance(documents[0], dict) and is_row(documents[0])):
+        yield from enumerate(documents, start=1)
+    else:
+        yield from enumerate(_find_rows(documents[0], file, split), start=1)
+
+
+class _ArrayReader:
+    """Reads the elements of a JSON array through a sliding window. `text` was already read from `stream`."""
+
+    def __init__(self, file: Path, stream: IO[str], text: str) -> None:
+        self._file, self._stream, self._text = file, stream, text
+        self._position = text.index("[") + 1
+        self._line = 1  # at the start of the window
+        self._decoder = json.JSONDecoder()
+
+    def read_rows(self) -> Records:
+        number = 0
+        while self._peek() != "]":
+            if number:
+                if self._peek() != ",":
+                    raise self._describe_error("Expecting ',' or ']'", self._position)
+                self._position += 1
+            number += 1
+            yield number, self._decode()
+        self._position += 1
+        if self._peek():
+            raise self._describe_error("Extra data", self._position)
+
+    def _peek(self) -> str:
+        """Skip whitespace and return the next character, or an empty string at the end of the file."""
+        while not (match := _NON_SPACE.search(self._text, self._position)):
+            self._position = len(self._text)
+            if not self._extend():
+                return ""
+        self._position = match.start()
+        return match[0]
+
+    def _decode(self) -> Any:
+        self._peek()
+        while True:
+            try:
+                value, end = self._decoder.raw_decode(self._text, self._position)
+            except json.JSONDecodeError as error:
+                if len(self._text) - self._position > MAX_LINE:
+                    problem = f"{error.msg}, or a row of over {MAX_LINE:,} characters"
+                    raise self._describe_error(problem, error.pos) from None
+                if not self._extend():
+                    raise self._describe_error(error.msg, error.pos) from None
+            else:
+                if end + 2 < len(self._text) or not self._extend():  # a number may continue, as in 1e+9
+                    self._position = end
+                    return value
+
+    def _extend(self) -> bool:
+        """Drop the consumed text and at least double the rest. Return False at the end of the file."""
+        more = self._stream.read(max(_CHUNK, len(self._text) - self._position))
+        if more:
+            self._line += self._text.count("\n", 0, self._position)
+            self._text, self._position = self._text[self._position :] + more, 0
+        return bool(more)
+
+    def _describe_error(self, problem: str, position: int) -> DataError:
+        line = self._line + self._text.count("\n", 0, position)
+        near = self._text[max(0, position - 20) : position + 20]
+        return DataError(
+            f"{self._file}: not readable as JSON: {problem}: line {line} near {near!r}; {_JSON_ADVICE}"
+        )
 
 
 def _find_rows(document: Any, file: Path, split: str) -> Iterable[Any]:
-    """Return the rows of a JSON document: a list, a list under a key, columns, or a single row."""
-    if isinstance(document, list):
-        return document
+    """Return the rows of a JSON object: a list under a key, columns, or a single row."""
     if not isinstance(document, dict) or not document:
         raise DataError(f"{file}: must be a list of rows, got {str(document)[:40]!r}")
     tables = [

@@ -7,18 +7,35 @@ import re
 from array import array
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgpack
 
 from symphony_fl.data.columns import list_names
 from symphony_fl.data.errors import DataError, RowError
-from symphony_fl.data.formats import BATCH_ROWS, get_format, read_batches, read_records
+from symphony_fl.data.formats import (
+    BATCH_ROWS,
+    RowTest,
+    detect_format,
+    get_format,
+    read_batches,
+    read_records,
+)
 from symphony_fl.data.sheets import Records
 from symphony_fl.data.text_files import check_size
 from symphony_fl.data.values import to_text
 
-__all__ = ["HUB_NAME", "PROGRESS_ROWS", "DataError", "Progress", "Table", "is_dataset_folder", "read_table"]
+__all__ = [
+    "HUB_NAME",
+    "PROGRESS_ROWS",
+    "DataError",
+    "Part",
+    "Progress",
+    "Table",
+    "is_dataset_folder",
+    "read_table",
+    "stream_table",
+]
 
 Progress = Callable[[str], None]
 
@@ -33,6 +50,14 @@ _SPLIT_WORDS = {
     "test": ("test", "testing", "eval", "evaluation"),
 }
 _METADATA_FILES = frozenset({"dataset_info.json", "dataset_infos.json", "source.json"})
+
+
+class Part(NamedTuple):
+    """The rows of one file or dataset. `name` is a file's path within its folder; a sheet's cells are all text."""
+
+    records: Records
+    name: str = ""
+    is_sheet: bool = False
 
 
 class Table:
@@ -156,31 +181,45 @@ def read_table(
     DataError
         The source is missing, unreadable or too large.
     """
+    table = Table(os.fspath(source) if isinstance(source, str | os.PathLike) else "dataset")
+    for part in stream_table(source, table.notes, split=split, config=config):
+        table.extend(part.records, part.name, progress)
+    return table
+
+
+def stream_table(
+    source: Any, notes: list[str], *, split: str = "train", config: str = "", is_row: RowTest | None = None
+) -> Iterator[Part]:
+    """Yield the parts of a source, whose rows are read on demand. See `read_table`.
+
+    Guesses about the files are appended to `notes`.
+    """
     if not isinstance(source, str | os.PathLike):
-        table = Table("dataset")
-        table.extend(_read_dataset(source, table.source, split, config), progress=progress)
-        return table
-    table = Table(os.fspath(source))
-    if not table.source:
+        yield Part(_read_dataset(source, "dataset", split, config))
+        return
+    name = os.fspath(source)
+    if not name:
         raise DataError("no data source given; name a file, a folder or a hub dataset owner/name")
-    path = Path(os.path.expanduser(table.source))
+
+    def open_file(file: Path, sheet: str, relative: str = "") -> Part:
+        records = read_records(file, notes, split=split, sheet=sheet, is_row=is_row)
+        return Part(records, relative, detect_format(file) in ("CSV", "TSV", "XLSX"))
+
+    path = Path(os.path.expanduser(name))
     if os.path.isfile(path):
-        table.extend(read_records(path, table.notes, split=split, sheet=config), progress=progress)
+        yield open_file(path, config)
     elif _is_saved_dataset(path):
-        table.extend(_read_dataset(path, table.source, split, config), progress=progress)
+        yield Part(_read_dataset(path, name, split, config))
     elif _needs_builder(path):
-        table.extend(_read_dataset(str(path.absolute()), table.source, split, config), progress=progress)
+        yield Part(_read_dataset(str(path.absolute()), name, split, config))
     elif os.path.isdir(path):
         folder, sheet = (path / config, "") if os.path.isdir(path / config) else (path, config)
-        for file in _find_files(folder, split, table.notes):
-            records = read_records(file, table.notes, split=split, sheet=sheet)
-            table.extend(records, str(file.relative_to(path)), progress)
-    elif HUB_NAME.fullmatch(table.source) and not get_format(path):
-        name = f"hub dataset {table.source!r}"
-        table.extend(_read_dataset(table.source, name, split, config), progress=progress)
+        for file in _find_files(folder, split, notes):
+            yield open_file(file, sheet, str(file.relative_to(path)))
+    elif HUB_NAME.fullmatch(name) and not get_format(path):
+        yield Part(_read_dataset(name, f"hub dataset {name!r}", split, config))
     else:
-        raise DataError(f"{table.source}: no such file or folder, and not a hub name owner/name")
-    return table
+        raise DataError(f"{name}: no such file or folder, and not a hub name owner/name")
 
 
 def is_dataset_folder(folder: Path, ignore: str = "") -> bool:

@@ -8,6 +8,7 @@ import json
 import subprocess
 import sys
 import tempfile
+import tracemalloc
 from pathlib import Path
 
 import pytest
@@ -15,7 +16,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from symphony_fl.data.examples import load_examples
-from symphony_fl.data.formats import FORMATS
+from symphony_fl.data.formats import FORMATS, read_records
 from symphony_fl.data.tables import DataError, read_table
 from symphony_fl.data.text_files import MAX_BYTES, MAX_LINE
 
@@ -40,6 +41,8 @@ FILES = {
     "rows.jsonl": JSONL,
     "rows.jsonl.gz": gzip.compress(JSONL.encode()),
     "lines.json": JSONL,
+    "lines.txt": JSONL,
+    "no_suffix": json.dumps(ROWS, indent=1),
     "list.json": json.dumps(ROWS),
     "list.jsonl": json.dumps(ROWS, indent=1),
     "indented.jsonl": "\n".join(json.dumps(row, indent=1) for row in ROWS),
@@ -101,6 +104,9 @@ def test_rows_keep_their_numbers(name, content, kept, skipped, tmp_path: Path) -
         ("a.csv", b"PK\x03\x04", "is a workbook"),
         ("a.csv.gz", gzip.compress(CSV.encode(), mtime=0)[:-9], "not readable as CSV"),
         ("a.json", '[{"a": 1},]', "line 1 .* trailing commas"),
+        ("a.json", '[\n{"a": 1}\n{"b": 2}]', "Expecting ',' or ']': line 3"),
+        ("a.json", '[\n{"a": 1},\n{"b"', "line 3 .* truncated file"),
+        ("a.json", '[{"a": 1}]\n[{"a": 2}]', "Extra data: line 2"),
         ("a.xlsx", CSV, "not readable as XLSX"),
         ("a.xls", "", "unsupported file type; save it as"),
     ],
@@ -124,6 +130,32 @@ def test_size_limits(tmp_path: Path) -> None:
         read_table(tmp_path / "sparse.csv")
     with pytest.raises(DataError, match="line 1: longer than"):
         read_table(write(tmp_path / "a.jsonl.gz", gzip.compress(b"a" * (MAX_LINE + 1), 1)))
+
+
+@given(
+    st.lists(
+        st.text(max_size=5) | st.floats(allow_nan=False) | st.lists(st.booleans(), max_size=2), max_size=6
+    ),
+    st.sampled_from([None, 0, 3]),
+    st.integers(2, 9),
+)
+def test_an_array_is_the_same_through_any_window(
+    values: list[object], indent: int | None, window: int
+) -> None:
+    with tempfile.TemporaryDirectory() as folder, pytest.MonkeyPatch.context() as patch:
+        patch.setattr("symphony_fl.data.formats._CHUNK", window)
+        file = write(Path(folder) / "a.json", " " + json.dumps(values, indent=indent, ensure_ascii=False))
+        assert list(read_records(file, [])) == list(enumerate(values, start=1))
+
+
+def test_an_array_is_read_in_bounded_memory(tmp_path: Path) -> None:
+    file = write(tmp_path / "a.json", json.dumps([{"text": "a" * 10_000}] * 2_000, indent=1))
+    tracemalloc.start()
+    try:
+        assert sum(1 for _ in read_records(file, [])) == 2_000
+        assert tracemalloc.get_traced_memory()[1] < file.stat().st_size / 2
+    finally:
+        tracemalloc.stop()
 
 
 def test_workbook(tmp_path: Path) -> None:
