@@ -1,5 +1,5 @@
 # symphony run hotpotqa
-# Real data: symphony run hotpotqa 'tasks.sources=[hotpotqa=hotpotqa/hotpot_qa:train]' tasks.held_out=200
+# Published data: symphony run hotpotqa --data hotpotqa/hotpot_qa
 description: Self-play on passages, evaluated on 36 shipped rows of HotpotQA's format, paragraphs included; far too few to compare with published figures. Wants a GPU.
 extends: gsm8k
 learner:

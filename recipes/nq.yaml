@@ -1,6 +1,6 @@
 # symphony run nq
 # Proposals are passages with a question, because closed-book proposals cannot be verified. To train on the
-# dataset's own questions: symphony run nq selfplay=none 'tasks.sources=[nq=google-research-datasets/nq_open:train]' tasks.held_out=200
+# dataset's own questions: symphony run nq selfplay=none --data google-research-datasets/nq_open
 description: Self-play on short passages, evaluated closed-book on 38 shipped rows of Natural Questions' format; far too few to compare with published figures. Wants a GPU.
 extends: gsm8k
 learner:

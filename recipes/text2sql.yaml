@@ -1,5 +1,5 @@
 # symphony run text2sql
-# Spider: symphony run text2sql 'tasks.skills=[spider_sample]' 'tasks.sources=[spider_sample=/data/spider:dev]'
+# Spider: symphony run text2sql --data /data/spider
 description: Self-play on text to SQL, on generated tables and questions, not on Spider; not to be compared with published figures. Wants a GPU.
 extends: gsm8k
 learner:
