@@ -72,7 +72,7 @@ MAY_IMPORT = {
         "society": {"identity"},
         "requests": {"identity", "learning", "society"},
         "serving": {"build", "config", "data", "edge", "identity", "learning", "requests", "society"},
-        "gateways": {"identity", "learning", "requests", "serving", "society"},
+        "gateways": {"data", "identity", "learning", "requests", "serving", "society"},
         "tracking": {"config"},
         "reports": {"config", "metrics", "tracking"},
         "launch": {"build", "config", "data", "learning", "metrics", "tracking"},

@@ -7,23 +7,25 @@ on record (`agent_ledger.py`).
 
 from __future__ import annotations
 
+import math
 import time
-from collections.abc import Sequence
-from functools import partial
+from collections.abc import Callable, Sequence
 
 from clients.agents.agent import Agent
+from symphony_fl.edge.control import read_control
 from symphony_fl.exchange.flat import digest
 from symphony_fl.identity.capabilities import Capabilities
 from symphony_fl.learning.feedback.store import FILE
 from symphony_fl.learning.prompts.guidance import Experts
 from symphony_fl.refusals import Refusal
-from symphony_fl.requests.payload import answer_question
+from symphony_fl.requests.payload import read_question
 from symphony_fl.serving.confidence import read_curve
-from symphony_fl.serving.replies import answer_task
+from symphony_fl.serving.responder import Order, Responder
 from symphony_fl.society.beacons.contract import Terms
 from symphony_fl.society.discovery.lease import seal_lease
 from symphony_fl.society.offers.settlements import price
 from symphony_fl.society.requirements import Requirements
+from symphony_fl.storage.private import EdgeError
 
 MOST = 16  # requests that may wait; beyond them the agent does not bid
 FIRST = 1.0  # seconds that an answer is expected to take, before any was given
@@ -83,15 +85,32 @@ class RequestAnswering:
 
     def answer(self, payload: bytes) -> tuple[bytes | None, bytes]:
         """(the answer as a payload, None where there is none; the digest of the adapter that gave it)."""
+        (answer,), adapter = self.answer_batch([(payload, math.inf, lambda partial: None)])
+        return answer, adapter
+
+    def answer_batch(
+        self, tasks: Sequence[tuple[bytes, float, Callable[[bytes], None]]]
+    ) -> tuple[list[bytes | None], bytes]:
+        """Answer (payload, deadline, receiver of partial answers) tasks together. Return as `answer` does."""
         began, agent = time.perf_counter(), self._agent
+        orders = {}
+        for index, (payload, deadline, report) in enumerate(tasks):
+            try:
+                if time.time() < deadline:
+                    orders[index] = Order(read_question(payload), deadline, report)
+            except Refusal as error:
+                agent.count({f"refused/{error.name}": 1.0})
         skills = [] if self.capabilities is None else [one.skill for one in self.capabilities.skills]
-        try:
-            generate = partial(answer_task, agent.policy, agent.recipe, self._curve)
-            with agent.policy.holding(agent.state.adapter):
-                answer = answer_question(payload, skills, generate, Experts(agent.home.identity / FILE))
-        except Refusal as error:
-            agent.count({f"refused/{error.name}": 1.0})
-            answer = None
-        self.took = time.perf_counter() - began
+        details = skills, self._curve, Experts(agent.home.identity / FILE), self._may_quote_documents()
+        responder = Responder(agent.policy, agent.recipe, agent.number, *details)
+        with agent.policy.holding(agent.state.adapter):
+            answers = dict(zip(orders, responder.answer(list(orders.values())), strict=True))
+        self.took = (time.perf_counter() - began) / len(tasks)
         self._seconds += RECENT * (self.took - self._seconds)
-        return answer, digest(agent.state.adapter)
+        return [answers.get(index) for index in range(len(tasks))], digest(agent.state.adapter)
+
+    def _may_quote_documents(self) -> bool:
+        try:
+            return read_control(self._agent.home.identity).quote_documents
+        except EdgeError:  # `symphony status` reports the unreadable file
+            return False

@@ -62,13 +62,13 @@ from symphony_fl.edge.frames import (
     receive_head,
     send_frame,
 )
-from symphony_fl.edge.society import ASK, REWARD, answer_user
+from symphony_fl.edge.society import EVENT, USER_WORDS, answer_user
 from symphony_fl.errors import new_reference, printable, told
 from symphony_fl.refusals import Refusal
 from symphony_fl.storage.folders import locked
 
 CONNECTIONS = 8  # whose messages are taken at a time
-ASKING = 8  # requests of this device's user at a time
+ASKING = 40  # requests of this device's user at a time
 OPEN = 64  # connections in all
 HEAD_SECONDS = 2.0  # within which one must say what it wants
 FRAME_SECONDS = 60.0  # for a piece of a frame to arrive or leave
@@ -178,7 +178,23 @@ class AgentProcess:
             return REFUSED, printable(str(error)).encode()
         return OK, b""
 
-    def _asked(self, word: str, body: bytes) -> tuple[str, bytes]:
+    def _serve_user(self, connection: socket.socket, word: str, body: bytes) -> None:
+        """Send a request's events and its reply. A queue keeps a slow reader from blocking the endpoint."""
+        frames: queue.SimpleQueue[tuple[str, bytes]] = queue.SimpleQueue()
+
+        def ask() -> None:
+            reply = REFUSED, b"the request failed; see logs/agent.log"
+            try:
+                reply = self._asked(word, body, lambda event: frames.put((EVENT, event)))
+            finally:
+                frames.put(reply)
+
+        threading.Thread(target=ask, name="ask", daemon=True).start()
+        while (frame := frames.get())[0] == EVENT:
+            send_frame(connection, *frame)
+        send_frame(connection, *frame)
+
+    def _asked(self, word: str, body: bytes, notify: Callable[[bytes], None]) -> tuple[str, bytes]:
         """The reply to this device's user, who asks the other devices."""
         society = self._scheduler.society
         if society is None:
@@ -186,7 +202,7 @@ class AgentProcess:
         if not self._asking.acquire(blocking=False):
             return REFUSED, f"too many concurrent requests; the limit is {ASKING}".encode()
         try:
-            return OK, answer_user(society, word, body)
+            return OK, answer_user(society, word, body, notify)
         except (Refusal, ValueError, KeyError, RequestServiceError) as error:
             return REFUSED, printable(f"{type(error).__name__}: {error}").encode()
         finally:
@@ -212,8 +228,8 @@ class AgentProcess:
                 if kind == HEALTH:
                     send_frame(connection, OK, json.dumps(self.health()).encode())
                     return
-                if kind in (ASK, REWARD):
-                    send_frame(connection, *self._asked(kind, receive_body(connection, size)))
+                if kind in USER_WORDS:
+                    self._serve_user(connection, kind, receive_body(connection, size))
                     return
                 if kind == STOP:
                     send_frame(connection, *self._stop_run(receive_body(connection, size)))

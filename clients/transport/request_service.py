@@ -11,11 +11,15 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Mapping
+from functools import partial
 
 from clients.agents.agent import Agent
 from clients.agents.answering import RequestAnswering
 from clients.transport.endpoint import Endpoint
+from clients.transport.feedback_link import FeedbackInbox
 from clients.transport.society_node import SocietyNode
+from symphony_fl.edge.society import Roster
+from symphony_fl.serving.responder import MAX_BATCH
 from symphony_fl.society.actions import Watch, Work
 from symphony_fl.society.beacons.contract import Result
 from symphony_fl.society.discovery.directory import Directory
@@ -54,6 +58,8 @@ class RequestService:
         self._known: dict[
             str, tuple[str, ...]
         ] = {}  # replaced, never changed: the endpoint's thread reads it
+        self._roster: dict[int, str] = {}
+        self._inbox = FeedbackInbox(agent.home.identity)
         self._node: SocietyNode | None = None
         self._router = LinUCB()
         self._line: Line[Work] = Line()
@@ -70,7 +76,7 @@ class RequestService:
 
     def know(self, addresses: Mapping[int, tuple[str, ...]]) -> None:
         """Take the roster as it is in the home now, and where its agents can be reached."""
-        roster = {int(number): did for number, did in self._agent.state.roster.items()}
+        roster = self._roster = {int(number): did for number, did in self._agent.state.roster.items()}
         self._known = {did: addresses.get(number, ()) for number, did in roster.items()}
         first = range(min(REGISTRIES, self._agent.recipe.agents))
         if self._node is None and roster.keys() >= set(first):
@@ -87,23 +93,38 @@ class RequestService:
                 write_json(self._settled, self._settlements.state())
 
     def solve(self) -> None:
-        """Answer the next request in line, unless its time is over; called once for each that was taken."""
-        waiting = self._answering.waiting
-        if self._node is None or not self._line:  # it was of an agent that was closed meanwhile
+        """Answer the next requests in line as one batch; called once for each that was taken."""
+        node = self._node
+        if node is None or not self._line:  # an earlier batch took it, or its agent was closed
             return
         with self._lining:
-            work = self._line.take()
-        in_time = time.time() < work.deadline
+            works = [self._line.take() for _ in range(min(MAX_BATCH, len(self._line)))]
+        answers: list[bytes | None] = [None] * len(works)
+        adapter = b""
         try:
-            answer, adapter = self._answering.answer(work.award.payload) if in_time else (None, b"")
+            tasks = [
+                (work.award.payload, work.deadline, partial(node.report_progress, work)) for work in works
+            ]
+            answers, adapter = self._answering.answer_batch(tasks)
+            awards = [work.award for work, answer in zip(works, answers, strict=True) if answer is not None]
+            self._inbox.record_answers(awards)
         finally:
-            waiting.discard(work.award.digest)
-        self._node.answer(work, answer, adapter)
-        if answer is not None:
-            with self._settling:
-                asked = price(self._settlements.unit, self._answering.took)
-                self._settlements.worked(work.award.author, asked)
-                write_json(self._settled, self._settlements.state())
+            for work, answer in zip(works, answers, strict=True):
+                self._answering.waiting.discard(work.award.digest)
+                node.answer(work, answer, adapter)
+        with self._settling:
+            for award in awards:
+                self._settlements.worked(award.author, price(self._settlements.unit, self._answering.took))
+            write_json(self._settled, self._settlements.state())
+
+    def send_feedback(self, agent: str, award: bytes, records: str) -> bool:
+        """See `DeviceService`."""
+        return agent in self._known and self._joined().send_feedback(agent, award, records)
+
+    def list_agents(self) -> Roster:
+        """See `DeviceService`."""
+        scores = {} if self._node is None else self._member.scores
+        return [(number, did, scores.get(did, {})) for number, did in sorted(self._roster.items())]
 
     def ask(
         self,
@@ -168,7 +189,7 @@ class RequestService:
             directory=self._directory,
             registry=registry if did in registries else None,
         )
-        return SocietyNode(self._member, self._endpoint, lambda: self._known, self._take)
+        return SocietyNode(self._member, self._endpoint, lambda: self._known, self._take, self._inbox)
 
     def _take(self, work: Work) -> None:
         self._answering.waiting.add(work.award.digest)

@@ -13,12 +13,16 @@ from typing import TypeVar
 
 from clients.protocol.addresses import AddressError, checked_addresses
 from clients.transport.endpoint import Endpoint
-from symphony_fl.society.actions import Action, Awarded, Finished, Send, Watch, Work
+from clients.transport.feedback_link import CONFIRM_SECONDS, FEEDBACK, STORED, FeedbackInbox, FeedbackLink
+from symphony_fl.refusals import Refusal
+from symphony_fl.society.actions import Action, Awarded, Finished, Progress, Send, Watch, Work
 from symphony_fl.society.beacons.contract import Bid, Result
 from symphony_fl.society.member import Member
 from symphony_fl.society.requirements import Requirements
 
 GRACE = 5.0  # seconds after a request's deadline in which its outcome is still waited for
+HEARTBEAT = 1.0  # seconds between two signs that a task is still held
+PROGRESS_RATE = 50.0  # partial answers per second, of all tasks together; receivers limit the message rate
 
 T = TypeVar("T")
 Known = Callable[[], Mapping[str, tuple[str, ...]]]
@@ -34,15 +38,23 @@ class SocietyNode:
     endpoint : of the same key, which serves this node until `close`
     known : who belongs to the network
     take : is given the tasks that this agent is awarded, on the endpoint's thread; `answer` ends them
+    inbox : takes feedback on this agent's answers; without it, feedback is rejected
     """
 
     def __init__(
-        self, member: Member, endpoint: Endpoint, known: Known, take: Callable[[Work], None]
+        self,
+        member: Member,
+        endpoint: Endpoint,
+        known: Known,
+        take: Callable[[Work], None],
+        inbox: FeedbackInbox | None = None,
     ) -> None:
         self._member = member
         self._endpoint = endpoint
         self._known = known
         self._take = take
+        self._feedback = None if inbox is None else FeedbackLink(inbox, self._send)
+        self._reported: dict[bytes, float] = {}  # award -> time of its last partial answer
         self._waiting: dict[int, asyncio.Future[tuple[Result, ...]]] = {}
         self._watches: dict[int, Watch] = {}
         self._alarm: asyncio.TimerHandle | None = None
@@ -71,7 +83,22 @@ class SocietyNode:
     def answer(self, work: Work, payload: bytes | None, adapter: bytes) -> None:
         """What came of a task; None gives it up."""
         digest, done = work.award.digest, payload is not None
+        self._reported.pop(digest, None)
         self.call(lambda: self._act(self._member.answer(digest, payload or b"", adapter, done=done)))
+
+    def report_progress(self, work: Work, payload: bytes) -> None:
+        """Send a partial answer without waiting, unless the last one was too recent."""
+        digest, now = work.award.digest, time.monotonic()
+        if now >= self._reported.get(digest, 0.0) + len(self._reported) / PROGRESS_RATE:
+            self._reported[digest] = now
+            self._endpoint.loop.call(lambda: self._act(self._member.report_progress(digest, payload)))
+
+    def send_feedback(self, agent: str, award: bytes, records: str) -> bool:
+        """See `FeedbackLink.deliver`."""
+        assert self._feedback is not None
+        return self._endpoint.loop.wait(
+            self._feedback.deliver(agent, award, records), CONFIRM_SECONDS + GRACE
+        )
 
     def changed(self) -> None:
         """What this agent can do has changed: it registers anew."""
@@ -96,7 +123,13 @@ class SocietyNode:
         return did in self._known()
 
     def receive(self, did: str, kind: str, data: bytes) -> None:
-        self._act(self._member.receive(did, kind, data, time.time()))
+        if self._feedback is None or kind not in (FEEDBACK, STORED):
+            self._act(self._member.receive(did, kind, data, time.time()))
+            return
+        try:
+            self._feedback.receive(did, kind, data)
+        except Refusal as error:
+            self._member.refused[error.name] += 1
 
     async def _ask(
         self, requirements: Requirements, payload: bytes, seconds: float, answers: int, watch: Watch | None
@@ -122,14 +155,22 @@ class SocietyNode:
         for action in actions:
             if isinstance(action, Send):
                 self._send(action)
-            elif isinstance(action, Awarded):
+            elif isinstance(action, Awarded | Progress):
                 if action.request in self._watches:
                     self._watches[action.request](action)
             elif isinstance(action, Finished):
                 self._finish(action.request, action.results)
             else:
                 self._take(action)
+                asyncio.get_running_loop().call_later(HEARTBEAT, self._send_heartbeat, action)
         self._set_alarm()
+
+    def _send_heartbeat(self, work: Work) -> None:
+        """Keep the requester waiting while the task waits for a training step, or its answer is generated."""
+        is_open = self._endpoint.links.handler is self and time.time() < work.deadline
+        if is_open and (actions := self._member.report_progress(work.award.digest, b"")):
+            self._act(actions)
+            asyncio.get_running_loop().call_later(HEARTBEAT, self._send_heartbeat, work)
 
     def _finish(self, request: int, results: tuple[Result, ...]) -> None:
         self._watches.pop(request, None)

@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 import sys
 import time
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from symphony_fl.cli.arguments import ResultFile, write_result
-from symphony_fl.cli.gateway import Reader, RunFolder, run_of
+from symphony_fl.cli.gateway import Device, QuoteDocuments, Reader, RunFolder, select_folder
+from symphony_fl.cli.planner import Planner
 
 if TYPE_CHECKING:
     from symphony_fl.requests.clarification import ClarifyingQuestion
@@ -25,10 +27,7 @@ def ask(
         str, typer.Argument(metavar="TEXT", help='The request, such as "sort dbca, then reverse it".')
     ],
     run: RunFolder = None,
-    device: Annotated[
-        Path | None,
-        typer.Option("--device", metavar="DIR", help="Send the request to this running device's network."),
-    ] = None,
+    device: Device = None,
     said: Annotated[
         list[str] | None,
         typer.Option(
@@ -52,28 +51,38 @@ def ask(
     ] = False,
     reader: Reader = "auto",
     json_file: ResultFile = None,
+    skill: Annotated[
+        str, typer.Option("--skill", metavar="NAME", help="Skill that answers (default: route the request).")
+    ] = "",
+    agent: Annotated[
+        str, typer.Option("--agent", metavar="N", help="Number or did:key of the only agent that may answer.")
+    ] = "",
+    planner: Planner = "",
+    quote_documents: QuoteDocuments = False,
 ) -> int:
     """Send a request to a run's agents or to devices. Exit with status 1 if none answers."""
     if learn and device is None:
         raise typer.BadParameter(
             "requires --device, because the feedback is stored on that device", param_hint="--learn"
         )
-    if device is not None and run is not None:
-        raise typer.BadParameter(
-            "cannot be combined with --run; ask either devices or a finished run", param_hint="--device"
-        )
-    folder = run_of(run) if device is None else device.expanduser().resolve()
+    folder = select_folder(run, device, quote_documents=quote_documents)
     about = "" if document is None else document.expanduser().read_text(encoding="utf-8")
     from symphony_fl.requests.request import Request
 
-    request = Request(text, about, answers=answers, seconds=seconds)
-    from symphony_fl.serving.assistant import assistant_of, device_assistant  # loads torch
+    request = Request(text, about, answers=answers, seconds=seconds, skill=skill, agent=agent)
+    from symphony_fl.serving.assistant import build_orchestrator  # loads torch
+    from symphony_fl.serving.device_network import DeviceNetwork
     from symphony_fl.serving.finished_run import FinishedRun
+    from symphony_fl.serving.local_network import LocalNetwork
 
-    if device is None:
-        assistant, _ = assistant_of(FinishedRun(folder), reader)
-    else:
-        assistant = device_assistant(folder, reader)
+    network = (
+        LocalNetwork(FinishedRun(folder), quote_documents=quote_documents)
+        if device is None
+        else DeviceNetwork(folder)
+    )
+    if agent:
+        request = replace(request, agent=network.run.find_agent(agent).did)
+    assistant = build_orchestrator(network, reader, planner)
     graph = _understand(assistant, request, list(said or ()))
     began = time.perf_counter()
     response = asyncio.run(assistant.answer(request, graph))
@@ -124,6 +133,8 @@ def _show(response: Response) -> None:
                 f"  {number}. {outcome.step.skill} {outcome.question!r} -> {outcome.elected.text!r}  "
                 f"({outcome.elected.agent[-8:]}{verdict})"
             )
+            if outcome.elected.source:
+                print(f"     source: {outcome.elected.source!r}")
     print(response.text)
 
 
@@ -137,6 +148,7 @@ def _figures(response: Response, seconds: float) -> dict[str, object]:
             "answer": outcome.elected.text,
             "agent": outcome.elected.agent,
             "adapter": outcome.elected.adapter.hex(),
+            "source": outcome.elected.source,
             "share_of_votes": outcome.share,
             "reward": response.rewards.get(outcome.elected.award),
         }

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import re
 import sys
 import threading
 import time
@@ -20,7 +22,7 @@ from symphony_fl.environment import require_gateway_extra
 if TYPE_CHECKING:
     from symphony_fl.config.options import Recipe
 
-RECIPE = "society"
+RECIPE, MODEL_RECIPE = "society", "demo"
 LOOK = 0.2  # seconds between two looks whether the agents have been measured
 
 
@@ -30,22 +32,29 @@ def demo(
         typer.Option(
             "--run-dir",
             metavar="DIR",
-            help="Run directory to create or resume (default: ~/.symphony-fl/demo).",
+            help="Run directory to create or resume (default: ~/.symphony-fl/demo, or demo-MODEL).",
             callback=check_folder,
         ),
     ] = None,
     port: Port = 8470,
+    model: Annotated[
+        str,
+        typer.Option(
+            "--model", metavar="NAME", help="Hub name or folder of a pretrained model (default: the toy)."
+        ),
+    ] = "",
 ) -> int:
-    """Train five agents and serve the web console while they learn."""
+    """Train a few agents and serve the web console while they learn."""
     require_gateway_extra()
     from symphony_fl.gateways.listening import listen
     from symphony_fl.serving.run_folder import ENDED
     from symphony_fl.storage.folders import symphony_folder
 
-    folder = symphony_folder() / "demo" if run_dir is None else Path(run_dir).expanduser().resolve()
+    name = "-".join(["demo", *re.findall(r"[A-Za-z0-9]+", model)])[:100]
+    folder = symphony_folder() / name if run_dir is None else Path(run_dir).expanduser().resolve()
     with (
         listen("127.0.0.1", port, None, None) as listening,
-        _learning(folder, over=(folder / ENDED).is_file()),
+        _learning(folder, _load_recipe(folder, model), over=(folder / ENDED).is_file()),
     ):
         from symphony_fl.gateways.server import serve
 
@@ -54,16 +63,17 @@ def demo(
 
 
 @contextmanager
-def _learning(folder: Path, *, over: bool) -> Iterator[None]:
+def _learning(folder: Path, recipe: Recipe, *, over: bool) -> Iterator[None]:
     """Begins once the agents can answer; they go on learning in processes of their own, until the end."""
     if over:
         yield
         return
+    from symphony_fl.build.checks import check_recipe
     from symphony_fl.launch.display import display
     from symphony_fl.launch.local_superlink import LaunchError
     from symphony_fl.launch.runtime import InProcess
 
-    recipe, runtime, stopping = _recipe(folder), InProcess(), threading.Event()
+    recipe, runtime, stopping = check_recipe(recipe), InProcess(), threading.Event()
     shown = display()
 
     def learn() -> None:
@@ -86,13 +96,22 @@ def _learning(folder: Path, *, over: bool) -> Iterator[None]:
         runtime.stop()
 
 
-def _recipe(folder: Path) -> Recipe:
-    """That of the run in the folder, or the demo's."""
-    from symphony_fl.build.checks import check_recipe
+def _load_recipe(folder: Path, model: str) -> Recipe:
+    """Return the recipe of the run in the folder, or the demo's for this model."""
     from symphony_fl.config.recipe import load_recipe
 
-    known = folder / "recipe.json"
-    return check_recipe(load_recipe(str(known) if known.is_file() else RECIPE))
+    if model and Path(model).expanduser().is_dir():
+        model = str(Path(model).expanduser().resolve())
+    if not (folder / "recipe.json").is_file():
+        return (
+            load_recipe(MODEL_RECIPE, [f"model.name={json.dumps(model)}"]) if model else load_recipe(RECIPE)
+        )
+    recipe = load_recipe(str(folder / "recipe.json"))
+    if model not in ("", recipe.model.name):
+        raise typer.BadParameter(
+            f"{folder} holds a run of {recipe.model.name}; choose another --run-dir", param_hint="--model"
+        )
+    return recipe
 
 
 def _measured(folder: Path) -> bool:

@@ -176,6 +176,14 @@ def control(
     ] = None,
     cpu_share: CpuShare = None,
     self_play: SelfPlay = None,
+    quote_documents: Annotated[
+        bool | None,
+        typer.Option(
+            "--quote-documents/--no-quote-documents",
+            help="Answer other devices from this device's documents, and name the file. Persists.",
+            show_default=False,
+        ),
+    ] = None,
     device: Annotated[
         str | None,
         typer.Option("--device", metavar="DIR", help="Device directory (default: ~/.symphony-fl/device)."),
@@ -190,7 +198,10 @@ def control(
     folder = Path(device or symphony_folder() / "device").expanduser()
     if not (folder / KEY_FILE).is_file():
         raise EdgeError(f"{folder}: is not a device directory; check --device, or run `symphony up` first")
-    print(update_control(folder, paused=paused, cpu_share=cpu_share, self_play=self_play).describe())
+    settings = update_control(
+        folder, paused=paused, cpu_share=cpu_share, self_play=self_play, quote_documents=quote_documents
+    )
+    print(settings.describe())
     return 0
 
 

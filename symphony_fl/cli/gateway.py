@@ -7,6 +7,7 @@ from typing import Annotated, Literal
 
 import typer
 
+from symphony_fl.cli.planner import Planner
 from symphony_fl.environment import require_gateway_extra
 
 Reader = Annotated[
@@ -20,7 +21,14 @@ RunFolder = Annotated[
     Path | None,
     typer.Option("--run", metavar="DIR", help="Run directory or name (default: the latest finished run)."),
 ]
-
+Device = Annotated[
+    Path | None,
+    typer.Option("--device", metavar="DIR", help="Use this running device's network instead of a local run."),
+]
+QuoteDocuments = Annotated[
+    bool,
+    typer.Option("--quote-documents", help="Answer from the run's documents, and name the source file."),
+]
 Port = Annotated[int, typer.Option("--port", min=0, max=65535, help="Listen port; 0 picks a free one.")]
 
 
@@ -51,16 +59,33 @@ def gateway(
         ),
     ] = False,
     reader: Reader = "auto",
+    planner: Planner = "",
+    device: Device = None,
+    quote_documents: QuoteDocuments = False,
 ) -> int:
     """Serve a run's agents through the web console and the REST, OpenAI and Agent2Agent APIs."""
     require_gateway_extra()
-    folder = run_of(run, under_way=True)
+    if panel and device is not None:
+        raise typer.BadParameter("needs a local run; remove it or --device", param_hint="--panel")
+    folder = select_folder(run, device, quote_documents=quote_documents, under_way=True)
     from symphony_fl.gateways.listening import listen
 
     with listen(host, port, certificate, private_key) as listening:
         from symphony_fl.gateways.server import serve  # loads torch and a web framework
 
-        serve(folder, listening, url, database, certificate, private_key, reader=reader, panel=panel)
+        serve(
+            folder,
+            listening,
+            url,
+            database,
+            certificate,
+            private_key,
+            reader=reader,
+            panel=panel,
+            planner=planner,
+            quote_documents=quote_documents,
+            on_device=device is not None,
+        )
     return 0
 
 
@@ -77,15 +102,16 @@ def token(
     hours: Annotated[
         float, typer.Option("--hours", min=0.01, max=8760, help="Token lifetime, in hours.")
     ] = 24.0,
+    device: Device = None,
 ) -> int:
-    """Print a gateway bearer token. Requires read access to the run directory."""
+    """Print a gateway bearer token. Requires read access to the run or device directory."""
     from symphony_fl.society.ledger.records import ROLES
 
     wanted = roles or ["requester"]
     if unknown := [role for role in wanted if role not in ROLES]:
         raise typer.BadParameter(f"{unknown[0]}: must be one of {', '.join(ROLES)}", param_hint="--role")
     require_gateway_extra()
-    folder = run_of(run, under_way=True)
+    folder = select_folder(run, device, under_way=True)
     from symphony_fl.gateways.access import Access
     from symphony_fl.identity.key_file import KEY_FILE, open_key_file
     from symphony_fl.serving.local_network import requester_home
@@ -93,6 +119,31 @@ def token(
     key = open_key_file(requester_home(folder) / KEY_FILE)
     print(Access(key.private_key, lambda did: ROLES).issue(key.did, wanted, hours * 3600))
     return 0
+
+
+def select_folder(
+    run: Path | None, device: Path | None, *, quote_documents: bool = False, under_way: bool = False
+) -> Path:
+    """Return the device directory if one is named, and otherwise the run's, as `run_of` does."""
+    from symphony_fl.identity.key_file import KEY_FILE
+
+    if device is None:
+        return run_of(run, under_way=under_way)
+    if run is not None:
+        raise typer.BadParameter(
+            "cannot be combined with --run; ask either devices or a finished run", param_hint="--device"
+        )
+    if quote_documents:
+        raise typer.BadParameter(
+            "each device's owner allows this with `symphony control --quote-documents`",
+            param_hint="--quote-documents",
+        )
+    folder = device.expanduser().resolve()
+    if not (folder / KEY_FILE).is_file():
+        raise typer.BadParameter(
+            f"{folder} is not a device directory; run `symphony up` first", param_hint="--device"
+        )
+    return folder
 
 
 def run_of(folder: Path | None, *, under_way: bool = False) -> Path:

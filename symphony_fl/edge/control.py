@@ -25,12 +25,14 @@ class Control(BaseModel):
     paused: bool = False
     cpu_share: float = Field(default=1.0, ge=MIN_CPU_SHARE, le=1.0)
     self_play: bool = False
+    quote_documents: bool = False
 
     def describe(self) -> str:
         """Return the settings as one line."""
         return (
             f"training {'paused' if self.paused else 'allowed'}, CPU share {self.cpu_share:g}, "
             f"self-play between runs {'on' if self.self_play else 'off'}"
+            + (", answers may quote documents" if self.quote_documents else "")
         )
 
 
@@ -54,12 +56,22 @@ def read_control(device: Path) -> Control:
 
 
 def update_control(
-    device: Path, *, paused: bool | None = None, cpu_share: float | None = None, self_play: bool | None = None
+    device: Path,
+    *,
+    paused: bool | None = None,
+    cpu_share: float | None = None,
+    self_play: bool | None = None,
+    quote_documents: bool | None = None,
 ) -> Control:
     """Store the given settings atomically, keep the others, and return all. Raises EdgeError."""
     if cpu_share is not None and not MIN_CPU_SHARE <= cpu_share <= 1:
         raise EdgeError(f"--cpu-share {cpu_share:g}: must be from {MIN_CPU_SHARE} to 1, such as 0.5 for half")
-    given = {"paused": paused, "cpu_share": cpu_share, "self_play": self_play}
+    given = {
+        "paused": paused,
+        "cpu_share": cpu_share,
+        "self_play": self_play,
+        "quote_documents": quote_documents,
+    }
     changes = {name: value for name, value in given.items() if value is not None}
     if not changes:
         return read_control(device)

@@ -1,35 +1,58 @@
 """A device's user has the other devices solve tasks, through the agent process.
 
-    ask    = [version, task, seconds, answers, skills, kind, urgency, encoder, vector]
-    reward = [version, answer, value]
+    ask, watch = [version, task, seconds, answers, skills, kind, urgency, encoder, vector, agent]
+    reward     = [version, answer, value]
+    feedback   = [version, agent, award, records as JSON]
+    agents     = [version]
 
-The reply to `ask` is [version, answer, ...]: each answer as the agent that gave it signed it.
+The reply to `ask` is [version, answer, ...]: each answer as the agent that gave it signed it. `watch` gets the same
+reply, after an `event` frame for each award and partial answer.
 """
 
 from __future__ import annotations
 
+import json
+from collections.abc import Callable, Sequence
 from dataclasses import astuple
 from pathlib import Path
+from typing import Protocol
 
 from symphony_fl.edge.device import health
 from symphony_fl.edge.frames import OK, connect, receive_frame, send_frame
 from symphony_fl.identity.canonical import pack, unpack
+from symphony_fl.learning.feedback import formats
+from symphony_fl.learning.feedback.records import Record
 from symphony_fl.refusals import Malformed
-from symphony_fl.society.actions import Watch
-from symphony_fl.society.beacons.contract import Result, open_answer
+from symphony_fl.society.actions import Awarded, Progress, Watch
+from symphony_fl.society.beacons.contract import Bid, Result, Terms, open_answer
 from symphony_fl.society.interface import Society
 from symphony_fl.society.requirements import Requirements
 from symphony_fl.storage.private import EdgeError
 
-ASK, REWARD = "ask", "reward"  # words of frames
+ASK, WATCH, REWARD, FEEDBACK, AGENTS = USER_WORDS = ("ask", "watch", "reward", "feedback", "agents")
+EVENT = "event"
 SLACK = 10.0  # seconds beyond the deadline in which the agent process must reply
 _VERSION = 1
+
+
+Roster = list[tuple[int, str, dict[str, float]]]
+"""Each agent's number, did:key and held-out scores by skill."""
+
+
+class DeviceService(Society, Protocol):
+    """The agent process's side of `DeviceSociety`."""
+
+    def send_feedback(self, agent: str, award: bytes, records: str) -> bool:
+        """Send records to the agent that answered, and return whether it stored them."""
+
+    def list_agents(self) -> Roster:
+        """Return the agents of the run."""
 
 
 class DeviceSociety:
     """`society.interface.Society` of the device that is up in this folder.
 
-    Both calls raise EdgeError where the device is not up, or says why it cannot.
+    All calls raise EdgeError where the device is not up, or says why it cannot.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -51,22 +74,33 @@ class DeviceSociety:
         answers: int = 1,
         watch: Watch | None = None,
     ) -> tuple[Result, ...]:
-        """See `interface.Society`. Bids stay in the agent process: `watch` hears nothing."""
+        """See `interface.Society`."""
         skills, *wanted = astuple(requirements)
         message = pack([_VERSION, payload, float(seconds), answers, list(skills), *wanted])
-        return tuple(
-            open_answer(data) for data in unpack(self._call(ASK, message, seconds), ASK, _VERSION)[1:]
-        )
+        reply = self._call(ASK if watch is None else WATCH, message, seconds, watch)
+        return tuple(open_answer(data) for data in unpack(reply, ASK, _VERSION)[1:])
 
     def reward(self, result: Result, value: float) -> None:
         """See `interface.Society`."""
         self._call(REWARD, pack([_VERSION, result.data, float(value)]), 0.0)
 
-    def _call(self, word: str, message: bytes, seconds: float) -> bytes:
+    def send_feedback(self, agent: str, award: bytes, records: Sequence[Record]) -> None:
+        """Send feedback to the agent that answered an award. Raises EdgeError unless it confirms the storage."""
+        text = json.dumps([formats.write(record) for record in records], ensure_ascii=False)
+        self._call(FEEDBACK, pack([_VERSION, agent, award, text]), SLACK)
+
+    def list_agents(self) -> Roster:
+        """Return the agents of the run. Scores may lag by a minute."""
+        return [tuple(row) for row in json.loads(self._call(AGENTS, pack([_VERSION]), 0.0))]
+
+    def _call(self, word: str, message: bytes, seconds: float, watch: Watch | None = None) -> bytes:
         try:
             with connect(self._socket, seconds + SLACK) as connection:
                 send_frame(connection, word, message)
                 said, body = receive_frame(connection)
+                while said == EVENT and watch is not None:
+                    watch(_decode_event(body))
+                    said, body = receive_frame(connection)
         except OSError as error:
             raise EdgeError(
                 f"{self._socket.parent}: this device is not responding ({error}); start it with: symphony up"
@@ -76,8 +110,10 @@ class DeviceSociety:
         return body
 
 
-def answer_user(society: Society, word: str, message: bytes) -> bytes:
-    """What the agent process replies to such a frame.
+def answer_user(
+    society: DeviceService, word: str, message: bytes, notify: Callable[[bytes], None] = lambda event: None
+) -> bytes:
+    """Return the agent process's reply to a frame. `notify` receives the bodies of event frames, on any thread.
 
     Raises
     ------
@@ -85,13 +121,35 @@ def answer_user(society: Society, word: str, message: bytes) -> bytes:
         It is malformed, or the society says no.
     """
     _, *fields = unpack(message, word, _VERSION)
+    if word == AGENTS:
+        return json.dumps(society.list_agents()).encode()
+    if word == FEEDBACK:
+        if [type(field) for field in fields] != [str, bytes, str]:
+            raise Malformed("feedback: the message must contain an agent, an award and records")
+        if not society.send_feedback(*fields):
+            raise ValueError(f"{fields[0]} is offline or rejected the feedback")
+        return b""
     if word == REWARD:
         if [type(field) for field in fields] != [bytes, float]:
             raise Malformed("reward: the message must contain an answer and a numeric reward")
         society.reward(open_answer(fields[0]), fields[1])
         return b""
-    if [type(field) for field in fields[:4]] != [bytes, float, int, list] or len(fields) != 8:
+    if [type(field) for field in fields[:4]] != [bytes, float, int, list] or len(fields) not in (8, 9):
         raise Malformed("ask: the message must contain a task, a deadline, an answer count and requirements")
     payload, seconds, answers, skills, *wanted = fields
-    found = society.ask(Requirements(tuple(skills), *wanted), payload, seconds, answers)
+    watch = (lambda event: notify(_encode_event(event))) if word == WATCH else None
+    found = society.ask(Requirements(tuple(skills), *wanted), payload, seconds, answers, watch)
     return pack([_VERSION, *(result.data for result in found)])
+
+
+def _encode_event(event: Awarded | Progress) -> bytes:
+    return pack([_VERSION, *astuple(event)])
+
+
+def _decode_event(data: bytes) -> Awarded | Progress:
+    _, request, body, *chosen = unpack(data, EVENT, _VERSION)
+    if not chosen:
+        return Progress(request, body)
+    return Awarded(
+        request, tuple(Bid(agent, beacon, Terms(*terms)) for agent, beacon, terms in body), *chosen
+    )

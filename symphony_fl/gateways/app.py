@@ -25,8 +25,10 @@ from symphony_fl.gateways.routes import a2a, chat, judges, network, requesters
 from symphony_fl.gateways.store import RequestStore
 from symphony_fl.identity.key_file import KEY_FILE, open_key_file
 from symphony_fl.requests.readers import ReaderName
-from symphony_fl.serving.assistant import assistant_of
+from symphony_fl.serving.assistant import build_orchestrator
+from symphony_fl.serving.device_network import DeviceNetwork
 from symphony_fl.serving.finished_run import FinishedRun
+from symphony_fl.serving.local_network import LocalNetwork
 from symphony_fl.serving.panel import Panels
 
 STORE_FILE = "requests.db"
@@ -39,23 +41,39 @@ REFUSALS = problems.documented(
     HTTPStatus.FORBIDDEN,
     HTTPStatus.UNPROCESSABLE_ENTITY,
     HTTPStatus.TOO_MANY_REQUESTS,
+    HTTPStatus.NOT_FOUND,
+    HTTPStatus.SERVICE_UNAVAILABLE,
 )
 
 
 def parts_of(
-    folder: Path, store_url: str = "", *, reader: ReaderName = "phrases", panel: bool = False
+    folder: Path,
+    store_url: str = "",
+    *,
+    reader: ReaderName = "phrases",
+    panel: bool = False,
+    planner: str = "",
+    quote_documents: bool = False,
+    on_device: bool = False,
 ) -> Parts:
     """The parts of a gateway to the agents of a run, which may still be under way.
 
     Parameters
     ----------
     store_url : SQLAlchemy's, of the database for requests; by default a SQLite file in the run's folder.
-    reader : of requests, see `interpreter_of`.
+    reader, planner : see `interpreter_of`.
     panel : agents compare answers that no program can check (`serving/panel.py`, which may refuse).
+    quote_documents : see `LocalNetwork`.
+    on_device : `folder` is a running device's, and the other devices answer. Excludes the two options above.
     """
-    run = FinishedRun(folder, under_way=True)
-    orchestrator, network = assistant_of(run, reader)
-    home = network.home
+    network: LocalNetwork | DeviceNetwork
+    if on_device:
+        network = DeviceNetwork(folder)
+        panels, send = None, network.send_feedback
+    else:
+        network = LocalNetwork(FinishedRun(folder, under_way=True), quote_documents=quote_documents)
+        panels, send = Panels(network) if panel else None, None
+    run, home, orchestrator = network.run, network.home, build_orchestrator(network, reader, planner)
     store = RequestStore(store_url or f"sqlite:///{home / STORE_FILE}")
     roles = LedgerRoles(home)
     key = open_key_file(home / KEY_FILE).private_key
@@ -65,7 +83,8 @@ def parts_of(
         orchestrator.network,
         {agent.did: agent.home for agent in run.agents},
         access.did,
-        Panels(network) if panel else None,
+        panels,
+        send,
     )
     return Parts(
         access,

@@ -36,13 +36,16 @@ from symphony_fl.gateways.store import (
 from symphony_fl.gateways.trail import Trail
 from symphony_fl.gateways.views import answered_outcome, asked_for, question_outcome
 from symphony_fl.requests.clarification import ClarifyingQuestion
+from symphony_fl.requests.execution import Event, Follow
 from symphony_fl.requests.orchestrator import Orchestrator
 from symphony_fl.requests.request import MAX_TEXT, Request, RequestError
 from symphony_fl.requests.task_graph import TaskGraph
+from symphony_fl.serving.device_network import DeviceNetwork
 from symphony_fl.serving.local_network import LocalNetwork
 
 MOST_OPEN, MOST_OPEN_EACH = 256, 64  # requests that are being answered: of all authors, of one
-AT_ONCE, AT_ONCE_EACH = 4, 2  # of these, really
+AT_ONCE, AT_ONCE_EACH = 16, 8  # of these, really; agents answer them in batches
+READING = 4  # requests that are parsed at a time
 LOOK = 0.2  # seconds between two looks at a request that is followed
 RETRY = 5.0  # seconds until an answer that could not be kept is written again
 
@@ -73,7 +76,7 @@ class Desk:
         store: RequestStore,
         answered: Callable[[Entry], None],
         judged: Callable[[Entry], None],
-        agents: LocalNetwork,
+        agents: LocalNetwork | DeviceNetwork,
     ) -> None:
         self._answered = answered
         self._judged = judged
@@ -93,7 +96,7 @@ class Desk:
         worked.set_function(lambda: agents.seconds_worked)
         self._open: dict[str, asyncio.Task[Entry]] = {}
         self._trails: dict[str, Trail] = {}  # of requests that are being answered
-        self._reading = Turns(AT_ONCE, 1, MOST_OPEN, MOST_OPEN_EACH, self._precedence)
+        self._reading = Turns(READING, 1, MOST_OPEN, MOST_OPEN_EACH, self._precedence)
         self._answering = Turns(AT_ONCE, AT_ONCE_EACH, MOST_OPEN, MOST_OPEN_EACH, self._precedence)
 
     async def start(self) -> None:
@@ -116,18 +119,27 @@ class Desk:
             raise Refused(HTTPStatus.NOT_FOUND, f"request {request_id[:80]!r} not found")
         return entry
 
-    async def take(self, author: str, request: Request, said: Sequence[str] = ()) -> Entry:
-        """Keep a request and begin with it. said: answers to clarifying questions that were asked elsewhere.
+    async def take(
+        self, author: str, request: Request, said: Sequence[str] = (), follow: Follow | None = None
+    ) -> Entry:
+        """Store a request and start on it.
+
+        Parameters
+        ----------
+        said : answers to clarifying questions that were asked elsewhere.
+        follow : receives the events of its steps, on any thread.
 
         Raises
         ------
         Refused
-            Too many are open.
+            Too many are open, or the request names an unknown agent.
         RequestError
             An answer is too long.
         """
         if any(len(one) > MAX_TEXT for one in said):
             raise RequestError(f"answers to questions: must be at most {MAX_TEXT} characters each")
+        if request.agent:
+            request = replace(request, agent=self._find_agent(request.agent))
         entry = Entry(secrets.token_hex(16), author, WORKING, time.time(), request, tuple(said), {})
         graph = None
         with self._answering.admitted(author):
@@ -136,8 +148,14 @@ class Desk:
             except RequestError as error:  # the author sees why, and it stays among the requests
                 entry = replace(entry, state=REJECTED, outcome={"answer": str(error)})
             await run_in_threadpool(self.store.add, entry)
-        self._begin(entry, graph)
+        self._begin(entry, graph, follow)
         return entry
+
+    def _find_agent(self, name: str) -> str:
+        try:
+            return self.agents.run.find_agent(name).did
+        except RequestError as error:
+            raise Refused(HTTPStatus.NOT_FOUND, str(error)) from None
 
     async def say(self, entry: Entry, answer: str) -> Entry:
         """Take the answer to the question that is open.
@@ -218,18 +236,18 @@ class Desk:
             return replace(entry, state=UNCLEAR, outcome=question_outcome(found)), None
         return replace(entry, state=WORKING, outcome={}), found
 
-    def _begin(self, entry: Entry, graph: TaskGraph | None = None) -> None:
+    def _begin(self, entry: Entry, graph: TaskGraph | None = None, follow: Follow | None = None) -> None:
         """graph: its steps; None where they are not known any more."""
         if entry.state == WORKING:
-            self._open[entry.id] = asyncio.create_task(self._answer(entry, graph))
+            self._open[entry.id] = asyncio.create_task(self._answer(entry, graph, follow))
         else:
             self._answering.leave(entry.author)
 
-    async def _answer(self, entry: Entry, graph: TaskGraph | None) -> Entry:
+    async def _answer(self, entry: Entry, graph: TaskGraph | None, follow: Follow | None) -> Entry:
         try:
             async with self._answering.turn(entry.author):
                 began = time.perf_counter()
-                ended = await self._solved(entry, graph)
+                ended = await self._solved(entry, graph, follow)
                 if ended.state == COMPLETED:
                     await run_in_threadpool(self._teach, self._answered, ended)
                     await run_in_threadpool(self._teach, self._settle, ended)
@@ -266,7 +284,7 @@ class Desk:
         except Exception:
             logger.exception("request %s: failed to record feedback from its answers", entry.id)
 
-    async def _solved(self, entry: Entry, graph: TaskGraph | None) -> Entry:
+    async def _solved(self, entry: Entry, graph: TaskGraph | None, follow: Follow | None) -> Entry:
         """A failure of ours ends this request, not the gateway; its author gets a reference to the log."""
         try:
             if graph is None:
@@ -274,7 +292,15 @@ class Desk:
                 if graph is None:  # the network's skills have changed since it was taken
                     return entry
             trail = self._trails[entry.id] = Trail(graph)
-            response = await self.orchestrator.answer(entry.request, graph, trail)
+
+            def record(number: int, event: Event) -> None:
+                trail(number, event)
+                if follow is not None:
+                    follow(number, event)
+
+            response = await self.orchestrator.answer(entry.request, graph, record)
+            if isinstance(self.agents, DeviceNetwork):
+                await run_in_threadpool(self.agents.run.renew)
         except Exception:
             reference = new_reference()
             logger.exception("%s: request %s", reference, entry.id)

@@ -7,15 +7,17 @@ answered is not shown, and which answer stands first differs from person to pers
 from __future__ import annotations
 
 import hashlib
+import logging
 import threading
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from http import HTTPStatus
 from itertools import combinations
 from pathlib import Path
 
+from symphony_fl.data.conversations import encode_conversation
 from symphony_fl.gateways.problems import Refused
 from symphony_fl.gateways.store import Entry, RequestStore
 from symphony_fl.gateways.views import AnswerView, StepView, view_of
@@ -27,9 +29,13 @@ from symphony_fl.learning.skills import get_skill
 from symphony_fl.learning.skills.requested import requested_task
 from symphony_fl.requests.aggregation import Answer
 from symphony_fl.requests.execution import Network
-from symphony_fl.requests.payload import Question
+from symphony_fl.requests.payload import Question, computes_answer
 from symphony_fl.requests.request import Request
 from symphony_fl.serving.panel import Panels
+from symphony_fl.storage.folders import closed_folder
+from symphony_fl.storage.private import EdgeError
+
+logger = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True)
@@ -51,6 +57,7 @@ class Judging:
     homes : did:key of an agent -> its home, where its feedback is kept.
     did : of the gateway, which gives what was verified.
     panels : makes agents judges of others' answers; without it only people compare.
+    send : sends (agent, award, records) to a device, or raises EdgeError. `homes` then hold copies.
     """
 
     def __init__(
@@ -60,7 +67,9 @@ class Judging:
         homes: Mapping[str, Path],
         did: str,
         panels: Panels | None = None,
+        send: Callable[[str, bytes, Sequence[Record]], None] | None = None,
     ) -> None:
+        self._send = send
         self._did = did
         self._panels = panels
         self._store = store
@@ -78,7 +87,7 @@ class Judging:
             for answer in step.answers:
                 if answer.reward is not None:
                     content = Reward(prompt_of(entry.request, step), answer.text, answer.reward)
-                    self._teach(answer.agent, self._did, "judge", step.skill, [content])
+                    self._teach(answer, self._did, "judge", step.skill, [content])
 
     def have_compared(self, entry: Entry) -> None:
         """If its author agreed, agents compare the elected answer with another one where no program could check them.
@@ -150,7 +159,7 @@ class Judging:
         if correction:
             contents.append(Demonstration(prompt, correction))
         with self._once(answer.id, judge):
-            self._teach(answer.agent, judge, role, step.skill, contents)
+            self._teach(answer, judge, role, step.skill, contents)
         if answer.reward is None:
             self._reward(answer, reward)
 
@@ -211,21 +220,33 @@ class Judging:
         rationale: str,
     ) -> None:
         content = Preference(prompt_of(request, step), better.text, worse.text, rationale)
-        for agent in {better.agent, worse.agent}:
-            self._teach(agent, judge, role, step.skill, [content])
+        for answer in (better, worse):
+            self._teach(answer, judge, role, step.skill, [content])
 
-    def _teach(self, agent: str, judge: str, role: str, domain: str, contents: list[Content]) -> None:
-        """What is said here stays on this machine: people are not asked whether it may be exported."""
+    def _teach(self, answer: AnswerView, judge: str, role: str, domain: str, contents: list[Content]) -> None:
+        """Store feedback with the agent that answered. Raters are not asked whether it may be exported."""
         given = Provenance(judge, role, int(time.time()), domain)
-        with closing(FeedbackStore(self._homes[agent] / FILE)) as store:
-            store.add(Record(content, given) for content in contents)
+        records, home = [Record(content, given) for content in contents], self._homes[answer.agent]
+        if self._send is not None:
+            try:
+                self._send(answer.agent, bytes.fromhex(answer.id), records)
+            except EdgeError as error:
+                logger.warning("feedback for %s was not delivered: %s", answer.agent, error)
+                raise Refused(
+                    HTTPStatus.SERVICE_UNAVAILABLE,
+                    "the device that answered did not store the feedback; send it again when it is online",
+                    60,
+                ) from None
+            closed_folder(home)
+        with closing(FeedbackStore(home / FILE)) as store:
+            store.add(records)
 
     def _reward(self, answer: AnswerView, value: float) -> None:
         """The router learns it, if it still knows the award: it forgets them at a restart."""
         award = bytes.fromhex(answer.id)
         try:
             self._network.reward(Answer(answer.text, answer.agent, answer.confidence, award=award), value)
-        except KeyError:
+        except (KeyError, EdgeError):
             return
 
 
@@ -238,7 +259,9 @@ def prompt_of(request: Request, step: StepView) -> str:
     """What the agent was asked, as it trains on it."""
     asked = asked_of(request, step)
     task = requested_task(get_skill(step.skill), asked)
-    return asked if task is None else task.prompt
+    history = () if request.chat is None or computes_answer(step.skill) else request.chat.history
+    turns = [*history, ("user", asked if task is None else task.prompt)]
+    return encode_conversation([{"role": role, "content": text} for role, text in turns])
 
 
 def _steps(entries: Iterable[Entry]) -> Iterator[tuple[Entry, StepView]]:

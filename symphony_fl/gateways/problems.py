@@ -18,6 +18,15 @@ from symphony_fl.requests.request import RequestError
 MEDIA_TYPE = "application/problem+json"
 
 
+class ClientError(BaseModel):
+    """The same error in the form that OpenAI clients read."""
+
+    message: str
+    type: str
+    param: None = None
+    code: None = None
+
+
 class Problem(BaseModel):
     """An error response. `type` is always about:blank, `title` is the HTTP status text and `detail` the cause."""
 
@@ -25,6 +34,14 @@ class Problem(BaseModel):
     title: str
     status: int
     detail: str
+    error: ClientError
+
+
+def build_problem(status: HTTPStatus, detail: str) -> Problem:
+    """Return the body of an error response."""
+    kind = "server_error" if status >= HTTPStatus.INTERNAL_SERVER_ERROR else "invalid_request_error"
+    error = ClientError(message=printable(detail), type=kind)
+    return Problem(title=status.phrase, status=int(status), detail=error.message, error=error)
 
 
 class Refused(Exception):
@@ -38,7 +55,11 @@ class Refused(Exception):
 
 def documented(*statuses: HTTPStatus) -> dict[int | str, dict[str, object]]:
     """These problems as OpenAPI's `responses`."""
-    content = {MEDIA_TYPE: {"schema": Problem.model_json_schema()}}
+    schema = Problem.model_json_schema()
+    schema["properties"]["error"] = schema.pop("$defs")[
+        "ClientError"
+    ]  # local references do not resolve there
+    content = {MEDIA_TYPE: {"schema": schema}}
     return {int(status): {"description": status.phrase, "content": content} for status in statuses}
 
 
@@ -70,7 +91,7 @@ def install(app: FastAPI) -> None:
 def _problem(
     status: HTTPStatus, detail: str, retry_after: int | None = None, headers: Mapping[str, str] | None = None
 ) -> JSONResponse:
-    problem = Problem(title=status.phrase, status=int(status), detail=printable(detail))
+    problem = build_problem(status, detail)
     sent = dict(headers or {})
     if retry_after is not None:
         sent["Retry-After"] = str(retry_after)

@@ -13,6 +13,7 @@ from symphony_fl.gateways.access import LINK_SECONDS
 from symphony_fl.gateways.app import create_app, parts_of
 from symphony_fl.gateways.limits.connections import MAX_HEAD, PromptProtocol, most_connections
 from symphony_fl.requests.readers import ReaderName
+from symphony_fl.serving.device_network import LiveRun
 
 IDLE = 20  # seconds that a connection is kept for its next request: longer than clients reuse one
 GRACE = 5  # seconds for open connections when it is stopped
@@ -28,6 +29,9 @@ def serve(
     *,
     reader: ReaderName = "auto",
     panel: bool = False,
+    planner: str = "",
+    quote_documents: bool = False,
+    on_device: bool = False,
 ) -> None:
     """Serve the agents of the run in this folder until the process is told to stop.
 
@@ -35,13 +39,24 @@ def serve(
     ----------
     listening : a bound socket (`listening.py`).
     url : at which others reach it; "" for the socket's address.
-    database, reader, panel : see `parts_of`.
+    database, reader, panel, planner, quote_documents, on_device : see `parts_of`.
     certificate, key : PEM files for TLS; both or none.
     """
     scheme = "http" if certificate is None else "https"
     host, port = listening.getsockname()[:2]
     address = url.rstrip("/") or f"{scheme}://{f'[{host}]' if ':' in host else host}:{port}"
-    parts = parts_of(folder, database, reader=reader, panel=panel)
+    parts = parts_of(
+        folder,
+        database,
+        reader=reader,
+        panel=panel,
+        planner=planner,
+        quote_documents=quote_documents,
+        on_device=on_device,
+    )
+    if isinstance(parts.run, LiveRun) and not parts.run.trains_on_corrections:
+        print("note     devices store corrections, but train on them only in a run with")
+        print("         feedback=lessons feedback.demonstrations=sft")
     app = create_app(parts, address)
     listening.listen()  # who comes before the server has started waits
     print(f"gateway  {address}")

@@ -12,7 +12,7 @@ import sqlalchemy as sql
 from sqlalchemy.engine import Engine
 
 from symphony_fl.gateways.migrations.upgrade import upgrade_database
-from symphony_fl.requests.request import Request
+from symphony_fl.requests.request import Chat, Request
 from symphony_fl.storage.private import EdgeError
 
 MOST_LISTED = 100
@@ -233,6 +233,7 @@ def _row(entry: Entry) -> dict[str, object]:
 def _entry(row: Any) -> Entry:
     request = json.loads(row.request)
     request["constraints"] = tuple(request["constraints"])
+    request["chat"] = request.get("chat") and Chat.from_dict(request["chat"])
     said = tuple(json.loads(row.said))
     return Entry(
         row.id, row.author, row.state, row.created, Request(**request), said, json.loads(row.outcome)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from symphony_fl.gateways.views import BidView, StepView, solved_fields
-from symphony_fl.requests.execution import Event, Solved
+from symphony_fl.requests.execution import Draft, Event, Solved
 from symphony_fl.requests.task_graph import TaskGraph
 from symphony_fl.society.actions import Awarded
 
@@ -35,6 +35,8 @@ class Trail:
 def _change(step: StepView, event: Event) -> dict[str, Any]:
     if isinstance(event, Solved):
         return solved_fields(event, {})
+    if isinstance(event, Draft):
+        return {}
     if not isinstance(event, Awarded):
         return {"question": event.question}
     before = [bid for bid in step.bids if bid.chosen]  # of agents that did not answer in time

@@ -8,6 +8,7 @@ from typing import Annotated, Any, Literal
 from pydantic import BaseModel, ConfigDict, Field, StrictBool
 
 from symphony_fl.gateways.store import Entry, State
+from symphony_fl.requests.aggregation import Completion
 from symphony_fl.requests.clarification import ClarifyingQuestion
 from symphony_fl.requests.execution import Solved
 from symphony_fl.requests.orchestrator import Response
@@ -42,12 +43,12 @@ class Asked(BaseModel):
     consent: StrictBool = Field(
         False, description="Allow the request and its answers to be shown to raters and used for training."
     )
+    skill: str = Field("", max_length=64, description="Skill that answers the request. Empty to route it.")
+    agent: str = Field("", max_length=64, description="Number or did:key of the only agent that may answer.")
 
     def to_request(self) -> Request:
         """As the orchestrator takes it."""
-        return Request(
-            self.text, self.document, tuple(self.constraints), self.answers, self.seconds, self.consent
-        )
+        return Request(**self.model_dump(exclude={"constraints"}), constraints=tuple(self.constraints))
 
 
 class Said(BaseModel):
@@ -70,6 +71,7 @@ class AnswerView(BaseModel):
     """One agent's answer.
 
     Use `id` to send feedback. `adapter` is the digest of the agent's weights. `reward` ranges from 0 to 1.
+    `source` names the document that the agent quoted. Only chat requests have `completions` and `prompt_tokens`.
     """
 
     id: str
@@ -78,6 +80,9 @@ class AnswerView(BaseModel):
     adapter: str
     confidence: float
     reward: float | None
+    source: str = ""
+    completions: list[Completion] = []
+    prompt_tokens: int = 0
 
 
 class BidView(BaseModel):
@@ -154,6 +159,9 @@ def solved_fields(solved: Solved, rewards: Mapping[bytes, float]) -> dict[str, A
             adapter=one.adapter.hex(),
             confidence=one.confidence,
             reward=rewards.get(one.award),
+            source=one.source,
+            completions=list(one.completions) if one.prompt_tokens else [],
+            prompt_tokens=one.prompt_tokens,
         )
         for one in solved.answers
     ]

@@ -15,14 +15,34 @@ LEAST, MOST = 0.25, 0.75
 
 
 @dataclass(frozen=True)
+class Completion:
+    """A generated text and its length in tokens. `truncated`: the token limit ended it."""
+
+    text: str
+    tokens: int = 0
+    truncated: bool = False
+
+
+@dataclass(frozen=True)
 class Answer:
-    """What one agent answered. adapter: digest of the adapter that did; award: names the task to router and ledger."""
+    """One agent's answer.
+
+    Attributes
+    ----------
+    adapter : digest of the adapter that answered.
+    award : identifies the task to the router and the ledger.
+    completions, prompt_tokens : all completions and the prompt's length. Token counts need `Request.chat`.
+    source : name of the document that the agent retrieved a passage from, if any.
+    """
 
     text: str
     agent: str
     confidence: float
     adapter: bytes = b""
     award: bytes = b""
+    completions: tuple[Completion, ...] = ()
+    prompt_tokens: int = 0
+    source: str = ""
 
 
 def elected(answers: Sequence[Answer]) -> tuple[Answer, float]:

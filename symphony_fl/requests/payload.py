@@ -1,31 +1,37 @@
 """What travels between who asks and who answers: a question to a skill, and its answer.
 
-    question = [version, skill, question, constraints, document]
-    answer   = [version, text, confidence]
+    question = [1, skill, question, constraints, document], and for a chat request its options as JSON
+    answer   = [1, text, confidence]
+    reply    = [1, [[text, tokens, truncated], ...], confidence, prompt tokens, source]
 
+An agent sends the longer `reply` only to a chat request or with a source, so agents of release 0.2 read the rest.
 Canonical msgpack, inside the signed award and answer of `society/beacons/contract.py`. The prompt does not travel: who
 answers makes it from the question by its own code, so a stranger's words stand only where a question stands.
 """
 
 from __future__ import annotations
 
+import json
 import logging
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, astuple, dataclass
 
 from symphony_fl import refusals
 from symphony_fl.identity.canonical import pack, unpack
-from symphony_fl.learning.generation import Generate, Generated
+from symphony_fl.learning.feedback.records import Record
+from symphony_fl.learning.generation import Generate
 from symphony_fl.learning.judges.quoting import quoted
 from symphony_fl.learning.prompts.guidance import RULE, Experts, guidance
 from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.learning.skills.base import ComputingSkill
 from symphony_fl.learning.skills.requested import requested_task
 from symphony_fl.learning.skipped import Unusable
-from symphony_fl.requests.request import MAX_CONSTRAINTS, MAX_DOCUMENT, MAX_TEXT
+from symphony_fl.requests.aggregation import Completion
+from symphony_fl.requests.request import MAX_COMPLETIONS, MAX_CONSTRAINTS, MAX_DOCUMENT, MAX_TEXT, Chat
 
 logger = logging.getLogger(__name__)
 
+MAX_SOURCE = 300  # characters of a document's name
 _VERSION = 1
 
 
@@ -37,6 +43,7 @@ class Question:
     question: str
     constraints: tuple[str, ...] = ()
     document: str = ""
+    chat: Chat | None = None
 
     def words(self, guidance: Mapping[str, str] | None = None) -> str:
         """The question with what belongs to it: constraints in the requester's words, and as data, between marks, what
@@ -47,7 +54,25 @@ class Question:
         return "\n".join(filter(None, (RULE if guidance else "", marked, *asked)))
 
     def to_bytes(self) -> bytes:
-        return pack([_VERSION, self.skill, self.question, list(self.constraints), self.document])
+        chat = [] if self.chat is None else [json.dumps(asdict(self.chat), ensure_ascii=False)]
+        return pack([_VERSION, self.skill, self.question, list(self.constraints), self.document, *chat])
+
+
+@dataclass(frozen=True)
+class Reply:
+    """An agent's completions of one prompt. There are none if the prompt exceeds the model's context."""
+
+    completions: tuple[Completion, ...]
+    confidence: float = 0.0
+    prompt_tokens: int = 0
+    source: str = ""
+
+    def to_bytes(self, question: Question) -> bytes:
+        """Encode the reply in the shortest form that `question` allows."""
+        if question.chat is None and not self.source and self.completions:
+            return pack([_VERSION, self.completions[0].text, self.confidence])
+        completions = [list(astuple(completion)) for completion in self.completions]
+        return pack([_VERSION, completions, self.confidence, self.prompt_tokens, self.source[:MAX_SOURCE]])
 
 
 def read_question(data: bytes) -> Question:
@@ -59,9 +84,9 @@ def read_question(data: bytes) -> Question:
         WrongVersion or Malformed.
     """
     fields = unpack(data, "question", _VERSION)
-    if len(fields) != 5 or not isinstance(fields[3], list):
-        raise refusals.Malformed("question: must have five fields")
-    _, skill, question, constraints, document = fields
+    if len(fields) not in (5, 6) or not isinstance(fields[3], list):
+        raise refusals.Malformed("question: must have five fields, and may have chat options")
+    _, skill, question, constraints, document, *options = fields
     texts = [
         (skill, 64),
         (question, MAX_TEXT),
@@ -72,40 +97,61 @@ def read_question(data: bytes) -> Question:
         type(text) is not str or len(text) > most for text, most in texts
     ):
         raise refusals.Malformed("question: a field is not a string, or is too long")
-    return Question(skill, question, tuple(constraints), document)
+    try:
+        chat = Chat.from_dict(json.loads(options[0])) if options else None
+    except (TypeError, ValueError, RecursionError) as error:
+        raise refusals.Malformed(f"question: {error}") from None
+    return Question(skill, question, tuple(constraints), document, chat)
+
+
+def read_reply(data: bytes) -> Reply:
+    """Decode an answer of either form. Raises Refusal as `read_question` does."""
+    _, *fields = unpack(data, "answer", _VERSION)
+    if [type(field) for field in fields] == [str, float]:
+        fields = [[[fields[0], 0, False]], fields[1], 0, ""]
+    if [type(field) for field in fields] != [list, float, int, str] or not 0 <= fields[1] <= 1:
+        raise refusals.Malformed("answer: must be a string and a confidence from 0 to 1")
+    rows, confidence, prompt_tokens, source = fields
+    if (
+        len(rows) > MAX_COMPLETIONS
+        or len(source) > MAX_SOURCE
+        or any(type(row) is not list or list(map(type, row)) != [str, int, bool] for row in rows)
+        or not all(0 <= count < 1 << 31 for count in (prompt_tokens, *(row[1] for row in rows)))
+    ):
+        raise refusals.Malformed("answer: a completion, token count or source is out of range")
+    return Reply(tuple(Completion(*row) for row in rows), confidence, prompt_tokens, source)
 
 
 def read_answer(data: bytes) -> tuple[str, float]:
     """(text, confidence in [0, 1]) of a payload. Raises Refusal as `read_question` does."""
-    fields = unpack(data, "answer", _VERSION)
-    if (
-        len(fields) != 3
-        or type(fields[1]) is not str
-        or type(fields[2]) is not float
-        or not 0 <= fields[2] <= 1
-    ):
-        raise refusals.Malformed("answer: must be a string and a confidence from 0 to 1")
-    return fields[1], fields[2]
+    reply = read_reply(data)
+    if not reply.completions:
+        raise refusals.Malformed("answer: has no text")
+    return reply.completions[0].text, reply.confidence
+
+
+def computes_answer(skill: str) -> bool:
+    """Return whether a skill's question alone decides its answer, so that guides and history cannot apply."""
+    owner = get_skill(skill)
+    return isinstance(owner, ComputingSkill) and owner.computes_answer
+
+
+def prepare_task(
+    asked: Question, skills: Sequence[str], experts: Experts | None
+) -> tuple[Task | None, Sequence[Record]]:
+    """Return a question's task, or None if these skills do not take it, and the guides in its prompt."""
+    if asked.skill not in skills:
+        return None, ()
+    guides = [] if experts is None or computes_answer(asked.skill) else experts.guides(asked.skill)
+    return requested_task(get_skill(asked.skill), asked.words(guidance(guides))), guides
 
 
 def solve(
     payload: bytes, skills: Sequence[str], generate: Generate, experts: Experts | None = None
 ) -> bytes | None:
-    """Answer a question with any `Generate`, by the skill's plain prompt. See `answer_question`."""
+    """Answer a question with any `Generate`, by the skill's plain prompt.
 
-    def answer(task: Task) -> Generated:
-        skill = get_skill(task.skill)
-        return generate([task.prompt], max_new_tokens=skill.max_new_tokens, stop=skill.stop)[0]
-
-    return answer_question(payload, skills, answer, experts)
-
-
-def answer_question(
-    payload: bytes, skills: Sequence[str], answer: Callable[[Task], Generated], experts: Experts | None = None
-) -> bytes | None:
-    """The answer of an agent with these skills, as a payload; None where it does not take the question.
-
-    ``experts``: say how open questions are to be answered. Where a question alone decides its answer, they do not.
+    Returns None for a question that these skills do not take, and for a chat request.
 
     Raises
     ------
@@ -113,19 +159,15 @@ def answer_question(
         The payload is malformed.
     """
     asked = read_question(payload)
-    if asked.skill not in skills:
+    task, guides = prepare_task(asked, skills, experts)
+    if task is None or asked.chat is not None:
         return None
-    skill = get_skill(asked.skill)
-    computed = isinstance(skill, ComputingSkill) and skill.computes_answer
-    guides = [] if experts is None or computed else experts.guides(asked.skill)
-    task = requested_task(skill, asked.words(guidance(guides)))
-    if task is None:
-        return None
+    skill = get_skill(task.skill)
     try:
-        written = answer(task)
+        (written,) = generate([task.prompt], max_new_tokens=skill.max_new_tokens, stop=skill.stop)
     except Unusable as error:
         logger.warning("declined a request for %s: %s", skill.name, error)
         return None
     if experts is not None and guides:
         experts.check(guides, written.text)
-    return pack([_VERSION, written.text, float(written.confidence)])
+    return Reply((Completion(written.text),), float(written.confidence)).to_bytes(asked)

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
+from typing import Any
 
 from symphony_fl.storage.text import half_pair
 
@@ -11,10 +12,84 @@ MAX_DOCUMENT = 100_000  # characters of a document
 MAX_CONSTRAINTS = 16
 MAX_ANSWERS = 8
 MAX_SECONDS = 600.0
+MAX_HISTORY = 128 << 10  # UTF-8 bytes of a conversation's earlier messages
+MAX_MESSAGES = 1024
+MAX_TOKENS = 4096  # of all completions of a request together
+MAX_COMPLETIONS = 8
+MAX_STOPS, MAX_STOP = 4, 200  # stop strings, and characters of each
+ROLES = ("system", "user", "assistant")
 
 
 class RequestError(ValueError):
     """A request that cannot be taken; the message names the field, its value and what is allowed."""
+
+
+@dataclass(frozen=True)
+class Chat:
+    """The conversation before a request, and its decoding options. The defaults decode as evaluation does.
+
+    Attributes
+    ----------
+    history : (role, text) of the earlier messages, system messages included.
+    max_tokens : limit of each completion; 0 for the run's limit.
+    stop : strings that end a completion, besides the skill's own.
+    n : the number of completions.
+    stream : whether the agent reports its text while it generates.
+
+    Raises
+    ------
+    RequestError
+        A field has the wrong type or is out of range.
+    """
+
+    history: tuple[tuple[str, str], ...] = ()
+    max_tokens: int = 0
+    temperature: float = 0.0
+    top_p: float = 1.0
+    stop: tuple[str, ...] = ()
+    n: int = 1
+    seed: int = 0
+    stream: bool = False
+
+    def __post_init__(self) -> None:
+        bounds = {
+            "max_tokens": (int, 0, 1 << 31),
+            "temperature": (float, 0, 2),
+            "top_p": (float, 0, 1),
+            "n": (int, 1, MAX_COMPLETIONS),
+            "seed": (int, -(1 << 63), (1 << 63) - 1),
+            "stream": (bool, False, True),
+        }
+        for name, (kind, low, high) in bounds.items():
+            value = getattr(self, name)
+            if type(value) not in (kind, int) or not low <= value <= high:
+                raise RequestError(f"{name} = {str(value)[:40]}: must be {low} to {high}")
+        if len(self.stop) > MAX_STOPS or not all(_is_text(text, 1, MAX_STOP) for text in self.stop):
+            raise RequestError(f"stop: must be at most {MAX_STOPS} strings of 1 to {MAX_STOP} characters")
+        if (
+            len(self.history) > MAX_MESSAGES
+            or not all(role in ROLES and _is_text(text, 0, MAX_HISTORY) for role, text in self.history)
+            or sum(len(text.encode()) for _, text in self.history) > MAX_HISTORY
+        ):
+            raise RequestError(
+                f"messages: the history must be valid text, with at most {MAX_MESSAGES} messages and "
+                f"{MAX_HISTORY} bytes"
+            )
+
+    @classmethod
+    def from_dict(cls, values: Any) -> Chat:
+        """Rebuild the options from untrusted JSON or MessagePack values. Raises RequestError."""
+        try:
+            history = tuple((role, text) for role, text in values["history"])
+            known = {field.name: values[field.name] for field in fields(cls)}
+            known |= {"history": history, "stop": tuple(values["stop"])}
+        except (TypeError, ValueError, KeyError):
+            raise RequestError("chat: an option is missing or malformed") from None
+        return cls(**known)
+
+
+def _is_text(value: object, shortest: int, longest: int) -> bool:
+    return type(value) is str and shortest <= len(value) <= longest and not half_pair(value)
 
 
 @dataclass(frozen=True)
@@ -29,6 +104,8 @@ class Request:
     answers : candidate answers wanted for every subtask, each of another agent.
     seconds : until an answer is of use.
     consent : the request and its answers may be trained on.
+    skill, agent : the skill and the did:key of the agent that must answer; empty to route the request.
+    chat : the earlier conversation and decoding options, for requests of a chat client.
 
     Raises
     ------
@@ -42,6 +119,9 @@ class Request:
     answers: int = 1
     seconds: float = 30.0
     consent: bool = False
+    skill: str = ""
+    agent: str = ""
+    chat: Chat | None = None
 
     def __post_init__(self) -> None:
         if not self.text.strip() or len(self.text) > MAX_TEXT:

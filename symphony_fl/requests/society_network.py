@@ -4,18 +4,21 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 
 from symphony_fl.learning.skills import get_skill
 from symphony_fl.learning.skills.requested import requested_task
 from symphony_fl.refusals import Refusal
 from symphony_fl.requests.aggregation import Answer
-from symphony_fl.requests.payload import Question, read_answer
+from symphony_fl.requests.execution import TOO_LONG, StepFailed
+from symphony_fl.requests.payload import Question, read_reply
 from symphony_fl.society.actions import Watch
-from symphony_fl.society.beacons.contract import Result
+from symphony_fl.society.beacons.contract import PAYLOAD_LIMIT, Result
 from symphony_fl.society.interface import Society
 from symphony_fl.society.requirements import Requirements
 
 MOST_UNREWARDED = 10_000  # answers that may still be rewarded
+MAX_CONCURRENT = 32  # questions under way; each occupies a thread
 
 
 class SocietyNetwork:
@@ -29,9 +32,10 @@ class SocietyNetwork:
     def __init__(self, society: Society) -> None:
         self.society = society
         self._results: dict[bytes, Result] = {}  # by award, until rewarded; the newest
+        self._threads = ThreadPoolExecutor(MAX_CONCURRENT, thread_name_prefix="ask")
 
     async def ask(
-        self, question: Question, seconds: float, answers: int, watch: Watch | None = None
+        self, question: Question, seconds: float, answers: int, watch: Watch | None = None, agent: str = ""
     ) -> Sequence[Answer]:
         """See `execution.Network`. An answer that cannot be read is worth nothing to its agent.
 
@@ -40,21 +44,30 @@ class SocietyNetwork:
         """
         if requested_task(get_skill(question.skill), question.words()) is None:
             return ()
-        wanted = Requirements((question.skill,))
-        found = await asyncio.to_thread(
-            self.society.ask, wanted, question.to_bytes(), seconds, answers, watch
+        wanted, payload = Requirements((question.skill,), agent=agent), question.to_bytes()
+        if len(payload) > PAYLOAD_LIMIT:
+            raise StepFailed(f"the request has {len(payload)} bytes; the limit is {PAYLOAD_LIMIT}")
+        results = await asyncio.get_running_loop().run_in_executor(
+            self._threads, self.society.ask, wanted, payload, seconds, answers, watch
         )
-        read = []
-        for result in found:
+        read, too_long = [], False
+        for result in results:
             try:
-                text, confidence = read_answer(result.payload)
+                reply = read_reply(result.payload)
             except Refusal:
+                reply = None
+            if reply is None or len(reply.completions) != (question.chat.n if question.chat else 1):
+                too_long |= reply is not None and not reply.completions
                 self.society.reward(result, 0.0)
                 continue
             self._results[result.award] = result
             if len(self._results) > MOST_UNREWARDED:
                 del self._results[next(iter(self._results))]
-            read.append(Answer(text, result.provider, confidence, result.adapter, result.award))
+            author = result.provider, reply.confidence, result.adapter, result.award
+            details = reply.completions, reply.prompt_tokens, reply.source
+            read.append(Answer(reply.completions[0].text, *author, *details))
+        if too_long and not read:
+            raise StepFailed(TOO_LONG)
         return read
 
     def reward(self, answer: Answer, value: float) -> None:

@@ -9,7 +9,10 @@ export.py         an agent's adapter as a folder for others
 panel.py          agents compare answers that no program can check
 lessons.py        what an agent learns from others' answers to its own requests
 card_code.py      the model card's code, which reproduces the run's answers
-replies.py        answers to users' inputs, with the run's prompts
+replies.py        prompts for users' inputs
+responder.py      an agent's answers to awarded questions; completions.py: their batched, streamed generation
+retrieval.py      passages from an agent's documents
+device_network.py  a live network of devices, for the gateway
 device_run.py     a run as one device stores it
 hub.py            such a folder goes to the Hugging Face hub
 confidence.py     how sure an agent is of its answer, corrected by outcomes; for agents on devices, too

@@ -31,11 +31,6 @@ def read_curve(home: Path) -> np.ndarray:
     return np.array(json.loads(file.read_text(encoding="utf-8")) if file.is_file() else (0.0, 1.0))
 
 
-def calibrate_reply(reply: Generated, curve: np.ndarray) -> Generated:
-    """Replace a reply's confidence by the probability that it is right."""
-    return replace(reply, confidence=float(calibrated(np.array([reply.confidence]), curve)[0]))
-
-
 class CorrectedConfidence:
     """`Generate` whose free text comes with the probability that it is right; choices stay as they are."""
 
@@ -56,4 +51,5 @@ class CorrectedConfidence:
         found = self._generate(prompts, choices=choices, max_new_tokens=max_new_tokens, stop=stop, seed=seed)
         if choices:
             return found
-        return [calibrate_reply(reply, self._curve) for reply in found]
+        corrected = calibrated(np.array([reply.confidence for reply in found]), self._curve).tolist()
+        return [replace(reply, confidence=value) for reply, value in zip(found, corrected, strict=True)]

@@ -18,6 +18,7 @@ from symphony_fl.config.resources import Resources
 from symphony_fl.identity.key_file import KEY_FILE, open_key_file
 from symphony_fl.learning.model.adapters import Policy, get_policy
 from symphony_fl.learning.saved_adapter import load_adapter, saved_settings
+from symphony_fl.requests.request import RequestError
 from symphony_fl.serving.measured import HISTORY, Measured, measured
 from symphony_fl.serving.run_folder import ENDED, check_ended
 from symphony_fl.storage.folders import home_folder
@@ -115,6 +116,14 @@ class FinishedRun:
     def progress(self) -> str:
         """For people: how far agents that still learn are; "" where the run has ended."""
         return "" if self.rounds is None else f"{self.rounds} of {self.recipe.rounds} training rounds"
+
+    def find_agent(self, name: str) -> RunAgent:
+        """Return the agent with this number or did:key. Raises RequestError if there is none."""
+        for agent in self.agents:
+            if name in (str(agent.number), agent.did):
+                return agent
+        numbers = ", ".join(str(agent.number) for agent in self.agents)
+        raise RequestError(f"agent {name[:64]!r}: must be one of {numbers}, or the did:key of one of them")
 
     @cached_property
     def skills(self) -> tuple[str, ...]:

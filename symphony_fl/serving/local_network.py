@@ -1,7 +1,7 @@
 """Agents of a finished run bid on requests and solve them, in this process.
 
-The messages between them are those of the society, signed and checked; only the wire is missing. Requests take turns,
-since all agents share one model.
+The messages between them are those of the society, signed and checked; only the wire is missing. All agents share one
+model: requests that arrive while it works form the next batch.
 """
 
 from __future__ import annotations
@@ -9,8 +9,11 @@ from __future__ import annotations
 import json
 import threading
 import time
+from collections import defaultdict, deque
 from collections.abc import Callable, Sequence
+from concurrent.futures import Future
 from contextlib import closing
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
@@ -24,11 +27,12 @@ from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.policy_generation import PolicyGeneration
 from symphony_fl.learning.prompts.guidance import Experts
 from symphony_fl.learning.skills.base import Stop
-from symphony_fl.requests.payload import answer_question
+from symphony_fl.requests.payload import read_question
 from symphony_fl.serving.confidence import read_curve
 from symphony_fl.serving.finished_run import FinishedRun
-from symphony_fl.serving.replies import answer_task
-from symphony_fl.society.actions import Watch, Work
+from symphony_fl.serving.responder import MAX_BATCH, Order, Responder
+from symphony_fl.society.actions import Awarded, Progress, Watch, Work
+from symphony_fl.society.beacons.beacon_log import AUTHOR_RATE
 from symphony_fl.society.beacons.contract import Result, Terms, digest_of
 from symphony_fl.society.in_memory import InMemoryNetwork, Solved
 from symphony_fl.society.ledger.copies import LEDGER_FILE
@@ -47,20 +51,37 @@ REQUESTER, ROUTER_FILE, SETTLEMENTS_FILE = "requester", "router.json", "settleme
 """The requester's home in the run's folder; what it has learnt about the agents, and what it owes whom."""
 
 
+@dataclass
+class _Call:
+    """A call of `LocalNetwork.ask`."""
+
+    requirements: Requirements
+    payload: bytes
+    deadline: float
+    answers: int
+    watch: Watch | None
+    results: Future[tuple[Result, ...]] = field(default_factory=Future)
+
+
 class LocalNetwork:
     """`society.interface.Society` of a requester among the agents of a run.
 
     Parameters
     ----------
     run : whose agents answer. What the requester learns about them is kept in its folder.
+    quote_documents : whether agents answer from the documents of the run.
 
     Attributes
     ----------
     seconds_worked : that the agents' models have taken for their answers so far.
     """
 
-    def __init__(self, run: FinishedRun) -> None:
+    def __init__(self, run: FinishedRun, *, quote_documents: bool = False) -> None:
         self.run = run
+        self._quote_documents = quote_documents
+        self._calls: deque[_Call] = deque()
+        self._awarded: dict[str, list[Work]] = defaultdict(list)  # by agent, until the next batch
+        self._beacons: dict[bytes, tuple[int, _Call]] = {}  # request number and call, during a batch
         self._lock = threading.Lock()
         self._taken = run.agents
         self._agents = {agent.did: agent for agent in run.agents}
@@ -78,7 +99,7 @@ class LocalNetwork:
         kept = self.home / SETTLEMENTS_FILE
         if kept.is_file():
             self.settlements.load_state(json.loads(kept.read_text(encoding="utf-8")))
-        self._network = InMemoryNetwork(lambda sender, to: LATENCY, self._solve, now=time.time())
+        self._network = InMemoryNetwork(lambda sender, to: LATENCY, self._defer, now=time.time())
         admitted = {self.did, *self._agents}
         requester = Member(key, lambda wanted, left: None, self._router, admitted.__contains__)
         for agent in run.agents:
@@ -96,10 +117,57 @@ class LocalNetwork:
         watch: Watch | None = None,
     ) -> tuple[Result, ...]:
         """See `society.interface.Society`."""
+        call = _Call(requirements, payload, time.time() + seconds, answers, watch)
+        self._calls.append(call)
         with self._lock:
-            self._renew()
-            self._network.run_until(max(self._network.now, time.time()))
-            return self._network.as_seen_by(self.did).ask(requirements, payload, seconds, answers, watch)
+            while not call.results.done():
+                batch = [self._calls.popleft() for _ in range(min(MAX_BATCH, len(self._calls)))]
+                try:
+                    self._serve(batch)
+                except BaseException as error:  # each caller raises it
+                    for failed in (one for one in batch if not one.results.done()):
+                        failed.results.set_exception(error)
+        return call.results.result()
+
+    def _serve(self, calls: Sequence[_Call]) -> None:
+        """Run the requests together. The virtual clock stands still while the model works."""
+        network, started = self._network, {}
+        self._renew()
+        self._awarded.clear()
+        self._beacons.clear()
+        network.run_until(max(network.now + len(calls) / AUTHOR_RATE, time.time()))  # within the beacon limit
+        for call in calls:
+            seconds = call.deadline - time.time()
+            if seconds <= 0:
+                call.results.set_result(())
+                continue
+            watch = partial(self._follow, call)
+            try:
+                number = network.start(
+                    self.did, call.requirements, call.payload, seconds, call.answers, watch
+                )
+                started[self.did, number] = call
+            except ValueError as error:
+                call.results.set_exception(error)
+        while not network.finished.keys() >= started.keys():
+            network.step()
+            if self._awarded:
+                network.run_until(network.now + LATENCY / 2)  # the other awards of this instant
+            while self._awarded:
+                self._solve(*self._awarded.popitem())
+        for key, call in started.items():
+            call.results.set_result(network.finished.pop(key))
+
+    def _follow(self, call: _Call, event: Awarded | Progress) -> None:
+        if isinstance(event, Awarded):
+            self._beacons |= {bid.beacon: (event.request, call) for bid in event.bids}
+        if call.watch is not None:
+            call.watch(event)
+
+    def _build_order(self, work: Work) -> Order:
+        request, call = self._beacons[work.award.beacon]
+        question = read_question(work.award.payload)
+        return Order(question, call.deadline, lambda payload: self._follow(call, Progress(request, payload)))
 
     def reward(self, result: Result, value: float) -> None:
         """See `society.interface.Society`."""
@@ -152,19 +220,23 @@ class LocalNetwork:
 
         return offer
 
-    def _solve(self, did: str, work: Work) -> Solved:
-        """The agent's own adapter answers; the answer says which one it was."""
+    def _defer(self, did: str, work: Work) -> Solved:
+        self._awarded[did].append(work)
+        return Solved(0.0, b"", done=None)
+
+    def _solve(self, did: str, works: Sequence[Work]) -> None:
+        """Answer an agent's tasks in one batch, with its own adapter."""
         agent = self._agents[did]
         policy, digest = self._model(did)
         began = time.perf_counter()  # what is loaded once is no part of what an answer takes
-        generate = partial(answer_task, policy, self.run.recipe, read_curve(agent.home))
-        answer = answer_question(
-            work.award.payload, tuple(agent.skills), generate, Experts(agent.home / FILE)
-        )
+        details = tuple(agent.skills), read_curve(agent.home), Experts(agent.home / FILE)
+        responder = Responder(policy, self.run.recipe, agent.number, *details, self._quote_documents)
+        answers = responder.answer(list(map(self._build_order, works)))
         took = time.perf_counter() - began
-        self._seconds = 0.9 * self._seconds + 0.1 * took
+        self._seconds = 0.9 * self._seconds + 0.1 * took / len(works)
         self.seconds_worked += took
-        return Solved(took, answer or b"", digest, done=answer is not None)
+        for work, answer in zip(works, answers, strict=True):
+            self._network.complete(did, work, Solved(0.0, answer or b"", digest, done=answer is not None))
 
     def voice(self, did: str) -> Generate:
         """That agent as one that is asked by prompts, such as a judge. It takes turns with those that answer."""

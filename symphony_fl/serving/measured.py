@@ -68,6 +68,8 @@ def before_and_now(folder: Path) -> dict[str, tuple[float, float]]:
 
 def _evaluations(folder: Path) -> list[Measured]:
     """Those in which all agents were measured, in the order of their rounds."""
+    if not (folder / HISTORY).is_file():  # a device keeps none
+        return []
     known = _read(folder / "agents.json")
     skills = _read(folder / "recipe.json")["tasks"]["skills"]
     by_round: dict[int, dict[str, dict[str, float]]] = defaultdict(dict)

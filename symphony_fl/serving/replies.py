@@ -1,20 +1,15 @@
-"""Greedy replies to users' inputs, with the prompts, stop strings and token limit of the run."""
+"""Prompts for users' inputs, with the template and stop strings of the run."""
 
 from __future__ import annotations
 
-import numpy as np
-
 from symphony_fl.build.learners import task_form
 from symphony_fl.config.options import Recipe
-from symphony_fl.learning.generation import Generated
 from symphony_fl.learning.model.adapters import Policy
-from symphony_fl.learning.policy_generation import PolicyGeneration
 from symphony_fl.learning.prompts.prompt import Prompt
-from symphony_fl.learning.skills import SkillError, Task, get_skill
+from symphony_fl.learning.skills import SkillError, get_skill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.skills.questions import QuestionSkill
 from symphony_fl.learning.skills.requested import requested_task
-from symphony_fl.serving.confidence import calibrate_reply
 
 TextSkill = PromptAnswer | QuestionSkill
 """A skill that makes a prompt of any text."""
@@ -49,11 +44,3 @@ def render_input(policy: Policy, recipe: Recipe, skill: TextSkill | None, text: 
         return Prompt(text, skill.stop)
     task = None if skill is None else requested_task(skill, text)
     return form.question(policy.base, text) if task is None else form.prompt(policy.base, task)
-
-
-def answer_task(policy: Policy, recipe: Recipe, curve: np.ndarray, task: Task) -> Generated:
-    """Answer a task as the run's evaluation does, and calibrate the confidence by the agent's `curve`."""
-    prompt = task_form(recipe).prompt(policy.base, task)
-    limit = max(recipe.learner.max_new_tokens, get_skill(task.skill).max_new_tokens)
-    (reply,) = PolicyGeneration(policy).complete([prompt], limit)
-    return calibrate_reply(reply, curve)

@@ -48,8 +48,16 @@ class Awarded:
     chosen: int
 
 
-Watch = Callable[[Awarded], None]
-"""Is told of awards while a request is under way."""
+@dataclass(frozen=True)
+class Progress:
+    """Part of an answer to a request of this agent. A provider sends it only if the task asks for it."""
+
+    request: int
+    payload: bytes
+
+
+Watch = Callable[[Awarded | Progress], None]
+"""Receives awards and partial answers while a request is under way."""
 
 
 @dataclass(frozen=True)
@@ -60,4 +68,4 @@ class Finished:
     results: tuple[Result, ...]
 
 
-Action = Send | Work | Awarded | Finished
+Action = Send | Work | Awarded | Progress | Finished

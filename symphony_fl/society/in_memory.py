@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from symphony_fl.society.actions import Action, Awarded, Finished, Send, Watch, Work
+from symphony_fl.society.actions import Action, Awarded, Finished, Progress, Send, Watch, Work
 from symphony_fl.society.beacons.contract import Result
 from symphony_fl.society.member import Member
 from symphony_fl.society.requirements import Requirements
@@ -142,7 +142,7 @@ class InMemoryNetwork:
         for action in actions:
             if isinstance(action, Send):
                 self.inject(member.did, action)
-            elif isinstance(action, Awarded):
+            elif isinstance(action, Awarded | Progress):
                 if (member.did, action.request) in self._watches:
                     self._watches[member.did, action.request](action)
             elif isinstance(action, Finished):
@@ -153,7 +153,11 @@ class InMemoryNetwork:
         self._set_alarm(member)
 
     def _work(self, member: Member, work: Work) -> None:
-        solved = self._solve(member.did, work)
+        self.complete(member.did, work, self._solve(member.did, work))
+
+    def complete(self, did: str, work: Work, solved: Solved) -> None:
+        """Have an agent answer a task. Call it for a task that `solve` deferred by `done=None`."""
+        member = self.members[did]
         done = solved.done
         if done is None:
             return

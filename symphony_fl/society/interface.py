@@ -28,7 +28,7 @@ class Society(Protocol):
         requirements : of the task: by hand, or from a text by `matching.require`.
         payload : the task itself, at most 256 KiB; only the agents that are chosen see it.
         seconds : until the deadline.
-        watch : is told who bid and who was chosen, on any thread; by a device's agent process it is not.
+        watch : receives awards and partial answers, on any thread.
 
         Raises
         ------

@@ -53,6 +53,7 @@ class Member:
     Attributes
     ----------
     neighbours : did:key -> what it says that it can do.
+    scores : did:key -> skill -> held-out score, as the last lookup of neighbours found them.
     refused : messages by name of the refusal.
     registry : that this agent runs, if any.
     """
@@ -71,6 +72,7 @@ class Member:
     ) -> None:
         self.did = did_from_public_key(public_key_of(private_key))
         self.neighbours: dict[str, Profile] = {}
+        self.scores: dict[str, dict[str, float]] = {}
         self.refused: Counter[str] = Counter()
         self._admits = admits
         self._peers = RateLimit(PEER_RATE, PEER_BURST, MAX_PEERS)
@@ -87,6 +89,7 @@ class Member:
             "bid": self._bid,
             "award": self._award,
             "answer": self._answer,
+            "progress": self._requester.progressed,
             "registered": self._registered,
             "found": self._found,
         }
@@ -159,6 +162,10 @@ class Member:
         """See `Provider.answer`."""
         return self._provider.answer(award, payload, adapter, done=done)
 
+    def report_progress(self, award: bytes, payload: bytes) -> list[Action]:
+        """See `Provider.report_progress`."""
+        return self._provider.report_progress(award, payload)
+
     def reward(self, award: bytes, value: float) -> Bid:
         """See `Requester.reward`."""
         return self._requester.reward(award, value)
@@ -221,6 +228,9 @@ class Member:
         if request:
             self._requester.name(request, _addresses(leases), now)
             return self.wake(now)
+        self.scores = {
+            lease.agent: {one.skill: one.score for one in lease.capabilities.skills} for lease in leases
+        }
         others = [lease for lease in leases if lease.agent != self.did]
         self.neighbours = {lease.agent: Profile(lease.skills) for lease in others[:DEGREE]}
         return []

@@ -23,6 +23,7 @@ class Requirements:
     urgency : 0 low, only idle agents bid; 1 normal; 2 high, the first beacon goes further.
     encoder : name of what made the vector; vectors of different encoders cannot be compared.
     vector : of the task's text, int8 [D] as bytes, D at most 512; empty for tags alone.
+    agent : did:key of the only agent that may solve the task; empty for any. Beacons do not carry it.
 
     Raises
     ------
@@ -35,6 +36,7 @@ class Requirements:
     urgency: int = 1
     encoder: str = ""
     vector: bytes = b""
+    agent: str = ""
 
     def __post_init__(self) -> None:
         if type(self.skills) is not tuple or len(self.skills) > MAX_SKILLS:
@@ -53,6 +55,8 @@ class Requirements:
             raise ValueError("encoder: must be set if and only if vector is set")
         if self.encoder:
             _check_name("encoder", self.encoder)
+        if self.agent != "":
+            _check_name("agent", self.agent)
         if not self.skills and not self.vector:
             raise ValueError("skills: must name at least one skill unless vector is set")
 

@@ -88,3 +88,27 @@ def test_an_answer_is_rewarded_once() -> None:
     assert line.router.learnt == [(line.members[1].did, 1.0)]
     with pytest.raises(KeyError):
         society.reward(result, 1.0)
+
+
+def test_only_the_named_agent_answers():
+    line = Line({}, {"add": 0.9}, {"add": 0.1}, {})
+    society = line.network.as_seen_by(line.members[0].did)
+    (result,) = society.ask(Requirements(("add",), agent=line.members[2].did), b"?", 30.0)
+    assert result.provider == line.members[2].did
+    assert society.ask(Requirements(("add",), agent=line.members[3].did), b"?", 30.0) == ()
+
+
+@pytest.mark.parametrize(("sender", "answered"), [(1, True), (2, False)])
+def test_only_its_own_progress_keeps_a_slow_agent_awaited(sender, answered):
+    line, works, events = Line({}, {"add": 0.9}, {}), [], []
+    network, asker, provider = line.network, line.members[0].did, line.members[1]
+    network._solve = lambda did, work: works.append(work) or Solved(12.0, b"whole")
+    request = network.start(asker, Requirements(("add",)), b"?", 60.0, watch=events.append)
+    while not works:
+        network.step()
+    for payload in (b"wh", b"", b"whol"):
+        (message,) = provider.report_progress(works[0].award.digest, payload)
+        network.inject(line.members[sender].did, message)
+        network.run_until(network.now + 3.9)
+    assert [result.payload for result in network.result(asker, request)] == [b"whole"] * answered
+    assert [event.payload for event in events[1:]] == [b"wh", b"whol"] * answered

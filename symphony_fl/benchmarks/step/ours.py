@@ -99,7 +99,7 @@ class _RandomRewardTasks:
 class _RenderedForm(TaskForm):
     """Prompts to which the chat template has been applied already."""
 
-    def prompt(self, base: Base | TextModel, task: Task) -> Prompt:
+    def prompt(self, base: Base | TextModel, task: Task, history: Sequence[tuple[str, str]] = ()) -> Prompt:
         return Prompt(task.prompt, whole=True)
 
 

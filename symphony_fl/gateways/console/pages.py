@@ -16,7 +16,7 @@ from symphony_fl.gateways.console.session import COOKIE, Requester, menu_of, own
 from symphony_fl.gateways.context import Gateway, Parts
 from symphony_fl.gateways.problems import Refused
 from symphony_fl.gateways.views import view_of
-from symphony_fl.requests.request import MAX_ANSWERS, MAX_TEXT
+from symphony_fl.requests.request import MAX_ANSWERS, MAX_SECONDS, MAX_TEXT
 from symphony_fl.requests.request import Request as Asked
 from symphony_fl.requests.skill_cards import cards_of
 
@@ -83,13 +83,14 @@ def logout() -> Response:
 def ask_page(request: Request, caller: Requester, gateway: Gateway) -> HTMLResponse:
     """A question, and the ones before."""
     mine = [view_of(gateway.desk.seen(entry)) for entry in gateway.store.of(caller.did, SHOWN)]
-    skills = [card.summary for card in cards_of(gateway.run.skills)]
+    cards = cards_of(gateway.run.skills)
     return page(
         request,
         "ask.html",
         caller,
         requests=mine,
-        skills=skills,
+        cards=cards,
+        example=next((card.examples[0] for card in cards if card.examples), ""),
         most=MAX_ANSWERS,
         longest=MAX_TEXT,
         shown=SHOWN,
@@ -114,9 +115,11 @@ async def ask(
     text: Annotated[str, Form(max_length=MAX_TEXT)],
     answers: Annotated[int, Form(ge=1, le=MAX_ANSWERS)] = 1,
     consent: Annotated[bool, Form()] = False,
+    skill: Annotated[str, Form(max_length=64)] = "",
 ) -> HTMLResponse:
     """Take a request; its card follows the answer."""
-    entry = await gateway.desk.take(caller.did, Asked(text, answers=answers, consent=consent))
+    asked = Asked(_normalize_lines(text), answers=answers, seconds=MAX_SECONDS, consent=consent, skill=skill)
+    entry = await gateway.desk.take(caller.did, asked)
     return page(request, "request.html", caller, request_view=view_of(entry))
 
 
@@ -152,5 +155,12 @@ def worth(
 ) -> HTMLResponse:
     """What an answer was worth, or what it should have been."""
     entry = gateway.desk.own(caller.did, request_id)
-    gateway.judging.score(caller.did, "requester", entry, answer, reward, correction=correction.strip())
+    gateway.judging.score(
+        caller.did, "requester", entry, answer, reward, correction=_normalize_lines(correction).strip()
+    )
     return HTMLResponse('<span class="thanks">Thank you. The agent will train on your feedback.</span>')
+
+
+def _normalize_lines(text: str) -> str:
+    """Undo the CRLF line breaks that browsers send for a text area."""
+    return text.replace("\r\n", "\n")

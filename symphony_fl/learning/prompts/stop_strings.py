@@ -60,6 +60,13 @@ def before_stop(text: str, stop: Sequence[Stop]) -> str:
     return text[: min((place for place in found if place >= 0), default=len(text))]
 
 
+def trim_unsettled(text: str, stop: Sequence[Stop]) -> str:
+    """Return the part of an unfinished text that later tokens cannot change or turn into a stop string."""
+    text = before_stop(text, stop).rstrip(_PART)
+    begun = (size for end in map(_end, stop) for size in range(1, len(end)) if text.endswith(end[:size]))
+    return text[: len(text) - max(begun, default=0)]
+
+
 def is_stopped(text: str, stop: Sequence[Stop]) -> bool:
     """Whether a stop string is in the text."""
     return any(_place(text, one) >= 0 for one in stop)

@@ -7,6 +7,7 @@ Requests for proposals are lines to be continued in both forms.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from jinja2 import TemplateError
@@ -38,8 +39,10 @@ class TaskForm:
     system: str = ""
     thinking: bool = False
 
-    def prompt(self, base: Base | TextModel, task: Task) -> Prompt:
-        """What this model is fed for this task.
+    def prompt(self, base: Base | TextModel, task: Task, history: Sequence[tuple[str, str]] = ()) -> Prompt:
+        """Render a task, after the (role, text) messages of `history`.
+
+        System messages follow the run's and the skill's. Without a chat template, the history is a transcript.
 
         Raises
         ------
@@ -47,10 +50,11 @@ class TaskForm:
             The model has no chat template.
         """
         if not self.chat:
-            return task_prompt(task)
+            lines = [text if role == "system" else f"{role.title()}: {text}" for role, text in history]
+            return replace(task_prompt(task), text="\n\n".join([*lines, task.prompt]))
         skill = get_skill(task.skill)
         assert isinstance(skill, ChatSkill)  # check_recipe sees to it
-        prompt = self._prompt(base, _with_system(skill.chat(task), self.system))
+        prompt = self._prompt(base, _insert_history(_with_system(skill.chat(task), self.system), history))
         return replace(prompt, stop=skill.chat_stop) if isinstance(skill, PromptAnswer) else prompt
 
     def question(self, base: Base | TextModel, text: str) -> Prompt:
@@ -110,6 +114,16 @@ def _with_system(messages: Messages, system: str) -> Messages:
     if messages[0]["role"] != "system":
         return [{"role": "system", "content": system}, *messages]
     return [{"role": "system", "content": f"{system}\n\n{messages[0]['content']}"}, *messages[1:]]
+
+
+def _insert_history(messages: Messages, history: Sequence[tuple[str, str]]) -> Messages:
+    """Return one system message, if there is any, then the earlier turns, then the task's own."""
+    if not history:
+        return messages
+    earlier = [{"role": role, "content": text} for role, text in history]
+    systems = dict.fromkeys(one["content"] for one in (*messages, *earlier) if one["role"] == "system")
+    system = [{"role": "system", "content": "\n\n".join(systems)}] if systems else []
+    return system + [one for one in (*earlier, *messages) if one["role"] != "system"]
 
 
 def _merged(messages: Messages) -> Messages:

@@ -18,6 +18,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass
+from functools import partial
 
 import numpy as np
 import torch
@@ -40,6 +41,9 @@ from symphony_fl.learning.step_hook import run_step_hook
 logger = logging.getLogger(__name__)
 
 TOKENS_PER_BATCH = 16384  # of greedy decoding, so that callers can report progress
+
+Observer = Callable[[int, list[int]], bool]
+"""Receives a row and its token ids after each new token, and returns whether to end the row."""
 
 
 @dataclass
@@ -82,14 +86,17 @@ def generate(
     *,
     max_new_tokens: int,
     temperature: float,
-    seed: int | None,
+    seed: int | Sequence[int] | None,
     end_ids: Sequence[int] = (),
+    top_p: float = 1.0,
+    observe: Observer | None = None,
 ) -> Rollout:
     """Complete each prompt until the end of sequence, one of its stop strings, or ``max_new_tokens``.
 
     A prompt that is mere text has no stop strings. ``end_ids`` end a completion as the tokenizer's end of sequence does
     (`Base.end_ids`). ``temperature`` 0 is greedy and needs no seed. The model is used in the mode (train or eval) it is
-    in.
+    in. With one seed per row, a row's sample does not depend on the others. ``top_p`` restricts sampling to the most
+    probable tokens with that total probability; log-probabilities remain those of the whole distribution.
 
     Raises
     ------
@@ -121,7 +128,13 @@ def generate(
             for rows in split_rows(forward, tokens, "sample"):
                 stops = StopStrings(tokenizer, stops_B[rows])
                 ids[rows], mask[rows], logprobs[rows] = _decode(
-                    forward, tokens.select(rows), uniforms_BT[rows], temperature, ends, stops
+                    forward,
+                    tokens.select(rows),
+                    uniforms_BT[rows],
+                    partial(_choose, temperature, top_p),
+                    ends,
+                    stops,
+                    observe and partial(_observe_rows, observe, range(len(ids))[rows]),
                 )
     longest = int(mask.sum(dim=1).max())
     ids, mask, logprobs = ids[:, :longest], mask[:, :longest], logprobs[:, :longest]
@@ -261,9 +274,10 @@ def _decode(
     forward: Forward,
     tokens: Tokens,
     uniforms_BT: np.ndarray,
-    temperature: float,
+    choose: Callable[[torch.Tensor, np.ndarray], tuple[torch.Tensor, torch.Tensor]],
     ends: torch.Tensor,
     stops: StopStrings,
+    observe: Callable[[torch.Tensor, torch.Tensor], torch.Tensor] | None,
 ) -> tuple[torch.Tensor, torch.Tensor, torch.Tensor]:
     """Return the ids, mask and log-probabilities [B, T] for one micro-batch, whose completions are still padding.
 
@@ -278,9 +292,12 @@ def _decode(
     first, cache, seen = read_prompts(forward, tokens.prompt_ids[prompts_U], tokens.prompt_mask[prompts_U])
     logits = first[:, -1]  # [S, V]
     for t in range(ids.shape[1]):
-        token, logprob = _choose(logits[state], temperature, uniforms_BT[rows.tolist(), t])
+        token, logprob = choose(logits[state], uniforms_BT[rows.tolist(), t])
         ids[rows, t], logprobs[rows, t], mask[rows, t] = token, logprob, 1
-        writing = (~(torch.isin(token, ends) | stops.completed(ids[:, : t + 1], rows))).nonzero().squeeze(1)
+        ended = torch.isin(token, ends) | stops.completed(ids[:, : t + 1], rows)
+        if observe is not None:
+            ended |= observe(ids[:, : t + 1], rows)
+        writing = (~ended).nonzero().squeeze(1)
         if len(writing) == 0 or t + 1 == ids.shape[1]:
             break
         rows = rows[writing]
@@ -295,6 +312,11 @@ def _decode(
         seen = torch.cat([seen, torch.ones_like(position)], dim=1)
         logits = _next(forward, token.unsqueeze(1), seen, position, cache)
     return ids, mask, logprobs
+
+
+def _observe_rows(observe: Observer, batch: range, ids: torch.Tensor, rows: torch.Tensor) -> torch.Tensor:
+    """Pass a micro-batch's active `rows` to the observer, by their index in the whole batch."""
+    return torch.tensor([observe(batch[row], ids[row].tolist()) for row in rows.tolist()], device=ids.device)
 
 
 def _states(
@@ -317,18 +339,30 @@ def _next(
 
 
 def _choose(
-    logits: torch.Tensor, temperature: float, uniform: np.ndarray
+    temperature: float, top_p: float, logits: torch.Tensor, uniform: np.ndarray
 ) -> tuple[torch.Tensor, torch.Tensor]:
     """(token [rows], its log-probability [rows]). Sampling inverts the cumulative distribution at ``uniform``."""
     logprobs = torch.log_softmax(logits / temperature if temperature > 0 else logits, dim=1)
-    token = logits.argmax(dim=1) if temperature == 0 else draw_tokens(logprobs, uniform)
+    token = logits.argmax(dim=1) if temperature == 0 else draw_tokens(_keep_nucleus(logprobs, top_p), uniform)
     return token, logprobs.gather(1, token.unsqueeze(1)).squeeze(1)
 
 
-def uniforms(rows: int, length: int, temperature: float, seed: int | None) -> torch.Tensor:
+def _keep_nucleus(logprobs: torch.Tensor, top_p: float) -> torch.Tensor:
+    """Mask all but the fewest most probable tokens whose probabilities reach `top_p`."""
+    if top_p >= 1:
+        return logprobs
+    ranked, order = logprobs.sort(dim=1, descending=True, stable=True)
+    outside = ranked.exp().cumsum(dim=1) - ranked.exp() >= top_p
+    outside[:, 0] = False
+    return logprobs.masked_fill(outside.scatter(1, order, outside), -torch.inf)
+
+
+def uniforms(rows: int, length: int, temperature: float, seed: int | Sequence[int] | None) -> torch.Tensor:
     """One number in [0, 1) per row and position, float64 [rows, length]; zeros when nothing is sampled."""
     if temperature == 0:
         return torch.zeros(rows, length, dtype=torch.float64)
     if seed is None:
         raise ValueError("sampling with a temperature above 0 needs a seed")
+    if isinstance(seed, Sequence):
+        return torch.cat([uniforms(1, length, temperature, one) for one in seed])
     return torch.rand(rows, length, dtype=torch.float64, generator=torch.Generator().manual_seed(seed))

@@ -8,6 +8,10 @@ The roles are those of the contract net protocol (Smith, "The Contract Net Proto
     answer = [version, award, done, adapter, payload]
 
 `beacon` and `award` are digests of the statements referred to, so an answer proves which task it is of.
+
+    progress = [version, award, payload]
+
+A provider sends progress while it works. It is not signed: only the connection identifies its sender.
 """
 
 from __future__ import annotations
@@ -18,6 +22,7 @@ from dataclasses import dataclass
 from typing import Any, TypeVar
 
 from symphony_fl import refusals
+from symphony_fl.identity.canonical import pack, unpack
 from symphony_fl.identity.did_key import did_from_public_key, public_key_from_did
 from symphony_fl.identity.signatures import open_statement, seal_statement
 
@@ -171,6 +176,24 @@ def open_answer(data: bytes) -> Result:
         return Result(provider, _digest(award), done, known, _bytes(payload), data)
 
     return _read("answer", read)
+
+
+def pack_progress(award: bytes, payload: bytes) -> bytes:
+    """Encode a partial answer. An empty payload only shows that the provider still has the task."""
+    return pack([_VERSION, award, payload])
+
+
+def unpack_progress(data: bytes) -> tuple[bytes, bytes]:
+    """Return the award's digest and the partial answer. Raises Refusal if they are malformed."""
+    if len(data) > PAYLOAD_LIMIT + _OVERHEAD:
+        raise refusals.Oversized(f"the partial answer has {len(data)} bytes; the limit is {PAYLOAD_LIMIT}")
+    fields = unpack(data, "progress", _VERSION)
+
+    def read() -> tuple[bytes, bytes]:
+        _, award, payload = fields
+        return _digest(award), _bytes(payload)
+
+    return _read("progress", read)
 
 
 def check_payload(payload: bytes) -> None:

@@ -11,7 +11,14 @@ from dataclasses import dataclass
 from symphony_fl import refusals
 from symphony_fl.society.actions import Action, Send, Work
 from symphony_fl.society.beacons.beacon import Beacon
-from symphony_fl.society.beacons.contract import Terms, digest_of, open_award, seal_answer, seal_bid
+from symphony_fl.society.beacons.contract import (
+    Terms,
+    digest_of,
+    open_award,
+    pack_progress,
+    seal_answer,
+    seal_bid,
+)
 from symphony_fl.society.refusals import NotOffered
 from symphony_fl.society.requirements import Requirements
 
@@ -97,6 +104,13 @@ class Provider:
         sealed = seal_answer(self._key, award, payload, adapter, done=done)
         beacon = self._tasks.pop(award)
         return [Send(beacon.author, "answer", sealed, beacon.addresses)]
+
+    def report_progress(self, award: bytes, payload: bytes) -> list[Action]:
+        """Send a partial answer. Returns no action if the task has ended."""
+        beacon = self._tasks.get(award)
+        if beacon is None:
+            return []
+        return [Send(beacon.author, "progress", pack_progress(award, payload), beacon.addresses)]
 
     def _forget(self, now: float) -> None:
         """HOLDS is the same for all, but a deadline may end a bid before those in front of it: they wait for them."""

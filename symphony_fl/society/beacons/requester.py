@@ -3,7 +3,8 @@
 Iterative scope exploration (ISEP, section 5.4.2) is the expanding ring search of Lv et al., "Search and replication in
 unstructured peer-to-peer networks" (ICS 2002): a small TTL first, a larger one where too few agents fit. The requester
 goes on with the bid or answer that completes what it wants; it waits for absent ones as long as others took so far.
-An agent that does not answer within twice the time it named is replaced by the next best.
+An agent that does not answer within twice the time it named is replaced by the next best, unless it reports
+progress.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from symphony_fl import refusals
-from symphony_fl.society.actions import Action, Awarded, Finished, Send
+from symphony_fl.society.actions import Action, Awarded, Finished, Progress, Send
 from symphony_fl.society.beacons.beacon import pack_beacon, seal_beacon
 from symphony_fl.society.beacons.contract import (
     Bid,
@@ -24,6 +25,7 @@ from symphony_fl.society.beacons.contract import (
     open_answer,
     open_bid,
     seal_award,
+    unpack_progress,
 )
 from symphony_fl.society.beacons.relay import next_hops
 from symphony_fl.society.beacons.round_trip import RoundTrip
@@ -40,6 +42,7 @@ MOST_BIDS = 64  # per request
 MOST_OPEN = 1024  # requests at a time
 REMEMBERED = 4096  # choices that can still be rewarded
 LATE = 3.0  # seconds for the first bid when no one else can be asked: an agent may have to be connected first
+SILENCE = 5.0  # seconds for which a provider is awaited after it reported progress
 SEARCH = 0.5  # share of the time to the deadline that the search for bids may take
 
 
@@ -84,6 +87,8 @@ class _Request:
         """Whether a larger scope is worth its messages, and there is one, and time for it."""
         if self.stage + 1 == len(SCOPES) or now >= self.search_until:
             return False
+        if self.requirements.agent:
+            return not self.beacons
         little = len(self.heard) < CHOICE + self.answers - 1 and len(self.heard) > self.before
         near = SCOPES[self.stage + 1] <= NEAR
         return len(self.bids) < self.places or (little and near and not self.named)
@@ -188,6 +193,8 @@ class Requester:
         if number is None:
             raise NotAsked(f"the bid from {bid.provider} matches no open request")
         request = self._requests[number]
+        if request.requirements.agent not in ("", bid.provider):
+            raise NotAsked(f"the request is for another agent than {bid.provider}")
         if bid.provider in request.heard:
             raise refusals.Replayed(f"{bid.provider} has bid before")
         if len(request.heard) >= MOST_BIDS:
@@ -201,10 +208,7 @@ class Requester:
     def answered(self, data: bytes, now: float) -> list[Action]:
         """Take an answer. Raises Refusal where it is malformed, or not waited for of its author."""
         result = open_answer(data)
-        number = self._awards.get(result.award)
-        request = None if number is None else self._requests[number]
-        if request is None or request.waiting[result.award][1].bid.provider != result.provider:
-            raise NotAsked(f"{result.provider} was not asked for this answer, or is too late")
+        request = self._find_awaiting(result.award, result.provider)
         if result.done:
             del self._awards[result.award]
             self._answered[result.award] = request.waiting.pop(result.award)[1]
@@ -214,6 +218,21 @@ class Requester:
         else:
             self._missed(request, result.award)
         return self._proceed(request, now)
+
+    def progressed(self, peer: str, data: bytes, now: float) -> list[Action]:
+        """Take a provider's progress and keep waiting for it, up to the deadline. Raises Refusal as `answered`."""
+        award, payload = unpack_progress(data)
+        request = self._find_awaiting(award, peer)
+        until, choice = request.waiting[award]
+        request.waiting[award] = max(until, now + SILENCE), choice
+        return [Progress(request.number, payload)] if payload else []
+
+    def _find_awaiting(self, award: bytes, provider: str) -> _Request:
+        number = self._awards.get(award)
+        request = None if number is None else self._requests[number]
+        if request is None or request.waiting[award][1].bid.provider != provider:
+            raise NotAsked(f"{provider} was not asked for this answer, or is too late")
+        return request
 
     def reward(self, award: bytes, value: float) -> Bid:
         """Tell the router what an answer was worth, 0 to 1; the bid that promised it.
@@ -247,6 +266,8 @@ class Requester:
             told: dict[str, tuple[str, ...]] = {did: () for did in near}
             if not request.beacons:
                 told |= request.named
+            if wanted.agent:
+                told = {wanted.agent: request.named.get(wanted.agent, ())}
             if told:
                 request.beacons.append(digest_of(beacon.data))
                 self._beacons[request.beacons[-1]] = request.number

@@ -1,0 +1,150 @@
+"""A request's outcome as an OpenAI chat completion, whole or as server-sent events."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import AsyncIterator, Mapping, Sequence
+from dataclasses import dataclass
+from http import HTTPStatus
+from typing import Any
+
+from symphony_fl.gateways.problems import Refused, build_problem
+from symphony_fl.gateways.store import FAILED, Entry
+from symphony_fl.gateways.views import view_of
+from symphony_fl.requests.execution import TOO_LONG, Draft, Event
+
+
+@dataclass(frozen=True)
+class Outcome:
+    """The text and finish reason of each choice, the token counts, and the quoted documents."""
+
+    choices: Sequence[tuple[str, str]]
+    usage: Mapping[str, int]
+    sources: Sequence[str]
+
+
+class Drafts:
+    """A `Follow` that queues a request's partial texts for the event loop that created it."""
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._queue: asyncio.Queue[tuple[str, ...] | None] = asyncio.Queue()
+
+    def __call__(self, number: int, event: Event) -> None:
+        if isinstance(event, Draft) and not self._loop.is_closed():
+            self._loop.call_soon_threadsafe(self._put, event.texts)
+
+    def close(self, *_: object) -> None:
+        """End the drafts."""
+        self._queue.put_nowait(None)
+
+    async def take(self) -> tuple[str, ...] | None:
+        """Wait for the next draft. None follows the last one."""
+        return await self._queue.get()
+
+    def _put(self, texts: tuple[str, ...]) -> None:
+        if self._queue.qsize() < 64:  # a slow client skips drafts; each one holds the whole text so far
+            self._queue.put_nowait(texts)
+
+
+def format_question(text: str, choices: Sequence[str]) -> str:
+    """Return a clarifying question as an assistant message."""
+    return "\n".join([text, *(f"- {choice}" for choice in choices)])
+
+
+def read_outcome(entry: Entry, n: int) -> Outcome:
+    """Return the choices of an ended request. Raises Refused if no agent answered any step."""
+    view = view_of(entry)
+    answers = [one for step in view.steps for one in step.answers]
+    text = (
+        view.answer or ""
+        if view.question is None
+        else format_question(view.question.text, view.question.choices)
+    )
+    if entry.state == FAILED and not answers:
+        raise Refused(HTTPStatus.BAD_REQUEST if TOO_LONG in text else HTTPStatus.SERVICE_UNAVAILABLE, text)
+    needed = {index for step in view.steps for index in step.needs}
+    elected = {step.elected for index, step in enumerate(view.steps) if index not in needed}
+    results = [one for one in answers if one.id in elected and one.completions]
+    choices = [(text, "stop")] * n
+    if results and entry.state != FAILED:
+        notes = text.removeprefix("\n".join(one.text for one in results))  # on parts that no skill does
+        choices = [
+            (
+                "\n".join(part.text for part in parts) + notes,
+                "length" if any(p.truncated for p in parts) else "stop",
+            )
+            for parts in zip(*(one.completions for one in results), strict=True)
+        ]
+    read = sum(one.prompt_tokens for one in answers)
+    written = sum(part.tokens for one in answers for part in one.completions)
+    usage = {"prompt_tokens": read, "completion_tokens": written, "total_tokens": read + written}
+    return Outcome(choices, usage, [one.source for one in results if one.source])
+
+
+def build_completion(head: Mapping[str, Any], outcome: Outcome) -> dict[str, Any]:
+    """Return the response body. `head` holds its id, time, model and warnings."""
+    choices = [
+        {
+            "index": index,
+            "message": {"role": "assistant", "content": text, "refusal": None},
+            "finish_reason": reason,
+            "logprobs": None,
+        }
+        for index, (text, reason) in enumerate(outcome.choices)
+    ]
+    body = {
+        "object": "chat.completion",
+        "choices": choices,
+        "usage": outcome.usage,
+        "sources": outcome.sources,
+    }
+    return {**head, **body}
+
+
+async def stream_completion(
+    head: Mapping[str, Any],
+    first: tuple[str, ...] | None,
+    drafts: Drafts,
+    ended: asyncio.Future[Entry],
+    n: int,
+    include_usage: bool,
+) -> AsyncIterator[str]:
+    """Yield each draft's new text, then the rest of the signed answer, or an error if the two disagree."""
+
+    def encode(choices: list[dict[str, Any]], **fields: object) -> str:
+        return _encode_event({**head, "object": "chat.completion.chunk", "choices": choices, **fields})
+
+    def encode_delta(index: int, delta: dict[str, str], reason: str | None = None, **fields: object) -> str:
+        return encode([{"index": index, "delta": delta, "finish_reason": reason}], **fields)
+
+    sent, draft = [""] * n, first
+    for index in range(n):
+        yield encode_delta(index, {"role": "assistant", "content": ""})
+    while draft is not None:
+        for index, text in enumerate(draft[:n]):
+            if text != sent[index] and text.startswith(sent[index]):  # drafts may arrive out of order
+                yield encode_delta(index, {"content": text.removeprefix(sent[index])})
+                sent[index] = text
+        draft = await drafts.take()
+    try:
+        outcome = read_outcome(await ended, n)
+        if not all(text.startswith(start) for (text, _), start in zip(outcome.choices, sent, strict=True)):
+            raise Refused(
+                HTTPStatus.SERVICE_UNAVAILABLE, "the agent failed during its answer; send the request again"
+            )
+    except Refused as error:
+        yield _encode_event(build_problem(error.status, str(error)).model_dump(include={"error"}))
+        return
+    for index, (text, reason) in enumerate(outcome.choices):
+        if rest := text.removeprefix(sent[index]):
+            yield encode_delta(index, {"content": rest})
+        yield encode_delta(index, {}, reason, sources=outcome.sources)
+    if include_usage:
+        yield encode([], usage=outcome.usage)
+    yield "data: [DONE]\n\n"
+
+
+def _encode_event(body: Mapping[str, Any]) -> str:
+    return f"data: {json.dumps(body)}\n\n"

@@ -1,0 +1,101 @@
+"""Request and model objects of OpenAI's chat completions API."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Sequence
+from typing import Annotated, Any, Literal
+
+from pydantic import BaseModel, ConfigDict, Field, StrictBool
+
+from symphony_fl.requests.request import MAX_COMPLETIONS, MAX_STOP, MAX_STOPS, Chat
+
+MODEL = "symphony"
+MAX_WARNINGS = 8
+_NO_EFFECT = {"user", "metadata", "safety_identifier", "prompt_cache_key"}  # they only label a request
+
+StopText = Annotated[str, Field(min_length=1, max_length=MAX_STOP)]
+TokenLimit = Annotated[int, Field(ge=1, le=1 << 31)]
+
+
+class TextPart(BaseModel):
+    """A part of a message; only text is supported."""
+
+    type: Literal["text"]
+    text: str
+
+
+class ChatMessage(BaseModel):
+    """A chat message in the OpenAI format."""
+
+    role: Literal["system", "developer", "user", "assistant"]
+    content: str | list[TextPart] | None = None
+
+    @property
+    def text(self) -> str:
+        """The content as one text."""
+        content = self.content or ""
+        return content if isinstance(content, str) else "\n".join(part.text for part in content)
+
+
+class StreamOptions(BaseModel):
+    """Options of a streamed response."""
+
+    include_usage: StrictBool | None = None
+
+
+class ChatRequest(BaseModel):
+    """A chat completion request. Decoding is greedy unless `temperature` is set.
+
+    `model` is `symphony`, a skill, `agent-N` or `SKILL@agent-N`. Unsupported options are listed in `warnings`.
+    """
+
+    model_config = ConfigDict(extra="allow")
+
+    model: Annotated[str, Field(max_length=200)] | None = MODEL
+    messages: list[ChatMessage] = Field(min_length=1)
+    stream: StrictBool | None = False
+    stream_options: StreamOptions | None = None
+    max_tokens: TokenLimit | None = None
+    max_completion_tokens: TokenLimit | None = None
+    temperature: Annotated[float, Field(ge=0, le=2)] | None = None
+    top_p: Annotated[float, Field(ge=0, le=1)] | None = None
+    stop: StopText | Annotated[list[StopText], Field(max_length=MAX_STOPS)] | None = None
+    n: Annotated[int, Field(ge=1, le=MAX_COMPLETIONS)] | None = None
+    seed: Annotated[int, Field(ge=-(1 << 62), le=1 << 62)] | None = None
+
+    def build_chat(self, history: Sequence[ChatMessage]) -> Chat:
+        """Return the options for the agents. Raises RequestError if the history is too long."""
+        temperature = self.temperature or 0.0
+        return Chat(
+            history=tuple(("system" if one.role == "developer" else one.role, one.text) for one in history),
+            max_tokens=self.max_completion_tokens or self.max_tokens or 0,
+            temperature=temperature if temperature >= 1e-3 else 0.0,  # less would overflow the logits
+            top_p=1.0 if self.top_p is None else self.top_p,
+            stop=(self.stop,) if isinstance(self.stop, str) else tuple(self.stop or ()),
+            n=self.n or 1,
+            seed=secrets.randbits(62) if self.seed is None else self.seed,
+            stream=bool(self.stream),
+        )
+
+    def list_warnings(self) -> list[str]:
+        """Name the unsupported options that would change the answer."""
+        extra: dict[str, Any] = self.model_extra or {}
+        names = [name for name, value in extra.items() if value and name not in _NO_EFFECT]
+        return [f"{name[:40]!r} is not supported and was ignored" for name in names[:MAX_WARNINGS]]
+
+
+class Model(BaseModel):
+    """A model in the OpenAI format."""
+
+    id: str = MODEL
+    object: Literal["model"] = "model"
+    created: int = 0
+    owned_by: str
+
+
+class ModelList(BaseModel):
+    """A list of models in the OpenAI format."""
+
+    object: Literal["list"] = "list"
+    data: list[Model]

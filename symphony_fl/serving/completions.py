@@ -1,0 +1,117 @@
+"""Batched and streamed generation for requests. Prompts with equal decoding options share their forward passes."""
+
+from __future__ import annotations
+
+import logging
+import math
+import time
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+
+import numpy as np
+
+from symphony_fl.learning.model.adapters import Policy
+from symphony_fl.learning.prompts.context import prompt_tokens
+from symphony_fl.learning.prompts.prompt import Prompt
+from symphony_fl.learning.prompts.stop_strings import is_stopped, trim_unsettled
+from symphony_fl.learning.rl.sampling import generate
+from symphony_fl.learning.skills.text import reopen_thoughts
+from symphony_fl.learning.skipped import Unusable
+from symphony_fl.requests.aggregation import Completion
+from symphony_fl.requests.payload import Reply
+from symphony_fl.requests.request import MAX_TOKENS, Chat
+
+logger = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True)
+class Job:
+    """A prompt to complete.
+
+    Attributes
+    ----------
+    limit : tokens per completion, unless `chat` sets them. The model's context and `MAX_TOKENS` lower either.
+    deadline : Unix time at which generation is abandoned.
+    report : receives the completions so far, if `chat.stream` is set. Each text extends the previous one.
+    """
+
+    prompt: Prompt
+    limit: int
+    chat: Chat = field(default_factory=Chat)
+    deadline: float = math.inf
+    report: Callable[[Reply], None] = lambda reply: None
+
+
+def complete_jobs(policy: Policy, jobs: Sequence[Job]) -> list[Reply | None]:
+    """Return each job's reply, or None if it missed its deadline or generation failed."""
+    base = policy.base
+    texts = [(job.prompt.text, job.prompt.whole) for job in jobs]
+    replies: list[Reply | None] = [None] * len(jobs)
+    batches: dict[tuple[int, float, float], list[int]] = defaultdict(list)
+    for index, (job, ids) in enumerate(zip(jobs, prompt_tokens(base.tokenizer, texts), strict=True)):
+        room = MAX_TOKENS if base.context is None else base.context - len(ids)
+        limit = min(job.chat.max_tokens or job.limit, MAX_TOKENS // job.chat.n, room)
+        if limit < 1:
+            replies[index] = Reply((), prompt_tokens=len(ids))
+        else:
+            batches[limit, job.chat.temperature, job.chat.top_p].append(index)
+    for (limit, _, _), indices in sorted(batches.items()):
+        try:
+            completed = _complete_batch(policy, [jobs[index] for index in indices], limit)
+        except Unusable as error:
+            logger.warning("declined %d requests: %s", len(indices), error)
+            continue
+        for index, reply in zip(indices, completed, strict=True):
+            replies[index] = reply
+    return replies
+
+
+def _complete_batch(policy: Policy, jobs: Sequence[Job], limit: int) -> list[Reply | None]:
+    tokenizer = policy.base.tokenizer
+    rows = [(index, choice) for index, job in enumerate(jobs) for choice in range(job.chat.n)]
+    drafts = [[""] * job.chat.n for job in jobs]
+    late: set[int] = set()
+
+    def decode(ids: list[int]) -> str:
+        return tokenizer.batch_decode([ids], skip_special_tokens=True)[0]
+
+    def observe(row: int, ids: list[int]) -> bool:
+        index, choice = rows[row]
+        job = jobs[index]
+        # A reasoning tag that the prompt opened may still be prepended to the text.
+        if job.chat.stream and not reopen_thoughts(job.prompt.text, ""):
+            text = trim_unsettled(decode(ids), job.prompt.stop)
+            if len(text) > len(drafts[index][choice]):
+                drafts[index][choice] = text
+                job.report(Reply(tuple(map(Completion, drafts[index]))))
+        if time.time() > job.deadline:
+            late.add(index)
+        return index in late
+
+    rollout = generate(
+        policy.forward(train=False),
+        tokenizer,
+        [jobs[index].prompt for index, _ in rows],
+        max_new_tokens=limit,
+        temperature=jobs[0].chat.temperature,
+        top_p=jobs[0].chat.top_p,
+        seed=[_derive_seed(jobs[index].chat.seed, choice) for index, choice in rows],
+        end_ids=policy.base.end_ids,
+        observe=observe,
+    )
+    ends = {tokenizer.eos_token_id, *policy.base.end_ids}
+    completions: list[list[Completion]] = [[] for _ in jobs]
+    for (index, _), text, ids in zip(rows, rollout.texts, rollout.list_completion_ids(), strict=True):
+        has_ended = ids[-1] in ends or is_stopped(decode(ids), jobs[index].prompt.stop)
+        completions[index].append(Completion(text, len(ids), not has_ended))
+    confidences, lengths = rollout.confidences(), rollout.prompt_mask.sum(dim=1).tolist()
+    return [
+        None if index in late else Reply(tuple(completions[index]), confidences[row], lengths[row])
+        for row, (index, choice) in enumerate(rows)
+        if choice == 0
+    ]
+
+
+def _derive_seed(seed: int, choice: int) -> int:
+    return int(np.random.SeedSequence([seed % (1 << 64), choice]).generate_state(1)[0])

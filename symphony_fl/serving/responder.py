@@ -1,0 +1,108 @@
+"""An agent's answers to awarded questions, with the run's prompts. Local runs and devices share this code."""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+
+import numpy as np
+
+from symphony_fl.build.learners import task_form
+from symphony_fl.config.options import Recipe
+from symphony_fl.data.templates import parse_template
+from symphony_fl.learning.model.adapters import Policy
+from symphony_fl.learning.prompts.guidance import Experts
+from symphony_fl.learning.skills import SkillError, get_skill
+from symphony_fl.learning.skills.datasets.documents import DocumentSkill
+from symphony_fl.requests.payload import Question, prepare_task
+from symphony_fl.requests.request import Chat
+from symphony_fl.serving.completions import Job, complete_jobs
+from symphony_fl.serving.retrieval import retrieve_passage
+from symphony_fl.society.calibration import calibrated
+
+MAX_BATCH = 16  # questions that are generated together
+
+logger = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True)
+class Order:
+    """An awarded question, its deadline in Unix time, and the receiver of partial answers."""
+
+    question: Question
+    deadline: float = math.inf
+    report: Callable[[bytes], None] = lambda payload: None
+
+
+@dataclass(frozen=True)
+class Responder:
+    """One agent, whose adapter is in `policy`.
+
+    Attributes
+    ----------
+    skills : the skills that it answers.
+    curve : the calibration of its confidence.
+    quotes_documents : whether its owner allows answers from its documents.
+    """
+
+    policy: Policy
+    recipe: Recipe
+    agent: int
+    skills: Sequence[str]
+    curve: np.ndarray
+    experts: Experts
+    quotes_documents: bool = False
+
+    def answer(self, orders: Sequence[Order]) -> list[bytes | None]:
+        """Return the payload of each answer, or None where the agent declines."""
+        jobs, details = [], []
+        for index, order in enumerate(orders):
+            asked, source = self._add_passage(order.question)
+            task, guides = (None, ()) if asked is None else prepare_task(asked, self.skills, self.experts)
+            if task is None:
+                continue
+            chat = order.question.chat or Chat()
+            prompt = task_form(self.recipe).prompt(self.policy.base, task, chat.history)
+            jobs.append(
+                Job(
+                    replace(prompt, stop=(*prompt.stop, *chat.stop)),
+                    max(self.recipe.learner.max_new_tokens, get_skill(task.skill).max_new_tokens),
+                    chat,
+                    order.deadline,
+                    lambda reply, order=order: order.report(reply.to_bytes(order.question)),  # type: ignore[misc]
+                )
+            )
+            details.append((index, source, guides))
+        payloads: list[bytes | None] = [None] * len(orders)
+        for (index, source, guides), reply in zip(details, complete_jobs(self.policy, jobs), strict=True):
+            if reply is None:
+                continue
+            if guides and reply.completions:
+                self.experts.check(guides, reply.completions[0].text)
+            confidence = float(calibrated(np.array([reply.confidence]), self.curve)[0])
+            reply = replace(reply, confidence=confidence, source=source)
+            payloads[index] = reply.to_bytes(orders[index].question)
+        return payloads
+
+    def _add_passage(self, asked: Question) -> tuple[Question | None, str]:
+        """Put a passage before a bare question about documents. Return it, or None to decline, and the source."""
+        skill = get_skill(asked.skill) if asked.skill in self.skills else None
+        if not isinstance(skill, DocumentSkill):
+            return asked, ""
+        separator = parse_template(skill.template).literals[1]
+        if separator in asked.question:
+            return asked, ""
+        if asked.document:
+            return replace(asked, question=asked.document + separator + asked.question, document=""), ""
+        if not self.quotes_documents:
+            return asked, ""
+        try:
+            passage = retrieve_passage(skill, self.agent, asked.question)
+        except SkillError as error:
+            logger.warning("declined a request: %s", error)
+            return None, ""
+        if passage is None:  # another agent may have one
+            return None, ""
+        return replace(asked, question=passage.text + separator + asked.question), passage.document
