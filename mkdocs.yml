@@ -25,6 +25,7 @@ nav:
       - Run without the server: autonomous.md
       - Compare recipes in MLflow: tracking.md
       - Serve and export: requests.md
+      - Route requests: routing.md
       - Console tour: tour.md
       - Train on feedback: feedback.md
       - Upgrading: upgrading.md
@@ -36,7 +37,7 @@ nav:
       - Memory and speed: hardware.md
       - Recipes: recipes.md
       - Options: options.md
-      - Routing and ledgers: society.md
+      - Bids and ledgers: society.md
       - Security: security.md
   - Results: results.md
   - Develop:
