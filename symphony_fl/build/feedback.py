@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace
@@ -31,13 +32,14 @@ from symphony_fl.config.feedback import (
 )
 from symphony_fl.config.option import ComponentOptions
 from symphony_fl.config.options import Recipe
+from symphony_fl.errors import printable
 from symphony_fl.learning.feedback.contents import Guide
 from symphony_fl.learning.feedback.conversions import comparisons
 from symphony_fl.learning.feedback.privacy import RandomizedLabels, epsilon_spent, flip_rate
 from symphony_fl.learning.feedback.raters import Raters
 from symphony_fl.learning.feedback.records import Provenance, Record
 from symphony_fl.learning.feedback.store import FILE, FeedbackStore, batches
-from symphony_fl.learning.feedback.transfer import records_of
+from symphony_fl.learning.feedback.transfer import Counts, records_of
 from symphony_fl.learning.tasks.task_sampler import TaskSampler
 from symphony_fl.storage.folders import home_folder
 
@@ -45,8 +47,11 @@ if TYPE_CHECKING:
     from symphony_fl.learning.feedback.algorithms.judged import OnlineAlgorithm
     from symphony_fl.learning.feedback.algorithms.reward_model import RewardModel
     from symphony_fl.learning.feedback.learner import Algorithm, Lessons
+    from symphony_fl.learning.judges.verdicts import PairwiseJudge, ScoringJudge
     from symphony_fl.learning.model.adapters import Policy
     from symphony_fl.learning.report import Learner
+
+logger = logging.getLogger(__name__)
 
 _MEASURED = 500  # held-out pairs
 _HELD_OUT_SEED = 1
@@ -97,6 +102,7 @@ def with_lessons(
         seed,
         judge,
         RandomizedLabels(options.label_epsilon, secret) if options.label_epsilon else None,
+        recipe.tasks.skills,
     )
 
 
@@ -156,6 +162,23 @@ def _online(options: RewardModelOptions) -> OnlineAlgorithm:
     return GroupRelative(options.samples, leave_one_out=isinstance(options, RLOOOptions))
 
 
+def build_judges(recipe: Recipe, policy: Policy, model: str = "") -> tuple[PairwiseJudge, ScoringJudge]:
+    """Build the judges of a dual evaluation from a model, by default the base of `policy`, whose adapter is zeroed."""
+    from symphony_fl.learning.feedback.review import JudgeGeneration
+    from symphony_fl.learning.judges.dual_evaluation import DEFAULT_RUBRIC
+    from symphony_fl.learning.judges.pairwise import SwappedJudge
+    from symphony_fl.learning.judges.rubric import RubricJudge
+    from symphony_fl.learning.model.adapters import get_policy
+
+    if model:
+        policy = get_policy(
+            model, "none", recipe.model.dtype, recipe.model.device, "lora", 1, 1.0, "all-linear"
+        )
+    policy.set(np.zeros_like(policy.get()))
+    generate = JudgeGeneration(policy)
+    return SwappedJudge(generate), RubricJudge(generate, DEFAULT_RUBRIC)
+
+
 def store_path(recipe: Recipe, identity: Path, run: Path) -> Path:
     """Where an agent's feedback is: what its owner imported lies beside the key, for all runs; the recipe's own in the
     folder of the run."""
@@ -196,7 +219,10 @@ def _given(recipe: Recipe) -> Iterator[Record]:
     options = recipe.feedback
     assert isinstance(options, LessonOptions)
     if isinstance(options.source, FileOptions):
-        yield from records_of(Path(options.source.path).expanduser(), Provenance())
+        counts = Counts()
+        yield from records_of(Path(options.source.path).expanduser(), Provenance(), counts=counts)
+        for line in counts.list_warnings():
+            logger.warning("%s", printable(f"{options.source.path}: {line}"))
     if (raters := _build_raters(options)) is not None:
         for kind in taste_kinds(options):
             for content in raters.generate(kind, recipe.seed):
@@ -238,6 +264,7 @@ def feedback_figures(
         return {}
     from symphony_fl.learning.feedback.measures import agreement, liked
     from symphony_fl.learning.feedback.readable import readable_contents
+    from symphony_fl.learning.feedback.rendering import extract_content
 
     if (raters := _build_raters(options)) is not None:
         held_out = raters.generate_held_out(_MEASURED, _HELD_OUT_SEED)
@@ -251,7 +278,8 @@ def feedback_figures(
             rng = np.random.default_rng(_HELD_OUT_SEED)
             drawn = held.draw(("preference", "ranking"), _MEASURED, rng, held_out=True)
         private = options.label_epsilon or isinstance(options.preferences, PrivateDPOOptions)
-        pairs = [] if private else [pair for record in drawn for pair in comparisons(record.content)]
+        contents = [] if private else [extract_content(record, recipe.tasks.skills) for record in drawn]
+        pairs = [pair for content in contents for pair in comparisons(content)]
     form = grpo_settings(recipe).form
     pairs = [pair for pair in pairs if readable_contents([pair], policy.base, form, 0)]
     if pairs:

@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 import re
+import sys
 import time
+from collections import Counter
+from contextlib import closing
+from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal
 
@@ -14,36 +18,50 @@ from symphony_fl.errors import printable
 
 if TYPE_CHECKING:
     from symphony_fl.learning.feedback.records import Provenance
+    from symphony_fl.learning.feedback.review import Answerer
     from symphony_fl.learning.feedback.store import FeedbackStore
+    from symphony_fl.learning.feedback.transfer import Layout
+    from symphony_fl.learning.judges.verdicts import Choice, Pair
+    from symphony_fl.serving.finished_run import FinishedRun
 
 Role = Literal["requester", "reward_provider", "expert", "judge"]
 Form = Literal["symphony", "trl", "expert", "label-studio"]
+QUESTIONS = 10  # default of `elicit`
 
 
 def feedback(
     action: Annotated[
-        Literal["import", "export", "stats", "guides", "remove", "impact"],
+        Literal["import", "export", "stats", "guides", "remove", "impact", "elicit", "judge"],
         typer.Argument(
-            help="import: read JSON or JSON Lines; export: write consented records; stats: count records; guides:"
+            help="import: read feedback datasets; export: write consented records; stats: count records; guides:"
             " list expert guides and their violations; remove: delete one author's records; impact: measure "
-            "the effect on a run."
+            "the effect on a run; elicit: choose between an agent's answers to the prompts in FILE; judge: let a model "
+            "rate its answers against stored demonstrations."
         ),
     ],
     home: Annotated[
-        Path, typer.Argument(metavar="DIR", help="Agent state directory, or the run for impact.")
+        Path,
+        typer.Argument(
+            metavar="DIR",
+            help="Agent state directory. For impact, a run; for elicit and judge, a run or a device.",
+        ),
     ],
-    files: Annotated[list[Path] | None, typer.Argument(metavar="FILE...", help="Files to import.")] = None,
+    files: Annotated[
+        list[Path] | None, typer.Argument(metavar="FILE...", help="Files, folders or hub datasets to import.")
+    ] = None,
     skip_bad: Annotated[
         bool, typer.Option("--skip-bad", help="Count and skip invalid records (import).")
     ] = False,
     role: Annotated[
-        Role | None, typer.Option("--role", help="Role of the feedback author (import; default: requester).")
+        Role | None,
+        typer.Option("--role", help="Role of the feedback author (import, elicit; default: requester)."),
     ] = None,
     domain: Annotated[
-        str | None, typer.Option("--domain", metavar="NAME", help="Skill or subject of the records (import).")
+        str | None,
+        typer.Option("--domain", metavar="NAME", help="Skill or subject of the records (import, elicit)."),
     ] = None,
     consent: Annotated[
-        bool, typer.Option("--consent", help="Record that the authors consent to export (import).")
+        bool, typer.Option("--consent", help="Record that the authors consent to export (import, elicit).")
     ] = False,
     sign: Annotated[
         bool,
@@ -75,6 +93,37 @@ def feedback(
         typer.Option("--track", help="Also log to MLflow, including the authors' did:keys (impact)."),
     ] = False,
     json_file: ResultFile = None,
+    column: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--column",
+            metavar="FIELD=NAME",
+            help="Read a field, such as prompt, chosen or reward, from this column (import). Repeatable.",
+        ),
+    ] = None,
+    split: Annotated[
+        str, typer.Option("--split", metavar="NAME", help="Split of a dataset (import; default: train).")
+    ] = "",
+    config: Annotated[
+        str,
+        typer.Option("--config", metavar="NAME", help="Dataset configuration or workbook sheet (import)."),
+    ] = "",
+    agent: Annotated[
+        int, typer.Option("--agent", min=0, metavar="N", help="Agent index in the run (elicit, judge).")
+    ] = 0,
+    count: Annotated[
+        int | None,
+        typer.Option(
+            "--count", min=1, metavar="N", help="Number of prompts (elicit: default 10; judge: default all)."
+        ),
+    ] = None,
+    model: Annotated[
+        str,
+        typer.Option("--model", metavar="NAME", help="Judge model (judge; default: the run's base model)."),
+    ] = "",
+    no_screening: Annotated[
+        bool, typer.Option("--no-screening", help="Use the judge without testing it on known pairs (judge).")
+    ] = False,
 ) -> int:
     """Manage an agent's feedback records. See docs/feedback.md."""
     given: dict[str, dict[str, object]] = {
@@ -85,31 +134,57 @@ def feedback(
             "--domain": domain,
             "--consent": consent,
             "--sign": sign,
+            "--column": column,
+            "--split": split,
+            "--config": config,
         },
         "export": {"--out": out, "--format": form, "--redact": redact},
         "stats": {},
         "guides": {},
         "remove": {"--giver": giver},
         "impact": {"--track": track},
+        "elicit": {
+            "FILE...": files,
+            "--role": role,
+            "--domain": domain,
+            "--consent": consent,
+            "--agent": agent,
+            "--count": count,
+        },
+        "judge": {"--agent": agent, "--count": count, "--model": model, "--no-screening": no_screening},
     }
-    for other, options in given.items():
+    for options in given.values():
         for name, value in options.items():
-            if value and other != action:
-                raise typer.BadParameter(f"applies only to `{other}`, not to `{action}`", param_hint=name)
+            if value and name not in given[action]:
+                users = " and ".join(f"`{other}`" for other in given if name in given[other])
+                raise typer.BadParameter(f"applies only to {users}, not to `{action}`", param_hint=name)
     if action == "impact":
         from symphony_fl.cli.impact import impact
 
         write_result(json_file, impact(home.expanduser(), track))
         return 0
+    from symphony_fl.learning.feedback.records import Provenance
+
+    provenance = Provenance(
+        role=role or "requester", time=int(time.time()), domain=domain or "", consent=consent
+    )
+    if action == "elicit":
+        write_result(
+            json_file, _elicit(home.expanduser(), agent, files or [], provenance, count or QUESTIONS)
+        )
+        return 0
+    if action == "judge":
+        write_result(json_file, _judge(home.expanduser(), agent, model, count, screen=not no_screening))
+        return 0
     store = _store(home.expanduser())
     try:
         if action == "import":
-            from symphony_fl.learning.feedback.records import Provenance
+            from symphony_fl.learning.feedback.transfer import Layout
 
-            told = Provenance(
-                role=role or "requester", time=int(time.time()), domain=domain or "", consent=consent
+            layout = Layout(split or "train", config, _parse_columns(column or []))
+            found = _import(
+                store, files or [], provenance, layout, skip_bad, home.expanduser() if sign else None
             )
-            found = _import(store, files or [], told, skip_bad, home.expanduser() if sign else None)
         elif action == "export":
             found = _export(store, out, form or "symphony", redact or [])
         elif action == "remove":
@@ -132,24 +207,147 @@ def _store(home: Path) -> FeedbackStore:
     return FeedbackStore(home / FILE)
 
 
+def _parse_columns(items: list[str]) -> dict[str, str]:
+    from symphony_fl.learning.feedback.rows import FIELDS
+
+    columns = {}
+    for item in items:
+        field, _, name = item.partition("=")
+        if field not in FIELDS or not name:
+            raise typer.BadParameter(
+                f"{item!r}: must be FIELD=NAME, with one of the fields {', '.join(FIELDS)}",
+                param_hint="--column",
+            )
+        columns[field] = name
+    return columns
+
+
 def _import(
-    store: FeedbackStore, files: list[Path], provenance: Provenance, skip_bad: bool, signer: Path | None
+    store: FeedbackStore,
+    files: list[Path],
+    provenance: Provenance,
+    layout: Layout,
+    skip_bad: bool,
+    signer: Path | None,
 ) -> dict[str, object]:
     from symphony_fl.identity.key_file import KEY_FILE, open_key_file
-    from symphony_fl.learning.feedback.transfer import import_file
+    from symphony_fl.learning.feedback.transfer import InvalidRowError, import_file
 
     if not files:
         raise typer.BadParameter("must name a file to import", param_hint="FILE...")
     key = b"" if signer is None else open_key_file(signer / KEY_FILE).private_key
     found: dict[str, object] = {}
     for file in files:
-        counts = import_file(store, file.expanduser(), provenance, skip_bad=skip_bad, private_key=key)
+        try:
+            counts = import_file(
+                store, file.expanduser(), provenance, skip_bad=skip_bad, private_key=key, layout=layout
+            )
+        except InvalidRowError as error:
+            raise InvalidRowError(f"{error} (--skip-bad skips such rows)") from None
         known = counts.read - counts.new
         print(f"{file}: {counts.new} new records, {known} duplicates, {counts.bad} rejected")
+        if counts.kinds:
+            print("  read: " + ", ".join(f"{count} {kind}" for kind, count in sorted(counts.kinds.items())))
         if counts.first_bad:
             print(f"  first error: {printable(counts.first_bad)}")
+        for line in counts.list_warnings():
+            print(printable(f"warning: {file}: {line}"), file=sys.stderr)
         found[str(file)] = vars(counts)
     return found
+
+
+def _load_agent(folder: Path, number: int) -> tuple[FinishedRun, Answerer, FeedbackStore]:
+    """Load an agent of a finished run, or a device's latest adapter, and open its feedback."""
+    from symphony_fl.cli.adapters import _agent
+    from symphony_fl.identity.key_file import KEY_FILE
+
+    is_device = (folder / KEY_FILE).is_file()
+    if is_device and (folder / "adapter").is_dir():
+        raise typer.BadParameter(
+            f"{folder}: is an agent of a run; name the run, with --agent N", param_hint="DIR"
+        )
+    run, agent = _agent(None, number, folder) if is_device else _agent(folder, number, None)
+    from symphony_fl.build.learners import task_form
+    from symphony_fl.learning.feedback.review import Answerer
+
+    policy, recipe = run.policy(agent), run.recipe
+    answerer = Answerer(
+        policy, policy.get(), task_form(recipe), recipe.tasks.skills, recipe.learner.max_new_tokens
+    )
+    return run, answerer, _store(folder if is_device else agent.home)
+
+
+def _elicit(
+    folder: Path, number: int, files: list[Path], provenance: Provenance, count: int
+) -> dict[str, object]:
+    from symphony_fl.data.examples import load_examples
+
+    if not files:
+        raise typer.BadParameter("must name a file of prompts", param_hint="FILE...")
+    prompts = []
+    for file in files:
+        examples = load_examples(file, require_answer=False, compare_labels=False)
+        prompts += [example.prompt for example in examples]
+        for line in examples.report():
+            print(f"{file}: {line}", file=sys.stderr)
+    _, agent, store = _load_agent(folder, number)
+    from symphony_fl.learning.feedback.review import elicit_preferences
+
+    with closing(store):
+        print("sampling answers ...", file=sys.stderr, flush=True)
+        shown, stored = elicit_preferences(store, agent, prompts, provenance, _ask_person, count)
+    if not shown:
+        print(
+            "nothing to compare: the prompts have a preference already, or the agent gave one answer to each"
+        )
+    print(f"{store.path}: {stored} new preferences")
+    return {"shown": shown, "new": stored}
+
+
+def _ask_person(pair: Pair) -> Choice | None:
+    from symphony_fl.data.conversations import decode_conversation
+
+    turns = [(message["role"].title(), message["content"]) for message in decode_conversation(pair.prompt)]
+    for title, text in (*(turns or [("Prompt", pair.prompt)]), ("A", pair.a), ("B", pair.b)):
+        print(f"\n{title}: " + "\n   ".join(printable(line, len(line)) for line in text.splitlines()))
+    choices: dict[str, Choice | None] = {"a": "A", "b": "B", "s": "tie", "q": None}
+    while True:
+        try:
+            key = input("\nBetter answer? [a, b, s: skip, q: quit] ").strip().lower()
+        except EOFError:
+            print()
+            return None
+        if key in choices:
+            return choices[key]
+
+
+def _judge(folder: Path, number: int, model: str, count: int | None, *, screen: bool) -> dict[str, object]:
+    run, agent, store = _load_agent(folder, number)
+    from symphony_fl.build.feedback import build_judges
+    from symphony_fl.learning.feedback.contents import FeedbackError
+    from symphony_fl.learning.feedback.review import judge_answers, list_unjudged, screen_judge
+
+    with closing(store):
+        total = len(list_unjudged(store)[:count])
+        if not total:
+            raise FeedbackError(
+                f"{store.path}: has no unjudged demonstrations; import prompts with ideal answers: "
+                f"symphony feedback import {store.path.parent} FILE"
+            )
+        comparing, grading = build_judges(run.recipe, agent.policy, model)
+        if screen:
+            print("screening the judge ...", file=sys.stderr, flush=True)
+            screen_judge(store, comparing)
+        kinds: Counter[str] = Counter()
+        for done, contents in enumerate(
+            islice(judge_answers(store, agent, comparing, grading), total), start=1
+        ):
+            kinds.update(content.kind for content in contents)
+            print(f"judged {done} of {total} prompts", file=sys.stderr, flush=True)
+    print(
+        f"{store.path}: {kinds['preference']} preferences and {kinds['reward']} rewards from {total} prompts"
+    )
+    return {"prompts": total, "preferences": kinds["preference"], "rewards": kinds["reward"]}
 
 
 def _export(store: FeedbackStore, out: Path | None, form: str, redact: list[str]) -> dict[str, object]:

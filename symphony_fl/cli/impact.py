@@ -56,7 +56,8 @@ def _rows(finished: FinishedRun) -> list[dict[str, Any]]:
         records = store.draw(("preference", "ranking"), MEASURED, np.random.default_rng(0), held_out=True)
         store.close()
         policy = finished.policy(agent)
-        for one in impacts(policy, _began(finished, policy, agent), records, form):
+        start = _began(finished, policy, agent)
+        for one in impacts(policy, start, records, form, finished.recipe.tasks.skills):
             rows.append({"agent": agent.number} | asdict(one) | _solved(history, agent.number, one.domain))
     return rows
 

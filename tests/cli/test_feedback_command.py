@@ -72,7 +72,7 @@ def test_an_expert_signs_a_template_and_others_import_it(
     file = _file(tmp_path / "template", template)
     given = ["--role", "expert", "--domain", "nq", "--consent"]
     assert main(["feedback", "import", str(home), file, *given]) == 2
-    assert "line 1: signature: missing" in capsys.readouterr().err
+    assert "row 1: signature: missing" in capsys.readouterr().err
     assert main(["feedback", "import", str(home), file, *given, "--sign"]) == 0
     out = tmp_path / "out"
     assert main(["feedback", "export", str(home), "--out", str(out)]) == 0
@@ -93,7 +93,10 @@ def test_a_broken_line_is_named_or_skipped(
     broken = _file(tmp_path / "broken", PAIR, PAIR | {"preferred": "C"}, PAIR | {"query": "r"})
     assert main(["feedback", "import", str(home), broken]) == 2
     said = capsys.readouterr().err
-    assert said == f"symphony: {broken}, line 2: preferred = 'C': must be 'A' or 'B'\n"
+    assert (
+        said
+        == f"symphony: {broken}, row 2: preferred = 'C': must be 'A' or 'B' (--skip-bad skips such rows)\n"
+    )
     assert main(["feedback", "import", str(home), broken, "--skip-bad"]) == 0
     assert "2 new records, 0 duplicates, 1 rejected" in capsys.readouterr().out
 
@@ -113,7 +116,8 @@ def test_a_broken_line_is_named_or_skipped(
             ["stats", "elsewhere"],
             "elsewhere: is not an agent state directory; create one with: symphony key elsewhere",
         ),
-        (["import", "HOME", "nowhere"], "nowhere: cannot be read (No such file or directory)"),
+        (["import", "HOME", "nowhere"], "nowhere: no such file or folder"),
+        (["import", "HOME", "x", "--column", "best=a"], "must be FIELD=NAME, with one of the fields prompt,"),
     ],
 )
 def test_refusals(home: Path, words: list[str], said: str, capsys: pytest.CaptureFixture[str]) -> None:

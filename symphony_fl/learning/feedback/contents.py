@@ -45,7 +45,8 @@ def check_text(name: str, value: object, *, empty: bool = False, most: int = MAX
         raise RecordError(f"{name}: has {len(value)} characters; the limit is {most}")
     if half_pair(value):
         raise RecordError(
-            f"{name} = {shown(value)}: contains an unpaired surrogate, which cannot be encoded as UTF-8"
+            f"{name} = {shown(value)}: contains an unpaired surrogate, which cannot be encoded as UTF-8; "
+            "save the file as UTF-8"
         )
 
 

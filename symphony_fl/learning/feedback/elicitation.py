@@ -14,7 +14,53 @@ sure.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from itertools import combinations
+
 import numpy as np
+
+HYPOTHESES = 1024
+PRIOR_SCALE = 2.0  # log-odds per standard deviation of a feature
+
+
+class PairSelector:
+    """Selects the pair of answers whose label is expected to reveal most about a person's preferences.
+
+    The hypotheses are Bradley-Terry reward models, linear in the answers' features, with weights drawn from a normal
+    prior. Each prompt is asked about once.
+
+    Parameters
+    ----------
+    features : for each prompt, the features of its two or more answers, [A, F].
+    """
+
+    def __init__(self, features: Sequence[np.ndarray], rng: np.random.Generator) -> None:
+        self._pairs = [
+            (prompt, *pair)
+            for prompt, rows in enumerate(features)
+            for pair in combinations(range(len(rows)), 2)
+        ]
+        differences_QF = np.array([features[prompt][a] - features[prompt][b] for prompt, a, b in self._pairs])
+        differences_QF /= np.sqrt(np.square(differences_QF).mean(axis=0)).clip(min=1e-6)
+        weights_FH = rng.normal(0.0, PRIOR_SCALE, (differences_QF.shape[1], HYPOTHESES))
+        first_QH = (1 + np.tanh(differences_QF @ weights_FH / 2)) / 2
+        self._answers_QHY = np.stack([first_QH, 1 - first_QH], axis=-1)
+        self._belief_H = np.full(HYPOTHESES, 1 / HYPOTHESES)
+        self._open_Q = np.ones(len(self._pairs), dtype=bool)
+
+    def select_pair(self) -> tuple[int, int, int] | None:
+        """Return the indices of a prompt and of two of its answers, or None when no prompt is left."""
+        if not self._open_Q.any():
+            return None
+        gain_Q = information_gain(self._belief_H, self._answers_QHY)
+        pair = self._pairs[int(np.where(self._open_Q, gain_Q, -1.0).argmax())]
+        self._open_Q &= np.array([prompt != pair[0] for prompt, _, _ in self._pairs])
+        return pair
+
+    def observe_label(self, pair: tuple[int, int, int], first_wins: bool) -> None:
+        """Update the belief with the label of a selected pair."""
+        likelihood_H = self._answers_QHY[self._pairs.index(pair), :, int(not first_wins)]
+        self._belief_H = posterior(self._belief_H, likelihood_H)
 
 
 def information_gain(prior_H: np.ndarray, answers_QHY: np.ndarray) -> np.ndarray:

@@ -5,8 +5,7 @@
     expert         {query, response_A, response_B, preferred, rationale}: the paper's, section 5.4.3
     label-studio   a task of a project with its `Pairwise` tag: data {prompt, answer1, answer2}, annotations
 
-An object says by its fields which it is. The first and the third are read strictly; to TRL's, datasets add columns of
-their own, which are ignored as TRL ignores them.
+The first is read strictly, since it may be signed. `rows.py` reads the others and their published variants.
 """
 
 from __future__ import annotations
@@ -15,9 +14,9 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, fields
 from typing import Any
 
+from symphony_fl.data.conversations import decode_conversation
 from symphony_fl.learning.feedback.contents import (
     CONTENTS,
-    MAX_ITEMS,
     Annotation,
     Content,
     Demonstration,
@@ -30,29 +29,42 @@ from symphony_fl.learning.feedback.contents import (
 )
 from symphony_fl.learning.feedback.conversions import comparisons, ratings
 from symphony_fl.learning.feedback.records import VERSION, Provenance, Record
+from symphony_fl.learning.feedback.rows import FeedbackRow
 
 _EXPERT = ("query", "response_A", "response_B", "preferred", "rationale")
 _LISTS = ("completions", "errors", "required")
 
 
 def read(values: object, provenance: Provenance) -> list[Record]:
-    """The records of one JSON object; `provenance` is theirs where the object has none. Several annotators of one
-    Label Studio task are several records.
+    """Return the records of one row; see `read_row`."""
+    return read_row(values, provenance)[0]
+
+
+def read_row(
+    values: object, provenance: Provenance, columns: Mapping[str, str] | None = None
+) -> tuple[list[Record], list[str]]:
+    """Return the records of one row and the columns that they ignore.
+
+    Parameters
+    ----------
+    provenance : applies to records that bring none.
+    columns : field of `rows.FIELDS` -> the column that holds it.
 
     Raises
     ------
     RecordError
-        It is none of the formats above, or a field of it is not allowed.
+        The row has none of the formats, or an invalid value.
     """
     if not isinstance(values, dict):
         raise RecordError(f"must be a JSON object, got {type(values).__name__}")
-    if "kind" in values:
-        return [_own(values, provenance)]
-    if "query" in values:
-        return [Record(_expert(values), provenance)]
-    if "annotations" in values:
-        return [Record(content, provenance) for content in _label_studio(values)]
-    return [Record(_trl(values), provenance)]
+    if "kind" in values and (
+        "version" in values
+        or str(values["kind"]) in CONTENTS
+        or not FeedbackRow(values, columns).is_recognized()
+    ):
+        return [_own(values, provenance)], []
+    row = FeedbackRow(values, columns)
+    return [Record(content, provenance) for content in row.read_contents()], row.list_ignored()
 
 
 def _own(values: Mapping[str, Any], provenance: Provenance) -> Record:
@@ -77,67 +89,19 @@ def _own(values: Mapping[str, Any], provenance: Provenance) -> Record:
     return Record(content, Provenance(**brought) if brought or signed else provenance, signed)
 
 
-def _expert(values: Mapping[str, Any]) -> Preference:
-    _check_names(values, _EXPERT[:-1], _EXPERT[-1:])
-    if values["preferred"] not in ("A", "B"):
-        raise RecordError(f"preferred = {shown(values['preferred'])}: must be 'A' or 'B'")
-    answers = (values["response_A"], values["response_B"])
-    chosen, rejected = answers if values["preferred"] == "A" else answers[::-1]
-    return Preference(values["query"], chosen, rejected, values.get("rationale", ""))
-
-
-def _trl(values: Mapping[str, Any]) -> Content:
-    if "chosen" in values:
-        _check_names(values, ("prompt", "chosen", "rejected"), None)
-        return Preference(values["prompt"], values["chosen"], values["rejected"])
-    if "text" in values and "prompt" not in values:
-        return Document("", values["text"])
-    _check_names(values, ("prompt", "completion"), None)
-    if "label" not in values:
-        return Demonstration(values["prompt"], values["completion"])
-    if not isinstance(values["label"], bool):
-        raise RecordError(f"label = {shown(values['label'])}: must be true or false")
-    return Reward(values["prompt"], values["completion"], float(values["label"]))
-
-
-def _label_studio(task: Mapping[str, Any]) -> list[Preference]:
-    data, annotations = task.get("data"), task["annotations"]
-    if not isinstance(data, dict) or not {"prompt", "answer1", "answer2"} <= data.keys():
-        raise RecordError("data: must contain prompt, answer1 and answer2")
-    if isinstance(annotations, list) and len(annotations) > MAX_ITEMS:
-        raise RecordError(f"annotations: one task has {len(annotations)}; the limit is {MAX_ITEMS}")
-    found = [_selected(part) for part in annotations] if isinstance(annotations, list) else []
-    chosen = [side for side in found if side]
-    if not chosen:
-        raise RecordError("annotations: must select 'left' or 'right' in a result of type 'pairwise'")
-    sides = {"left": ("answer1", "answer2"), "right": ("answer2", "answer1")}
-    return [Preference(data["prompt"], *(data[name] for name in sides[side])) for side in chosen]
-
-
-def _selected(annotation: object) -> str:
-    """left, right, or "" where an annotator chose neither."""
-    results = annotation.get("result") if isinstance(annotation, dict) else None
-    for result in results if isinstance(results, list) else ():
-        if isinstance(result, dict) and result.get("type") == "pairwise":
-            value = result.get("value")
-            side = value.get("selected") if isinstance(value, dict) else None
-            return side if side in ("left", "right") else ""
-    return ""
-
-
 def _is_list(name: str, value: object) -> bool:
     if name in _LISTS and not isinstance(value, list):
         raise RecordError(f"{name} = {shown(value)}: must be a list of strings")
     return name in _LISTS
 
 
-def _check_names(values: Mapping[str, Any], needed: Sequence[str], optional: Sequence[str] | None) -> None:
-    """All of `needed` are there, and nothing but these and `optional`; None: anything else may be."""
+def _check_names(values: Mapping[str, Any], needed: Sequence[str], optional: Sequence[str]) -> None:
+    """Require all of `needed`, and reject fields that are neither these nor `optional`."""
     for name in needed:
         if name not in values:
             raise RecordError(f"{name}: missing; the record has only these fields: {', '.join(values)}"[:200])
-    others = [name for name in values if name not in needed and name not in (optional or ())]
-    if others and optional is not None:
+    others = [name for name in values if name not in needed and name not in optional]
+    if others:
         raise RecordError(
             f"{others[0]!r}: unknown field; expected one of {', '.join((*needed, *optional))}"[:200]
         )
@@ -155,19 +119,27 @@ def write_trl(content: Content) -> list[dict[str, Any]]:
     match content:
         case Preference() | Ranking():
             return [
-                {"prompt": pair.prompt, "chosen": pair.chosen, "rejected": pair.rejected}
+                _build_trl_row(pair.prompt, chosen=pair.chosen, rejected=pair.rejected)
                 for pair in comparisons(content)
             ]
         case Reward() | Annotation():
             return [
-                {"prompt": rated.prompt, "completion": rated.completion, "label": rated.reward > 0.5}
+                _build_trl_row(rated.prompt, completion=rated.completion) | {"label": rated.reward > 0.5}
                 for rated in ratings([content])
             ]
         case Demonstration():
-            return [{"prompt": content.prompt, "completion": content.completion}]
+            return [_build_trl_row(content.prompt, completion=content.completion)]
         case Document():
             return [{"text": content.text}]
     return []
+
+
+def _build_trl_row(prompt: str, **replies: str) -> dict[str, Any]:
+    """Use TRL's conversational layout for a conversation, and its standard one for text."""
+    if messages := decode_conversation(prompt):
+        listed = {name: [{"role": "assistant", "content": text}] for name, text in replies.items()}
+        return {"prompt": list(messages), **listed}
+    return {"prompt": prompt, **replies}
 
 
 def write_expert(content: Content) -> list[dict[str, Any]]:

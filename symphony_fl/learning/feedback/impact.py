@@ -7,7 +7,7 @@ not leave the device.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 import numpy as np
@@ -17,6 +17,7 @@ from symphony_fl.learning.feedback.conversions import comparisons
 from symphony_fl.learning.feedback.measures import agreement
 from symphony_fl.learning.feedback.readable import readable_contents
 from symphony_fl.learning.feedback.records import Record
+from symphony_fl.learning.feedback.rendering import extract_content
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.prompts.task_form import TaskForm
 
@@ -41,12 +42,14 @@ class Impact:
     after: float
 
 
-def impacts(policy: Policy, start: np.ndarray, records: Iterable[Record], form: TaskForm) -> list[Impact]:
+def impacts(
+    policy: Policy, start: np.ndarray, records: Iterable[Record], form: TaskForm, skills: Sequence[str] = ()
+) -> list[Impact]:
     """By domain and giver, of the adapter that the policy carries, beside ``start``, float32 [P]."""
     groups: dict[tuple[str, str, str], list[Preference]] = defaultdict(list)
     for record in records:
         told = record.provenance
-        pairs = comparisons(record.content)
+        pairs = comparisons(extract_content(record, skills))
         groups[told.domain, told.giver, told.role] += readable_contents(pairs, policy.base, form, 0)
     found = []
     for (domain, giver, role), pairs in sorted(groups.items()):

@@ -25,6 +25,7 @@ from symphony_fl.learning.feedback.algorithms.student import Student
 from symphony_fl.learning.feedback.contents import Content
 from symphony_fl.learning.feedback.privacy import RandomizedLabels
 from symphony_fl.learning.feedback.readable import readable_contents
+from symphony_fl.learning.feedback.rendering import extract_content
 from symphony_fl.learning.feedback.store import FeedbackStore
 from symphony_fl.learning.report import Learner, LearnReport, Meter
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
@@ -86,6 +87,7 @@ class TaughtLearner:
     start : the adapter that the run began with, float32 [P].
     rehearsed : draws the tasks that are rehearsed.
     judge : the reward model that an algorithm has, if any.
+    skills : the run's skills, which render the prompts of their records.
     """
 
     def __init__(
@@ -100,6 +102,7 @@ class TaughtLearner:
         seed: int,
         judge: RewardModel | None = None,
         labels: RandomizedLabels | None = None,
+        skills: Sequence[str] = (),
     ) -> None:
         self.learner = learner
         self.gradient = gradient
@@ -111,6 +114,7 @@ class TaughtLearner:
         self.seed = seed
         self.judge = judge
         self.labels = labels
+        self.skills = skills
 
     def improve(self, round: int, steps: int) -> LearnReport:
         """``steps`` steps on tasks, then the lessons if any are due."""
@@ -168,11 +172,12 @@ class TaughtLearner:
         ):  # whose privacy is reckoned from every record's chance to be in a step
             wanted = sum(store.count(kind, held_out=False) for kind in algorithm.kinds)
         rng = np.random.default_rng(sequence)
-        drawn: list[Content] = (
-            [record.content for record in store.draw(algorithm.kinds, wanted, rng)]
+        records = (
+            store.draw(algorithm.kinds, wanted, rng)
             if self.labels is None
-            else [*self.labels.draw(store, wanted, rng)]
+            else self.labels.draw_records(store, wanted, rng)
         )
+        drawn = [extract_content(record, self.skills) for record in records]
         if not drawn:
             return 0
         reference = self.start if plan.from_start else self.gradient.policy.get()

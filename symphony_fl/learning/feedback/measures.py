@@ -8,25 +8,28 @@ import numpy as np
 import torch
 
 from symphony_fl.learning.feedback.contents import Preference
+from symphony_fl.learning.feedback.rendering import encode_replies
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.prompts.task_form import FEW_SHOT, TaskForm
-from symphony_fl.learning.rl.batches import encoded
 from symphony_fl.learning.rl.sampling import generate
 
 
 def agreement(policy: Policy, pairs: Sequence[Preference], form: TaskForm = FEW_SHOT) -> float:
     """The share of pairs whose chosen completion is the more probable one, per token."""
-    forward, device = policy.forward(train=False), policy.parameters()[0].device
-    asked = [form.question(policy.base, pair.prompt) for pair in pairs]
-    texts = [
-        (prompt, text) for prompt, p in zip(asked, pairs, strict=True) for text in (p.chosen, p.rejected)
-    ]
-    scores = []
+    texts = [(pair.prompt, text) for pair in pairs for text in (pair.chosen, pair.rejected)]
+    logprobs, lengths = score_replies(policy, form, texts)
+    scores = logprobs / lengths
+    return float(np.mean(scores[::2] > scores[1::2]))
+
+
+def score_replies(
+    policy: Policy, form: TaskForm, texts: Sequence[tuple[str, str]]
+) -> tuple[np.ndarray, np.ndarray]:
+    """Return the log-probability and the token count of each reply in (prompt, reply) texts, both [B]."""
+    forward, rows = policy.forward(train=False), encode_replies(policy.base, form, texts)
     with torch.no_grad():
-        for rows in encoded(policy.base.tokenizer, texts, device).split(forward, "score"):
-            scores.append(rows.logprobs(forward).sum(dim=1) / rows.completion_mask.sum(dim=1))
-    chosen, rejected = torch.cat(scores).view(-1, 2).unbind(dim=1)
-    return float((chosen > rejected).float().mean())
+        logprobs = torch.cat([part.logprobs(forward).sum(dim=1) for part in rows.split(forward, "score")])
+    return logprobs.cpu().numpy(), rows.completion_mask.sum(dim=1).cpu().numpy()
 
 
 def liked(

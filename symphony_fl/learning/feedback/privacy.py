@@ -78,19 +78,27 @@ class RandomizedLabels:
         The store draws by digests, which depend on the labels. So they are drawn here, from the order of what was
         compared.
         """
+        return _list_preferences(self.draw_records(store, count, rng))
+
+    def draw_records(self, store: FeedbackStore, count: int, rng: np.random.Generator) -> list[Record]:
+        """Draw the same preferences as `draw`, with their provenance."""
         self._look(store)
         places = rng.choice(len(self._held), min(count, len(self._held)), replace=False)
-        drawn = self.randomized(store.numbered(self._held["number"][places].tolist()))
+        drawn = self._randomize(store.numbered(self._held["number"][places].tolist()))
         return [drawn[place] for place in rng.permutation(len(drawn))]
 
     def randomized(self, records: Iterable[Record]) -> list[Preference]:
         """The preferences among these, turned around or not, in an order that does not depend on their labels."""
-        found = [
-            self._answer(one.content, one.provenance)
-            for one in records
-            if isinstance(one.content, Preference)
+        return _list_preferences(self._randomize(records))
+
+    def _randomize(self, records: Iterable[Record]) -> list[Record]:
+        labelled = [
+            (*self._answer(record.content, record.provenance), record.provenance)
+            for record in records
+            if isinstance(record.content, Preference)
         ]
-        return [pair for _, pair in sorted(found, key=lambda one: (one[0], one[1].chosen))]
+        labelled.sort(key=lambda item: (item[0], item[1].chosen))
+        return [Record(pair, provenance) for _, pair, provenance in labelled]
 
     def _look(self, store: FeedbackStore) -> None:
         """Know every comparison that trains, 16 bytes each: once all of them, later on what has come since."""
@@ -113,6 +121,10 @@ class RandomizedLabels:
         if int.from_bytes(drawn[:8], "big") / 2**64 >= flip_rate(self.epsilon):
             return name, pair
         return name, replace(pair, chosen=pair.rejected, rejected=pair.chosen)
+
+
+def _list_preferences(records: Iterable[Record]) -> list[Preference]:
+    return [record.content for record in records if isinstance(record.content, Preference)]
 
 
 def _name(prompt: str, one: str, other: str, giver: str, domain: str) -> int:

@@ -5,7 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TypeVar
 
+from jinja2 import TemplateError
+
 from symphony_fl.learning.feedback.contents import Content, Document, Guide, Judged, Preference, Ranking
+from symphony_fl.learning.feedback.rendering import encode_replies, render_prompt
 from symphony_fl.learning.model.base_model import Base
 from symphony_fl.learning.model.tokenizer import Tokenizer
 from symphony_fl.learning.prompts.task_form import TaskForm
@@ -22,12 +25,15 @@ def readable_contents(contents: Sequence[C], base: Base, form: TaskForm, answer:
 def _fits(content: Content, base: Base, form: TaskForm, answer: int) -> bool:
     if isinstance(content, Document | Guide):
         return isinstance(content, Document) and None not in _lengths(base.tokenizer, [content.text])
-    asked = form.question(base, content.prompt).text
-    prompt, *completions = _lengths(base.tokenizer, [asked, *_completions(content)])
-    if prompt is None or None in completions:
+    completions = _completions(content)
+    try:
+        if None in _lengths(base.tokenizer, [render_prompt(base, form, content.prompt).text, *completions]):
+            return False
+    except TemplateError:  # the chat template rejects the conversation, as for roles that do not alternate
         return False
-    longest = max(answer, *(length + 1 for length in completions if length is not None))
-    return base.context is None or prompt + longest <= base.context
+    rows = encode_replies(base, form, [(content.prompt, completion) for completion in completions])
+    prompt, longest = rows.tokens.widths
+    return base.context is None or prompt + max(answer, longest) <= base.context
 
 
 def _lengths(tokenizer: Tokenizer, texts: Sequence[str]) -> list[int | None]:

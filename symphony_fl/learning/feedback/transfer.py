@@ -12,14 +12,21 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, fields, replace
+import shutil
+import tempfile
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field, fields, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TextIO
 
+from symphony_fl.data.columns import list_names
+from symphony_fl.data.conversations import decode_conversation, encode_conversation, parse_cell
+from symphony_fl.data.errors import DataError, RowError
+from symphony_fl.data.tables import MAX_COLUMNS, Part, stream_table
 from symphony_fl.learning.feedback.contents import Content, FeedbackError, Guide, RecordError
-from symphony_fl.learning.feedback.formats import WRITERS, read, write
-from symphony_fl.learning.feedback.json_file import NotJSON, json_values
+from symphony_fl.learning.feedback.formats import WRITERS, read_row, write
 from symphony_fl.learning.feedback.records import Provenance, Record, signed
 from symphony_fl.learning.feedback.store import FeedbackStore, batches
 from symphony_fl.storage.folders import private_opener
@@ -33,14 +40,55 @@ REDACTED = "[removed]"
 _EMAIL = re.compile(r"[\w.+-]{1,64}@[\w-]{1,63}(?:\.[\w-]{1,63})+")
 
 
+class InvalidRowError(FeedbackError):
+    """A row that `skip_bad` would skip; the message names the file, the row and the fix."""
+
+
+@dataclass(frozen=True)
+class Layout:
+    """Where a source keeps its feedback: `split` and `config` of `read_table`, and field -> column name."""
+
+    split: str = "train"
+    config: str = ""
+    columns: Mapping[str, str] = field(default_factory=dict)
+
+
 @dataclass
 class Counts:
-    """Of an import: records read, of these new, and objects that were refused, the first of them in words."""
+    """The outcome of an import.
+
+    Attributes
+    ----------
+    read, new : records read, and those of them that were not stored yet.
+    bad, first_bad : rejected rows, and the error of the first.
+    kinds : records read, by kind.
+    ignored : for each ignored column, the first row with a value in it.
+    notes : guesses of the table reader.
+    """
 
     read: int = 0
     new: int = 0
     bad: int = 0
     first_bad: str = ""
+    kinds: Counter[str] = field(default_factory=Counter)
+    ignored: dict[str, str] = field(default_factory=dict)
+    notes: list[str] = field(default_factory=list)
+
+    def list_warnings(self) -> list[str]:
+        """Describe everything that may make the records differ from what the source means."""
+        lines = list(self.notes)
+        if self.ignored:
+            unrated = [kind for kind in ("demonstration", "document") if self.kinds[kind]]
+            lines.append(
+                f"ignored the columns {list_names(self.ignored)} (first in {next(iter(self.ignored.values()))})"
+                + "".join(f"; {kind}s are trained on as good examples" for kind in unrated)
+                + ("; if a column rates completions, import with --column reward=NAME" if unrated else "")
+            )
+        if self.kinds["reward"] and self.kinds["demonstration"]:
+            lines.append("some completions have no rating and were read as ideal answers")
+        if not self.kinds and not self.bad:
+            lines.append("found no rows; the file is empty or has only a header")
+        return lines
 
 
 def import_file(
@@ -50,19 +98,26 @@ def import_file(
     *,
     skip_bad: bool = False,
     private_key: bytes = b"",
+    layout: Layout | None = None,
 ) -> Counts:
-    """Every record of a file into the store; `provenance` is that of records which bring none.
+    """Add the records of a file, folder or hub dataset to the store.
 
-    ``private_key``: of who gave those that name no giver, and signs them.
+    Parameters
+    ----------
+    provenance : applies to records that bring none.
+    skip_bad : count invalid rows instead of stopping at the first.
+    private_key : signs the records that name no author.
 
     Raises
     ------
     FeedbackError
-        The file cannot be read, or holds a bad record and `skip_bad` is not set: names line and field. Batches before
-        it stay: importing the mended file adds the rest.
+        The source is unreadable or has an invalid row. Earlier batches stay, so importing the corrected source adds
+        the rest.
     """
     counts = Counts()
-    records = records_of(path, provenance, skip_bad=skip_bad, counts=counts, private_key=private_key)
+    records = records_of(
+        path, provenance, skip_bad=skip_bad, counts=counts, private_key=private_key, layout=layout
+    )
     for batch in batches(records):
         counts.new += store.add(batch)
         counts.read += len(batch)
@@ -76,22 +131,66 @@ def records_of(
     skip_bad: bool = False,
     counts: Counts | None = None,
     private_key: bytes = b"",
+    layout: Layout | None = None,
 ) -> Iterator[Record]:
-    """The records of a file; bad ones are refused as `import_file` says, or counted."""
-    counts = counts or Counts()
-    for line, value in json_values(path):
+    """Yield the records of a source, and update `counts` except for `read` and `new`. See `import_file`."""
+    counts, layout = counts or Counts(), layout or Layout()
+    for part, number, row in _stream_rows(path, layout, counts.notes):
+        where = f"{part.name}, row {number}" if part.name else f"row {number}"
         try:
-            if isinstance(value, NotJSON):
-                raise value
-            found = [_accepted(record, private_key) for record in read(value, provenance)]
-        except (RecordError, NotJSON) as error:
-            said = f"{path}, line {line}: {error}"
+            if isinstance(row, RowError):
+                raise row
+            if part.is_sheet:  # a blank cell is a missing value, not an empty answer
+                row = {name: parse_cell(cell) if cell else None for name, cell in row.items()}
+            records, ignored = read_row(row, provenance, layout.columns)
+            records = [_accepted(record, private_key) for record in records]
+        except (RecordError, RowError) as error:
+            message = f"{path}, {where}: {error}"
             if not skip_bad:
-                raise FeedbackError(said) from None
+                raise InvalidRowError(message) from None
             counts.bad += 1
-            counts.first_bad = counts.first_bad or said
+            counts.first_bad = counts.first_bad or message
             continue
-        yield from found
+        for name in ignored[: MAX_COLUMNS - len(counts.ignored)]:
+            counts.ignored.setdefault(name[:100], where)
+        for record in records:
+            counts.kinds[record.content.kind] += 1
+            yield record
+
+
+def read_values(path: Path) -> Iterator[tuple[int, Any]]:
+    """Yield a source's numbered rows as they are, with a `RowError` in place of each unreadable one."""
+    return ((number, row) for _, number, row in _stream_rows(path, Layout(), []))
+
+
+def _stream_rows(path: Path, layout: Layout, notes: list[str]) -> Iterator[tuple[Part, int, Any]]:
+    try:
+        with _spool_pipe(path) as source:
+            for part in stream_table(source, notes, split=layout.split, config=layout.config, is_row=_is_row):
+                for number, row in part.records:
+                    yield part, number, row
+    except DataError as error:
+        raise FeedbackError(str(error)) from None
+    except OSError as error:
+        raise FeedbackError(f"{path}: cannot be read ({error.strerror})") from None
+
+
+@contextmanager
+def _spool_pipe(path: Path) -> Iterator[Path]:
+    """Copy a pipe to a temporary file, because the table reader makes several passes."""
+    if not path.is_fifo():
+        yield path
+        return
+    with path.open("rb") as pipe, tempfile.NamedTemporaryFile(suffix=f"-{path.name}") as copy:
+        shutil.copyfileobj(pipe, copy)
+        copy.flush()
+        yield Path(copy.name)
+
+
+def _is_row(document: Mapping[str, Any]) -> bool:
+    """Tell a single record with nested lists from an object that wraps a list of records."""
+    has_text = any(isinstance(document.get(name), str) for name in ("prompt", "chosen", "query"))
+    return has_text or ("annotations" in document and isinstance(document.get("data"), dict))
 
 
 def _accepted(record: Record, private_key: bytes) -> Record:
@@ -170,12 +269,12 @@ def redacted(record: Record, patterns: Sequence[re.Pattern[str]]) -> Record | No
     as two completions that differed in nothing else."""
     content = record.content
     changed: dict[str, Any] = {}
-    for field in fields(content):
-        value = getattr(content, field.name)
+    for name in (item.name for item in fields(content)):
+        value = getattr(content, name)
         if isinstance(value, str):
-            changed[field.name] = _without(value, patterns)
+            changed[name] = _without(value, patterns)
         elif isinstance(value, tuple):
-            changed[field.name] = tuple(_without(text, patterns) for text in value)
+            changed[name] = tuple(_without(text, patterns) for text in value)
     if all(getattr(content, name) == value for name, value in changed.items()):
         return record
     try:
@@ -186,6 +285,10 @@ def redacted(record: Record, patterns: Sequence[re.Pattern[str]]) -> Record | No
 
 
 def _without(text: str, patterns: Sequence[re.Pattern[str]]) -> str:
+    if messages := decode_conversation(text):  # JSON escapes would hide matches from the patterns
+        return encode_conversation(
+            [message | {"content": _without(message["content"], patterns)} for message in messages]
+        )
     for pattern in patterns:
         text = pattern.sub(REDACTED, text)
     return text

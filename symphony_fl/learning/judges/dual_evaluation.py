@@ -10,8 +10,28 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import combinations
 
-from symphony_fl.learning.feedback.contents import Content, Preference, Reward
+from symphony_fl.learning.feedback.contents import Content, Demonstration, Preference, Reward
+from symphony_fl.learning.judges.rubric import Criterion, Rubric
 from symphony_fl.learning.judges.verdicts import Pair, PairwiseJudge, ScoringJudge
+
+DEFAULT_RUBRIC = Rubric((Criterion("correctness", "It answers the request correctly."),))
+
+
+def build_known_pairs(ideals: Sequence[Demonstration]) -> tuple[list[Pair], list[str]]:
+    """Pair each expert's answer with the answer to another prompt, to screen a judge.
+
+    Returns the pairs, and the position of the right answer in each: "A" or "B" in turn.
+    """
+    pairs: list[Pair] = []
+    truth: list[str] = []
+    for index, ideal in enumerate(ideals):
+        accepted = {other.completion for other in ideals if other.prompt == ideal.prompt}
+        others = (other.completion for other in (*ideals[index:], *ideals[:index]))
+        if wrong := next((text for text in others if text not in accepted), None):
+            truth.append("AB"[len(pairs) % 2])
+            answers = (ideal.completion, wrong) if truth[-1] == "A" else (wrong, ideal.completion)
+            pairs.append(Pair(ideal.prompt, *answers))
+    return pairs, truth
 
 
 def evaluate(

@@ -146,10 +146,14 @@ class TextRows:
 
 
 def encoded(
-    tokenizer: Tokenizer, texts: Sequence[tuple[Prompt | str, str]], device: torch.device
+    tokenizer: Tokenizer,
+    texts: Sequence[tuple[Prompt | str, str]],
+    device: torch.device,
+    *,
+    end_ids: Sequence[int] = (),
 ) -> TextRows:
     """(prompt, completion) texts as tokens. A completion ends with a stop string of its prompt where the model can
-    write one, else with the end of sequence."""
+    write one, else with ``end_ids``, by default the end of sequence."""
     prompts = [as_prompt(prompt) for prompt, _ in texts]
     asked = prompt_tokens(tokenizer, [(prompt.text, prompt.whole) for prompt in prompts])
     endings = {stop: ending(tokenizer, stop) for stop in {prompt.stop for prompt in prompts}}
@@ -157,7 +161,7 @@ def encoded(
     told = [text + end for (_, text), end in zip(texts, last, strict=True)]
     ids = tokenizer(told, add_special_tokens=False)["input_ids"]
     rows = [
-        torch.tensor(row if end else [*row, tokenizer.eos_token_id])
+        torch.tensor(row if end else [*row, *(end_ids or [tokenizer.eos_token_id])])
         for row, end in zip(ids, last, strict=True)
     ]
     padded = torch.nn.utils.rnn.pad_sequence(rows, batch_first=True, padding_value=tokenizer.pad_token_id)

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from examples import examples
-from symphony_fl.learning.feedback.elicitation import information_gain, posterior
+from symphony_fl.learning.feedback.elicitation import PairSelector, information_gain, posterior
 
 
 def test_a_question_that_halves_the_hypotheses_gains_one_bit() -> None:
@@ -37,6 +37,17 @@ def test_gain_is_the_expected_fall_of_entropy(
             after -= chance * float((left * np.log(left)).sum())
         before = -float((prior * np.log(prior)).sum())
         assert gains[question] == pytest.approx(before - after, abs=1e-9)
+
+
+def test_the_selector_skips_pairs_whose_label_it_can_predict() -> None:
+    """The first two prompts differ in the same feature, so one label settles both; equal answers tell nothing."""
+    differences = [(3.0, 0.0), (3.0, 0.0), (0.0, 0.0), (0.0, 3.0), (0.0, 3.0)]
+    selector = PairSelector([np.array([(0.0, 0.0), row]) for row in differences], np.random.default_rng(0))
+    order = []
+    while pair := selector.select_pair():
+        selector.observe_label(pair, first_wins=True)
+        order.append(differences[pair[0]])
+    assert set(order[:2]) == set(order[2:4]) == {(3.0, 0.0), (0.0, 3.0)} and order[4:] == [(0.0, 0.0)]
 
 
 def test_an_answer_nobody_expected_changes_nothing() -> None:

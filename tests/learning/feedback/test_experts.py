@@ -96,7 +96,7 @@ def test_templates_are_signed_by_their_expert(path: Path, tmp_path: Path) -> Non
     fields = {"version": 1, "kind": "template", "name": "icd", "revision": 1, "text": "Cite.", "required": []}
     file.write_text(json.dumps(fields))
     with pytest.raises(
-        FeedbackError, match=r"in.jsonl, line 1: signature: missing; a template must be signed"
+        FeedbackError, match=r"in.jsonl, row 1: signature: missing; a template must be signed"
     ):
         import_file(store, file, SAID)
     import_file(store, file, SAID, private_key=EXPERT)

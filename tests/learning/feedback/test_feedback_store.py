@@ -31,7 +31,6 @@ from symphony_fl.learning.feedback.contents import (
     Template,
 )
 from symphony_fl.learning.feedback.formats import WRITERS, read, write
-from symphony_fl.learning.feedback.json_file import json_values
 from symphony_fl.learning.feedback.records import Provenance, Record, signed
 from symphony_fl.learning.feedback.store import FeedbackFileError, FeedbackStore
 from symphony_fl.learning.feedback.transfer import as_dataset, export_file, import_file
@@ -116,7 +115,7 @@ def test_comparisons_survive_every_format(content: Preference | Ranking) -> None
 @pytest.mark.parametrize(
     ("bad", "said"),
     [
-        ("{", "invalid JSON"),
+        ("{", "not readable as JSON"),
         ("[1, 2]", "must be a JSON object, got list"),
         ({"prompt": "q", "chosen": "a"}, "rejected: missing"),
         (
@@ -125,37 +124,19 @@ def test_comparisons_survive_every_format(content: Preference | Ranking) -> None
         ),
         ({"kind": "preference", "version": 9, **PAIR}, "version = 9: must be 1"),
         ({"kind": "preference", "version": 1, "rationale": "", "hops": 1, **PAIR}, "'hops': unknown"),
-        ({"prompt": [{"role": "user", "content": "q"}], "completion": "a"}, "prompt = .*: must be text"),
-        ("[" * 5000, "invalid JSON|longer"),
+        ({"prompt": ["q"], "completion": "a"}, "prompt = .*: must be text"),
+        ("[" * 5000, "not readable as JSON"),
     ],
 )
 def test_a_bad_line_is_named_and_can_be_skipped(
     store: FeedbackStore, tmp_path: Path, bad: object, said: str
 ) -> None:
     file = lines(tmp_path / "in.jsonl", PAIR, "", bad, PAIR | {"prompt": "r"})
-    with pytest.raises(FeedbackError, match=f"in.jsonl, line 3: ({said})"):
+    with pytest.raises(FeedbackError, match=f"in.jsonl, row 3: ({said})"):
         import_file(store, file, SAID)
     counts = import_file(store, file, SAID, skip_bad=True)
     assert (counts.read, counts.bad, len(store)) == (2, 1, 2)
-    assert "line 3" in counts.first_bad
-
-
-@given(st.lists(st.one_of(TEXT, st.integers(), st.lists(st.booleans()))), st.sampled_from([None, 0, 3]))
-def test_an_array_is_read_element_by_element(values: list[object], indent: int | None) -> None:
-    import tempfile
-
-    with tempfile.NamedTemporaryFile("w", encoding="utf-8") as file:
-        file.write("  " + json.dumps(values, indent=indent, ensure_ascii=False))
-        file.flush()
-        assert [value for _, value in json_values(Path(file.name))] == values
-
-
-def test_a_broken_array_is_refused_with_its_line(tmp_path: Path) -> None:
-    for text in ('[\n{"a": 1}\n{"b": 2}]', '[\n{"a": 1},\n{"b"', '[\n\n"\xff"'):
-        file = tmp_path / "in.json"
-        file.write_bytes(text.encode("latin-1"))
-        with pytest.raises(FeedbackError, match="line [23]"):
-            list(json_values(file))
+    assert "row 3" in counts.first_bad
 
 
 def test_only_what_was_agreed_to_leaves_the_device_and_no_address(

@@ -35,7 +35,7 @@ class SPIN:
         pairs = [
             Preference(one.prompt, one.completion, answer)
             for one, answer in zip(shown, sampled.texts, strict=True)
-            if answer != one.completion
+            if answer.strip() != one.completion.strip()
         ]
         if pairs:
             DPO(self.beta).prefer(student, pairs, student.policy.get())

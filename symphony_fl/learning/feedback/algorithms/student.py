@@ -9,10 +9,11 @@ import numpy as np
 import torch
 
 from symphony_fl.learning.feedback.algorithms.rehearsal import Rehearsal
+from symphony_fl.learning.feedback.rendering import encode_replies, render_prompt
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.report import Meter
-from symphony_fl.learning.rl.batches import TextRows, encoded
+from symphony_fl.learning.rl.batches import TextRows
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.rl.sampling import Rollout
 
@@ -47,9 +48,8 @@ class Student:
         return self.gradient.policy
 
     def encoded(self, texts: Sequence[tuple[str, str]]) -> TextRows:
-        """(prompt, completion) texts as tokens, each prompt put to the model as the run's tasks are."""
-        asked = [(self._asked(prompt), completion) for prompt, completion in texts]
-        return encoded(self.policy.base.tokenizer, asked, self.policy.parameters()[0].device)
+        """Tokenize (prompt, completion) texts with the run's prompt rendering."""
+        return encode_replies(self.policy.base, self.gradient.settings.form, texts)
 
     def batches(self, count: int, steps: int | None = None) -> Iterator[torch.Tensor]:
         """For each step the places of its records among ``count``: all come once before any comes again."""
@@ -93,7 +93,7 @@ class Student:
             self.gradient.step(self._losses(linear), self.meter)
 
     def _asked(self, prompt: str) -> Prompt:
-        return self.gradient.settings.form.question(self.policy.base, prompt)
+        return render_prompt(self.policy.base, self.gradient.settings.form, prompt)
 
     def _losses(self, loss: torch.Tensor) -> Iterator[torch.Tensor]:
         yield loss
