@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from collections import deque
+from collections.abc import Callable
 from importlib.util import find_spec
+from pathlib import Path
 
 from symphony_fl.config.feedback import (
     DPOOptions,
@@ -15,6 +18,7 @@ from symphony_fl.config.feedback import (
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import LocalRecipeError, RecipeError
 from symphony_fl.environment import format_install_command
+from symphony_fl.errors import printable
 
 
 def check_feedback(recipe: Recipe) -> None:
@@ -75,6 +79,33 @@ def check_feedback(recipe: Recipe) -> None:
             raise RecipeError(
                 f"feedback.preferences: must be 'dpo' with flipped = 0 for {named}, which sets the flip rate itself"
             )
+
+
+def check_feedback_file(recipe: Recipe, report: Callable[[str], None]) -> None:
+    """Read the recipe's feedback file, if this machine has it, and report its warnings.
+
+    Raises
+    ------
+    LocalRecipeError
+        The file has an invalid row.
+    """
+    options = recipe.feedback
+    if not isinstance(options, LessonOptions) or not isinstance(options.source, FileOptions):
+        return
+    path = Path(options.source.path).expanduser()
+    if not path.is_file():
+        return
+    from symphony_fl.learning.feedback.contents import FeedbackError
+    from symphony_fl.learning.feedback.records import Provenance
+    from symphony_fl.learning.feedback.transfer import Counts, records_of
+
+    counts = Counts()
+    try:
+        deque(records_of(path, Provenance(), counts=counts), maxlen=0)
+    except FeedbackError as error:
+        raise LocalRecipeError(f"feedback.source.path: {error}") from None
+    for line in counts.list_warnings():
+        report(printable(f"warning: {path}: {line}"))
 
 
 def _check_nothing_else(options: LessonOptions, named: str) -> None:

@@ -12,6 +12,7 @@ import numpy as np
 
 from symphony_fl import registry
 from symphony_fl.build.components import build_row_skill, install_sources
+from symphony_fl.build.feedback_checks import check_feedback_file
 from symphony_fl.build.resources import check_local_memory
 from symphony_fl.config.learning import CellsOptions, LearnerOptions
 from symphony_fl.config.options import Recipe
@@ -45,6 +46,7 @@ def preflight(recipe: Recipe, report: Report, *, local: bool) -> None:
         return
     if recipe.tasks.rows:
         _check_all_rows(recipe, report)
+    check_feedback_file(recipe, report)
     check_local_memory(recipe, measure_longest_sequence(recipe))
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from symphony_fl.build.feedback_checks import check_feedback
+from symphony_fl.build.preflight import preflight
 from symphony_fl.config.recipe import RecipeError, load_recipe
 from symphony_fl.launch.feasible import check_simulated
 
@@ -63,3 +64,14 @@ def test_accepted() -> None:
         [*OTHERS, *DOCUMENTS],
     ):
         check_feedback(load_recipe("feedback", overrides))
+
+
+def test_a_feedback_file_is_read_before_the_run(tmp_path) -> None:
+    file, lines = tmp_path / "pairs.csv", []
+    recipe = load_recipe("feedback", ["feedback.source=file", f"feedback.source.path={file}"])
+    file.write_text("prompt,chosen,rejected,margin\nabc=,cba,abc,2\n")
+    preflight(recipe, lines.append, local=True)
+    assert f"warning: {file}: ignored the columns 'margin' (first in row 2)" in lines
+    file.write_text("prompt,chosen,rejected\nabc=,cba\n")
+    with pytest.raises(RecipeError, match="pairs.csv, row 2: rejected: has no value"):
+        preflight(recipe, lines.append, local=True)
