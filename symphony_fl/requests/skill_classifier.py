@@ -2,7 +2,7 @@
 
 Logistic regression on sentence embeddings. Unlike the nearest centroid, it learns that a broad skill is "none of the
 narrow ones". Class weights do not make up for unequal numbers of examples when there are so few, so the weights are
-averaged over balanced subsamples (Wallace et al., "Class Imbalance, Redux", ICDM 2011).
+averaged over balanced subsamples (balanced bagging).
 
 Shapes: K classes, D features.
 """
