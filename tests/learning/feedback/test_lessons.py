@@ -15,7 +15,7 @@ from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import load_recipe
 from symphony_fl.learning.feedback.algorithms.pretraining import passages
 from symphony_fl.learning.feedback.algorithms.student import Student
-from symphony_fl.learning.feedback.contents import Demonstration, Document, Preference, Ranking
+from symphony_fl.learning.feedback.contents import Demonstration, Document, Preference, Ranking, Reward
 from symphony_fl.learning.feedback.learner import TaughtLearner
 from symphony_fl.learning.feedback.measures import agreement
 from symphony_fl.learning.feedback.privacy import ORDERS
@@ -181,3 +181,13 @@ def test_nothing_to_learn_from(tmp_path: Path) -> None:
     report, _ = taught.round(1, None)
     assert report.figures["feedback/records"] == 0.0
     assert np.array_equal(taught.policy.get(), taught.start)
+
+
+@pytest.mark.parametrize("reward", [0.0, 1.0])
+def test_awr_does_not_imitate_answers_that_were_all_rated_wrong(tmp_path, reward):
+    taught = Taught(tmp_path, *WAYS["awr"], "feedback.source=home", "feedback.replay=0")
+    store = FeedbackStore(taught.store)
+    store.add(Record(Reward(f"<reverse>ab{letter}=", "hh", reward)) for letter in "cdefg")
+    store.close()
+    taught.round(1, None)
+    assert np.array_equal(taught.policy.get(), taught.start) == (reward == 0)

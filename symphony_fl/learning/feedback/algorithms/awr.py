@@ -5,7 +5,7 @@ eq. 8: maximize log pi(a|s) exp(A / beta) with A = R - V(s). As in the authors' 
 weight is above 20.
 
 Departure: a completion is one action of one step, so there is no return to estimate, and V is the mean reward of the
-completions of a round instead of a network's estimate.
+completions of a round instead of a network's estimate. A round in which every reward is 0 is skipped.
 """
 
 from __future__ import annotations
@@ -45,6 +45,8 @@ class AWR:
     def learn(self, student: Student, contents: Sequence[Content]) -> None:
         """A round on these records."""
         rated = ratings(contents)
+        if not any(one.reward for one in rated):  # equal weights would teach the wrong answers
+            return
         rows = student.encoded([(one.prompt, one.completion) for one in rated])
         weights = awr_weights(torch.tensor([one.reward for one in rated]), temperature=self.temperature)
         weights = weights.to(rows.prompt_ids.device)
