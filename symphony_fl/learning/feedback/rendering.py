@@ -14,7 +14,7 @@ from symphony_fl.learning.feedback.records import Record
 from symphony_fl.learning.model.base_model import Base
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.prompts.stop_strings import ending
-from symphony_fl.learning.prompts.task_form import TaskForm, _insert_history, _with_system
+from symphony_fl.learning.prompts.task_form import TaskForm
 from symphony_fl.learning.rl.batches import TextRows, encoded
 from symphony_fl.learning.skills import SkillError, Task, get_skill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
@@ -58,11 +58,7 @@ def render_prompt(base: Base, form: TaskForm, text: str) -> Prompt:
             return form.prompt(base, _build_task(text.skill, question), history)
     if not history:
         return form.question(base, question)
-    if form.chat:
-        turns = _insert_history(_with_system([messages[-1]], form.system), history)
-        return form._prompt(base, turns)  # noqa: SLF001
-    lines = [f"{message['role'].title()}: {message['content']}" for message in messages]
-    return Prompt("\n\n".join([*lines, "Assistant:"]))
+    return form.render_conversation(base, [*history, (messages[-1]["role"], question)])
 
 
 def encode_replies(base: Base, form: TaskForm, texts: Sequence[tuple[str, str]]) -> TextRows:

@@ -67,7 +67,15 @@ class TaskForm:
         """
         if not self.chat:
             return as_prompt(text)
-        return self._prompt(base, _with_system([{"role": "user", "content": text}], self.system))
+        return self.render_conversation(base, [("user", text)])
+
+    def render_conversation(self, base: Base | TextModel, turns: Sequence[tuple[str, str]]) -> Prompt:
+        """Render (role, text) messages that belong to no skill. Raises ModelError as `prompt` does."""
+        if not self.chat:
+            return Prompt("\n\n".join([*(f"{role.title()}: {text}" for role, text in turns), "Assistant:"]))
+        *history, (role, text) = turns
+        last = _with_system([{"role": role, "content": text}], self.system)
+        return self._prompt(base, _insert_history(last, history))
 
     def _prompt(self, base: Base | TextModel, messages: Messages) -> Prompt:
         messages = _plain(base, messages)
