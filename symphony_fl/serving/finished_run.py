@@ -159,7 +159,15 @@ class FinishedRun:
 
 
 def teaching_of(folder: Path) -> list[str]:
-    """Overrides of a run that goes on where the one in this folder ended, and learns from what was said there."""
+    """Overrides of a run that goes on where the one in this folder ended, and learns from what was said there.
+
+    A run on a user's rows takes fewer and smaller steps, at its own learning rate. Its task steps replace replay.
+    """
+    recipe = load_recipe(str(folder / "recipe.json"))
+    sizes = ["feedback.steps=24"]
+    if recipe.tasks.rows:
+        sizes = ["feedback.steps=6", "feedback.batch=8", "feedback.replay=0"]
+        sizes.append(f"feedback.learning_rate={recipe.learner.learning_rate:e}")
     return [
         f"adapter.start={folder}",
         "feedback=lessons",
@@ -167,5 +175,5 @@ def teaching_of(folder: Path) -> list[str]:
         f"feedback.source.path={folder}",
         "feedback.rewards=awr",
         "feedback.demonstrations=sft",
-        "feedback.steps=24",
+        *sizes,
     ]
