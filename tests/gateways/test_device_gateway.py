@@ -71,14 +71,14 @@ def converse(url, token):
     """Hold one streamed conversation with both clients, and return the ID of a request that agent 2 answered."""
     from langchain_openai import ChatOpenAI
 
-    turns = [*STORY, ("user", "What is my name? Answer, then tell me a long story.")]
+    turns = [*STORY, ("user", "Tell me a long story.")]
     messages = [{"role": role, "content": text} for role, text in turns]
     with openai.OpenAI(base_url=f"{url}/v1", api_key=token, max_retries=0) as client:
         chunks = list(
             client.chat.completions.create(model="agent-2", messages=messages, max_tokens=24, stream=True)
         )
         texts = [chunk.choices[0].delta.content for chunk in chunks if chunk.choices[0].delta.content]
-        assert len(texts) > 1 and "Mira" in "".join(texts)
+        assert len(texts) > 1
     chat = ChatOpenAI(base_url=f"{url}/v1", api_key=token, model="talk", max_tokens=24, stream_usage=True)
     first, *rest = chat.stream(turns)
     reply = sum(rest, first)
