@@ -31,7 +31,7 @@ def convert_benchmark(name: str, source: Path, folder: Path, most: int = 0) -> d
 def describe_split(name: str, split: Split) -> str:
     """Return a line with the numbers of usable and unusable rows."""
     left_out = ", ".join(f"{count:,} {reason}" for reason, count in split.left_out.items())
-    return f"{name}: {split.rows:,} rows" + (f"; left out: {left_out}" if left_out else "")
+    return f"{name}: {split.rows:,} rows" + (f"; skipped: {left_out}" if left_out else "")
 
 
 def select_benchmark_data(skills: Sequence[str], data: str, cache: Path) -> tuple[list[str], list[str]]:

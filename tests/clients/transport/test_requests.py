@@ -47,7 +47,7 @@ def test_a_request_is_answered_by_another_devices_adapter(
     devices = Devices(tmp_path, AGENTS)
     try:
         asker = DeviceSociety(devices.device(0))
-        with pytest.raises(EdgeError, match="has not joined a run"):
+        with pytest.raises(EdgeError, match="not in a run that serves requests"):
             asker.ask(Requirements(("reverse",)), b"?", 5.0)
         recipe = check_recipe(load_recipe("smoke", OPTIONS))
         digests = devices.play(recipe, empty_store(tmp_path), "run").summary(AGENTS)["adapter_digests"]
