@@ -9,7 +9,7 @@ learner:
   steps: 1
   prompts: 2
   samples: 4
-  max_new_tokens: 128
+  max_new_tokens: 256
 tasks:
   skills: [gsm8k, nq]
   split: all

@@ -44,7 +44,7 @@ def test_a_dollar_sign_before_a_column_is_not_a_reference(tmp_path: Path) -> Non
 
 def test_prompt_texts_are_bounded() -> None:
     load_recipe("smoke", ["tasks.system=" + "é" * MAX_PROMPT])
-    for text, problem in (("x" * (MAX_PROMPT + 1), "at most 20000"), ("\x1b[2J", "must not contain")):
+    for text, problem in (("x" * (MAX_PROMPT + 1), "limit of 20000"), ("\x1b[2J", "must not contain")):
         with pytest.raises(RecipeError, match=f"tasks.system.*{problem}"):
             load_recipe("smoke", [f"tasks.system={text}"])
 

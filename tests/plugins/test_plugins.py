@@ -223,6 +223,6 @@ def test_devices_ask_only_rows_that_their_owner_listed() -> None:
             f"tasks.rows=[{{name: mirror, source: {EXAMPLES / 'mirror.jsonl'}}}]",
         ],
     )
-    with pytest.raises(RecipeError, match="device's owner allows another model"):
+    with pytest.raises(RecipeError, match="its owner can allow it"):
         Allowed().check(recipe)
     Allowed(sources=frozenset({f"mirror={EXAMPLES / 'mirror.jsonl'}:train"})).check(recipe)

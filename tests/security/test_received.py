@@ -92,7 +92,7 @@ def test_nor_in_a_recipe_that_says_nothing_else(text: str) -> None:
         ("tracking.agents", 1, "tracking.agents = 1: must be true or false"),
         ("tracking.agents", "true", "tracking.agents = 'true': must be true or false"),
         ("adapter.alpha", 16, "adapter.alpha = 16: must be a floating-point number"),
-        ("adapter.alpha", True, "adapter.alpha = True: must be a number"),
+        ("adapter.alpha", True, "adapter.alpha = True: must be a floating-point number"),
         ("adapter.alpha", "16.0", "adapter.alpha = '16.0'"),
         ("adapter.alpha", float("inf"), "adapter.alpha = inf: must be finite"),
         ("adapter.alpha", float("nan"), "adapter.alpha = nan: must be finite"),

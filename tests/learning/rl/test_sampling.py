@@ -203,7 +203,7 @@ def test_the_first_token_has_the_models_distribution(
 def test_no_token_of_probability_zero_is_drawn() -> None:
     logits = torch.tensor([[-torch.inf, 0.0, -torch.inf, 0.0, -torch.inf]]).repeat(4, 1)
     uniform = np.array([0.0, 0.49999, 0.5, 1 - 2**-53])
-    token, logprob = sampling._choose(logits, 1.0, uniform)
+    token, logprob = sampling._choose(1.0, 1.0, logits, uniform)
     assert token.tolist() == [1, 1, 3, 3]
     torch.testing.assert_close(logprob, torch.full((4,), float(np.log(0.5))))
 
