@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 import sys
 import threading
@@ -103,9 +102,7 @@ def _load_recipe(folder: Path, model: str) -> Recipe:
     if model and Path(model).expanduser().is_dir():
         model = str(Path(model).expanduser().resolve())
     if not (folder / "recipe.json").is_file():
-        return (
-            load_recipe(MODEL_RECIPE, [f"model.name={json.dumps(model)}"]) if model else load_recipe(RECIPE)
-        )
+        return load_recipe(MODEL_RECIPE, [f"model.name={model}"]) if model else load_recipe(RECIPE)
     recipe = load_recipe(str(folder / "recipe.json"))
     if model not in ("", recipe.model.name):
         raise typer.BadParameter(

@@ -61,3 +61,16 @@ def test_fifty_mixed_requests_are_answered_while_the_agents_learn(tmp_path: Path
             process.send_signal(signal.SIGTERM)
     # A step fails where a wrong answer to an earlier one is no question that its skill takes.
     assert states["failed"] <= 2 and states["completed"] >= MOST / 2
+
+
+def test_the_model_selects_the_recipe_and_must_match_an_existing_run(tmp_path):
+    import typer
+
+    from symphony_fl.cli.demo import _load_recipe
+
+    recipe = _load_recipe(tmp_path, "owner/Model-1.5")
+    assert (recipe.name, recipe.model.name) == ("demo", "owner/Model-1.5")
+    (tmp_path / "recipe.json").write_text(recipe.to_json())
+    assert _load_recipe(tmp_path, "").model.name == "owner/Model-1.5"
+    with pytest.raises(typer.BadParameter, match="another --run-dir"):
+        _load_recipe(tmp_path, "owner/other")
