@@ -126,7 +126,7 @@ def test_a_layout_gives_one_record_and_names_ignored_columns(name, store, tmp_pa
 @pytest.mark.parametrize(
     ("name", "content", "expected"),
     [
-        ("a.jsonl.gz", gzip.compress(json.dumps(ROW).encode()), PAIR),
+        ("a.jsonl.gz", gzip.compress(json.dumps(ROW).encode(), mtime=0), PAIR),
         ("a.csv", "prompt,chosen,rejected\nSum?,3,9\n", PAIR),
         ("a.csv", "Export\n\nPrompt;Chosen;Rejected\r\nSum?;3;9\r\n".encode("utf-16"), PAIR),
         ("a.csv", f'chosen,rejected\n"{chat("Sum?", "3")}","{chat("Sum?", "9")}"\n', PAIR),
