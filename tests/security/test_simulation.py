@@ -41,7 +41,7 @@ HARMLESS = (
 )  # one question for every service of Ray's that listens; who may ask may also have code run
 
 
-ROUNDS = 4
+ROUNDS = 16  # the run must still be under way when the test suspends its agents
 KEYS = {
     "recipe",
     "seed",
