@@ -70,7 +70,7 @@ class Draft:
 
 
 Event = Question | Awarded | Draft | Solved
-"""Of a step: it is asked, agents were chosen among those that bid, one of them is generating, it was answered."""
+"""A step's events, in order: its question, an award, partial text, and its answer."""
 Follow = Callable[[int, Event], None]
 """Is told what happens to each step, by its number; on any thread."""
 

@@ -12,15 +12,13 @@ from symphony_fl.serving.finished_run import FinishedRun
 from symphony_fl.serving.local_network import LocalNetwork
 
 
-def assistant_of(
-    run: FinishedRun, reader: ReaderName = "phrases", *, planner: str = "", quote_documents: bool = False
-) -> tuple[Orchestrator, LocalNetwork]:
-    """Return the orchestrator for a run's agents, and these agents. See `interpreter_of` and `LocalNetwork`."""
-    network = LocalNetwork(run, quote_documents=quote_documents)
-    return build_orchestrator(network, reader, planner), network
+def assistant_of(run: FinishedRun, reader: ReaderName = "phrases") -> tuple[Orchestrator, LocalNetwork]:
+    """Return the orchestrator for a run's agents, and these agents. See `interpreter_of` for `reader`."""
+    network = LocalNetwork(run)
+    return build_orchestrator(network, reader), network
 
 
-def device_assistant(device: Path, reader: ReaderName = "phrases", *, planner: str = "") -> Orchestrator:
+def device_assistant(device: Path, reader: ReaderName = "phrases") -> Orchestrator:
     """Return the orchestrator that asks the other devices through the one in this folder.
 
     Raises
@@ -28,11 +26,11 @@ def device_assistant(device: Path, reader: ReaderName = "phrases", *, planner: s
     EdgeError
         It is not up, or takes part in no run.
     """
-    return build_orchestrator(DeviceNetwork(device), reader, planner)
+    return build_orchestrator(DeviceNetwork(device), reader)
 
 
 def build_orchestrator(
-    network: LocalNetwork | DeviceNetwork, reader: ReaderName, planner: str
+    network: LocalNetwork | DeviceNetwork, reader: ReaderName, planner: str = ""
 ) -> Orchestrator:
     """Return the orchestrator for the skills of a network's run."""
     return Orchestrator(interpreter_of(network.run.skills, reader, planner=planner), SocietyNetwork(network))

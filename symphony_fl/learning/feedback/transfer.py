@@ -46,7 +46,7 @@ class InvalidRowError(FeedbackError):
 
 @dataclass(frozen=True)
 class Layout:
-    """Where a source keeps its feedback: `split` and `config` of `read_table`, and field -> column name."""
+    """The layout of a feedback source: `split` and `config` of `read_table`, and field -> column name."""
 
     split: str = "train"
     config: str = ""
