@@ -265,7 +265,7 @@ class GroundedOptions(SelfPlayOptions):
         True, "reject questions that leak their answer, fail the round trip or need no passage"
     )
     agreement: float = option(
-        0.5, "share of the solver's samples that must give the proposed answer", above=0, high=1
+        0.75, "share of the solver's samples that must give the proposed answer", above=0, high=1
     )
 
 

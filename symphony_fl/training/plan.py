@@ -106,7 +106,7 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
     values["learner"] = _choose_learner(draft, options, uneven, keys)
     _adapt_defaults(values, draft, keys)
     if rows.documents:
-        _adapt_document_defaults(values)
+        _adapt_document_defaults(values, draft)
     recipe = check_recipe(_load(values, overrides))
     example = build_row_skill(recipe, recipe.tasks.rows[0]).get_task(0)
     for line in _describe(recipe, profile, model, example):
@@ -291,9 +291,10 @@ def _adapt_defaults(values: dict[str, Any], draft: Recipe, keys: set[str]) -> No
             values.pop(section, None)
 
 
-def _adapt_document_defaults(values: dict[str, Any]) -> None:
+def _adapt_document_defaults(values: dict[str, Any], draft: Recipe) -> None:
     """Set the learner's defaults for documents, whose prompts are long and whose proposer needs a low temperature."""
-    values["learner"] |= {"temperature": 0.7, "learning_rate": 4e-4}
+    is_warm = draft.selfplay.name == "grounded"  # large steps would undo the warm start
+    values["learner"] |= {"temperature": 0.7, "learning_rate": 1.5e-4 if is_warm else 4e-4}
     if values["learner"].get("supervised"):
         values["learner"] |= {"prompts": 1, "supervised": 4}
 
