@@ -14,13 +14,11 @@ from symphony_fl.learning.feedback.records import Record
 from symphony_fl.learning.model.base_model import Base
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.prompts.stop_strings import ending
-from symphony_fl.learning.prompts.task_form import TaskForm
+from symphony_fl.learning.prompts.task_form import TaskForm, find_reply_end
 from symphony_fl.learning.rl.batches import TextRows, encoded
 from symphony_fl.learning.skills import SkillError, Task, get_skill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.skills.questions import QuestionSkill
-
-_PROBE = "SymphonyReply"
 
 
 class SkillText(str):
@@ -73,25 +71,6 @@ def encode_replies(base: Base, form: TaskForm, texts: Sequence[tuple[str, str]])
                 reply = ending(base.tokenizer, [" "]) + reply
         pairs.append((prompt, reply))
     return encoded(base.tokenizer, pairs, base.device, end_ids=find_reply_end(base, form))
-
-
-def find_reply_end(base: Base, form: TaskForm) -> tuple[int, ...]:
-    """Return the tokens that end a reply.
-
-    Templates such as Gemma's end a turn with another token than the tokenizer's end of sequence. If sampling does not
-    stop at that token, the end of sequence follows it.
-    """
-    eos = base.tokenizer.eos_token_id
-    if not form.chat:
-        return (eos,)
-    tokenizer = base.transformers_tokenizer()
-    turns = [{"role": "user", "content": "Hello"}, {"role": "assistant", "content": _PROBE}]
-    tail = str(tokenizer.apply_chat_template(turns, tokenize=False)).rpartition(_PROBE)[2]
-    (ids,) = tokenizer([tail], add_special_tokens=False, split_special_tokens=False)["input_ids"]
-    stops = {eos, *base.end_ids}
-    special = stops | {index for index, token in tokenizer.added_tokens_decoder.items() if token.special}
-    end = next((token for token in ids if token in special), eos)
-    return (end,) if end in stops else (end, eos)
 
 
 def _read_messages(text: str, form: TaskForm) -> Messages:

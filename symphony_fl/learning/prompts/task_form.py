@@ -22,6 +22,7 @@ from symphony_fl.learning.skills.base import ChatSkill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 
 Messages = list[dict[str, str]]
+_PROBE = "SymphonyReply"
 
 
 @dataclass(frozen=True)
@@ -103,6 +104,25 @@ class TaskForm:
 
 
 FEW_SHOT = TaskForm()
+
+
+def find_reply_end(base: Base, form: TaskForm) -> tuple[int, ...]:
+    """Return the tokens that end a reply.
+
+    Templates such as Gemma's end a turn with another token than the tokenizer's end of sequence. If sampling does not
+    stop at that token, the end of sequence follows it.
+    """
+    eos = base.tokenizer.eos_token_id
+    if not form.chat:
+        return (eos,)
+    tokenizer = base.transformers_tokenizer()
+    turns = [{"role": "user", "content": "Hello"}, {"role": "assistant", "content": _PROBE}]
+    tail = str(tokenizer.apply_chat_template(turns, tokenize=False)).rpartition(_PROBE)[2]
+    (ids,) = tokenizer([tail], add_special_tokens=False, split_special_tokens=False)["input_ids"]
+    stops = {eos, *base.end_ids}
+    special = stops | {index for index, token in tokenizer.added_tokens_decoder.items() if token.special}
+    end = next((token for token in ids if token in special), eos)
+    return (end,) if end in stops else (end, eos)
 
 
 def _plain(base: Base | TextModel, messages: Messages) -> Messages:

@@ -97,18 +97,18 @@ class PolicyGradient:
             meter.skips[TooLong.name] += len(tasks) - len(found)
         return found
 
-    def imitate(self, pairs: Sequence[tuple[Prompt | str, str]]) -> float:
+    def imitate(self, pairs: Sequence[tuple[Prompt | str, str]], end_ids: Sequence[int] = ()) -> float:
         """One supervised step on (prompt, completion); the mean loss per token.
 
         Cross-entropy on the completions' tokens and what ends them, through the same forward pass as `update`: a stop
-        string of the prompt where the model can write one, else the end of sequence.
+        string of the prompt where the model can write one, else `end_ids`, by default the end of sequence.
 
         Raises
         ------
         NotFinite
             The gradient; the adapter is as it was.
         """
-        rows = encoded(self.policy.base.tokenizer, pairs, self.policy.parameters()[0].device)
+        rows = encoded(self.policy.base.tokenizer, pairs, self.policy.parameters()[0].device, end_ids=end_ids)
         total = 0.0
 
         def compute_losses() -> Iterator[torch.Tensor]:

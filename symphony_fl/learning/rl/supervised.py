@@ -16,6 +16,7 @@ import torch
 from symphony_fl.learning.model.tokenizer import Tokenizer
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.prompts.stop_strings import ending
+from symphony_fl.learning.prompts.task_form import find_reply_end
 from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl.batches import encoded
 from symphony_fl.learning.rl.label_skew import Offsets, compute_offsets
@@ -66,7 +67,7 @@ class Supervision:
             (prompt, format_target(base.tokenizer, prompt, task.answer))
             for prompt, task in zip(prompts, tasks, strict=True)
         ]
-        rows = encoded(base.tokenizer, pairs, base.device)
+        rows = encoded(base.tokenizer, pairs, base.device, end_ids=find_reply_end(base, settings.form))
         rows.completion_mask[:, settings.max_new_tokens :] = 0
         by_skill = {task.skill: prompt for task, prompt in zip(tasks, prompts, strict=True)}
         offsets = {

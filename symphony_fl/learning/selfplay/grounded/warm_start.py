@@ -16,7 +16,7 @@ import numpy as np
 
 from symphony_fl.learning.model.base_model import Base
 from symphony_fl.learning.prompts.prompt import Prompt
-from symphony_fl.learning.prompts.task_form import TaskForm
+from symphony_fl.learning.prompts.task_form import TaskForm, find_reply_end
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.rl.supervised import format_target
 from symphony_fl.learning.selfplay.grounded.questions import (
@@ -55,12 +55,13 @@ class WarmStart:
     def teach(self, gradient: PolicyGradient) -> None:
         """Train the adapter in place."""
         roles = self._render(gradient.policy.base, gradient.settings.form)
+        end_ids = find_reply_end(gradient.policy.base, gradient.settings.form)
         rng = np.random.default_rng(self.seed)
         orders = [np.resize(rng.permutation(len(role)), (self.steps, self.batch)) for role in roles]
         for step in range(self.steps):
             turn, role = divmod(step, len(roles))
             gradient.optimizer.rate = self.rate * (1 - step / self.steps)
-            loss = gradient.imitate([roles[role][index] for index in orders[role][turn]])
+            loss = gradient.imitate([roles[role][index] for index in orders[role][turn]], end_ids)
             logger.info("warm start: step %d of %d, loss %.3f", step + 1, self.steps, loss)
 
     def _render(self, base: Base, form: TaskForm) -> list[list[tuple[Prompt, str]]]:
