@@ -20,7 +20,7 @@ from empty_store import empty_store
 from simulation_tree import Tree, await_it
 
 OURS = {"flwr-simulation", "gcs_server", "raylet"}  # beside the actors, ray::...
-ACTOR = "ray::ClientAppA"  # Flower's, in which agents answer; the system keeps 15 characters of a name
+GATE = f"plugins=[{Path(__file__).with_name('round_gate.py')}]"
 
 
 @dataclass
@@ -34,21 +34,9 @@ class Running:
     token: str
     superlink: str
 
-    def hold(self) -> None:
-        """Stop the agents' processes, so that the run is not over before it was looked at; all others serve."""
-        for actor in self._actors():
-            actor.suspend()
-
     def release(self) -> None:
-        for actor in self._actors():
-            actor.resume()
-
-    @contextmanager
-    def released(self) -> Iterator[None]:
-        """For a moment."""
-        self.release()
-        yield
-        self.hold()
+        """Let the agents continue with round 2."""
+        (self.home.parent / "gate").unlink(missing_ok=True)
 
     def stop(self) -> None:
         """As by Ctrl-C."""
@@ -74,16 +62,6 @@ class Running:
         """Processes of it that live."""
         return [process for process in self.tree.look() if process.status() != psutil.STATUS_ZOMBIE]
 
-    def _actors(self) -> list[psutil.Process]:
-        found = []
-        for process in self.tree.look():
-            try:
-                if process.name().startswith(ACTOR):
-                    found.append(process)
-            except psutil.NoSuchProcess:
-                continue
-        return found
-
 
 @contextmanager
 def running_simulation(factory: pytest.TempPathFactory, *overrides: str) -> Iterator[Running]:
@@ -93,12 +71,13 @@ def running_simulation(factory: pytest.TempPathFactory, *overrides: str) -> Iter
     home.mkdir(mode=0o755)
     empty_store(home)
     (home / "mlflow.db").chmod(0o644)  # as earlier versions left them
+    (folder / "gate").touch()
     with output.open("wb") as file:
         process = subprocess.Popen(
-            [sys.executable, "-m", "symphony_fl.cli.main", "run", "smoke", *overrides],
+            [sys.executable, "-m", "symphony_fl.cli.main", "run", "smoke", GATE, *overrides],
             stdout=file,
             stderr=file,
-            env=os.environ | {"SYMPHONY_HOME": str(home)},
+            env=os.environ | {"SYMPHONY_HOME": str(home), "ROUND_GATE": str(folder / "gate")},
             umask=0o022,
             preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),  # also below nohup
         )
@@ -108,7 +87,6 @@ def running_simulation(factory: pytest.TempPathFactory, *overrides: str) -> Iter
         await_it(tree, lambda: any(home.glob("runs/*/history.jsonl")), process, output)
         (history,) = home.glob("runs/*/history.jsonl")
         await_it(tree, lambda: '"train"' in history.read_text(), process, output)
-        run.hold()
         doors = {name: f"{reachable(address)}:{port}" for name, address, port in tree.listening()}
         run.gcs, run.token = doors["gcs_server"], tree.named("raylet").environ().get("RAY_AUTH_TOKEN", "")
         (run.superlink,) = {
