@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 
 from symphony_fl.build.feedback import with_lessons
-from symphony_fl.build.learners import recipe_learner
+from symphony_fl.build.learners import grpo_settings, recipe_learner, recipe_policy
+from symphony_fl.config.recipe import load_recipe
 from symphony_fl.learning.feedback.algorithms.student import Student
 from symphony_fl.learning.feedback.contents import Demonstration, Preference
 from symphony_fl.learning.feedback.readable import readable_contents
@@ -18,10 +19,13 @@ from symphony_fl.learning.feedback.rendering import attach_skill, encode_replies
 from symphony_fl.learning.feedback.store import FILE, FeedbackStore
 from symphony_fl.learning.model.base_model import Base, load_base
 from symphony_fl.learning.prompts.task_form import FEW_SHOT, TaskForm
-from symphony_fl.learning.rl import sampling
+from symphony_fl.learning.report import Meter
+from symphony_fl.learning.rl import sampling, supervised
 from symphony_fl.learning.rl.batches import TextRows
+from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.skills import get_skill
 from symphony_fl.learning.skills.requested import requested_task
+from symphony_fl.learning.tasks.task_sampler import held_out
 from symphony_fl.serving.finished_run import FinishedRun
 
 CHAT = TaskForm(chat=True, system="Be brief.")
@@ -146,3 +150,20 @@ def test_a_gateway_correction_trains_on_the_served_prompt(overrides, expected, m
     tokenizer = run.policy(run.agents[0]).base.tokenizer
     assert tokenizer.batch_decode(served[-1][0].tolist()) == [expected[0]]
     assert train_once(run, monkeypatch) == expected
+
+
+def test_supervised_task_targets_end_with_the_templates_end_of_turn(base, monkeypatch) -> None:
+    trained, score = [], supervised.score_tokens
+    monkeypatch.setattr(
+        supervised,
+        "score_tokens",
+        lambda model, tokens, at: trained.append(tokens) or score(model, tokens, at),
+    )
+    recipe = load_recipe("smoke", [f"model.name={base.name}", "tasks.skills=[addition]", *CHAT_RUN])
+    gradient = PolicyGradient(recipe_policy(recipe), grpo_settings(recipe))
+    list(
+        supervised.Supervision(None, 1, 1.0).compute_losses(
+            gradient, [replace(held_out(["addition"], 1, 0)[0], answer="4")], Meter()
+        )
+    )
+    assert base.tokenizer.batch_decode(trained[0].completion_ids.tolist()) == ["4<end>"]
