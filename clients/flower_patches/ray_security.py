@@ -11,6 +11,8 @@ where none of our programs starts the processes. So the ClientApp calls `secure_
 - what is of no use here is not started: the dashboard and its agent, the autoscaler's monitor, workers beside the
   agents, and what prepares environments for them: they have this process's.
 
+With `SYMPHONY_RAY_ADDRESS`, the simulation joins that cluster instead, and only with a token.
+
 A busy machine needs more than the 30 s that Ray gives its raylet to start, so it has more. Nor do agents give way to
 every other process there, as Ray's workers do by default: all else of a run waits for them. The file touches Ray's
 insides; `tests/security/` says whether they still are what it takes them for.
@@ -30,9 +32,19 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from symphony_fl.launch.ray_cluster import ADDRESS, RayClusterError, check_cluster, read_cluster_address
 from symphony_fl.storage.temporary import SHORT
 
 START_SECONDS = 180.0  # for the raylet to come up
+FORWARDED = (
+    "SYMPHONY_HOME",
+    "SYMPHONY_CACHE",
+    "HF_HOME",
+    "HF_HUB_CACHE",
+    "HF_HUB_OFFLINE",
+    "OMP_NUM_THREADS",
+    "TOKENIZERS_PARALLELISM",
+)
 CURE = "use `symphony run`, or stop the local SuperLink and start it from a shell with `export RAY_AUTH_MODE=token`"
 
 
@@ -48,10 +60,14 @@ def secure_ray() -> None:
     UnsecuredRay
         Ray would not ask for the token, or would join a cluster that is not ours.
     """
+    if address := read_cluster_address():
+        _join_cluster(address)
+        return
     if os.environ.get("RAY_ADDRESS"):
         raise UnsecuredRay(
             f"RAY_ADDRESS = {os.environ['RAY_ADDRESS']!r}: must not be set, "
-            "because a simulation starts its own Ray cluster; unset it and restart the local SuperLink"
+            "because a simulation starts its own Ray cluster; unset it and restart the local SuperLink. "
+            f"To use an existing cluster, set {ADDRESS}"
         )
     os.umask(0o077)
     os.environ.pop("RAY_AUTH_TOKEN_PATH", None)
@@ -82,6 +98,21 @@ def secure_ray() -> None:
     python_of = services._build_python_executable_command_memory_profileable  # noqa: SLF001
     services._build_python_executable_command_memory_profileable = partial(_python_of, python_of)  # noqa: SLF001
     utils.get_dashboard_dependency_error = _no_error
+
+
+def _join_cluster(address: str) -> None:
+    try:
+        check_cluster(address)
+    except RayClusterError as error:
+        raise UnsecuredRay(str(error)) from None
+    os.umask(0o077)
+    os.environ |= {"RAY_ADDRESS": address, "RAY_RUNTIME_ENV_HOOK": f"{__name__}.{forward_variables.__name__}"}
+
+
+def forward_variables(runtime_env: Any) -> dict[str, Any]:
+    """Ray's hook on an existing cluster, whose workers do not inherit this process's environment."""
+    variables = {name: os.environ[name] for name in FORWARDED if name in os.environ}
+    return {"env_vars": dict((runtime_env or {}).get("env_vars", {})) | variables}
 
 
 def as_here(runtime_env: Any) -> dict[str, Any]:

@@ -8,6 +8,7 @@ from symphony_fl.config.feedback import FileOptions, HomeSourceOptions
 from symphony_fl.config.limits import LimitOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import LocalRecipeError, RecipeError
+from symphony_fl.launch.ray_cluster import ADDRESS, RayClusterError, check_cluster, read_cluster_address
 from symphony_fl.learning.model import smollm2
 from symphony_fl.learning.model.model_check import ModelError, chosen_device
 from symphony_fl.learning.model.modules.hub import check_hub_model
@@ -50,6 +51,13 @@ def check_simulated(recipe: Recipe, in_process: bool) -> None:
             f"exchange.transport = {recipe.exchange.transport!r}: must be 'superlink' in a simulation; to "
             "run on devices, pass --network DIR"
         )
+    if address := read_cluster_address():
+        if in_process:
+            raise RecipeError(f"{ADDRESS}: has no effect with --in-process; unset one of them")
+        try:
+            check_cluster(address)
+        except RayClusterError as error:
+            raise RecipeError(str(error)) from None
     share, device = recipe.limits.gpu_share, recipe.model.device
     if share != LimitOptions().gpu_share and (in_process or not chosen_device(device).startswith("cuda")):
         why = "with --in-process" if in_process else f"because model.device = {device!r} is not an NVIDIA GPU"

@@ -26,6 +26,7 @@ from symphony_fl.launch.local_superlink import (
 from symphony_fl.launch.prctl import die_with_parent
 from symphony_fl.launch.prebuild import built_meanwhile
 from symphony_fl.launch.progress import Progress, Step, Steps, no_steps, pass_on
+from symphony_fl.launch.ray_cluster import read_cluster_address
 from symphony_fl.launch.reachability import watch_network
 from symphony_fl.launch.resources import allocate_resources
 from symphony_fl.launch.run_directory import Launch, open_launch
@@ -141,8 +142,16 @@ def _simulate(
     One `flwr` does both: each takes two seconds of CPU to load.
     """
     resources = allocate_resources(recipe, recipe_file.parent, progress, in_process=False)
+    if address := read_cluster_address():
+        progress(
+            f"using the Ray cluster at {address}; its CPUs, not limits.at_once, bound the concurrent agents"
+        )
     with staged(app) as copy:
-        options = ["--federation-config", simulation_of(recipe, resources.at_once), "--stream"]
+        options = [
+            "--federation-config",
+            simulation_of(recipe, resources.at_once, resources.threads),
+            "--stream",
+        ]
         with _flwr_says(link, ["flwr", "run", str(copy), *_configured(recipe_file), *options]) as lines:
             try:
                 run_id = started(lines)
@@ -191,12 +200,16 @@ def _configured(recipe_file: Path) -> list[str]:
     return ["--run-config", " ".join(f"{key}={json.dumps(value)}" for key, value in run_config.items())]
 
 
-def simulation_of(recipe: Recipe, at_once: int = 0) -> str:
+def simulation_of(recipe: Recipe, at_once: int = 0, threads: int = 1) -> str:
     """Flower's options of a simulation: its SuperNodes, and what each agent at work takes of the machine."""
-    words = [f"num-supernodes={-(-recipe.places // recipe.agents_per_node)}", "client-resources-num-cpus=1"]
+    on_cluster = bool(read_cluster_address())
+    words = [
+        f"num-supernodes={-(-recipe.places // recipe.agents_per_node)}",
+        f"client-resources-num-cpus={threads if on_cluster else 1}",
+    ]
     on_gpu = chosen_device(recipe.model.device).startswith("cuda")
     workers = recipe.limits.at_once or (0 if on_gpu else at_once)
-    if workers:
+    if workers and not on_cluster:
         words.append(f"init-args-num-cpus={workers}")
     if on_gpu:
         words.append(f"client-resources-num-gpus={recipe.limits.gpu_share}")
