@@ -53,6 +53,7 @@ def publish(
         **_rollout_figures(recipe, history),
         **_honest_accuracy(recipe, history),
         **(outcome or {}),
+        "samples": _count_samples(recipe, history),
         "parts": parts(recipe, history),
         "seconds": round(seconds, 3),
         "runtime": runtime,
@@ -83,6 +84,15 @@ def publish(
         _publish_capabilities(recipe, folder, roster, history, tracker)
     _publish_adapters(recipe, folder, roster, history, tracker)
     tracker.finish("FINISHED" if status == "completed" else "FAILED")
+
+
+def _count_samples(recipe: Recipe, history: History) -> int:
+    """Return the completions and supervised rows that the recipe gives all agents for the rounds that they trained."""
+    learner = recipe.learner
+    per_step = learner.prompts * learner.samples + getattr(learner, "supervised", 0)
+    if is_centralized(recipe):
+        return len(history.rounds("train")) * per_step
+    return sum(1 for _ in history.events("train")) * learner.steps * per_step
 
 
 def _honest_accuracy(recipe: Recipe, history: History) -> dict[str, float]:
@@ -144,7 +154,7 @@ def parts(recipe: Recipe, history: History) -> dict[str, dict[str, float | str]]
         exchange = recipe.exchange
         found["exchange"] = {
             "rule": exchange.rule.name,
-            "topology": recipe.topology.name,
+            "topology": "rotating relays" if recipe.aggregates else recipe.topology.name,
             "codec": exchange.codec.name,
         }
         found["exchange"] |= {name: last(name) for name in ("density", "envelope_bytes", "merged")}

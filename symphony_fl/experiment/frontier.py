@@ -19,6 +19,7 @@ from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import load_recipe
 from symphony_fl.metrics.statistics import INTERVAL, Estimate, estimate, paired, worded
 from symphony_fl.reports.drawing import GREY, INK, logarithmic, new_figure, save
+from symphony_fl.reports.fairness import describe_unequal_work, format_busiest
 from symphony_fl.reports.tables import Table
 
 BASELINE = "fedavg"
@@ -66,6 +67,7 @@ class Figures:
     kilobytes: float
     ratio: float | None
     best: bool
+    runs: tuple[Mapping[str, Any], ...] = ()
 
 
 def point_recipe(point: str, seed: int) -> Recipe:
@@ -114,6 +116,7 @@ def figures(rows: Sequence[Mapping[str, Any]], first: str = "") -> list[Figures]
             kilobytes=totals[point],
             ratio=base / totals[point] if base and totals[point] else None,
             best=not any(totals[other] <= totals[point] and means[other] > means[point] for other in totals),
+            runs=tuple(row for row in rows if row["point"] == point),
         )
         for point in sorted(totals, key=lambda name: totals[name])
     ]
@@ -129,6 +132,7 @@ def frontier_table(found: Sequence[Figures]) -> str:
         "vs. the first point",
         "kB per agent, sent + received",
         "fewer bytes than FedAvg",
+        "kB of the busiest agent",
     )
     rows = tuple(
         (
@@ -139,6 +143,7 @@ def frontier_table(found: Sequence[Figures]) -> str:
             worded(item.difference, "+.3f"),
             f"{item.kilobytes:,.1f}",
             "-" if item.ratio is None else f"{item.ratio:.1f}x",
+            format_busiest(item.runs),
         )
         for item in found
     )
@@ -147,7 +152,8 @@ def frontier_table(found: Sequence[Figures]) -> str:
         if any(item.seeds > 1 for item in found)
         else "A single seed gives no confidence interval."
     )
-    return Table("frontier", "", head, rows, note).markdown()
+    warnings = describe_unequal_work({f"`{item.point}`": item.runs for item in found})
+    return Table("frontier", "", head, rows, " ".join([note, *warnings])).markdown()
 
 
 def plot_frontier(found: Sequence[Figures], path: Path) -> Path:

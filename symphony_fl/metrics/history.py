@@ -10,7 +10,7 @@ import math
 import os
 import time
 from bisect import bisect_right, insort
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
@@ -176,6 +176,7 @@ class History:
         last = max(accuracy, default=None)
         final = [event for event in self.events("evaluate") if event.round == last]
         trained = self.rounds("train")
+        sent, received = self.total("bytes/sent"), self.total("bytes/received")
         own = self.own_rounds()
         pace = (
             {
@@ -190,8 +191,9 @@ class History:
                 "accuracy_before": accuracy.get(0),
                 "accuracy_after": None if last is None else accuracy[last],
                 "accuracy_min_agent": min((event.metrics["accuracy/mean"] for event in final), default=None),
-                "bytes_sent_per_agent": sum(self.total("bytes/sent").values()) / agents,
-                "bytes_received_per_agent": sum(self.total("bytes/received").values()) / agents,
+                "bytes_sent_per_agent": sum(sent.values()) / agents,
+                "bytes_received_per_agent": sum(received.values()) / agents,
+                "bytes_busiest_agent": max((Counter(sent) + Counter(received)).values(), default=0.0),
                 "rounds": trained[-1] if trained else 0,
                 "bytes_superlink_per_agent": sum(self.total("bytes/superlink").values()) / agents,
                 "refused": self.refused(),

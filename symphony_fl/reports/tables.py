@@ -11,10 +11,11 @@ from typing import Any
 
 from symphony_fl.errors import printable
 from symphony_fl.metrics.statistics import INTERVAL, estimate, paired, worded
+from symphony_fl.reports.fairness import describe_unequal_work, format_busiest
 from symphony_fl.reports.pages import render
 from symphony_fl.storage.folders import sqlite_file, symphony_folder
 
-COSTS = ("lowest agent", "kB sent", "kB received", "s")
+COSTS = ("lowest agent", "kB sent", "kB received", "busiest kB", "s")
 WIDEST = 40  # characters of a recipe's name in a heading
 
 
@@ -185,10 +186,12 @@ def comparison(runs: Sequence[Mapping[str, Any]]) -> Table:
                 _number(min(_known(done[name], "accuracy_min_agent"), default=None), ".3f"),
                 f"{mean(item['bytes_sent_per_agent'] for item in done[name]) / 1000:,.1f}",
                 f"{mean(item['bytes_received_per_agent'] for item in done[name]) / 1000:,.1f}",
+                format_busiest(done[name]),
                 f"{mean(item['seconds'] for item in done[name]):.0f}",
             )
         )
-    return Table("comparison", "", (*head, *COSTS), tuple(lines), _what_is_meant(done, several))
+    note = " ".join([_what_is_meant(done, several), *describe_unequal_work(done)])
+    return Table("comparison", "", (*head, *COSTS), tuple(lines), note)
 
 
 def _counted(runs: Iterable[Mapping[str, Any]]) -> str:

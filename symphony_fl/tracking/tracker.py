@@ -123,6 +123,8 @@ RESULTS = (
     "bytes_sent_per_agent",
     "bytes_received_per_agent",
     "bytes_superlink_per_agent",
+    "bytes_busiest_agent",
+    "samples",
     "rounds",
     "seconds",
     "clock_seconds",

@@ -102,3 +102,12 @@ def test_tables_say_which_way_runs_went() -> None:
     assert ["run", "in-process"] in [
         line.split() for line in summary_table(_result("gossip", 0, 0.8) | here).splitlines()
     ]
+
+
+def test_unequal_work_is_flagged_and_the_busiest_agent_is_shown() -> None:
+    ours = _result("gossip", 0, 0.8) | {"samples": 1200, "bytes_busiest_agent": 9000.0}
+    table = comparison([ours, _result("fedavg", 0, 0.8) | {"rounds": 6, "samples": 2400}])
+    assert "Unequal rounds, so bytes are not directly comparable: 3 for gossip; 6 for fedavg." in table.note
+    assert "Unequal samples" in table.note and "1,200 for gossip" in table.note
+    assert [row[table.head.index("busiest kB")] for row in table.rows] == ["9.0", "-"]
+    assert "Unequal" not in comparison([ours, _result("older", 0, 0.8)]).note
