@@ -72,6 +72,12 @@ def adapter(message: Message, context: Context) -> Message:
     return _answer("adapter", message, context)
 
 
+@app.query("sum")
+def sum_updates(message: Message, context: Context) -> Message:
+    """Sum the updates of the agent's subtree."""
+    return _answer("sum", message, context)
+
+
 @app.query("launch")
 def launch(message: Message, context: Context) -> Message:
     """Start the agent's own loop in an autonomous run."""

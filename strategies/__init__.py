@@ -6,6 +6,7 @@ roster.py            who takes part: stable agent numbers behind Flower's node i
 members/             what agents say of themselves, and how guests join and leave
 common_start.py      agents that begin with different adapters are given the same
 gossip.py            rounds of gossip between neighbours; isolated.py: without any exchange
+tree_gossip.py       rounds with in-network aggregation
 mail_router.py       posts what replies bring, and builds the messages that deliver it
 mailbox.py           holds envelopes between two deliveries and opens none
 async_gossip.py      gossip without a round barrier (asynchrony/)

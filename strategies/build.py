@@ -16,7 +16,9 @@ from strategies.grids.adaptive_timeouts import AdaptiveTimeouts
 from strategies.isolated import isolated
 from strategies.recorder import Recorder
 from strategies.roster import Roster
+from strategies.tree_gossip import TreeGossip
 from symphony_fl.build.components import recipe_rule, recipe_topology
+from symphony_fl.config.exchange import TreeOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.config.strategy import VirtualClockOptions
@@ -45,6 +47,10 @@ def build_strategy(recipe: Recipe, roster: Roster, recorder: Recorder, finished:
 
 
 def _gossip(recipe: Recipe, roster: Roster, recorder: Recorder, finished: int) -> Loop:
+    if isinstance(rule := recipe.exchange.rule, TreeOptions):
+        return TreeGossip(
+            rule.fan_in, roster, recorder, finished=finished, silence=recipe.limits.round_timeout
+        )
     return Gossip(
         recipe_topology(recipe),
         roster,

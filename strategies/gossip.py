@@ -37,6 +37,7 @@ class Gossip(Strategy):
     patience : seconds a round waits for agents of the last round that are away; waited in full once per absence at most
     silence : seconds to wait while no agent is connected, as while a SuperLink restarts
     guests_after : rounds that are over before a guest is let in
+    router : replaces the router that follows `topology`
     """
 
     def __init__(
@@ -50,13 +51,14 @@ class Gossip(Strategy):
         patience: float = 60.0,
         silence: float = 3600.0,
         guests_after: int = 0,
+        router: MailRouter | None = None,
     ) -> None:
         self.roster = roster
         self.recorder = recorder
         self.finished = finished
         self.patience = patience
         self.silence = silence
-        self.router = MailRouter(topology, roster, recorder, everybody=everybody, finished=finished)
+        self.router = router or MailRouter(topology, roster, recorder, everybody=everybody, finished=finished)
         self.guests = Guests(roster, self.router, recorder, guests_after, silence)
         self._took_part = {member.agent for member in roster.members()}  # in the last round
         for member in roster.members():  # mail on its way when the last run stopped
@@ -84,6 +86,7 @@ class Gossip(Strategy):
         for agent in self.router.unanswered():
             # The reply is lost, though the round may be done: the agent is asked again who it is.
             self.roster.greet_again(agent)
+        self._finish_exchange(number)
         if not self.recorder.evaluates(number):
             self.recorder.round_finished(number)
         return None, self.recorder.summarize_training(number)
@@ -111,6 +114,9 @@ class Gossip(Strategy):
     def summary(self) -> None:
         """The graph and how fast it mixes."""
         self.router.summary()
+
+    def _finish_exchange(self, number: int) -> None:
+        """Run any steps that must follow a round's training before its mail is delivered."""
 
     def _gather(self, grid: Grid) -> None:
         """See which agents are connected, and wait for those that have just left.

@@ -89,7 +89,9 @@ class Recorder:
         self._bytes[agent]["bytes/received"] += size
 
     def edge(self, sender: int, recipient: int, size: int) -> None:
-        """`size` bytes went from `sender` to `recipient`; they count for both ends."""
+        """`size` bytes went from `sender` to `recipient`; they count for both ends, unless these are one."""
+        if sender == recipient:
+            return
         self.sent(sender, size)
         self.received(recipient, size)
         self._bytes[recipient][f"bytes/edge/{sender}-{recipient}"] += size
@@ -183,6 +185,12 @@ class Recorder:
         log(WARNING, "agent %d, round %d: report rejected: %s", agent, round, error)
         self.first_failure = self.first_failure or f"agent {agent}: report rejected: {printable(str(error))}"
         self._bytes[agent]["refused/message"] += 1
+
+    def count_rejections(self, agent: int, metrics: Mapping[str, float]) -> None:
+        """Record the rejections among metrics that belong to no training or evaluation report."""
+        for name, count in metrics.items():
+            if name.startswith("refused/"):
+                self._bytes[agent][name] += count
 
     def round_finished(self, round: int) -> None:
         """Record the round's bytes and log the network's figures; before the first round, those of the agents'

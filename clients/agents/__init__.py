@@ -1,6 +1,7 @@
 """Agents: what a participant of a run is and does, whatever brings it its messages. In reading order:
 
 agent.py             one agent: merge what neighbours sent, improve, share (base_agent.py: what all agents have)
+relay.py             summing a subtree's updates (`exchange.rule=tree`)
 known_keys.py        whose key belongs to which agent
 task_sharing.py      tasks shown to neighbours and taken from them; executor_credit.py: what those may cost
 agent_ledger.py      what the agent puts on record, and its neighbours' records (`ledger`)

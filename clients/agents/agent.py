@@ -19,6 +19,8 @@ from clients.agents.trace import Trace
 from clients.exchange.edge_encryption import EdgeEncryption
 from clients.exchange.exchange import DENSITY, PREFIX, Exchange
 from clients.exchange.replicated import CHECKPOINT_ARRAY, ReplicatedExchange
+from clients.exchange.replicated_tree import ReplicatedTreeExchange
+from clients.exchange.tree import CONTRIBUTIONS_ARRAY, TreeExchange
 from clients.home.home import Home
 from clients.home.state_file import KeptMail, State
 from clients.protocol.report import AgentError, Report
@@ -38,6 +40,12 @@ from symphony_fl.refusals import Diverged
 from symphony_fl.storage.verdicts import store_verdicts
 
 log = getLogger("flwr").log  # Flower's own, without loading Flower
+_EXCHANGES: dict[tuple[bool, bool], type[Exchange]] = {  # by (autonomous, aggregates)
+    (False, False): Exchange,
+    (False, True): TreeExchange,
+    (True, False): ReplicatedExchange,
+    (True, True): ReplicatedTreeExchange,
+}
 
 
 class Agent(BaseAgent):
@@ -52,7 +60,7 @@ class Agent(BaseAgent):
     def __init__(self, home: Home, number: int, recipe: Recipe, run: str) -> None:
         super().__init__(home, number, recipe, kept_outboxes(recipe))
         begun = self.base, self.policy.layout, self.initial
-        exchange = ReplicatedExchange if recipe.autonomous else Exchange
+        exchange = _EXCHANGES[recipe.autonomous, recipe.aggregates]
         self.exchange = exchange(self.key, number, recipe, run, *begun, self.state.arrays)
         self.letters = TaskSharing(self.key, self.exchange.session.run, recipe)
         self.encryption = EdgeEncryption(self.exchange) if recipe.exchange.encryption == "edge" else None
@@ -248,7 +256,7 @@ class Agent(BaseAgent):
     def _go_back(self, earlier: State | None) -> None:
         """Take adapter, optimizer and exchange of an earlier state, or those of the beginning."""
         state = earlier or State(adapter=self.initial)
-        taken_back = ("optimizer/", PREFIX, DENSITY, CHECKPOINT_ARRAY)
+        taken_back = ("optimizer/", PREFIX, DENSITY, CHECKPOINT_ARRAY, CONTRIBUTIONS_ARRAY)
         kept = {name: array for name, array in self.state.arrays.items() if not name.startswith(taken_back)}
         brought = {name: array for name, array in state.arrays.items() if name.startswith(taken_back)}
         self.state.arrays = kept | brought
@@ -312,7 +320,8 @@ class Agent(BaseAgent):
         reports = [RewardReport(skill, mean, count) for skill, (mean, count) in self.earned.items()]
         levels = [RewardReport(name, mean, count) for name, (mean, count) in self.level_scores.items()]
         reports += sorted(levels, key=lambda level: -level.count)[: MAX_REPORTS - len(reports)]
-        self.reward.hear(self.number, round, reports)
+        if not self.recipe.aggregates:  # a result includes them
+            self.reward.hear(self.number, round, reports)
         return reports
 
     def _letter(self, round: int) -> dict[str, bytes]:

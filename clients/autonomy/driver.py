@@ -13,6 +13,7 @@ from clients.agents.agent import Agent
 from clients.autonomy.assignment import Assignment, read_assignment
 from clients.autonomy.loop import AgentLoop
 from clients.autonomy.network import PeerNetwork
+from clients.autonomy.tree_loop import TreeLoop
 from clients.protocol.addressing import narrowed, recipients_in
 from clients.protocol.autonomy import CONFIRMED, FINAL, OPERATOR, PROGRESS, REPORTS, SECONDS, STOP, Progress
 from clients.protocol.messages import (
@@ -68,7 +69,7 @@ class AutonomousRun:
         direct: PeerToPeer,
         wake: Callable[[], None],
     ) -> None:
-        self.loop = AgentLoop(agent, assignment)
+        self.loop: AgentLoop = (TreeLoop if agent.recipe.aggregates else AgentLoop)(agent, assignment)
         self._network = PeerNetwork(self.loop, endpoint, wake)
         self._direct = direct
         self._addresses: dict[int, tuple[str, ...]] = {}  # as `direct` knows them

@@ -82,7 +82,7 @@ class AgentLoop:
             self.backlog.add("train", round, self._describe(Report(**report)))
         assignment.starts = max(assignment.starts + 1, int(wall_clock()) // 60)
         assignment.save(folder)
-        limits = exchange.session.max_bytes, MAX_HEADER_BYTES + 8 * exchange.layout.size
+        limits = exchange.max_update_bytes, MAX_HEADER_BYTES + 8 * exchange.layout.size
         self.replicator = Replicator(
             agent.key,
             Terms(exchange.session.run, assignment.operator, exchange.span, *limits),
@@ -126,10 +126,11 @@ class AgentLoop:
         if self.ended_by:
             return self._settle(alive)
         own, checkpoint = self._own_round, self.exchange.checkpoint.info
-        round = max(own + 1, checkpoint.round + 1, self._find_frontier(alive) - self.options.window // 2)
+        round = self._choose_round(alive)
         expecting = missing or self._expects_peers(alive)
         if (
-            elected > checkpoint  # its download is under way
+            round is None
+            or elected > checkpoint  # its download is under way
             or round > self.exchange.newest_round(self.agent.state)
             or (expecting and now - self._idle_since < self.options.max_wait)
         ):
@@ -229,10 +230,15 @@ class AgentLoop:
         """Return whether a peer is about to finish this agent's last round, or none was heard since the start."""
         if alive and not any(status.counter for status in alive.values()):
             return True
-        return any(
-            status.phase != "paused" and self._newest.get(agent, 0) == self._own_round - 1
-            for agent, status in alive.items()
-        )
+        return any(status.phase != "paused" and self._is_finishing(agent) for agent, status in alive.items())
+
+    def _is_finishing(self, agent: int) -> bool:
+        return self._newest.get(agent, 0) == self._own_round - 1
+
+    def _choose_round(self, alive: Mapping[int, Status]) -> int | None:
+        """Return the round to train next, or None to wait."""
+        behind = self._find_frontier(alive) - self.options.window // 2
+        return max(self._own_round + 1, self.exchange.checkpoint.info.round + 1, behind)
 
     def _train(self, round: int) -> Report:
         self.agent.begin()

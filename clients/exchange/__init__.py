@@ -2,6 +2,7 @@
 
 exchange.py          what is shared after a round, and what is made of the neighbours' mail
 replicated.py        the exchange of autonomous runs
+tree.py              the exchange with in-network aggregation; replicated_tree.py: the same in autonomous runs
 bounds.py            how new and how large an update can be, by what the receiver knows itself
 forwarding.py        updates that are passed on, and how agents notice that they have not heard the same
 authors.py           whose an envelope is, also where an agent has changed its key

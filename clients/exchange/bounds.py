@@ -7,9 +7,11 @@ feedback keeps what is above it for the next round.
 
 from __future__ import annotations
 
+import math
+
 import numpy as np
 
-from symphony_fl.build.components import largest_step
+from symphony_fl.build.components import largest_step, recipe_density
 from symphony_fl.config.learning import SelfPlayOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.exchange.messages.session import Update
@@ -36,6 +38,10 @@ class Bounds:
         self.initial = initial
         self.values = kind == "values"
         self.step = largest_step(recipe)
+        # A shared mask visits each parameter once in 1 / density rounds.
+        self.owed = OWED
+        if recipe.aggregates:
+            self.owed = min(OWED, math.ceil(1 / recipe_density(recipe, initial.size).at(0)))
         play = recipe.selfplay
         self.bootstrap = (
             play.bootstrap * play.bootstrap_rate
@@ -45,7 +51,7 @@ class Bounds:
 
     def largest(self, round: int) -> float:
         """How far an entry of an update of this round may be from where it would be without training."""
-        return self.bootstrap + self.step * (max(OWED, round) if self.values else OWED)
+        return self.bootstrap + self.step * (max(OWED, round) if self.values else self.owed)
 
     def kept(self, offer: Offer, round: int) -> Offer:
         """The offer itself, or with the entries beyond the bound at the bound."""

@@ -80,6 +80,7 @@ class Exchange:
         initial: np.ndarray,
         arrays: dict[str, np.ndarray],
     ) -> None:
+        self.recipe = recipe
         self.key = key
         self.did = did_from_public_key(public_key_of(key))
         self.number = number

@@ -60,6 +60,12 @@ class Hostile:
         dated = min(round + self.ahead, self.last_round)
         return {label_for(0): self._sealed(still + moved, moved, honest.update, dated)}
 
+    def corrupt(self, values: np.ndarray, round: int) -> np.ndarray | None:
+        """Return the values that replace an update or a sum under the `tree` rule; None to send nothing."""
+        if self.rounds and round not in self.rounds:
+            return values
+        return None if self.attack.name == "silent" else self._moved(values, round)
+
     def _moved(self, movement: np.ndarray, round: int) -> np.ndarray:
         options = self.attack
         strength = self.bounds.largest(round)

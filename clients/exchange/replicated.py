@@ -10,7 +10,7 @@ Two different updates of one author for one round are both stored and forwarded,
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 import numpy as np
@@ -43,6 +43,10 @@ class ReplicatedExchange(Exchange):
         """Number of rounds after the checkpoint of which updates are accepted."""
         return self.rule.seen.window
 
+    @property
+    def max_update_bytes(self) -> int:
+        return self.session.max_bytes
+
     def restore(self, arrays: Mapping[str, np.ndarray]) -> None:
         super().restore(arrays)
         data = arrays[CHECKPOINT_ARRAY].tobytes() if CHECKPOINT_ARRAY in arrays else b""
@@ -57,7 +61,7 @@ class ReplicatedExchange(Exchange):
     def seal(self, state: State, round: int, rewards: Sequence[RewardReport] = ()) -> Outcome:
         sealed = super().seal(state, round, rewards)
         for data in sealed.outbox.values():
-            _store(state, BlobId(said_by(data)[1], self.number, hash_blob(data)), data)
+            store_update(state, BlobId(said_by(data)[1], self.number, hash_blob(data)), data)
         if self.hostile is not None:  # its rule recorded the honest update
             self._rebuild(state)
             return replace(sealed, adapter=state.adapter)
@@ -80,7 +84,7 @@ class ReplicatedExchange(Exchange):
                 if _name(blob) in state.held:
                     counts["duplicates"] += 1
                     continue
-                if not _store(state, blob, data):
+                if not store_update(state, blob, data):
                     raise Equivocation(f"agent {blob.author} signed two updates for round {blob.round}")
             except Refusal as error:
                 counts[f"refused/{error.name}"] += 1
@@ -132,15 +136,24 @@ class ReplicatedExchange(Exchange):
         current = self.rule.state
         arrays = self.checkpoint.read_arrays() | {name: current[name] for name in _PRIVATE}
         rule.load_state({name: arrays.get(name, array) for name, array in rule.state.items()})
-        stored = list_updates(state)
+        stored = {blob: data for blob, data in list_updates(state).items() if blob.round <= last}
+        count = 0
+
+        def read_updates() -> Iterator[Received]:
+            nonlocal count
+            for update in self._read_counted(stored):
+                count += 1
+                yield update
+
+        rule.merge(self.initial, read_updates(), state.round)
+        return rule, count
+
+    def _read_counted(self, stored: Mapping[BlobId, bytes]) -> Iterator[Received]:
+        """Decode the stored updates that count, one at a time."""
         variants = Counter(blob[:2] for blob in stored)
-        counted = [blob for blob in sorted(stored) if blob.round <= last and variants[blob[:2]] == 1]
-        updates = (
-            Received(blob.author, 0.0, blob.round, *read_again(stored[blob], self.session))
-            for blob in counted
-        )
-        rule.merge(self.initial, updates, state.round)
-        return rule, len(counted)
+        for blob in sorted(stored):
+            if variants[blob[:2]] == 1:
+                yield Received(blob.author, 0.0, blob.round, *read_again(stored[blob], self.session))
 
 
 def list_updates(state: State) -> dict[BlobId, bytes]:
@@ -156,7 +169,7 @@ def _name(blob: BlobId) -> str:
     return f"{blob.round}/{blob.author}/{blob.digest.hex()}"
 
 
-def _store(state: State, blob: BlobId, data: bytes) -> bool:
+def store_update(state: State, blob: BlobId, data: bytes) -> bool:
     """Store an update; return False if its author signed another for that round. The two lowest digests stay."""
     state.held[_name(blob)] = data
     prefix = f"{blob.round}/{blob.author}/"

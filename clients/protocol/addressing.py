@@ -12,6 +12,8 @@ from collections.abc import Sequence
 
 LETTER = "letter"
 """Label of the task message in an outbox: for all neighbours, and forwarded by none."""
+CONTRIBUTION, RESULT = "sum>", "result>"
+"""Labels of the `tree` rule's messages, which are addressed to no neighbour."""
 
 
 def label_for(number: int, recipients: Sequence[int] | None = None) -> str:

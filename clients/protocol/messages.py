@@ -4,6 +4,7 @@
                                                                        round, outbox
     train     server -> node: run, round, roster, mail  node -> server: metrics, details, outbox (or arrays)
     evaluate  server -> node: the same                  node -> server: metrics, details
+    sum       server -> node: run, round, roster, mail  node -> server: details, outbox
     state     server -> node: run, round, roster, mail  node -> server: outbox, or the digest of an adapter
 
 Changes of keys (`rotations`) and addresses come with the roster where there are any; a train reply has the agent's own
@@ -44,6 +45,7 @@ CHUNK = "chunk"  # label of a part of a large shared state, described by these c
 OFFSET, LENGTH, SIZE, CHECKSUM = "offset", "length", "size", "checksum"
 NONCE, PROOF = "nonce", "proof"  # of a greeting, and of its answer (`identity/proof_of_possession.py`)
 ADDRESSES = "addresses"  # addresses of endpoints, JSON in a config record; absent where there are none
+SUM, IS_RESULT = "sum", "is-result"  # the query to a relay, and whether it is the root
 ADAPTER = "adapter"  # the one array of a FedAvg message
 MAX_DETAILS = 1 << 20  # characters of JSON the server reads from one reply
 MAX_ENVELOPES = 4096  # envelopes in one message

@@ -3,6 +3,7 @@
 hello      agent number, did:key, base model, common start, rounds finished, and envelopes a stopped server lost
 start      the adapter that the agent begins with; or the server brings a neighbour's
 state      what the agents have in common, for one that joins them; or the server brings it that
+sum        sum the updates of a subtree, under the `tree` rule
 adapter    the agent's adapter as it stands: FedAvg's starting point
 train      one round: merge the mail, train, return what is shared; see `Agent` for the steps
 evaluate   merge the mail, then answer the held-out tasks of all skills
@@ -24,6 +25,7 @@ from flwr.common import log
 from clients.agents.agent import Agent
 from clients.agents.common_start import answer_start
 from clients.agents.joining import answer_state
+from clients.agents.relay import answer_sum
 from clients.autonomy.assignment import Assignment, read_assignment, write_active_run
 from clients.autonomy.driver import AutonomousRun, accept_launch
 from clients.home.home import Home
@@ -37,6 +39,7 @@ from clients.protocol.messages import (
     CONFIG,
     OUTBOX,
     ROUND,
+    SUM,
     MessageError,
     config_value,
     pack_adapter,
@@ -108,6 +111,7 @@ class Service:
             "hello": self._hello,
             "start": self._start,
             "state": lambda content: self._ask(answer_state, content),
+            SUM: lambda content: self._ask(answer_sum, content),
             "adapter": self._adapter,
             "train": self._train,
             "evaluate": self._evaluate,

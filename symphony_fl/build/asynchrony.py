@@ -17,6 +17,7 @@ RULES = ("average", "delta", "choco", "epidemic")
 """The rules that take updates whenever they come. `noloco` pairs steps of the same round."""
 
 SYNCHRONOUS_OUTBOXES = 2  # a neighbour may be one whole round behind when a run resumes
+TREE_OUTBOXES = 8  # rounds whose results a resumed run can deliver to an agent that was absent
 
 AHEAD = 1  # rounds finished and not yet fetched; the backpressure of a slow network
 
@@ -38,6 +39,8 @@ def kept_outboxes(recipe: Recipe) -> int:
 
     Where only a sender's newest update counts (`average`), older ones need not be kept.
     """
+    if recipe.aggregates and not recipe.autonomous:
+        return TREE_OUTBOXES
     if not recipe.asynchronous or recipe.exchange.rule.name == "average":
         return SYNCHRONOUS_OUTBOXES
     return max(SYNCHRONOUS_OUTBOXES, 1 + recipe.async_gossip.max_staleness)

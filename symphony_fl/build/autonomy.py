@@ -13,7 +13,10 @@ from symphony_fl.config.strategy import AutonomousOptions
 _RULE = EpidemicOptions()
 _REQUIRED: dict[str, tuple[object, str]] = {
     "exchange.transport": ("iroh", "agents must reach each other without the server"),
-    "exchange.rule.name": ("epidemic", "only its state can be reconciled after a partition"),
+    "exchange.rule.name": (
+        "epidemic",
+        "only its state and that of 'tree' can be reconciled after a partition",
+    ),
     "exchange.rule.combine": ("agents", "'senders' stores a dense copy of each incomplete round"),
     "exchange.rule.window": (_RULE.window, "set strategy.window instead"),
     "exchange.rule.hops": (_RULE.hops, "set strategy.window instead"),
@@ -30,6 +33,8 @@ def check_autonomous(recipe: Recipe) -> None:
     if recipe.agents < 2:
         raise RecipeError(f"agents = {recipe.agents}: must be at least 2 for strategy 'autonomous'")
     for field, (required, reason) in _REQUIRED.items():
+        if field.startswith("exchange.rule.") and recipe.aggregates:
+            continue
         if (value := attrgetter(field)(recipe)) != required:
             raise RecipeError(
                 f"{field} = {value!r}: must be {required!r} for strategy 'autonomous'; {reason}"

@@ -7,6 +7,7 @@ import re
 from collections.abc import Callable
 from pathlib import Path
 
+from symphony_fl.build.aggregation import check_tree
 from symphony_fl.build.asynchrony import check_asynchronous
 from symphony_fl.build.autonomy import check_autonomous
 from symphony_fl.build.centralized import check_centralized, is_centralized
@@ -96,6 +97,7 @@ def check_recipe(recipe: Recipe, *, local: bool = True) -> Recipe:
             "exchange.encryption: must be 'none' for strategy 'fedavg', whose server averages adapters"
         )
     check_centralized(recipe)
+    check_tree(recipe)
     check_autonomous(recipe)
     _check_transport(recipe)
     check_memory(recipe)

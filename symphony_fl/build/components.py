@@ -17,12 +17,14 @@ from symphony_fl.config.exchange import (
     BudgetOptions,
     ClipOptions,
     DenseOptions,
+    EpidemicOptions,
     ExponentialDecayOptions,
     LinearOptions,
     ScaledOptions,
     SparseOptions,
     ThresholdOptions,
     TopKOptions,
+    TreeOptions,
     TrimmedOptions,
 )
 from symphony_fl.config.learning import GRPOOptions, SharedRewardOptions, TRLOptions
@@ -39,6 +41,7 @@ from symphony_fl.exchange.codecs.codec import CODECS, Codec, build_codec
 from symphony_fl.exchange.flat import Layout
 from symphony_fl.exchange.guests import with_guests
 from symphony_fl.exchange.rules import RULES, build_rule, defend_rule
+from symphony_fl.exchange.rules.outer_step import derive_outer_step
 from symphony_fl.exchange.rules.rule import Rule
 from symphony_fl.exchange.selection.density import (
     Adaptive,
@@ -258,10 +261,22 @@ def recipe_rule(recipe: Recipe, size: int, agent: int) -> Rule:
         )
     if isinstance(robust, ClipOptions):
         defence["agreement"] = robust.agreement - SPECIALISTS * (recipe.tasks.split == "disjoint")
-    arguments = options.model_dump(exclude={"forwarding"})
+    arguments = options.model_dump(exclude={"forwarding", "fan_in"})
+    if isinstance(options, EpidemicOptions | TreeOptions):
+        arguments["eta"] = options.eta or _derive_eta(recipe, options, size)
     if isinstance(recipe.strategy, AutonomousOptions):  # see clients/exchange/replicated.py
         arguments["window"] = arguments["hops"] = 3 * recipe.strategy.window
     return build_rule(size=size, number=agent, agents=len(same_rank(recipe, agent)), **arguments, **defence)
+
+
+def _derive_eta(recipe: Recipe, options: EpidemicOptions | TreeOptions, size: int) -> float:
+    return derive_outer_step(
+        recipe_density(recipe, size).at(0),
+        recipe_codec(recipe).bits,
+        options.decay,
+        shared_mask=getattr(SELECTIONS.get(recipe.exchange.selection.name), "shared", False),
+        summed=isinstance(options, TreeOptions),
+    )
 
 
 def recipe_codec(recipe: Recipe) -> Codec:

@@ -7,6 +7,9 @@ from typing import Annotated, Literal
 from symphony_fl import registry
 from symphony_fl.config.option import Chosen, ComponentOptions, Options, option
 
+_ETA = "outer step size; 0: derived from the density, the codec and decay"
+_DECAY = "share of the error-feedback residual that is dropped each round"
+
 
 class AverageOptions(ComponentOptions):
     """Average adapter values with neighbours (eq. 4)."""
@@ -40,7 +43,7 @@ class EpidemicOptions(ComponentOptions):
     combine: Literal["agents", "senders"] = option(
         "agents", "average each parameter over all agents, or only over its senders"
     )
-    eta: float = option(1.0, "outer step size", above=0, high=100)
+    eta: float = option(1.0, _ETA, low=0, high=100)
     keep: float = option(
         0.0,
         "fraction of the unsent residual added to the shared state at the start of a round; above 0, "
@@ -48,15 +51,22 @@ class EpidemicOptions(ComponentOptions):
         low=0,
         high=1,
     )
-    decay: float = option(
-        0.0, "share of the error-feedback residual that is dropped each round", low=0, high=1
-    )
+    decay: float = option(0.0, _DECAY, low=0, high=1)
     window: int = option(32, "maximum delay of an update, in rounds", low=1)
     hops: int = option(32, "number of rounds for which an update is forwarded", low=1)
     forwarding: Literal["tree", "flood"] = option(
         "tree",
         "tree delivers each update once; flood delivers it from every neighbour and tolerates lost agents",
     )
+
+
+class TreeOptions(ComponentOptions):
+    """Sum updates along a tree that rotates every round; bytes per agent do not grow with the network."""
+
+    name: Literal["tree"] = "tree"
+    fan_in: int = option(8, "children per relay", low=2, high=64)
+    eta: float = option(0.0, _ETA, low=0, high=100)
+    decay: float = option(0.0, _DECAY, low=0, high=1)
 
 
 class NoLoCoOptions(ComponentOptions):
@@ -68,7 +78,9 @@ class NoLoCoOptions(ComponentOptions):
     pull: float = option(0.9, "pull towards the partner", low=0)
 
 
-registry.add("rules", (AverageOptions, DeltaOptions, ChocoOptions, EpidemicOptions, NoLoCoOptions))
+registry.add(
+    "rules", (AverageOptions, DeltaOptions, ChocoOptions, EpidemicOptions, TreeOptions, NoLoCoOptions)
+)
 
 
 class ConstantOptions(ComponentOptions):

@@ -9,7 +9,7 @@ from typing import Annotated, Any, Literal
 from pydantic import Field
 from pydantic.json_schema import SkipJsonSchema
 
-from symphony_fl.config.exchange import ExchangeOptions, SparseOptions
+from symphony_fl.config.exchange import ExchangeOptions, SparseOptions, TreeOptions
 from symphony_fl.config.feedback import NoFeedbackOptions
 from symphony_fl.config.learning import (
     AdapterOptions,
@@ -127,6 +127,11 @@ class Recipe(Options):
     def gossips(self) -> bool:
         """Whether agents exchange envelopes with their neighbours."""
         return isinstance(self.strategy, GossipOptions | AsyncGossipOptions | AutonomousOptions)
+
+    @property
+    def aggregates(self) -> bool:
+        """Whether agents sum their updates along a tree."""
+        return isinstance(self.exchange.rule, TreeOptions)
 
     @property
     def open_ended(self) -> bool:

@@ -4,6 +4,7 @@ flat.py              named arrays <-> one float32 vector, and its layout
 selection/           S(.) of eq. 3: which entries travel
 codecs/              how values and indices travel, 32 bits to 1
 messages/            signed messages between agents
+aggregation/         sums of updates along a tree
 replication/         anti-entropy among agents without a coordinator
 topology.py          the graph G = (A, E) and its mixing weights
 guests.py            places in it for agents that join later

@@ -63,6 +63,7 @@ class Replicator:
     ----------
     status : this agent's own, set by the caller
     stop : the operator's verified stop order, or empty
+    offers : by agent, further blobs that only this agent may fetch
     received : downloaded blobs, until the caller passes them to `publish` as merged
     rejections : counts by reason
     """
@@ -81,6 +82,7 @@ class Replicator:
         self.members = members
         self.status = Status()
         self.stop = b""
+        self.offers: Mapping[int, Mapping[BlobId, bytes]] = {}
         self.received: dict[BlobId, bytes] = {}
         self.rejections: Counter[str] = Counter()
         self._key = key
@@ -152,7 +154,7 @@ class Replicator:
             if packet.stop and not self.stop:
                 self.accept_stop(packet.stop)
             if packet.requests:
-                peer.response = self._cut_chunks(packet)
+                peer.response = self._cut_chunks(numbers[did], packet)
             self._read_chunks(peer, packet.chunks, now)
         except Refusal as error:
             self.rejections[error.name] += 1
@@ -162,7 +164,7 @@ class Replicator:
     def poll(self, now: float) -> dict[int, bytes]:
         """Return the packets that are due, by recipient."""
         self._renew_status(now)
-        selected = self.members.select_peers(now) & self.roster.keys()
+        selected = (self.members.select_peers(now) | self.offers.keys()) & self.roster.keys()
         for agent in selected:
             self._peers.setdefault(agent, _Peer())
         requests, due = self._assign_requests(now), {}
@@ -190,10 +192,10 @@ class Replicator:
                 self.members.record(agent, status, signed, now)
                 peer.counters[agent] = max(status.counter, peer.counters.get(agent, 0))
 
-    def _cut_chunks(self, packet: Packet) -> list[Chunk]:
+    def _cut_chunks(self, agent: int, packet: Packet) -> list[Chunk]:
         chunks, budget = [], min(packet.budget, packets.MAX_CHUNK_BYTES)
         for blob, offset in packet.requests:
-            data = self._blobs.get(blob, b"")
+            data = self._blobs.get(blob) or self.offers.get(agent, {}).get(blob, b"")
             chunks.append(Chunk(blob, offset, len(data), data[offset : offset + budget]))
             budget -= len(chunks[-1].data)
             if not budget:
@@ -268,7 +270,7 @@ class Replicator:
             and now - beat.time < self.members.timeout
         ][: packets.MAX_STATUSES]
         reset, announced = peer.announced is None, peer.announced or set()
-        current = self._blobs.keys() if reachable else announced
+        current = self._blobs.keys() | self.offers.get(agent, {}).keys() if reachable else announced
         added = sorted(current - announced)[: packets.MAX_CHANGES]
         removed = sorted(announced.difference(current))[: packets.MAX_CHANGES]
         stop = bool(self.stop) and not peer.stopped

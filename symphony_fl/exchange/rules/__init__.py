@@ -3,6 +3,7 @@
 rule.py              the protocol of a rule, and what rules share
 average.py           eq. 4 on values; delta.py: on changes; choco.py: on distances to a public copy
 epidemic.py          a state that all agents rebuild; combiners.py: how updates of one round are averaged
+tree_sum.py          the same state from one sum per round; outer_step.py: the step size of both
 noloco.py            a random partner and outer momentum
 robust.py            limits on hostile updates; robust_combiners.py: the same for epidemic
 """
@@ -17,6 +18,7 @@ from symphony_fl.exchange.rules.noloco import NoLoCo
 from symphony_fl.exchange.rules.robust import Clipped, Middle
 from symphony_fl.exchange.rules.robust_combiners import build_combiner
 from symphony_fl.exchange.rules.rule import MergeError, Rule
+from symphony_fl.exchange.rules.tree_sum import TreeSum
 
 RULES: dict[str, type] = {
     "average": Average,
@@ -24,6 +26,7 @@ RULES: dict[str, type] = {
     "choco": Choco,
     "epidemic": Epidemic,
     "noloco": NoLoCo,
+    "tree": TreeSum,
 }
 """Every exchange rule by its short name."""
 
@@ -65,7 +68,7 @@ def build_rule(
     scaling : mixing or sum (delta).
     momentum : of delta's average and of noloco's outer step.
     gamma : choco's consensus step.
-    combine, eta, keep, window, hops, decay : epidemic's.
+    combine, eta, keep, window, hops, decay : epidemic's; tree reads eta, window and decay.
     step, pull : noloco's.
     robust : one of `ROBUST`; clip, trim and agreement are its arguments.
 
@@ -85,6 +88,10 @@ def build_rule(
             combine if robust == "none" else robust, size, agents, trim, clip, agreement
         )
         return Epidemic(size, number, combiner, eta, keep, window, hops, decay)
+    if name == "tree":
+        if robust != "none":
+            raise MergeError(f"robust={robust!r}: must be none for tree, which merges only sums")
+        return TreeSum(size, number, build_combiner("agents", size, agents), eta, 0.0, window, window, decay)
     rule: Rule
     if name == "average":
         rule = Average(size, alpha)

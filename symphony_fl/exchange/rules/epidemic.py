@@ -152,7 +152,7 @@ class Epidemic:
         units = self._feedback.sent(self._change(theta), indices, decoded)
         if self.decay:
             self._feedback.residual = (self._feedback.residual * (1 - self.decay)).astype(np.int64)
-        self._take(self.number, round, indices, units)
+        self._take_own(round, indices, units)
         self._start = self._beginning()
         return self._start.copy()
 
@@ -161,6 +161,9 @@ class Epidemic:
         for update in received:
             self._take(update.sender, update.round, update.indices, to_grid(update.values))
         return self._beginning()
+
+    def _take_own(self, round: int, indices: np.ndarray, units: np.ndarray) -> None:
+        self._take(self.number, round, indices, units)
 
     def _take(self, sender: int, round: int, indices: np.ndarray, units: np.ndarray) -> None:
         """Counts an update once; those beyond the window are closed, which bounds memory. One without entries is of an

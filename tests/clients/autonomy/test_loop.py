@@ -8,6 +8,7 @@ import pytest
 from clients.agents.agent import Agent
 from clients.autonomy.assignment import Assignment, read_assignment
 from clients.autonomy.loop import AgentLoop
+from clients.autonomy.tree_loop import TreeLoop
 from clients.exchange.replicated import list_updates
 from clients.home.home import Home
 from symphony_fl.build.checks import check_recipe
@@ -41,10 +42,19 @@ class Network:
         agent.admit(self.roster, b"")
         fresh = Assignment(operator=did_from_public_key(public_key_of(OPERATOR_KEY)))
         assignment = read_assignment(agent.home.folder) or fresh
-        self.loops[number] = AgentLoop(agent, assignment, lambda: self.now, lambda: self.now)
+        self.loops[number] = (TreeLoop if self.recipe.aggregates else AgentLoop)(
+            agent, assignment, lambda: self.now, lambda: self.now
+        )
 
     def kill(self, number):
         self.loops.pop(number).agent.close()
+
+    def deliver(self):
+        for sender, loop in self.loops.items():
+            for peer, data in loop.replicator.poll(self.now).items():
+                connected = peer in self.loops and self.sides.get(sender) == self.sides.get(peer)
+                if connected and self.rng.random() >= self.loss:
+                    assert self.loops[peer].replicator.receive(data, self.now) == sender
 
     def run_until(self, condition):
         for _ in range(600):
@@ -52,11 +62,7 @@ class Network:
                 return
             self.now += 1
             for _ in range(3):
-                for sender, loop in self.loops.items():
-                    for peer, data in loop.replicator.poll(self.now).items():
-                        connected = peer in self.loops and self.sides.get(sender) == self.sides.get(peer)
-                        if connected and self.rng.random() >= self.loss:
-                            assert self.loops[peer].replicator.receive(data, self.now) == sender
+                self.deliver()
             for number, loop in self.loops.items():
                 loop.step(paused=number in self.paused)
                 self.sent |= list_updates(loop.agent.state)
@@ -225,3 +231,74 @@ def test_shared_reward_covers_the_skills_of_distant_agents(tmp_path):
 def test_unsupported_options_are_rejected(override):
     with pytest.raises(RecipeError, match=override.partition("=")[0]):
         check_recipe(load_recipe("autonomous", ["strategy.open_ended=true", override]))
+
+
+TREE = """
+    exchange.rule=tree exchange.rule.fan_in=2 exchange.selection=dense exchange.codec=float32 exchange.robust=none
+    agents=5
+""".split()
+
+
+def assert_nothing_is_lost(network):
+    """Each agent's changes are in the shared state or in its own residual, never in both."""
+    exchange, total = network.loops[0].exchange, 0
+    for loop in network.loops.values():
+        for status, data in loop.exchange.contributions.values():
+            if status == "acknowledged":
+                total = total + exchange.format.read_values(data)[1] / network.recipe.agents
+    assert np.any(total)
+    np.testing.assert_allclose(network.loops[0].agent.state.adapter - exchange.initial, total, atol=1e-6)
+
+
+@pytest.mark.parametrize("loss", [0.0, 0.1])
+def test_tree_rounds_have_one_complete_result(tmp_path, loss):
+    network = Network(tmp_path, *TREE, "rounds=4", "strategy.max_wait=30", loss=loss)
+    network.finish()
+    assert_nothing_is_lost(network)
+    read = network.loops[0].exchange.format.read_contributors
+    if not loss:  # lost heartbeats can make an agent act as a second root
+        assert [len(read(data)) for data in network.sent.values()] == [5] * 4
+        assert len({blob.author for blob in network.sent}) == 4
+
+
+@pytest.mark.parametrize("position", [0, 1])
+def test_tree_survives_a_relay_that_dies_holding_updates(tmp_path, position):
+    network = Network(tmp_path, *TREE, "rounds=4")
+    tree = network.loops[0].exchange.build_tree(2)
+    relay = sorted(network.loops, key=tree.locate)[position]
+    network.run_until(lambda: network.loops[relay].agent.state.round == 2)
+    for _ in range(8):  # its children's updates arrive, but it does not get to sum them
+        for number in network.loops.keys() - {relay}:
+            network.loops[number].step()
+        network.deliver()
+    assert network.loops[relay].replicator.received
+    network.kill(relay)
+    network.run_until(lambda: any(blob.round == 3 for blob in network.sent))
+    read = next(iter(network.loops.values())).exchange.format.read_contributors
+    summed = set().union(*(read(data) for blob, data in network.sent.items() if blob.round == 2))
+    assert summed >= network.loops.keys()
+    network.start(relay)
+    network.finish()
+    assert_nothing_is_lost(network)
+
+
+def test_tree_heals_after_a_partition(tmp_path):
+    network = Network(tmp_path, *TREE, "rounds=8")
+    network.run_to_round(2)
+    network.sides = {2: "b", 3: "b"}
+    network.run_to_round(5)
+    assert network.loops[0].inventory != network.loops[2].inventory
+    network.sides = {}
+    network.finish()
+    assert_nothing_is_lost(network)
+
+
+def test_tree_folds_checkpoints_and_stops_on_order(tmp_path):
+    network = Network(tmp_path, *TREE, "strategy.open_ended=true", "strategy.window=2", "agents=3")
+    network.paused = {2}
+    network.run_to_round(7)
+    network.paused = set()
+    network.run_until(lambda: network.loops[2].agent.state.round > 7)
+    network.loops[1].replicator.accept_stop(seal_stop(OPERATOR_KEY, network.loops[0].exchange.session.run))
+    network.finish()
+    assert network.loops[0].exchange.checkpoint.info.round >= 4

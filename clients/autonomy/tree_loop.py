@@ -1,0 +1,138 @@
+"""The loop of an autonomous agent under the `tree` rule.
+
+After training, an agent sums its children's updates with its own and offers the sum to its parent alone. The root's
+result is replicated to everyone and closes the round. Dead and paused agents are bypassed. A late update would miss
+its sum, so relays wait for live agents that are still training, up to `limits.round_timeout`, and then for
+`strategy.max_wait` per level below them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import Literal
+
+from clients.autonomy.loop import AgentLoop
+from clients.exchange.replicated_tree import ReplicatedTreeExchange
+from clients.protocol.addressing import CONTRIBUTION
+from symphony_fl.exchange.aggregation.sums import is_result
+from symphony_fl.exchange.replication.packets import CHECKPOINT, BlobId, CheckpointInfo, Status, hash_blob
+from symphony_fl.refusals import Refusal
+
+
+@dataclass
+class _Duty:
+    """An agent's progress as a relay in one round. A restart repeats it."""
+
+    round: int
+    since: float  # the start of the wait for sums
+    members: set[int] = field(default_factory=set)
+    output: bytes | None = None
+    expired: bool = False
+
+
+class TreeLoop(AgentLoop):
+    """An `AgentLoop` whose rounds end with a result."""
+
+    exchange: ReplicatedTreeExchange
+    _duty = _Duty(0, 0.0)
+
+    @cached_property
+    def _inputs(self) -> dict[int, tuple[int, bytes]]:
+        """The round and message of each author's newest sum."""
+        return {}
+
+    @property
+    def ended_by(self) -> Literal["", "rounds", "time", "stop"]:
+        return "" if self._is_round_open else super().ended_by
+
+    @property
+    def _is_round_open(self) -> bool:
+        round = self.agent.state.round
+        return self._find_frontier({}) < round and not (self._duty.round == round and self._duty.expired)
+
+    def _find_frontier(self, alive: Mapping[int, Status]) -> int:
+        """Return the newest round that has a result."""
+        return max([self.exchange.checkpoint.info.round, *self._newest.values()])
+
+    def _choose_round(self, alive: Mapping[int, Status]) -> int | None:
+        if self._is_round_open:
+            return None
+        return min(max(self._own_round, self._find_frontier(alive)) + 1, self.exchange.last_round)
+
+    def _is_finishing(self, agent: int) -> bool:
+        return False  # relays do the waiting
+
+    def _reconcile(
+        self, received: Mapping[BlobId, bytes], alive: Mapping[int, Status], elected: CheckpointInfo
+    ) -> None:
+        sums = {
+            blob: data for blob, data in received.items() if blob.author != CHECKPOINT and not is_result(data)
+        }
+        if sums:
+            self._collect(sums)
+        super()._reconcile({blob: received[blob] for blob in received.keys() - sums.keys()}, alive, elected)
+        offers = self._relay(alive) if self._is_round_open else {}
+        with self.lock:
+            self.replicator.offers = offers
+
+    def _collect(self, sums: Mapping[BlobId, bytes]) -> None:
+        state = self.agent.state
+        for data in sums.values():
+            try:
+                message = self.exchange.open_input(state, data, self.exchange.newest_round(state))
+            except Refusal as error:
+                self.count({f"refused/{error.name}": 1})
+                continue
+            entry = message.update.round, data
+            self._inputs[message.author] = max(entry, self._inputs.get(message.author, entry))
+        self.publish(sums)
+
+    def _relay(self, alive: Mapping[int, Status]) -> dict[int, dict[BlobId, bytes]]:
+        """Sum the inputs once they are complete or overdue, and return the offer to the parent."""
+        number, round = self.agent.number, self.agent.state.round
+        duty, tree = self._update_duty(alive), self.exchange.build_tree(round)
+        waited, parent = self.clock() - duty.since, tree.find_parent(number, duty.members)
+        duty.expired = waited >= (tree.depth + 2) * self.options.max_wait
+        if duty.output is None or parent is None:
+            inputs = {author: data for author, (sent, data) in self._inputs.items() if sent == round}
+            if parent is not None:  # it may have got others' sums as the acting root
+                inputs = {author: data for author, data in inputs.items() if tree.covers(number, author)}
+            children = {agent for agent in duty.members if tree.find_parent(agent, duty.members) == number}
+            height = tree.depth - (0 if parent is None else len(tree.list_ancestors(number)))
+            if children - inputs.keys() and waited < height * self.options.max_wait:
+                return {}
+            duty.output = self._sum(list(inputs.values()), is_result=parent is None)
+        if duty.output is None:
+            return {}
+        if parent is not None:
+            return {parent: {BlobId(round, number, hash_blob(duty.output)): duty.output}}
+        self.merge({"result": duty.output})
+        self.agent.commit()
+        self.publish()
+        return {}
+
+    def _update_duty(self, alive: Mapping[int, Status]) -> _Duty:
+        """Restart the wait while members are training, and whenever the members change."""
+        now, round = self.clock(), self.agent.state.round
+        if self._duty.round != round:
+            self._duty = _Duty(round, now)
+        peers = {
+            agent for agent, status in alive.items() if status.phase == "training" and status.round <= round
+        }
+        members = peers | {self.agent.number}
+        is_unsettled = members != self._duty.members or any(alive[peer].round < round for peer in peers)
+        if is_unsettled and now - self._idle_since < self.agent.recipe.limits.round_timeout:
+            self._duty.since = now
+        self._duty.members = members
+        return self._duty
+
+    def _sum(self, inputs: list[bytes], *, is_result: bool) -> bytes | None:
+        state = self.agent.state
+        own = state.outbox.get(state.round, {}).get(CONTRIBUTION)
+        if own is None or not (inputs or is_result):
+            return own
+        output, counts = self.exchange.combine(state, state.round, [own, *inputs], is_result=is_result)
+        self.count(counts)
+        return output

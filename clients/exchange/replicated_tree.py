@@ -1,0 +1,69 @@
+"""The `tree` rule in autonomous runs, whose replicated updates are the rounds' results.
+
+After a partition or the loss of a root, a round can have several results. They count in the order of their authors'
+positions in the tree, except those that share a contributor with an earlier one. So no update counts twice, and the
+state still depends only on the set of results.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+
+import numpy as np
+
+from clients.exchange.replicated import ReplicatedExchange, list_updates, store_update
+from clients.exchange.tree import ACKNOWLEDGED, RETURNED, TreeExchange
+from clients.home.state_file import State
+from symphony_fl.exchange.aggregation.sums import Sum
+from symphony_fl.exchange.replication.packets import BlobId, hash_blob
+from symphony_fl.exchange.rules.rule import Received
+from symphony_fl.refusals import Replayed, TooStale
+
+
+class ReplicatedTreeExchange(TreeExchange, ReplicatedExchange):
+    """A `tree` exchange whose results are stored in `State.held` and spread by a `Replicator`."""
+
+    @property
+    def max_update_bytes(self) -> int:
+        return self.format.max_bytes
+
+    def _merge_result(self, state: State, result: Sum, data: bytes) -> None:
+        blob, stored = BlobId(result.update.round, result.author, hash_blob(data)), list_updates(state)
+        if blob.round <= self.checkpoint.info.round:
+            raise TooStale(f"round {blob.round} is already part of the checkpoint")
+        if blob in stored:
+            raise Replayed(f"the result of round {blob.round} is known")
+        store_update(state, blob, data)
+        if any(other.round == blob.round for other in stored):
+            self._rebuild(state)
+        else:
+            self._apply(state, result, result.author)
+
+    def _rebuild(self, state: State) -> None:
+        super()._rebuild(state)
+        counted = self._select_results(list_updates(state))
+        acknowledged = {blob.round for blob, contributors in counted if self.number in contributors}
+        for round, (status, _) in list(self.contributions.items()):
+            if round in acknowledged:
+                self._set_status(round, ACKNOWLEDGED)
+            elif status == ACKNOWLEDGED and round > self.checkpoint.info.round:
+                self._set_status(round, RETURNED)
+
+    def _read_counted(self, stored: Mapping[BlobId, bytes]) -> Iterator[Received]:
+        for blob, contributors in self._select_results(stored):
+            indices, mean = self.format.read_values(stored[blob])
+            yield Received(blob.author, 0.0, blob.round, indices, mean * np.float32(len(contributors)))
+
+    def _select_results(self, stored: Mapping[BlobId, bytes]) -> Iterator[tuple[BlobId, frozenset[int]]]:
+        """Yield the results that count, with their contributors. An author counts once per round."""
+        covered: defaultdict[int, set[int]] = defaultdict(set)
+        signed = set()
+        for blob in sorted(
+            stored, key=lambda one: (one.round, self.build_tree(one.round).locate(one.author), one)
+        ):
+            contributors = self.format.read_contributors(stored[blob])
+            if blob[:2] not in signed and not contributors & covered[blob.round]:
+                signed.add(blob[:2])
+                covered[blob.round] |= contributors
+                yield blob, contributors

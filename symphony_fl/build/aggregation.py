@@ -1,0 +1,48 @@
+"""Validation of recipes with the `tree` rule."""
+
+from __future__ import annotations
+
+from functools import reduce
+
+from symphony_fl.config.exchange import TreeOptions
+from symphony_fl.config.options import Recipe
+from symphony_fl.config.recipe import RecipeError
+from symphony_fl.config.strategy import AutonomousOptions
+
+_SINGLE_UPDATES = "agents receive sums, not single updates"
+_ALLOWED: dict[str, tuple[tuple[object, ...], str]] = {
+    "strategy.name": (("gossip", "autonomous"), "agents must share their rounds"),
+    "exchange.selection.name": (("cyclic", "random", "dense"), "sums stay sparse only on a shared mask"),
+    "exchange.selection.schedule.name": (
+        ("constant", "linear", "exponential", "budget"),
+        "all agents must select the same parameters",
+    ),
+    "exchange.robust.name": (("none",), _SINGLE_UPDATES),
+    "ledger": ((False,), _SINGLE_UPDATES),
+    "exchange.encryption": (("none",), "a sum is rerouted when its relay fails"),
+    "selfplay.share": ((0,), "agents have no fixed neighbours"),
+    "adversary.ahead": ((0,), "relays sum only the current round"),
+}
+_ALLOWED_IN_STEP: dict[str, tuple[tuple[object, ...], str]] = {
+    "exchange.transport": (("superlink",), "for direct connections, set strategy=autonomous"),
+    "topology.name": (("ring",), "the tree replaces the graph, so keep the default"),
+}
+
+
+def check_tree(recipe: Recipe) -> None:
+    """Raise RecipeError for an option that in-network aggregation cannot honour."""
+    if not isinstance(recipe.exchange.rule, TreeOptions):
+        return
+    for field, (allowed, reason) in (_ALLOWED | ({} if recipe.autonomous else _ALLOWED_IN_STEP)).items():
+        value = reduce(lambda section, name: getattr(section, name, None), field.split("."), recipe)  # type: ignore[arg-type, return-value]
+        if value is not None and value not in allowed:
+            raise RecipeError(
+                f"{field.removesuffix('.name')} = {value!r}: must be {' or '.join(map(repr, allowed))} "
+                f"for exchange.rule = 'tree'; {reason}"
+            )
+    if recipe.adversary.attack.name == "equivocate":
+        raise RecipeError("adversary.attack = 'equivocate': has no effect with exchange.rule = 'tree'")
+    if isinstance(recipe.strategy, AutonomousOptions) and not recipe.strategy.max_wait:
+        raise RecipeError(
+            "strategy.max_wait = 0: must be above 0 for exchange.rule = 'tree', whose relays wait"
+        )
