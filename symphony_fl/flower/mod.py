@@ -51,6 +51,9 @@ def _handle_request(request: Request, message: Message, context: Context, call_n
     if request.action == "fetch":
         weights, buffers = peer.model
         reply = _build_reply(message, status._replace(model=weights.astype("<f4").tobytes() + buffers))
+    elif request.inputs is not None:
+        total = peer.sum_packets(request.inputs)
+        reply = _build_reply(message, status._replace(packet=total, rejected=peer.rejected))
     else:
         message.content = _build_content(peer, message.content)
         reply = call_next(message, context)

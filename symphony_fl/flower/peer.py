@@ -16,18 +16,29 @@ from typing import NamedTuple
 import numpy as np
 from flwr.app import Array, ArrayRecord, RecordDict
 
+from symphony_fl.exchange.aggregation.sums import average_values, widen_session
 from symphony_fl.exchange.fixed_point import LIMIT, from_grid, to_grid
 from symphony_fl.exchange.flat import DIGEST_BYTES
 from symphony_fl.exchange.messages.envelope import compress, decompress, open_envelope, seal
 from symphony_fl.exchange.messages.header import RewardReport
-from symphony_fl.exchange.messages.session import Expectation, Update
+from symphony_fl.exchange.messages.session import Expectation, Session, Update
 from symphony_fl.exchange.rules.average import Average
 from symphony_fl.exchange.rules.combiners import MeanOfAgents
 from symphony_fl.exchange.rules.epidemic import Epidemic
 from symphony_fl.exchange.rules.rule import Received, Rule
 from symphony_fl.flower.arrays import Model, ModelFormat
 from symphony_fl.flower.errors import GossipError
-from symphony_fl.flower.protocol import KEY, Delivery, Packet, Request, Setup, decode_record, encode_record
+from symphony_fl.flower.protocol import (
+    KEY,
+    MAX_EXAMPLES,
+    Delivery,
+    Inputs,
+    Packet,
+    Request,
+    Setup,
+    decode_record,
+    encode_record,
+)
 from symphony_fl.flower.settings import GossipSettings
 from symphony_fl.identity.did_key import did_from_public_key, generate_private_key, public_key_of
 from symphony_fl.refusals import Refusal
@@ -135,9 +146,61 @@ class Peer:
             raise GossipError(
                 f"a weight changed by {LIMIT:,.0f} or more; rescale the data or use rule='average'"
             )
-        buffers = compress(trained.buffers) if trained.buffers else b""
+        packet, sent = self._seal_packet(
+            self._session, round, indices, values, trained.buffers, examples, metric
+        )
+        rule.record(trained.weights, indices, sent, round)
+        if rule.forwards:
+            self._rule_arrays = {"residual": from_grid(rule.state["residual"])}
+        else:
+            self._weights, self._rule_arrays = trained.weights, rule.state
+        self.state = self.state._replace(pending=(round, packet))
+        return packet
+
+    def sum_packets(self, inputs: Inputs) -> Packet | None:
+        """Return the example-weighted mean of the valid packets of the pending round, if there are any."""
+        round, wide, seen = self.state.merged + 1, widen_session(self._session), set[tuple[str, int]]()
+        updates, buffers, weights = [], [], []
+        for session, packets in ((self._session, inputs.updates), (wide, inputs.sums)):
+            for packet in packets:
+                try:
+                    update, data = self._open_packet(session, packet, round, seen)
+                except (Refusal, GossipError):
+                    self.rejected += 1
+                    continue
+                updates.append(update)
+                buffers.append(data)
+                weights.append(packet.examples)
+        if not (total := sum(weights)):
+            return None
+        reports = [
+            (one.rewards[0].mean, weight) for one, weight in zip(updates, weights, strict=True) if one.rewards
+        ]
+        reported = sum(weight for _, weight in reports)
+        return self._seal_packet(
+            self._session if inputs.is_result else wide,
+            round,
+            updates[0].indices,
+            average_values([update.values for update in updates], weights),
+            self.format.average_buffers(buffers, [weight / total for weight in weights]),
+            min(total, MAX_EXAMPLES),
+            sum(mean * weight for mean, weight in reports) / reported if reported else None,
+        )[0]
+
+    def _seal_packet(
+        self,
+        session: Session,
+        round: int,
+        indices: np.ndarray,
+        values: np.ndarray,
+        buffers: bytes,
+        examples: float,
+        metric: float | None,
+    ) -> tuple[Packet, np.ndarray]:
+        """Return a signed packet, and its values as receivers decode them."""
+        buffers = compress(buffers) if buffers else b""
         sealed = seal(
-            self._session,
+            session,
             self.state.private_key,
             round=round,
             indices=indices,
@@ -145,20 +208,16 @@ class Peer:
             adapter=_digest_attachments(buffers, examples),
             rewards=[] if metric is None else [RewardReport(str(self.settings.shared_metric), metric, 1)],
         )
-        rule.record(trained.weights, indices, sealed.update.values, round)
-        if rule.forwards:
-            self._rule_arrays = {"residual": from_grid(rule.state["residual"])}
-        else:
-            self._weights, self._rule_arrays = trained.weights, rule.state
-        packet = Packet(public_key_of(self.state.private_key), sealed.data, buffers, examples)
-        self.state = self.state._replace(pending=(round, packet))
-        return packet
+        return Packet(
+            public_key_of(self.state.private_key), sealed.data, buffers, examples
+        ), sealed.update.values
 
     def _build_rule(self) -> Rule:
         size, settings = self.format.layout.size, self.settings
-        if settings.rule == "epidemic":  # the updates arrive weighted, so the combiner only sums them
-            return Epidemic(size, 0, MeanOfAgents(size, 1), settings.step_size, decay=settings.residual_decay)
-        rule = Average(size, settings.step_size)
+        step = settings.step_size or 1.0
+        if settings.rule != "average":  # the updates arrive weighted, so the combiner only sums them
+            return Epidemic(size, 0, MeanOfAgents(size, 1), step, decay=settings.residual_decay)
+        rule = Average(size, step)
         if self._rule_arrays:
             rule.load_state(self._rule_arrays)
         return rule
@@ -168,10 +227,12 @@ class Peer:
         received, all_buffers = [], []
         for sender, (_, round, weight, packet) in enumerate(deliveries):
             if packet is None:
+                if self.settings.rule == "tree":
+                    continue
                 assert self.state.pending is not None  # checked by `load`
                 packet = self.state.pending[1]
             try:
-                update, buffers = self._open_packet(packet, round, seen)
+                update, buffers = self._open_packet(self._session, packet, round, seen)
             except (Refusal, GossipError):
                 self.rejected += 1
                 continue
@@ -184,11 +245,13 @@ class Peer:
             buffers = self.format.average_buffers(all_buffers, [one.weight for one in received])
             self.state = self.state._replace(buffers=buffers, reports=tuple(reports))
 
-    def _open_packet(self, packet: Packet, round: int, seen: set[tuple[str, int]]) -> tuple[Update, bytes]:
+    def _open_packet(
+        self, session: Session, packet: Packet, round: int, seen: set[tuple[str, int]]
+    ) -> tuple[Update, bytes]:
         sender = did_from_public_key(packet.public_key)
         newest = round if (sender, round) in seen else round - 1
         update = open_envelope(
-            packet.envelope, Expectation(self._session, [sender], {sender: newest}, max_round=round)
+            packet.envelope, Expectation(session, [sender], {sender: newest}, max_round=round)
         )
         if update.adapter != _digest_attachments(packet.buffers, packet.examples):
             raise GossipError("the buffers or the example count do not match the signature")

@@ -33,7 +33,10 @@ class Packet(NamedTuple):
 
 
 class Delivery(NamedTuple):
-    """An update of ``round``, to be merged after round ``due``. No packet means the receiver's own."""
+    """An update of ``round``, to be merged after round ``due``.
+
+    No packet means the receiver's own. Under ``tree``, that only acknowledges its part in the round's result.
+    """
 
     due: NonNegativeInt
     round: NonNegativeInt
@@ -49,18 +52,27 @@ class Setup(NamedTuple):
     arrays: list[ArraySpec]
 
 
+class Inputs(NamedTuple):
+    """The single updates and partial sums that a relay adds up. The root's sum is the round's result."""
+
+    updates: list[Packet]
+    sums: list[Packet]
+    is_result: bool
+
+
 class Request(NamedTuple):
     """Merge the deliveries that are due in (``after``, ``through``], then perform ``action``.
 
     ``epoch`` identifies the bootstrap that the client's state must derive from.
     """
 
-    action: Literal["train", "evaluate", "fetch"]
+    action: Literal["train", "evaluate", "fetch", "sum"]
     epoch: bytes
     after: NonNegativeInt
     through: NonNegativeInt
     deliveries: list[Delivery]
     setup: Setup | None
+    inputs: Inputs | None = None
 
 
 class Reply(NamedTuple):

@@ -7,13 +7,15 @@ mailbox of the updates since then. A new or restarted client receives both.
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from logging import getLogger
 from typing import Any, NamedTuple
 
 from flwr.app import ArrayRecord, Message, MessageType, RecordDict
 from flwr.serverapp import Grid
 
+from symphony_fl.exchange.aggregation.tree import Tree, reduce_tree
 from symphony_fl.exchange.topology import Topology
 from symphony_fl.flower.arrays import ModelFormat
 from symphony_fl.flower.errors import GossipError
@@ -21,6 +23,7 @@ from symphony_fl.flower.mailbox import Mailbox, compute_delays, weigh_packets
 from symphony_fl.flower.protocol import (
     KEY,
     Delivery,
+    Inputs,
     Packet,
     Reply,
     Request,
@@ -51,6 +54,11 @@ class _Sent(NamedTuple):
     mailbox: Mailbox
 
 
+class _Sum(NamedTuple):
+    packet: Packet
+    nodes: tuple[int, ...]  # whose updates it contains
+
+
 class Relay:
     """Mailboxes and traffic of one run."""
 
@@ -77,6 +85,7 @@ class Relay:
         self._mailboxes: dict[int, Mailbox] = {}
         self._partitions: dict[int, int] = {}
         self._sent: dict[int, _Sent] = {}
+        self._inputs: dict[int, Inputs] = {}  # of the relays that are being asked
         self._round = 0  # the last one whose updates were posted
 
     def address(self, contents: Mapping[int, RecordDict], action: str) -> list[Message]:
@@ -123,8 +132,51 @@ class Relay:
 
     def post(self, round: int, packets: Mapping[int, Packet]) -> None:
         """Put a round's updates into the mailboxes."""
+        if self._settings.rule == "tree":
+            self._post_result(round, packets)
+        else:
+            self._post_updates(round, packets)
         self._round = round
         self.has_updates |= bool(packets)
+        self._mailboxes = {node: box for node, box in self._mailboxes.items() if not self._is_overfull(box)}
+
+    def _post_result(self, round: int, packets: Mapping[int, Packet]) -> None:
+        """Have the nodes that replied sum their updates, and post the result."""
+        nodes = self._sort(weigh_packets(packets))
+        if not nodes:
+            return
+        updates = {index: _Sum(packets[node], (node,)) for index, node in enumerate(nodes)}
+        tree = Tree(len(nodes), self._settings.fan_in, round)
+        if (reduced := reduce_tree(tree, updates, partial(self._request_sums, nodes))) is None:
+            logger.warning("No node summed the updates of round %d", round)
+            return
+        packet, contributors = reduced[1]
+        for mailbox in (self._snapshot_mailbox, *self._mailboxes.values()):
+            mailbox.deliveries.append(Delivery(round, round, 1.0, packet))
+        for node in self._mailboxes.keys() & contributors:
+            self._mailboxes[node].deliveries.append(Delivery(round, round, 1.0, None))
+
+    def _request_sums(
+        self, nodes: Sequence[int], groups: Mapping[int, Mapping[int, _Sum]], is_result: bool
+    ) -> dict[int, _Sum]:
+        self._inputs = {
+            nodes[relay]: Inputs(
+                [one.packet for one in group.values() if len(one.nodes) == 1],
+                [one.packet for one in group.values() if len(one.nodes) > 1],
+                is_result,
+            )
+            for relay, group in groups.items()
+        }
+        answers = self._exchange({node: RecordDict() for node in self._inputs}, "sum", retry=False)
+        self._inputs, sums = {}, {}
+        for relay, group in groups.items():
+            packet = answers[nodes[relay]].reply.packet if nodes[relay] in answers else None
+            claimable = sum(one.packet.examples for one in group.values()) * (1 + 1e-9)
+            if packet is not None and 0 < packet.examples <= claimable:
+                sums[relay] = _Sum(packet, tuple(node for one in group.values() for node in one.nodes))
+        return sums
+
+    def _post_updates(self, round: int, packets: Mapping[int, Packet]) -> None:
         nodes = self._sort((self._mailboxes.keys() & set(self._grid.get_node_ids())) | packets.keys())
         topology = self._get_topology(len(nodes)) if len(nodes) > 1 else None
 
@@ -147,7 +199,6 @@ class Relay:
                 for sender, weight in weigh_packets(packets, mixing).items():
                     if node in self._mailboxes:
                         deliver(sender, node, weight)
-        self._mailboxes = {node: box for node, box in self._mailboxes.items() if not self._is_overfull(box)}
 
     @property
     def needs_snapshot(self) -> bool:
@@ -174,7 +225,7 @@ class Relay:
         nodes = self._sort(self._grid.get_node_ids())
         known = [node for node in nodes if node in self._mailboxes]
         yield from sorted(known, key=lambda node: -self._mailboxes[node].merged)
-        if self._settings.rule == "epidemic":
+        if self._settings.rule != "average":
             yield from (node for node in nodes if node not in self._mailboxes)
 
     def _exchange(self, contents: Mapping[int, RecordDict], action: str, *, retry: bool) -> dict[int, Answer]:
@@ -191,7 +242,10 @@ class Relay:
             records[key] = self._snapshot
             self.traffic.bootstrap += self._snapshot.count_bytes()
         due = [one for one in mailbox.deliveries if one.due <= self._round]
-        records[KEY] = encode_record(Request(action, mailbox.epoch, mailbox.merged, self._round, due, setup))
+        request = Request(
+            action, mailbox.epoch, mailbox.merged, self._round, due, setup, self._inputs.get(node)
+        )
+        records[KEY] = encode_record(request)
         self.traffic.received += records[KEY].count_bytes()
         self._sent[node] = _Sent(content, action, mailbox)
         # Flower calls mods only for registered handlers, and every app that has a model to fetch trains.

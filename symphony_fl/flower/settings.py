@@ -12,11 +12,12 @@ from symphony_fl.exchange.flat import Layout
 from symphony_fl.exchange.messages.header import MAX_REPORT_NAME
 from symphony_fl.exchange.messages.session import Session
 from symphony_fl.exchange.rules import RULES
+from symphony_fl.exchange.rules.outer_step import derive_outer_step
 from symphony_fl.exchange.selection.selection import build_selection
 from symphony_fl.flower.errors import GossipError
 
 SMALL_MODEL = 1024  # weights up to which compression saves little beside the headers
-DENSITY = 0.05
+DENSITY, TREE_DENSITY = 0.05, 0.5
 
 
 @dataclass(frozen=True)
@@ -35,11 +36,12 @@ class GossipSettings(BaseModel):
 
     model_config = ConfigDict(frozen=True, extra="forbid", allow_inf_nan=False)
 
-    rule: Literal["epidemic", "average"]
+    rule: Literal["epidemic", "tree", "average"]
     selection: str | None
     density: float | None = Field(gt=0, le=1)
     codec: str | None
-    step_size: float = Field(gt=0)
+    step_size: float | None = Field(gt=0)
+    fan_in: int = Field(ge=2, le=64)
     residual_decay: float = Field(ge=0, le=1)
     shared_metric: str | None = Field(min_length=1, max_length=MAX_REPORT_NAME)
     window: int = Field(ge=1, le=1000)
@@ -49,17 +51,32 @@ class GossipSettings(BaseModel):
     configrecord_key: str
 
     def resolve_defaults(self, size: int) -> GossipSettings:
-        """Choose the selection, density and codec that were left open, for a model of ``size`` weights."""
+        """Choose the selection, density, codec and step that were left open, for a model of ``size`` weights."""
         averages = self.rule == "average"
-        if averages and (self.step_size > 1 or self.residual_decay):
+        if averages and ((self.step_size or 1) > 1 or self.residual_decay):
             raise GossipError("rule='average' needs a step_size of at most 1, and has no residual_decay")
         if self.selection == "dense" and self.density not in (None, 1):
             raise GossipError(f"density={self.density} contradicts selection='dense'; remove one of them")
         is_dense = self.selection == "dense" or (self.selection is None and (averages or size <= SMALL_MODEL))
-        density = self.density or (1.0 if is_dense else DENSITY)
-        selection = self.selection or ("dense" if density == 1 else "cyclic" if averages else "topk")
+        sums = self.rule == "tree"
+        density = self.density or (1.0 if is_dense else TREE_DENSITY if sums else DENSITY)
+        selection = self.selection or ("dense" if density == 1 else "cyclic" if averages or sums else "topk")
         codec = self.codec or ("float32" if density == 1 or averages else "sign")
-        return self.model_copy(update={"selection": selection, "density": density, "codec": codec})
+        step = 1.0
+        if sums:
+            if selection not in ("cyclic", "random", "dense"):
+                raise GossipError(f"selection={selection!r}: rule='tree' needs 'cyclic', 'random' or 'dense'")
+            step = derive_outer_step(
+                density, build_codec(codec).bits, self.residual_decay, shared_mask=True, summed=True
+            )
+        return self.model_copy(
+            update={
+                "selection": selection,
+                "density": density,
+                "codec": codec,
+                "step_size": self.step_size or step,
+            }
+        )
 
     def build_session(self, run: bytes, layout: Layout) -> Session:
         """Return the terms under which envelopes are sealed and opened. The defaults must be resolved."""

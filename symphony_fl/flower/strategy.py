@@ -18,6 +18,7 @@ from symphony_fl.flower.relay import Answer, Relay
 from symphony_fl.flower.settings import GossipSettings
 from symphony_fl.flower.traffic import RoundLogger, Stage, Traffic
 
+FAN_IN = 8
 _log = getLogger("flwr")
 
 
@@ -27,10 +28,12 @@ class GossipStrategy(Strategy):
     Parameters
     ----------
     topology : a topology's name, or a function from the number of nodes to a `Topology`.
-    rule : ``epidemic`` spreads every update to every client; ``average`` averages weights between neighbours.
+    rule : ``epidemic`` spreads every update to every client; ``average`` averages weights between neighbours;
+        ``tree`` has clients sum the updates, so that traffic per client does not grow with their number.
     selection, density, codec : the compression. ``epidemic`` defaults to the signs of the 5 % largest changes.
-        ``density=1`` sends all weights in float32.
-    step_size : factor on the merged update.
+        ``tree`` defaults to those of half of the weights. ``density=1`` sends all weights in float32.
+    step_size : factor on the merged update. The default is 1, or derived from the compression for ``tree``.
+    fan_in : children per relay, for ``tree``.
     residual_decay : share of the unsent changes that is dropped each round.
     buffers : glob patterns of further arrays to average densely, besides integers and BatchNorm statistics.
     shared_metric : a train metric. Clients find its network average in ``config["shared-<name>"]``.
@@ -50,11 +53,12 @@ class GossipStrategy(Strategy):
         self,
         topology: str | Callable[[int], Topology] = "full",
         *,
-        rule: Literal["epidemic", "average"] = "epidemic",
+        rule: Literal["epidemic", "tree", "average"] = "epidemic",
         selection: str | None = None,
         density: float | None = None,
         codec: str | None = None,
-        step_size: float = 1.0,
+        step_size: float | None = None,
+        fan_in: int = FAN_IN,
         residual_decay: float = 0.0,
         buffers: str | Sequence[str] = (),
         shared_metric: str | None = None,
@@ -66,6 +70,10 @@ class GossipStrategy(Strategy):
         names = [name for name in TOPOLOGIES if name != "edges"]
         if not callable(topology) and topology not in names:
             raise GossipError(f"topology={topology!r}: must be one of {', '.join(names)}, or a function")
+        if rule == "tree" and topology != "full":
+            raise GossipError("rule='tree' builds its own tree each round; remove the topology")
+        if rule != "tree" and fan_in != FAN_IN:
+            raise GossipError("fan_in has no effect unless rule='tree'")
         self._fedavg = FedAvg(**fedavg_arguments)  # samples the nodes
         self._requested = self.settings = GossipSettings(
             rule=rule,
@@ -73,6 +81,7 @@ class GossipStrategy(Strategy):
             density=density,
             codec=codec,
             step_size=step_size,
+            fan_in=fan_in,
             residual_decay=residual_decay,
             shared_metric=shared_metric,
             window=window,
@@ -223,6 +232,9 @@ class GossipStrategy(Strategy):
         settings = {
             name: value for name, value in self.settings if value is not None and not name.endswith("_key")
         }
+        if self.settings.rule == "tree":
+            return settings
+        del settings["fan_in"]
         return {"topology": "custom" if callable(self.topology) else self.topology, **settings}
 
     def _build_topology(self, nodes: int) -> Topology:

@@ -75,7 +75,7 @@ def assert_close(actual, expected):
         np.testing.assert_allclose(actual[name], expected[name], atol=1e-6, rtol=1e-6)
 
 
-@pytest.mark.parametrize("rule", ["epidemic", "average"])
+@pytest.mark.parametrize("rule", ["epidemic", "average", "tree"])
 @pytest.mark.parametrize("sampling", [{}, {"fraction_train": 0.4, "fraction_evaluate": 0.0}])
 def test_dense_gossip_equals_fedavg_with_unequal_clients(rule, sampling):
     ours, theirs = create_grid(5), create_grid(5)
@@ -293,3 +293,45 @@ def test_altered_packets_are_not_merged(changes):
 def test_errors_name_the_cause(app, arguments, message):
     with pytest.raises(GossipError, match=message):
         run(GossipStrategy(**arguments), create_grid(**app))
+
+
+@pytest.mark.parametrize("fault", [None, "lost", "inflated"])
+def test_a_deep_tree_equals_fedavg_despite_a_failing_relay(fault):
+    grid, failures = create_grid(9), []
+
+    def intercept(message, deliver):
+        reply = deliver(message)
+        if (
+            fault
+            and message.metadata.dst_node_id in (2, 7)
+            and decode_record(message.content, Request).inputs
+        ):
+            failures.append(message)
+            answer = decode_record(reply.content, Reply)
+            reply.content[KEY] = encode_record(answer._replace(packet=answer.packet._replace(examples=1e6)))
+            return reply if fault == "inflated" else None
+        return reply
+
+    grid.intercept = intercept
+    strategy = GossipStrategy(rule="tree", fan_in=2, density=1, shared_metric="reward", window=1)
+    assert_close(to_arrays(run(strategy, grid).arrays), to_arrays(run(FedAvg(), create_grid(9)).arrays))
+    assert bool(failures) == bool(fault)
+    assert grid.seen["evaluate", 5, 0][1]["shared-reward"] == pytest.approx(50 + 240 / 45)
+
+
+def test_a_sparse_tree_learns_with_flat_traffic():
+    traffic = []
+    for nodes in (4, 32):
+        strategy = GossipStrategy(rule="tree", fraction_evaluate=0.0)
+        arrays = to_arrays(run(strategy, create_grid(nodes, lambda arrays, _: descend(arrays, 0)), 30).arrays)
+        assert np.square(arrays["weight"] - draw_target(0)).mean() < 0.1
+        traffic.append((strategy.traffic.sent + strategy.traffic.received) / nodes)
+    assert traffic[1] < 1.5 * traffic[0]
+
+
+@pytest.mark.parametrize(
+    "arguments", [{"rule": "tree", "topology": "ring"}, {"fan_in": 3}, {"rule": "tree", "selection": "topk"}]
+)
+def test_tree_options_that_conflict_are_rejected(arguments):
+    with pytest.raises(GossipError, match="tree"):
+        run(GossipStrategy(**arguments), create_grid())
