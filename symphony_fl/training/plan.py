@@ -37,6 +37,7 @@ AGENTS = 4
 ROUNDS = 14
 DOCUMENT_ROUNDS = 5
 HELD_OUT = 200
+MAX_EPIDEMIC_AGENTS = 8
 SHORT_ANSWER_TOKENS = 32
 THINKING_TOKENS = 512
 _ROW_KEY = "tasks.rows."
@@ -74,6 +75,13 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
     overrides = [item for item in request.overrides if not item.startswith(_ROW_KEY)]
     values = _build_defaults(request, given)
     draft = _load(values, overrides)
+    if _needs_tree(draft, overrides):
+        del values["topology"]
+        values["exchange"] |= {
+            "rule": {"name": "tree", "decay": 0.5},
+            "selection": {"name": "cyclic", "density": 0.5},
+        }
+        draft = _load(values, overrides)
     if not request.on_devices:
         check_needs_no_devices(draft)
     if draft.autonomous:
@@ -234,11 +242,33 @@ def _build_defaults(request: TrainRequest, rows: dict[str, Any]) -> dict[str, An
         "reward": {"name": "shared", "use": "curriculum", "weight": 0.3},
         "topology": "full",
         "exchange": {
-            "rule": {"name": "epidemic", "decay": 0.5},
+            "rule": {"name": "epidemic", "decay": 0.5, "eta": 0.0},
             "selection": {"name": "topk", "density": 0.05},
             "codec": "sign",
         },
     }
+
+
+def _needs_tree(draft: Recipe, overrides: Sequence[str]) -> bool:
+    """Return whether to sum updates in the network: if asked to, or if it is large and no override rules that out."""
+    if draft.aggregates:
+        return True
+    keys = {item.partition("=")[0].partition(".")[0] for item in overrides}
+    ruled_out = (
+        keys & {"exchange", "topology", "ledger", "requests", "guests", "adversary"} or draft.adapter.ranks
+    )
+    return draft.agents > MAX_EPIDEMIC_AGENTS and draft.gossips and not draft.asynchronous and not ruled_out
+
+
+def _describe_exchange(recipe: Recipe) -> str:
+    if not recipe.gossips:
+        return recipe.strategy.name
+    name = recipe.exchange.rule.name
+    effects = {
+        "tree": f"{name}: relays sum the updates of {recipe.agents} agents, and are trusted",
+        "epidemic": f"{name}: each of {recipe.agents} agents receives every update",
+    }
+    return effects.get(name, name)
 
 
 def _has_targets(rows: Mapping[str, Any]) -> bool:
@@ -276,8 +306,6 @@ def _adapt_defaults(values: dict[str, Any], draft: Recipe, keys: set[str]) -> No
     values["tasks"]["evaluate_every"] = draft.rounds
     if not rows.get("test"):
         values["tasks"]["held_out"] = HELD_OUT
-    # A sparse update holds only part of the change. This outer step is 8 at the tuned 5 %, and 1 for dense updates.
-    values["exchange"]["rule"]["eta"] = float(min(16, round(draft.density**-0.7)))
     adapts = draft.memory.name != "none" and draft.curriculum.name == "learnability"
     own_loop = adapts and isinstance(draft.learner, GRPOOptions)
     usable = dict.fromkeys(draft.strategy.unread, False) | {
@@ -338,6 +366,7 @@ def _describe(recipe: Recipe, profile: DataProfile | None, model: TextModel, exa
         "partition": "one file per agent" if rows.files else rows.partition,
         "step": f"{learner.prompts} prompts x {learner.samples} samples, {getattr(learner, 'supervised', 0)} "
         f"supervised rows, learning rate {learner.learning_rate:g}",
+        "exchange": _describe_exchange(recipe),
         "self-play": "off" if recipe.selfplay.name == "none" else "on",
     }
     lines = [f"{name:<10} {value}" for name, value in settings.items()]

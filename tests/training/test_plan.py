@@ -183,3 +183,14 @@ def test_a_dataset_without_answers_trains_on_a_callable_reward(chat_model, tmp_p
     )
     assert result.figures["reward_before"] < -4
     assert result.figures["reward_after"] > result.figures["reward_before"] + 3
+
+
+@pytest.mark.parametrize(
+    ("overrides", "rule"),
+    [(["agents=8"], "epidemic"), (["agents=9"], "tree"), (["agents=9", "exchange.robust=clip"], "epidemic")],
+)
+def test_the_exchange_follows_the_network_size(plan, write_tickets, tmp_path, overrides, rule):
+    lines = []
+    recipe = plan(write_tickets(), *overrides, report=lines.append)
+    assert recipe.exchange.rule.name == rule and any(line.startswith(f"exchange   {rule}:") for line in lines)
+    assert sf.load_recipe(save_recipe(recipe, tmp_path / "run")) == recipe
