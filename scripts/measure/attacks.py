@@ -45,8 +45,11 @@ FEWER = ATTACKS[:3]
 """Of two among eight, who are neighbours: two silent ones elsewhere would cut the ring in two."""
 
 
-def points(agents: int, overrides: Sequence[str], first: bool) -> list[str]:
+def points(agents: int, overrides: Sequence[str], first: bool, flips_only: bool = False) -> list[str]:
     """All that is compared; first: with the first seed."""
+    if flips_only:
+        setting = " ".join([SHORT, "tasks.split=disjoint exchange.robust=clip", *overrides])
+        return with_twins([setting, f"{setting} adversary.agents=[3] adversary.attack=sign_flip"])
     hostile, attacks = ("[3]", ATTACKS + REFUSED * first) if agents == 4 else ("[3,4]", FEWER)
     found = []
     for split in ("all", "disjoint"):
@@ -109,12 +112,15 @@ def main() -> None:
     )
     parser.add_argument("--json", type=Path, required=True, help="results, kept from run to run")
     parser.add_argument("--most", type=int, metavar="N", help="end after so many runs (default: all)")
+    parser.add_argument(
+        "--flips-only", action="store_true", help="one of four flips signs, on disjoint skills"
+    )
     options = parser.parse_args()
     torch.set_num_threads(1)
     asked = [
         item
         for place, seed in enumerate(options.seeds)
-        for item in wanted(points(options.agents, options.overrides, first=place == 0), [seed])
+        for item in wanted(points(options.agents, options.overrides, place == 0, options.flips_only), [seed])
     ]
     rows = json.loads(options.json.read_text())["runs"] if options.json.exists() else []
     for point, recipe in still_to_run(asked, rows)[: options.most]:

@@ -1,0 +1,126 @@
+"""Measure accuracy against bytes on SNIPS, and bytes against the number of agents.
+
+    python -m scripts.measure.exchange snips FOLDER --train snips.csv --test snips_test.csv [--only NAME...]
+    python -m scripts.measure.exchange scaling FOLDER [--only NAME...]
+
+Finished runs in FOLDER are reused. The table and the plot cover all of them.
+"""
+
+import argparse
+import json
+from pathlib import Path
+from typing import Any
+
+from matplotlib.figure import Figure
+
+import symphony_fl as sf
+from symphony_fl.config.recipe import load_recipe
+from symphony_fl.experiment.frontier import figures, frontier_table, plot_frontier
+from symphony_fl.metrics.history import History
+from symphony_fl.reports.drawing import logarithmic, new_figure, save
+from symphony_fl.training.plan import TrainRequest, plan_training
+
+MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
+COMMON = "limits.threads=1 limits.at_once=1 tracking.plots=false tracking.agents=false"
+SNIPS_JOB = "rounds=10 selfplay=none reward=local learner.prompts=1 learner.samples=2"
+_HIGH_RATE = "learner.learning_rate=5e-3"  # for exchanges without an outer step
+_TREE = "exchange.rule=tree exchange.selection=dense"
+SNIPS = {
+    "fedavg": f"strategy=fedavg {_HIGH_RATE}",
+    "epidemic": "",
+    "tree": "exchange.rule=tree",
+    "tree, rank 1 of q and v": f"{_TREE} adapter.rank=1 adapter.targets=[q_proj,v_proj] learner.learning_rate=2e-3",
+    "tree, rank 2, 12 %": "exchange.rule=tree exchange.selection.density=0.12 adapter.rank=2",
+    "tree, lora_sb": f"{_TREE} adapter.kind=lora_sb adapter.rank=16 learner.learning_rate=1e-2",
+    "fedavg on the tree, bfloat16": f"{_TREE} exchange.codec=bfloat16 {_HIGH_RATE}",
+    "choco": f"exchange.rule=choco exchange.selection=dense topology=ring {_HIGH_RATE}",
+    "sparta": "exchange.rule=average exchange.selection=random exchange.selection.density=0.005 "
+    f"exchange.codec=float32 rounds=30 learner.steps=1 {_HIGH_RATE}",
+    "epidemic, clip": "exchange.robust=clip",
+}
+SCALING_JOB = "learner.prompts=8 tasks.evaluate_every=15"
+EXCHANGES = {
+    "tree": "exchange.rule=tree exchange.selection=cyclic exchange.selection.density=0.5",
+    "fedavg": "fedavg",
+    "epidemic": "topology=full",
+}
+SCALING = [
+    f"{name}:{agents}"
+    for agents in (4, 16, 64, 256)
+    for name in EXCHANGES
+    if name != "epidemic" or agents <= 16
+]
+
+
+def build_snips_recipe(name: str, options: argparse.Namespace) -> sf.Recipe:
+    overrides = f"{COMMON} {SNIPS_JOB} {SNIPS[name]}".split()
+    request = TrainRequest([options.train], MODEL, None, "dirichlet:0.1", {"test": options.test}, overrides)
+    return plan_training(request, lambda line: None)
+
+
+def build_scaling_recipe(name: str) -> sf.Recipe:
+    exchange, _, agents = name.partition(":")
+    overrides = f"{COMMON} {SCALING_JOB} rounds=15 agents={agents}".split()
+    overrides.append("learner.steps=8" if int(agents) <= 64 else "learner.steps=0")
+    if exchange == "fedavg":
+        return load_recipe("fedavg", overrides)
+    return load_recipe("given_tasks", [*overrides, *EXCHANGES[exchange].split()])
+
+
+def read_runs(folder: Path) -> list[dict[str, Any]]:
+    rows = []
+    for path in sorted(folder.glob("*/result.json")):
+        history = History(path.with_name("history.jsonl"))
+        wire = history.total("bytes/flower").values()
+        row = json.loads(path.read_text())
+        rows.append(
+            row | {"point": path.parent.name, "wire_mean": sum(wire) / len(wire), "wire_max": max(wire)}
+        )
+    return [row for row in rows if row["status"] == "completed"]
+
+
+def draw_scaling(rows: list[dict[str, Any]]) -> Figure:
+    figure = new_figure(6, 3.6)
+    axes = figure.add_subplot()
+    for name in EXCHANGES:
+        runs = sorted(
+            (row["agents"], 2 * row["bytes_sent_per_agent"] / 1000) for row in rows if name in row["point"]
+        )
+        axes.plot(*zip(*runs, strict=True), marker="o", label=name)
+    logarithmic(axes, "agents")
+    axes.set(yscale="log", ylabel="kB per agent, sent + received")
+    axes.legend()
+    return figure
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("job", choices=["snips", "scaling"])
+    parser.add_argument("folder", type=Path)
+    parser.add_argument("--train")
+    parser.add_argument("--test")
+    parser.add_argument("--only", nargs="*", metavar="NAME")
+    options = parser.parse_args()
+    is_snips = options.job == "snips"
+    for name in (list(SNIPS) if is_snips else SCALING) if options.only is None else options.only:
+        if not (options.folder / name / "result.json").exists():
+            recipe = build_snips_recipe(name, options) if is_snips else build_scaling_recipe(name)
+            sf.run(recipe, folder=options.folder / name, in_process=True)
+    rows = read_runs(options.folder)
+    print(frontier_table(figures(rows, "fedavg")))
+    for row in rows:
+        update = row["parts"].get("exchange", {}).get("envelope_bytes", 0)
+        print(
+            f"{row['point']}: {update:,.0f} B per update; Flower messages {row['wire_mean'] / 1000:,.0f} kB per agent, "
+            f"at most {row['wire_max'] / 1000:,.0f}"
+        )
+    if is_snips:
+        plot_frontier(figures(rows, "fedavg"), options.folder / "accuracy_by_bytes.png")
+    else:
+        save(lambda: draw_scaling(rows), options.folder / "bytes_by_agents.png")
+
+
+if __name__ == "__main__":
+    main()
