@@ -36,6 +36,7 @@ SNIPS = {
     "choco": f"exchange.rule=choco exchange.selection=dense topology=ring {_HIGH_RATE}",
     "sparta": "exchange.rule=average exchange.selection=random exchange.selection.density=0.005 "
     f"exchange.codec=float32 rounds=30 learner.steps=1 {_HIGH_RATE}",
+    "isolated": "strategy=isolated",
     "epidemic, clip": "exchange.robust=clip",
 }
 SCALING_JOB = "learner.prompts=8 tasks.evaluate_every=15"

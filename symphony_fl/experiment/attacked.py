@@ -19,11 +19,13 @@ _OF_ATTACKS = ("adversary.attack.", "adversary.rounds=", "adversary.ahead=")
 
 @dataclass(frozen=True)
 class Loss:
-    """Of one attacked point, over the seeds that its twin has as well; ``reached`` is the twin's accuracy."""
+    """Of one attacked point, over the seeds that its twin has as well; ``reached`` is the twin's accuracy, and ``worst`` the
+    largest loss of a seed."""
 
     point: str
     reached: Estimate
     lost: Estimate
+    worst: float = 0.0
 
 
 def silent_twin(point: str) -> str | None:
@@ -52,15 +54,22 @@ def losses(rows: Sequence[Mapping[str, Any]]) -> list[Loss]:
         calm = reached.get(silent_twin(point) or "", {})
         lost, average = paired(calm, values), estimate(calm.values())
         if lost is not None and average is not None:
-            found.append(Loss(point, average, lost))
+            worst = max(calm[seed] - values[seed] for seed in calm.keys() & values.keys())
+            found.append(Loss(point, average, lost, worst))
     return found
 
 
 def loss_table(found: Sequence[Loss]) -> str:
     """Markdown, in points of accuracy."""
-    head = ("recipe and overrides", "seeds", "attackers silent", "points lost (95 %)")
+    head = ("recipe and overrides", "seeds", "attackers silent", "points lost (95 %)", "worst seed")
     rows = tuple(
-        (f"`{item.point}`", str(item.lost.n), f"{item.reached.mean:.3f}", _points(item.lost))
+        (
+            f"`{item.point}`",
+            str(item.lost.n),
+            f"{item.reached.mean:.3f}",
+            _points(item.lost),
+            f"{100 * item.worst:.1f}",
+        )
         for item in found
     )
     return Table("losses", "", head, rows).markdown()
