@@ -18,11 +18,14 @@ from clients.home.state_file import State
 from symphony_fl.exchange.aggregation.sums import Sum
 from symphony_fl.exchange.replication.packets import BlobId, hash_blob
 from symphony_fl.exchange.rules.rule import Received
+from symphony_fl.exchange.rules.tree_sum import TreeSum
 from symphony_fl.refusals import Replayed, TooStale
 
 
 class ReplicatedTreeExchange(TreeExchange, ReplicatedExchange):
     """A `tree` exchange whose results are stored in `State.held` and spread by a `Replicator`."""
+
+    rule: TreeSum
 
     @property
     def max_update_bytes(self) -> int:

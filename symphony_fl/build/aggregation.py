@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from functools import reduce
-
-from symphony_fl.config.exchange import TreeOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.config.strategy import AutonomousOptions
@@ -31,10 +28,12 @@ _ALLOWED_IN_STEP: dict[str, tuple[tuple[object, ...], str]] = {
 
 def check_tree(recipe: Recipe) -> None:
     """Raise RecipeError for an option that in-network aggregation cannot honour."""
-    if not isinstance(recipe.exchange.rule, TreeOptions):
+    if not recipe.aggregates:
         return
     for field, (allowed, reason) in (_ALLOWED | ({} if recipe.autonomous else _ALLOWED_IN_STEP)).items():
-        value = reduce(lambda section, name: getattr(section, name, None), field.split("."), recipe)  # type: ignore[arg-type, return-value]
+        value: object = recipe
+        for name in field.split("."):
+            value = getattr(value, name, None)  # None where the chosen component lacks the option
         if value is not None and value not in allowed:
             raise RecipeError(
                 f"{field.removesuffix('.name')} = {value!r}: must be {' or '.join(map(repr, allowed))} "

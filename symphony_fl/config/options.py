@@ -131,7 +131,7 @@ class Recipe(Options):
     @property
     def aggregates(self) -> bool:
         """Whether agents sum their updates along a tree."""
-        return isinstance(self.exchange.rule, TreeOptions)
+        return self.gossips and isinstance(self.exchange.rule, TreeOptions)
 
     @property
     def open_ended(self) -> bool:

@@ -19,8 +19,10 @@ _OF_ATTACKS = ("adversary.attack.", "adversary.rounds=", "adversary.ahead=")
 
 @dataclass(frozen=True)
 class Loss:
-    """Of one attacked point, over the seeds that its twin has as well; ``reached`` is the twin's accuracy, and ``worst`` the
-    largest loss of a seed."""
+    """Of one attacked point, over the seeds that its twin has as well.
+
+    ``reached`` is the twin's accuracy, and ``worst`` the largest loss of a seed.
+    """
 
     point: str
     reached: Estimate

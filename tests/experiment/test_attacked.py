@@ -32,4 +32,4 @@ def test_a_loss_is_paired_by_seed() -> None:
     assert found.lost.mean == pytest.approx(0.075) and found.reached.mean == pytest.approx(0.7667, abs=1e-4)
     # t(0.975, 1) = 12.706, s = 0.0354, n = 2
     assert found.lost.half == pytest.approx(12.706 * 0.025, rel=1e-3)
-    assert "| 7.5 ± 31.8 |" in loss_table([found])
+    assert "| 7.5 ± 31.8 | 10.0 |" in loss_table([found])

@@ -79,3 +79,11 @@ def test_bytes_per_agent_do_not_grow_with_the_network(tmp_path):
     idle = [*SMALL, "rounds=1", "learner.steps=0", "exchange.rule.fan_in=8", "reward=local"]
     small, large = (run_here("given_tasks", [*idle, f"agents={n}"], tmp_path / str(n)) for n in (4, 24))
     assert large["bytes_sent_per_agent"] < 1.6 * small["bytes_sent_per_agent"]
+
+
+def test_agents_that_learn_alone_ignore_an_inherited_tree(tmp_path):
+    alone = (
+        "strategy=isolated selfplay=none reward=local agents=2 rounds=1 learner.steps=1 tracking.plots=false"
+    )
+    result = run_here("scalable", [*alone.split(), "tasks.held_out=2"], tmp_path)
+    assert len(set(result["adapter_digests"].values())) == 2
