@@ -62,7 +62,8 @@ def build_snips_recipe(name: str, options: argparse.Namespace) -> sf.Recipe:
 def build_scaling_recipe(name: str) -> sf.Recipe:
     exchange, _, agents = name.partition(":")
     overrides = f"{COMMON} {SCALING_JOB} rounds=15 agents={agents}".split()
-    overrides.append("learner.steps=8" if int(agents) <= 64 else "learner.steps=0")
+    # Without any step, updates are zeros and compress to almost nothing.
+    overrides += ["learner.steps=8"] if int(agents) <= 64 else ["learner.steps=1", "rounds=2"]
     if exchange == "fedavg":
         return load_recipe("fedavg", overrides)
     return load_recipe("given_tasks", [*overrides, *EXCHANGES[exchange].split()])
@@ -85,11 +86,13 @@ def draw_scaling(rows: list[dict[str, Any]]) -> Figure:
     axes = figure.add_subplot()
     for name in EXCHANGES:
         runs = sorted(
-            (row["agents"], 2 * row["bytes_sent_per_agent"] / 1000) for row in rows if name in row["point"]
+            (row["agents"], 2 * row["bytes_sent_per_agent"] / row["rounds"] / 1000)
+            for row in rows
+            if name in row["point"]
         )
         axes.plot(*zip(*runs, strict=True), marker="o", label=name)
     logarithmic(axes, "agents")
-    axes.set(yscale="log", ylabel="kB per agent, sent + received")
+    axes.set(yscale="log", ylabel="kB per agent and round, sent + received")
     axes.legend()
     return figure
 
