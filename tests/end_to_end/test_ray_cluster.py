@@ -8,7 +8,6 @@ import subprocess
 import sys
 import tempfile
 from contextlib import ExitStack
-from pathlib import Path
 
 import pytest
 from in_this_process import run_here
@@ -19,6 +18,18 @@ from symphony_fl.cli.main import main
 
 SMALL = ["agents=4", "learner.steps=1", "tracking.plots=false", "limits.threads=1"]
 TOKEN = {"RAY_AUTH_MODE": "token", "RAY_AUTH_TOKEN": "secret"}
+# `ray start` cannot join a cluster that listens only on loopback.
+START_CLUSTER = """
+import os, sys
+from ray.cluster_utils import Cluster
+cluster = Cluster()
+os.environ["TEST_NODE"] = "head"
+cluster.add_node(num_cpus=1, gcs_server_port=int(sys.argv[1]), include_dashboard=False)
+os.environ["TEST_NODE"] = "worker"
+cluster.add_node(num_cpus=1)
+print("cluster ready", flush=True)
+sys.stdin.read()
+"""
 RECORD_NODES = """
 import os
 if node := os.environ.get("TEST_NODE"):
@@ -54,7 +65,7 @@ def test_unusable_clusters_are_rejected_up_front(address, variables, options, er
 
 @pytest.mark.slow
 def test_agents_run_on_both_nodes_and_give_the_local_result(tmp_path):
-    port, ray = find_free_port(), str(Path(sys.executable).with_name("ray"))
+    port, log = find_free_port(), tmp_path / "cluster.log"
     variables = os.environ | {
         "RAY_AUTH_MODE": "token",
         "RAY_AUTH_TOKEN": secrets.token_hex(32),
@@ -64,17 +75,15 @@ def test_agents_run_on_both_nodes_and_give_the_local_result(tmp_path):
     (tmp_path / "record_nodes.py").write_text(RECORD_NODES)
     with ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(dir="/tmp", ignore_cleanup_errors=True))
-        head = ["--head", f"--port={port}", "--include-dashboard=false", f"--temp-dir={folder}"]
-        for name, options in (("head", head), ("worker", [f"--address=127.0.0.1:{port}"])):
-            log = tmp_path / f"{name}.log"
-            process = subprocess.Popen(
-                [ray, "start", "--block", "--num-cpus=1", "--node-ip-address=127.0.0.1", *options],
-                env=variables | {"TEST_NODE": name, "PYTHONUNBUFFERED": "1"},
-                stdout=stack.enter_context(log.open("w")),
-                stderr=subprocess.STDOUT,
-            )
-            stack.callback(kill_all, process)
-            await_it(Tree(process.pid), lambda log=log: "runtime started" in log.read_text(), process, log)
+        cluster = subprocess.Popen(
+            [sys.executable, "-c", START_CLUSTER, str(port)],
+            env=variables | {"RAY_TMPDIR": folder},
+            stdin=subprocess.PIPE,
+            stdout=stack.enter_context(log.open("w")),
+            stderr=subprocess.STDOUT,
+        )
+        stack.callback(lambda: cluster.poll() is None and kill_all(cluster))
+        await_it(Tree(cluster.pid), lambda: "cluster ready" in log.read_text(), cluster, log)
         command = [sys.executable, "-m", "symphony_fl.cli.main", "run", "smoke", *SMALL]
         command += [f"plugins=[{tmp_path / 'record_nodes.py'}]", "--run-dir", str(tmp_path / "run")]
         variables["SYMPHONY_RAY_ADDRESS"] = f"127.0.0.1:{port}"

@@ -143,3 +143,9 @@ def test_a_trainer_and_its_workers_killed_and_resumed(run: Run, tmp_path: Path) 
     """The trainer is at a step, its workers at the next; a kill may find it one behind that."""
     more = ("agents=3", "learner.prompts=8", "tasks.held_out=2", "strategy.momentum=0.3")
     _killed_and_resumed(run, tmp_path, 3, 16, "async2_decentralized", more, spread=2)
+
+
+@pytest.mark.slow
+def test_a_tree_of_relays_killed_and_resumed(run: Run, tmp_path: Path) -> None:
+    more = ("agents=4", "exchange.rule=tree", "exchange.rule.fan_in=2", "exchange.selection=dense")
+    _killed_and_resumed(run, tmp_path, 2, 16, more=(*more, "tracking.plots=false"))

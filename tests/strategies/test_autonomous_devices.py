@@ -90,3 +90,14 @@ def test_token_for_one_device_stops_all(devices, uri, capsys):
     shown = " ".join(capsys.readouterr().out.split())
     assert "finished (ended by stop)" in shown and "paused no" in shown and "peer 1" in shown
     assert main(["export", "--device", device, "--to", str(devices.folder / "adapter")]) == 0
+
+
+def test_devices_sum_their_updates_along_the_tree(tmp_path, uri):
+    tree = "exchange.rule=tree exchange.selection=cyclic exchange.selection.density=0.5 exchange.robust=none"
+    recipe = load_recipe("autonomous", [*SMALL, *tree.split(), "agents=3", "rounds=3", f"tracking.uri={uri}"])
+    with closing(Devices(tmp_path, 3)) as devices:
+        result = serve(devices, recipe)
+    assert (result["rounds"], result["states_agree"], result["refused"]) == (3, True, {})
+    first = {event.adapter for event in History(tmp_path / "run" / "history.jsonl").events("evaluate", 0)}
+    (last,) = set(result["adapter_digests"].values())
+    assert last not in first
