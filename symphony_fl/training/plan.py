@@ -297,7 +297,8 @@ def _choose_learner(draft: Recipe, rows: Mapping[str, Any], uneven: bool, keys: 
         "supervised": 8 if short else 4,
         "schedule": "constant" if draft.open_ended else "linear",
     }
-    return learner | {"learning_rate": 1e-3, "adjust_logits": uneven} if rows.get("labels") else learner
+    rate = 4e-3 if draft.aggregates else 1e-3  # a sum moves about as far as FedAvg, whose tuned rate is 5e-3
+    return learner | {"learning_rate": rate, "adjust_logits": uneven} if rows.get("labels") else learner
 
 
 def _adapt_defaults(values: dict[str, Any], draft: Recipe, keys: set[str]) -> None:
