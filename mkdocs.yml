@@ -23,6 +23,7 @@ nav:
       - Use in your Flower app: flower.md
       - Run on devices: devices.md
       - Run without the server: autonomous.md
+      - Scale to many agents: scaling.md
       - Compare recipes in MLflow: tracking.md
       - Serve and export: requests.md
       - Route requests: routing.md

@@ -31,11 +31,9 @@ SNIPS = {
     "tree": "exchange.rule=tree",
     "tree, low rate": "exchange.rule=tree learner.learning_rate=1e-3",
     "tree, rank 1 of q and v": f"{_TREE} adapter.rank=1 adapter.targets=[q_proj,v_proj] learner.learning_rate=2e-3",
-    "fedavg on the tree, bfloat16": f"{_TREE} exchange.codec=bfloat16 {_HIGH_RATE}",
     "choco": f"exchange.rule=choco exchange.selection=dense topology=ring {_HIGH_RATE}",
     "sparta": "exchange.rule=average exchange.selection=random exchange.selection.density=0.005 "
     f"exchange.codec=float32 rounds=30 learner.steps=1 {_HIGH_RATE}",
-    "isolated": "strategy=isolated",
 }
 SCALING_JOB = "learner.prompts=8 tasks.evaluate_every=15"
 EXCHANGES = {
