@@ -31,7 +31,7 @@ def test_every_key_and_component_is_named() -> None:
 
 def test_owners_are_those_that_have_the_option() -> None:
     titles = {key.title: key for key in KEYS}
-    assert titles["exchange.rule.eta (epidemic)"].admits == "number, 0 to 100"
+    assert titles["exchange.rule.eta (epidemic)"].admits == "number, at least 0 and at most 100"
     assert titles["exchange.selection.density (random, cyclic, topk, threshold)"].default == "1"
     assert titles["exchange.rule"].admits == " | ".join(registry.components("rules"))
     assert titles["agents"].section == "general" and titles["exchange.codec"].section == "exchange"
@@ -68,7 +68,7 @@ def test_the_command(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["options", "exchange.rule"]) == 0
     said = capsys.readouterr().out
     assert said.startswith("exchange: update exchange; unused by isolated and fedavg\n")
-    assert "exchange.rule.eta (epidemic) = number, 0 to 100; default 1" in said
+    assert "exchange.rule.eta (epidemic) = number, at least 0 and at most 100; default 1" in said
     assert main(["options", "exchange.rule", "--json"]) == 0
     found = json.loads(capsys.readouterr().out)["keys"]
     assert {"path", "owners", "admits", "default", "meaning"} <= set(found[0])

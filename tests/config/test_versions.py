@@ -23,6 +23,7 @@ RELEASED = json.loads((STORED / "options_v1.json").read_text())
 # Options of sections and components that are newer than version 1, as first released. Append only.
 NEWER_SECTIONS: dict[str, str] = {
     "AutonomousOptions": "name open_ended seconds max_wait peer_timeout window max_backlog",
+    "TreeOptions": "name fan_in eta decay",
     "GroundedOptions": (
         "name bootstrap bootstrap_batch bootstrap_rate group weight kl most examples passages checks agreement"
     ),

@@ -15,7 +15,7 @@ from symphony_fl.exchange.rules.rule import MergeError, Received, Rule
 @pytest.mark.parametrize("robust", ["none", "clip", "median"])
 @pytest.mark.parametrize("name", sorted(RULES))
 def test_a_restart_after_any_call_changes_nothing(name: str, robust: str) -> None:
-    if (name, robust) in {("choco", "clip"), ("choco", "median"), ("noloco", "median")}:
+    if (name in ("choco", "tree") and robust != "none") or (name, robust) == ("noloco", "median"):
         with pytest.raises(MergeError):
             build_rule(name, 12, robust=robust)
         return

@@ -71,7 +71,9 @@ def test_a_files_rule_is_built_with_its_own_options() -> None:
     recipe = check_recipe(load_recipe("gossip", [*RULE, "exchange.rule.most=0.5"]))
     rule = recipe_rule(recipe, 4, 0)
     assert type(rule).__name__ == "Bounded" and rule.most == np.float32(0.5)  # type: ignore[attr-defined]
-    with pytest.raises(RecipeError, match="'bounded' has no option 'eta'; 'epidemic' has this option"):
+    with pytest.raises(
+        RecipeError, match="'bounded' has no option 'eta'; 'epidemic' and 'tree' have this option"
+    ):
         load_recipe("gossip", [*RULE, "exchange.rule.eta=2"])
     with pytest.raises(RecipeError, match=r"exchange.rule.most = 0.0: must be above 0"):
         load_recipe("gossip", [*RULE, "exchange.rule.most=0"])
