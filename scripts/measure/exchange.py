@@ -89,7 +89,9 @@ def draw_scaling(rows: list[dict[str, Any]]) -> Figure:
         axes.plot(*zip(*runs, strict=True), marker="o", label=name)
     logarithmic(axes, "agents")
     axes.set(yscale="log", ylabel="kB per agent and round, sent + received")
-    axes.legend()
+    axes.set_yticks([5, 10, 50, 100, 200], ["5", "10", "50", "100", "200"])
+    axes.set_yticks([], minor=True)
+    axes.legend(loc="center right")
     return figure
 
 
