@@ -10,8 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from functools import cached_property
-from typing import Literal
+from typing import Any, Literal
 
 from clients.autonomy.loop import AgentLoop
 from clients.exchange.replicated_tree import ReplicatedTreeExchange
@@ -36,12 +35,11 @@ class TreeLoop(AgentLoop):
     """An `AgentLoop` whose rounds end with a result."""
 
     exchange: ReplicatedTreeExchange
-    _duty = _Duty(0, 0.0)
 
-    @cached_property
-    def _inputs(self) -> dict[int, tuple[int, bytes]]:
-        """The round and message of each author's newest sum."""
-        return {}
+    def __init__(self, *arguments: Any, **keywords: Any) -> None:
+        super().__init__(*arguments, **keywords)
+        self._duty = _Duty(0, 0.0)
+        self._inputs: dict[int, tuple[int, bytes]] = {}  # the round and message of each author's newest sum
 
     @property
     def ended_by(self) -> Literal["", "rounds", "time", "stop"]:

@@ -163,11 +163,7 @@ class Exchange:
             heard=0 if self.forwarding is None else self.forwarding.heard(state, round, adapter_digest),
         )
         adapter = self.rule.record(state.adapter, indices, sealed.update.values, round)
-        metrics = {
-            "entries": float(indices.size),
-            "density": indices.size / self.layout.size,
-            "envelope_bytes": float(len(sealed.data)),
-        }
+        metrics = self._measure_update(indices, sealed.data)
         if self.rule.kind != "values":
             unknown = offer.values.copy()
             unknown[indices] -= sealed.update.values
@@ -255,6 +251,13 @@ class Exchange:
         if newest is None:
             newest = state.round + 1 if self.in_step else self.last_round
         return min(newest, self.last_round)
+
+    def _measure_update(self, indices: np.ndarray, data: bytes) -> dict[str, float]:
+        return {
+            "entries": float(indices.size),
+            "density": indices.size / self.layout.size,
+            "envelope_bytes": float(len(data)),
+        }
 
     def _expectation(
         self, state: State, numbers: Mapping[str, int], signers: Signers, newest: int

@@ -10,7 +10,7 @@ Two different updates of one author for one round are both stored and forwarded,
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
 import numpy as np
@@ -136,24 +136,21 @@ class ReplicatedExchange(Exchange):
         current = self.rule.state
         arrays = self.checkpoint.read_arrays() | {name: current[name] for name in _PRIVATE}
         rule.load_state({name: arrays.get(name, array) for name, array in rule.state.items()})
-        stored = {blob: data for blob, data in list_updates(state).items() if blob.round <= last}
-        count = 0
+        stored = list_updates(state)
+        counted = [blob for blob in self._select_counted(stored) if blob.round <= last]
+        updates = (
+            Received(blob.author, 0.0, blob.round, *self._read_update(stored[blob])) for blob in counted
+        )
+        rule.merge(self.initial, updates, state.round)
+        return rule, len(counted)
 
-        def read_updates() -> Iterator[Received]:
-            nonlocal count
-            for update in self._read_counted(stored):
-                count += 1
-                yield update
-
-        rule.merge(self.initial, read_updates(), state.round)
-        return rule, count
-
-    def _read_counted(self, stored: Mapping[BlobId, bytes]) -> Iterator[Received]:
-        """Decode the stored updates that count, one at a time."""
+    def _select_counted(self, stored: Mapping[BlobId, bytes]) -> Iterable[BlobId]:
+        """Return the stored updates that count, ordered by round."""
         variants = Counter(blob[:2] for blob in stored)
-        for blob in sorted(stored):
-            if variants[blob[:2]] == 1:
-                yield Received(blob.author, 0.0, blob.round, *read_again(stored[blob], self.session))
+        return [blob for blob in sorted(stored) if variants[blob[:2]] == 1]
+
+    def _read_update(self, data: bytes) -> tuple[np.ndarray, np.ndarray]:
+        return read_again(data, self.session)
 
 
 def list_updates(state: State) -> dict[BlobId, bytes]:

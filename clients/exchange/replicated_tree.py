@@ -8,7 +8,7 @@ state still depends only on the set of results.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 
 import numpy as np
 
@@ -17,7 +17,6 @@ from clients.exchange.tree import ACKNOWLEDGED, RETURNED, TreeExchange
 from clients.home.state_file import State
 from symphony_fl.exchange.aggregation.sums import Sum
 from symphony_fl.exchange.replication.packets import BlobId, hash_blob
-from symphony_fl.exchange.rules.rule import Received
 from symphony_fl.exchange.rules.tree_sum import TreeSum
 from symphony_fl.refusals import Replayed, TooStale
 
@@ -45,7 +44,7 @@ class ReplicatedTreeExchange(TreeExchange, ReplicatedExchange):
 
     def _rebuild(self, state: State) -> None:
         super()._rebuild(state)
-        counted = self._select_results(list_updates(state))
+        counted = self._select_counted(list_updates(state)).items()
         acknowledged = {blob.round for blob, contributors in counted if self.number in contributors}
         for round, (status, _) in list(self.contributions.items()):
             if round in acknowledged:
@@ -53,13 +52,13 @@ class ReplicatedTreeExchange(TreeExchange, ReplicatedExchange):
             elif status == ACKNOWLEDGED and round > self.checkpoint.info.round:
                 self._set_status(round, RETURNED)
 
-    def _read_counted(self, stored: Mapping[BlobId, bytes]) -> Iterator[Received]:
-        for blob, contributors in self._select_results(stored):
-            indices, mean = self.format.read_values(stored[blob])
-            yield Received(blob.author, 0.0, blob.round, indices, mean * np.float32(len(contributors)))
+    def _read_update(self, data: bytes) -> tuple[np.ndarray, np.ndarray]:
+        indices, mean = self.format.read_values(data)
+        return indices, mean * np.float32(len(self.format.read_contributors(data)))
 
-    def _select_results(self, stored: Mapping[BlobId, bytes]) -> Iterator[tuple[BlobId, frozenset[int]]]:
-        """Yield the results that count, with their contributors. An author counts once per round."""
+    def _select_counted(self, stored: Mapping[BlobId, bytes]) -> dict[BlobId, frozenset[int]]:
+        """Return the results that count, with their contributors. An author counts once per round."""
+        counted = {}
         covered: defaultdict[int, set[int]] = defaultdict(set)
         signed = set()
         for blob in sorted(
@@ -69,4 +68,5 @@ class ReplicatedTreeExchange(TreeExchange, ReplicatedExchange):
             if blob[:2] not in signed and not contributors & covered[blob.round]:
                 signed.add(blob[:2])
                 covered[blob.round] |= contributors
-                yield blob, contributors
+                counted[blob] = contributors
+        return counted

@@ -69,11 +69,7 @@ class TreeExchange(Exchange):
         data, decoded = self.format.seal(self.key, round, [self.number], indices, values, rewards)
         adapter = self.rule.record(state.adapter, indices, decoded, round)
         self.contributions[round] = SENT, data
-        metrics = {
-            "entries": float(indices.size),
-            "density": indices.size / self.layout.size,
-            "envelope_bytes": float(len(data)),
-        }
+        metrics = self._measure_update(indices, data)
         if self.hostile is not None:
             if (corrupted := self.hostile.corrupt(values, round)) is None:
                 return Outcome(adapter, metrics)
