@@ -116,6 +116,8 @@ def main() -> None:
         "--flips-only", action="store_true", help="one of four flips signs, on disjoint skills"
     )
     options = parser.parse_args()
+    if options.flips_only and options.agents != 4:
+        parser.error("--flips-only measures four agents; remove --agents")
     torch.set_num_threads(1)
     asked = [
         item

@@ -19,7 +19,7 @@ _OF_ATTACKS = ("adversary.attack.", "adversary.rounds=", "adversary.ahead=")
 
 @dataclass(frozen=True)
 class Loss:
-    """Of one attacked point, over the seeds that its twin has as well.
+    """The accuracy lost at one attacked point, over the seeds that it shares with its twin.
 
     ``reached`` is the twin's accuracy, and ``worst`` the largest loss of a seed.
     """

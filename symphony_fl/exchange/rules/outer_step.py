@@ -9,7 +9,7 @@ from __future__ import annotations
 
 MARGIN = 1.25
 MAX_STEP = 16.0
-TOP_K_EXPONENT = 0.825  # fitted on LoRA changes under AdamW, whose magnitudes are nearly uniform
+TOP_K_EXPONENT = 0.825  # gives the step tuned on SNIPS: 8 for the top 5 % with decay 0.5
 _CAPTURED = {1: 0.64, 2: 0.88}  # by bits: the share of a Gaussian vector's energy that a codec transmits
 
 
