@@ -21,7 +21,7 @@ from symphony_fl.build.components import recipe_rule, recipe_topology
 from symphony_fl.config.exchange import TreeOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
-from symphony_fl.config.strategy import VirtualClockOptions
+from symphony_fl.config.strategy import FedAvgOptions, VirtualClockOptions
 from symphony_fl.registry import builder
 from symphony_fl.simulation.device_profiles import recipe_fleet, round_seconds
 
@@ -96,7 +96,8 @@ def _fedavg(recipe: Recipe, roster: Roster, recorder: Recorder, finished: int) -
         raise RecipeError(
             "strategy = 'fedavg': cannot be resumed, because the server does not persist the global adapter"
         )
-    return RecordedFedAvg(roster, recorder)
+    assert isinstance(recipe.strategy, FedAvgOptions)
+    return RecordedFedAvg(roster, recorder, recipe.strategy.dtype)
 
 
 def _centralized(recipe: Recipe, roster: Roster, recorder: Recorder, finished: int) -> Loop:

@@ -2,7 +2,8 @@
 
 The algorithm is unchanged. Two things are added: messages go to the recipe's agents only, and replies and bytes are
 recorded as in every other strategy. Bytes sent and received are those of training; the copies of the global adapter
-that Flower sends out for evaluation are counted under `bytes/flower` only.
+that Flower sends out for evaluation are counted under `bytes/flower` only. With
+`dtype="bfloat16"`, adapters are rounded for transport in both directions and averaged in float32.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from flwr.app import ArrayRecord, ConfigRecord, Message, MetricRecord
 from flwr.serverapp import Grid
 from flwr.serverapp.strategy import FedAvg
 
-from clients.protocol.messages import ARRAYS, array_bytes
+from clients.protocol.messages import ARRAYS, array_bytes, pack_adapter, unpack_adapter
 from strategies.recorder import Recorder
 from strategies.roster import Roster
 
@@ -21,15 +22,17 @@ from strategies.roster import Roster
 class RecordedFedAvg(FedAvg):
     """Flower's FedAvg over all agents of the roster, with its traffic and reports recorded."""
 
-    def __init__(self, roster: Roster, recorder: Recorder) -> None:
+    def __init__(self, roster: Roster, recorder: Recorder, dtype: str = "float32") -> None:
         agents = roster.agents
         super().__init__(min_train_nodes=agents, min_evaluate_nodes=agents, min_available_nodes=agents)
         self.roster = roster
         self.recorder = recorder
+        self.dtype = dtype
 
     def configure_train(
         self, server_round: int, arrays: ArrayRecord, config: ConfigRecord, grid: Grid
     ) -> Iterable[Message]:
+        arrays = self._convert(arrays, self.dtype)
         messages = self._to_agents(super().configure_train(server_round, arrays, config, grid))
         for agent, _ in messages:
             self.recorder.received(agent, array_bytes(arrays))
@@ -43,6 +46,7 @@ class RecordedFedAvg(FedAvg):
             agent = self.roster.agent_of(reply.metadata.src_node_id)
             if agent is not None and self.recorder.report("train", server_round, agent, reply):
                 self.recorder.sent(agent, array_bytes(reply.content.array_records[ARRAYS]))
+                reply.content[ARRAYS] = self._convert(reply.content.array_records[ARRAYS], "float32")
                 recorded.append((agent, reply))
         # Floating-point sums depend on the order of terms; the order of arrival must not.
         ordered = [reply for _, reply in sorted(recorded, key=lambda pair: pair[0])]
@@ -56,6 +60,7 @@ class RecordedFedAvg(FedAvg):
     ) -> Iterable[Message]:
         if not self.recorder.evaluates(server_round):
             return []
+        arrays = self._convert(arrays, self.dtype)
         messages = self._to_agents(super().configure_evaluate(server_round, arrays, config, grid))
         return [message for _, message in messages]
 
@@ -69,6 +74,9 @@ class RecordedFedAvg(FedAvg):
         if self.recorder.evaluates(server_round):
             self.recorder.round_finished(server_round)
         return aggregated
+
+    def _convert(self, arrays: ArrayRecord, dtype: str) -> ArrayRecord:
+        return arrays if self.dtype == "float32" else pack_adapter(unpack_adapter(arrays), dtype)
 
     def _to_agents(self, messages: Iterable[Message]) -> list[tuple[int, Message]]:
         """The messages to members of the roster: Flower may know spare nodes that take no part."""

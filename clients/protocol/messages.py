@@ -28,6 +28,7 @@ from flwr.common.serde import recorddict_to_proto
 from clients.protocol.addresses import AddressError, read_address_book, read_addresses
 from symphony_fl.config.options import Recipe
 from symphony_fl.errors import PublicError
+from symphony_fl.exchange.codecs.floats import BFloat16
 from symphony_fl.exchange.messages.bundle import pack_bundle, unpack_bundle
 from symphony_fl.refusals import Refusal
 
@@ -97,14 +98,25 @@ def unpack_envelopes(content: RecordDict, key: str) -> dict[str, bytes]:
         raise MessageError(f"{key}: {error}") from None
 
 
-def pack_adapter(vector: np.ndarray) -> ArrayRecord:
-    """The flat adapter [P] for Flower's own strategies."""
-    return ArrayRecord({ADAPTER: Array(np.ascontiguousarray(vector, np.float32))})
+def pack_adapter(vector: np.ndarray, dtype: str = "float32") -> ArrayRecord:
+    """Pack the flat adapter [P] for Flower's own strategies. NumPy has no bfloat16, so that travels as bytes."""
+    values = np.ascontiguousarray(vector, np.float32)
+    if dtype == "bfloat16":
+        return ArrayRecord({ADAPTER: Array(np.frombuffer(BFloat16().encode(values), np.uint8))})
+    return ArrayRecord({ADAPTER: Array(values)})
+
+
+def read_adapter_dtype(record: ArrayRecord) -> str:
+    """Return the `dtype` with which `pack_adapter` wrote the record."""
+    return "bfloat16" if record[ADAPTER].dtype == "uint8" else "float32"
 
 
 def unpack_adapter(record: ArrayRecord) -> np.ndarray:
     """float32 [P]; FedAvg's weighted average comes back as float64."""
-    return np.asarray(record[ADAPTER].numpy(), np.float32)
+    values = record[ADAPTER].numpy()
+    if read_adapter_dtype(record) == "bfloat16":
+        return BFloat16().decode(values.tobytes(), values.size // 2)
+    return np.asarray(values, np.float32)
 
 
 def array_bytes(record: ArrayRecord) -> int:

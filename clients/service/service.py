@@ -45,6 +45,7 @@ from clients.protocol.messages import (
     pack_adapter,
     pack_envelopes,
     pack_report,
+    read_adapter_dtype,
     unpack_adapter,
     unpack_address_book,
     unpack_roster,
@@ -293,7 +294,7 @@ class Service:
             self.fetched = round
             if ARRAYS in content:  # FedAvg: the adapter itself goes back, for the server to average
                 answer = RecordDict(pack_report(report.averaged, report.details()))
-                answer[ARRAYS] = pack_adapter(agent.give())
+                answer[ARRAYS] = pack_adapter(agent.give(), read_adapter_dtype(content.array_records[ARRAYS]))
                 return answer
             answer = RecordDict()
             if self.peer_to_peer is not None:

@@ -27,6 +27,7 @@ _HIGH_RATE = "learner.learning_rate=5e-3"  # for exchanges without an outer step
 _TREE = "exchange.rule=tree exchange.selection=dense"
 SNIPS = {
     "fedavg": f"strategy=fedavg {_HIGH_RATE}",
+    "fedavg, bfloat16": f"strategy=fedavg strategy.dtype=bfloat16 {_HIGH_RATE}",
     "epidemic": "",
     "tree": "exchange.rule=tree",
     "tree, low rate": "exchange.rule=tree learner.learning_rate=1e-3",

@@ -71,6 +71,7 @@ class FedAvgOptions(ComponentOptions):
 
     unread: ClassVar = ("topology", "exchange")
     name: Literal["fedavg"] = "fedavg"
+    dtype: Literal["float32", "bfloat16"] = option("float32", "precision of the adapters in both directions")
 
 
 class IsolatedOptions(ComponentOptions):

@@ -28,6 +28,7 @@ from symphony_fl.config.learning import (
 from symphony_fl.config.limits import LimitOptions
 from symphony_fl.config.option import Options
 from symphony_fl.config.rows import RowsOptions
+from symphony_fl.config.strategy import FedAvgOptions
 from symphony_fl.storage.versions import VERSIONS
 
 VERSION = VERSIONS["recipe.json"]
@@ -58,6 +59,7 @@ ADDED: dict[type[Options], dict[str, Any]] = {
     },
     ExchangeOptions: {"relay": ""},
     EpidemicOptions: {"decay": 0.0},
+    FedAvgOptions: {"dtype": "float32"},
     SelfPlayOptions: {"bootstrap_round": 0},
     CellsOptions: {"agreement": 0.5},
     LimitOptions: {"threads": 0, "memory": "auto"},

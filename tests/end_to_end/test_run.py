@@ -13,7 +13,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pytest
+from safetensors.numpy import load_file
 
 from symphony_fl.cli.main import main
 from symphony_fl.launch.local_superlink import LaunchError
@@ -27,6 +29,22 @@ def test_fedavg_is_flowers_own_and_ends_in_one_adapter(play: Run) -> None:
     array = result["bytes_sent_per_agent"] / 2
     assert 4 * 26112 <= array <= 4 * 26112 + 300, "two rounds of the float32 adapter and numpy's header"
     assert result["bytes_received_per_agent"] == result["bytes_sent_per_agent"]
+
+
+def test_fedavg_in_bfloat16_halves_the_bytes_and_rounds_the_adapter(play: Run, tmp_path: Path) -> None:
+    job = ("smoke", "strategy=fedavg", "rounds=1", "tracking.plots=false")
+    full = play(*job, folder="full")
+    half = play(*job, "strategy.dtype=bfloat16", folder="half")
+    assert 2 * 26112 <= half["bytes_sent_per_agent"] == half["bytes_received_per_agent"] <= 2 * 26112 + 300
+    assert len(set(half["adapter_digests"].values())) == 1
+    assert half["adapter_digests"] != full["adapter_digests"]
+    path = "agents/0000/adapter/adapter_model.safetensors"
+    exact, rounded = (
+        np.concatenate([values.ravel() for values in load_file(tmp_path / name / path).values()])
+        for name in ("full", "half")
+    )
+    assert not (rounded.view(np.uint32) & 0xFFFF).any()
+    assert np.linalg.norm(rounded - exact) < 0.02 * np.linalg.norm(exact)
 
 
 UNABLE = ("model.device=cuda:77", "limits.wait_for_nodes=60")
