@@ -12,6 +12,7 @@ tolerances.py        rounding differences allowed between sampled and recomputed
 samplers.py          the tasks it trains on, where they are given
 feedback.py          what an agent learns from feedback; feedback_checks.py: what it cannot
 asynchrony.py        `async_gossip`: how far rounds reach; centralized.py: one trainer and its workers
-autonomy.py          validation of autonomous recipes; aggregation.py: of the `tree` rule
+autonomy.py          validation of autonomous recipes; aggregation.py: of the `tree` rule; allowed_values.py: their
+                     tables of supported values
 generalization.py    tasks that no agent trains on
 """

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from symphony_fl.build.allowed_values import AllowedValues, check_allowed_values
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.config.strategy import AutonomousOptions
 
 _SINGLE_UPDATES = "agents receive sums, not single updates"
-_ALLOWED: dict[str, tuple[tuple[object, ...], str]] = {
+_ALLOWED: AllowedValues = {
     "strategy.name": (("gossip", "autonomous"), "agents must share their rounds"),
     "exchange.selection.name": (("cyclic", "random", "dense"), "sums stay sparse only on a shared mask"),
     "exchange.selection.schedule.name": (
@@ -20,7 +21,7 @@ _ALLOWED: dict[str, tuple[tuple[object, ...], str]] = {
     "selfplay.share": ((0,), "agents have no fixed neighbours"),
     "adversary.ahead": ((0,), "relays sum only the current round"),
 }
-_ALLOWED_IN_STEP: dict[str, tuple[tuple[object, ...], str]] = {
+_ALLOWED_IN_STEP: AllowedValues = {
     "exchange.transport": (("superlink",), "for direct connections, set strategy=autonomous"),
     "topology.name": (("ring",), "the tree replaces the graph, so keep the default"),
 }
@@ -30,15 +31,9 @@ def check_tree(recipe: Recipe) -> None:
     """Raise RecipeError for an option that in-network aggregation cannot honour."""
     if not recipe.aggregates:
         return
-    for field, (allowed, reason) in (_ALLOWED | ({} if recipe.autonomous else _ALLOWED_IN_STEP)).items():
-        value: object = recipe
-        for name in field.split("."):
-            value = getattr(value, name, None)  # None where the chosen component lacks the option
-        if value is not None and value not in allowed:
-            raise RecipeError(
-                f"{field.removesuffix('.name')} = {value!r}: must be {' or '.join(map(repr, allowed))} "
-                f"for exchange.rule = 'tree'; {reason}"
-            )
+    check_allowed_values(recipe, _ALLOWED, "exchange.rule = 'tree'")
+    if not recipe.autonomous:
+        check_allowed_values(recipe, _ALLOWED_IN_STEP, "exchange.rule = 'tree'")
     if recipe.adversary.attack.name == "equivocate":
         raise RecipeError("adversary.attack = 'equivocate': has no effect with exchange.rule = 'tree'")
     if isinstance(recipe.strategy, AutonomousOptions) and not recipe.strategy.max_wait:

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from operator import attrgetter
-
+from symphony_fl.build.allowed_values import AllowedValues, check_allowed_values
 from symphony_fl.config.exchange import EpidemicOptions, SparseOptions
 from symphony_fl.config.learning import GRPOOptions
 from symphony_fl.config.options import Recipe
@@ -11,18 +10,15 @@ from symphony_fl.config.recipe import RecipeError
 from symphony_fl.config.strategy import AutonomousOptions
 
 _RULE = EpidemicOptions()
-_REQUIRED: dict[str, tuple[object, str]] = {
-    "exchange.transport": ("iroh", "agents must reach each other without the server"),
-    "exchange.rule.name": (
-        "epidemic",
-        "only its state and that of 'tree' can be reconciled after a partition",
-    ),
-    "exchange.rule.combine": ("agents", "'senders' stores a dense copy of each incomplete round"),
-    "exchange.rule.window": (_RULE.window, "set strategy.window instead"),
-    "exchange.rule.hops": (_RULE.hops, "set strategy.window instead"),
-    "exchange.rule.forwarding": (_RULE.forwarding, "agents fetch each update from any peer that has it"),
-    "exchange.encryption": ("none", "QUIC encrypts direct traffic, and mailbox packets are only signed"),
-    "adapter.ranks": ([], "all agents share one state"),
+_ALLOWED: AllowedValues = {
+    "exchange.transport": (("iroh",), "agents must reach each other without the server"),
+    "exchange.rule.name": (("epidemic", "tree"), "only their states can be reconciled after a partition"),
+    "exchange.rule.combine": (("agents",), "'senders' stores a dense copy of each incomplete round"),
+    "exchange.rule.window": ((_RULE.window,), "set strategy.window instead"),
+    "exchange.rule.hops": ((_RULE.hops,), "set strategy.window instead"),
+    "exchange.rule.forwarding": ((_RULE.forwarding,), "agents fetch each update from any peer that has it"),
+    "exchange.encryption": (("none",), "QUIC encrypts direct traffic, and mailbox packets are only signed"),
+    "adapter.ranks": (([],), "all agents share one state"),
 }
 
 
@@ -32,13 +28,7 @@ def check_autonomous(recipe: Recipe) -> None:
         return
     if recipe.agents < 2:
         raise RecipeError(f"agents = {recipe.agents}: must be at least 2 for strategy 'autonomous'")
-    for field, (required, reason) in _REQUIRED.items():
-        if field.startswith("exchange.rule.") and recipe.aggregates:
-            continue
-        if (value := attrgetter(field)(recipe)) != required:
-            raise RecipeError(
-                f"{field} = {value!r}: must be {required!r} for strategy 'autonomous'; {reason}"
-            )
+    check_allowed_values(recipe, _ALLOWED, "strategy 'autonomous'")
     if not recipe.strategy.open_ended:
         return
     learner, selection = recipe.learner, recipe.exchange.selection
