@@ -156,12 +156,19 @@ def thousands(axes: Axes, label: str) -> None:
     )
 
 
+class _PlainLogFormatter(LogFormatter):
+    """Labels the same ticks as `LogFormatter`, without exponents."""
+
+    def __call__(self, x: float, pos: int | None = None) -> str:
+        return f"{x:,.12g}" if super().__call__(x, pos) else ""
+
+
 def logarithmic(axes: Axes, label: str) -> None:
     """The x axis is logarithmic, with plain numbers, between decades where there are few."""
     axes.set_xscale("log")
     axes.set_xlabel(label)
-    axes.xaxis.set_major_formatter(LogFormatter())
-    axes.xaxis.set_minor_formatter(LogFormatter(labelOnlyBase=False))
+    axes.xaxis.set_major_formatter(_PlainLogFormatter())
+    axes.xaxis.set_minor_formatter(_PlainLogFormatter(labelOnlyBase=False))
 
 
 def mean_band(

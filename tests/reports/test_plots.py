@@ -11,6 +11,7 @@ from matplotlib.figure import Figure
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import load_recipe
 from symphony_fl.metrics.history import Event, History
+from symphony_fl.reports.drawing import logarithmic
 from symphony_fl.reports.plots import _diversity, _expertise, plot_run
 
 SKILLS = ("sort", "add")
@@ -98,3 +99,12 @@ def test_diversity_is_drawn_over_evaluated_rounds(history: History) -> None:
     values = list(lines["diversity of profiles"].get_ydata())
     # Profiles (5/7, 2/7) and (2/7, 5/7): 1 - H, since their mean is uniform.
     assert values == pytest.approx([0.0, 1 + (5 * np.log2(5 / 7) + 2 * np.log2(2 / 7)) / 7])
+
+
+def test_logarithmic_axes_have_labels_without_exponents() -> None:
+    figure = Figure()
+    axes = figure.add_subplot(xlim=(0.1, 1e6))
+    logarithmic(axes, "kB")
+    figure.draw_without_rendering()
+    assert {"0.1", "1,000", "100,000"} <= {label.get_text() for label in axes.get_xticklabels()}
+    assert not any(label.get_text() for label in axes.get_xticklabels(minor=True))
