@@ -1,11 +1,11 @@
 site_name: Symphony-FL
-site_description: Agents that teach each other by gossip, on Flower
+site_description: Decentralized fine-tuning by gossip, on Flower
 docs_dir: docs
 site_dir: build/site
 strict: true
 theme:
   name: material
-  font: false # no third party hears of readers
+  font: false # no requests to third parties
   features: [navigation.sections, navigation.top, content.code.copy, toc.follow]
   palette:
     - media: "(prefers-color-scheme: light)"
@@ -48,6 +48,7 @@ nav:
       - Changelog: changelog.md
   - API reference:
       - Overview: reference/index.md
+      - Public API: reference/api.md
       - symphony_fl.config: reference/config.md
       - symphony_fl.exchange: reference/exchange.md
       - symphony_fl.learning: reference/learning.md
@@ -74,6 +75,7 @@ plugins:
         python:
           paths: ["."]
           options:
+            extensions: [scripts/docstring_fields.py]
             docstring_style: numpy
             docstring_options: {warn_unknown_params: false, warnings: false}
             show_submodules: true

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from importlib import import_module
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
@@ -33,9 +34,21 @@ GENERATED = "<!-- Written by scripts/write_docs.py; do not edit. -->\n\n"
 def main() -> None:
     """Write all pages; exits with an error if the options cannot be had."""
     (DOCS / "options.md").write_text(GENERATED + options_page(), encoding="utf-8")
+    (DOCS / "reference" / "api.md").write_text(GENERATED + render_public_api(), encoding="utf-8")
     for package in PACKAGES:
         page = DOCS / "reference" / f"{package.rpartition('.')[2]}.md"
         page.write_text(f"{GENERATED}# {package}\n\n::: {package}\n", encoding="utf-8")
+
+
+def render_public_api() -> str:
+    """Render a page with every name that `symphony_fl` and `symphony_fl.flower` export."""
+    page = "# Public API\n"
+    for package in ("symphony_fl", "symphony_fl.flower"):
+        page += f"\n## {package}\n"
+        functions_first = sorted(import_module(package).__all__, key=lambda name: name[0].isupper())
+        for name in functions_first:
+            page += f"\n::: {package}.{name}\n    options: {{heading_level: 3}}\n"
+    return page
 
 
 def options_page() -> str:

@@ -19,27 +19,27 @@ from typing import Any
 OWN = "symphony-fl"
 
 KINDS = {
-    "strategies": "how agents work together",
-    "clocks": "when a round of an agent is over",
-    "learners": "how an agent improves its adapter",
-    "memories": "what an agent remembers",
-    "curricula": "which tasks are drawn",
-    "proposers": "who writes tasks in self-play",
-    "rewards": "what an agent is rewarded for",
-    "feedback": "whether agents learn from feedback",
-    "feedback_sources": "where feedback comes from",
-    "preference_algorithms": "what learns from preferences",
-    "reward_algorithms": "what learns from rewards",
-    "demonstration_algorithms": "what learns from ideal answers",
-    "topologies": "who sends to whom",
-    "rules": "how received updates change an adapter (eq. 4)",
-    "selections": "which entries travel (S of eq. 3)",
-    "schedules": "how the density changes over the rounds",
-    "codecs": "how a value travels",
-    "defences": "what limits hostile updates",
-    "attacks": "what hostile agents send",
+    "strategies": "coordination of the agents",
+    "clocks": "timing of asynchronous rounds",
+    "learners": "local training algorithm",
+    "memories": "episodic memory",
+    "curricula": "task sampling",
+    "proposers": "task proposer in self-play",
+    "rewards": "local or shared reward",
+    "feedback": "feedback training",
+    "feedback_sources": "source of feedback",
+    "preference_algorithms": "training on preferences",
+    "reward_algorithms": "training on rewards",
+    "demonstration_algorithms": "training on demonstrations",
+    "topologies": "communication graph",
+    "rules": "merge rule (eq. 4)",
+    "selections": "sparsifier (S in eq. 3)",
+    "schedules": "density schedule",
+    "codecs": "quantization of the selected values",
+    "defences": "defence against Byzantine updates",
+    "attacks": "simulated attack",
 }
-"""Every kind of component a recipe can choose by name, and what it decides."""
+"""Every kind of component a recipe can choose by name, with its purpose."""
 
 PLUGGABLE = ("strategies", "learners", "topologies", "rules", "selections", "codecs", "feedback_sources")
 """The kinds to which plug-ins can add components with options of their own."""

@@ -38,9 +38,9 @@ def get_options(schema: type[Options]) -> dict[str, FieldInfo]:
 
 
 class ComponentOptions(Options):
-    """The options of a component that a recipe chooses by name; subclasses fix the name.
+    """The options of a component that a recipe chooses by name. Each subclass sets `name`.
 
-    `unread` are the recipe's sections that a strategy never reads.
+    For a strategy, `unread` lists the recipe sections that it does not use.
     """
 
     unread: ClassVar[tuple[str, ...]] = ()

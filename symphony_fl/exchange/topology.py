@@ -29,11 +29,11 @@ class Topology:
 
     Parameters
     ----------
-    name : for messages and summaries.
+    name : the name in errors and summaries.
     agents : N, at least 2.
-    graph_of : the graph of a round.
-    period : rounds after which the sequence repeats; None where each round is drawn afresh.
-    guests : how many of the last agents may be absent; see `guests.py`.
+    graph_of : returns the graph of a round.
+    period : rounds after which the sequence repeats; None if each round has a new graph.
+    guests : the number of late joiners, which have the last indices; see `guests.py`.
     """
 
     def __init__(
@@ -52,18 +52,18 @@ class Topology:
         self._diameter: int | None = None
 
     def graph(self, round: int) -> nx.Graph:
-        """The graph of a round (do not change it)."""
+        """Return the graph of a round. Do not modify it."""
         return self._graph_of(round if self.period is None else round % self.period)
 
     def neighbours(self, agent: int, round: int) -> tuple[int, ...]:
-        """The agents with whom `agent` exchanges in this round, ascending."""
+        """Return an agent's neighbours in a round, in ascending order."""
         return tuple(sorted(self.graph(round).neighbors(self._checked(agent))))
 
     def children(self, agent: int, origin: int, round: int) -> tuple[int, ...]:
-        """The neighbours that get `origin`'s news from `agent`, on the breadth-first tree of the round's graph.
+        """Return the neighbours to which `agent` forwards an update of `origin`.
 
-        Every agent derives the same tree, so each gets each piece of news once: N - 1 sendings per update where
-        flooding needs up to twice the number of edges. Of several parents the one with the lowest number counts.
+        All agents derive the same breadth-first tree of the round's graph, so an update takes N - 1 messages, whereas
+        flooding takes up to two per edge. Among possible parents, the lowest index is chosen.
         """
         distance = nx.single_source_shortest_path_length(self.graph(round), self._checked(origin))
         if agent not in distance:
@@ -76,7 +76,7 @@ class Topology:
         return tuple(other for other in farther if parent(other) == agent)
 
     def diameter(self) -> int | None:
-        """The most hops between two agents; None where the graph changes, or does not connect all."""
+        """Return the largest distance between two agents, or None if the graph changes or is disconnected."""
         if self.period != 1 or not nx.is_connected(self.graph(0)):
             return None
         if self._diameter is None:
@@ -84,7 +84,7 @@ class Topology:
         return self._diameter
 
     def weights(self, agent: int, round: int) -> dict[int, float]:
-        """Metropolis-Hastings weights of `agent` in this round, its own included; they sum to 1."""
+        """Return an agent's Metropolis-Hastings weights in a round. With its own, they sum to 1."""
         graph = self.graph(round)
         mine = graph.degree[self._checked(agent)]
         found = {other: 1.0 / (1 + max(mine, graph.degree[other])) for other in self.neighbours(agent, round)}
@@ -92,7 +92,7 @@ class Topology:
         return found
 
     def matrix(self, round: int) -> np.ndarray:
-        """W of a round, float64 [N, N], symmetric and doubly stochastic."""
+        """Return a round's mixing matrix: float64 [N, N], symmetric and doubly stochastic."""
         mixing = np.zeros((self.agents, self.agents))
         for agent in range(self.agents):
             for other, weight in self.weights(agent, round).items():
@@ -100,10 +100,10 @@ class Topology:
         return mixing
 
     def spectral_gap(self) -> float:
-        """1 minus the factor by which one round shrinks the disagreement in the worst case.
+        """Return 1 minus the worst-case factor by which one round shrinks the disagreement.
 
-        For a fixed graph 1 - |lambda_2(W)|. For a changing one the geometric mean over a period (64 rounds where every
-        round is drawn afresh), from the second singular value of the product; 1.0 where a period agrees exactly.
+        For a fixed graph, this is 1 - |lambda_2(W)|. For a changing one, the factor is the geometric mean over a period
+        (64 rounds if there is none), from the second singular value of the product. Exact consensus gives 1.0.
         """
         if self.period == 1:
             return 1.0 - _contraction(self.matrix(0))
@@ -114,7 +114,7 @@ class Topology:
         return float(1.0 - _contraction(product) ** (1.0 / rounds))
 
     def rounds_to_agreement(self, factor: float = 1000.0) -> int:
-        """Rounds of pure mixing until the disagreement has shrunk by `factor` from any start.
+        """Return the rounds of mixing that shrink any disagreement by `factor`.
 
         Raises
         ------
@@ -149,7 +149,7 @@ class Topology:
         return agent
 
     def summary(self) -> str:
-        """One line for the run's summary: gap and predicted rounds to agreement."""
+        """Describe the spectral gap and the predicted rounds to agreement in one line."""
         return (
             f"{self.name} over {self.agents} agents: spectral gap {self.spectral_gap():.4f}, "
             f"disagreement shrinks 1000x in {self.rounds_to_agreement()} rounds"

@@ -92,7 +92,7 @@ def average_scores(scores: Iterable[tuple[str, float]]) -> dict[str, tuple[float
 
 
 class Learner(Protocol):
-    """What improves an adapter for a round."""
+    """A training algorithm that improves an adapter for one round."""
 
     def improve(self, round: int, steps: int) -> LearnReport: ...
 

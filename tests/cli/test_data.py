@@ -236,7 +236,7 @@ def test_rows_are_those_of_the_digest(tmp_path: Path, capsys: pytest.CaptureFixt
     )
     with pytest.raises(SkillError, match=r"has digest \w{16}, the recipe names"):
         install_rows([entry.replace("/rows:", "/others:")], ["gsm8k"])
-    with pytest.raises(SkillError, match="no source.json in it"):
+    with pytest.raises(SkillError, match="cannot check digest .* without source.json"):
         install_rows([entry.replace("/rows:", "/one:")], ["gsm8k"])
     file = tmp_path / "others" / "train.jsonl"
     file.write_text(file.read_text().replace("eggs", "figs"))

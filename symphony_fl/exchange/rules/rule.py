@@ -1,15 +1,15 @@
-"""A(.) and alpha of eq. 4: how received updates change an adapter. The protocol of all rules; see `rules/`.
+"""The protocol of merge rules, A(.) and alpha of eq. 4. A round makes these calls:
 
-    theta = rule.start(theta)                                  what a round starts from; called in every round
+    theta = rule.start(theta)                                  the round's starting point
     ... local learning ...
-    offer = rule.offer(theta)                                  what would travel if all of it did, and how it ranks
+    offer = rule.offer(theta)                                  the dense update and its ranking scores
     indices = selection.select(offer.score, round)
     sealed = seal(terms, key, round=round, indices=indices, values=offer.values[indices], ...)
-    theta = rule.record(theta, indices, sealed.update.values, round)    what really left, after lossy coding
-    theta = rule.merge(theta, received, round)                 what came in since; called when something did
+    theta = rule.record(theta, indices, sealed.update.values, round)    the sent values, after lossy coding
+    theta = rule.merge(theta, received, round)                 only if updates arrived
 
-The first adapter that a rule sees is the one that all agents of the run begin with. A rule's `state` holds all that
-must survive in the agent's home; `load_state` brings it back.
+The first adapter that a rule receives is the run's common initial adapter. `state` holds all arrays to checkpoint,
+and `load_state` restores them.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class MergeError(ValueError):
 
 @dataclass(frozen=True)
 class Offer:
-    """What a rule has to tell: `values` float32 [P], and `score` float32 [P], which data-dependent selections rank."""
+    """A dense update: `values` float32 [P], and the `score` float32 [P] that data-dependent selections rank."""
 
     values: Vector
     score: Vector

@@ -1,8 +1,8 @@
-"""S(.) of eq. 3: which entries of the adapter travel in a round.
+"""Sparsifiers, S(.) of eq. 3: the choice of parameters to send in a round.
 
-Two kinds. *Shared* selections (dense, random, cyclic) are masks that both ends of an edge derive from (run seed,
-round): no index travels, and averaging at the mask preserves the network's mean, which per-sender masks do not.
-*Data-dependent* ones (topk, threshold) rank the entries of a score vector, and their indices travel.
+*Shared* selections (dense, random, cyclic) are masks that both ends derive from (run seed, round). They need no
+indices on the wire, and averaging under them preserves the network's mean, unlike per-sender masks.
+*Data-dependent* selections (topk, threshold) rank a score vector and send their indices.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ class SelectionError(ValueError):
 
 
 class Selection(Protocol):
-    """Which entries travel.
+    """A sparsifier that chooses the parameters to send.
 
     Attributes
     ----------
-    name : short name in recipes and, as a code, on the wire.
-    shared : True where `indices` derives them at both ends, so that none travels.
-    size : P.
+    name : the short name in recipes, which also has a code on the wire.
+    shared : whether both ends derive the indices, so that none are sent.
+    size : the number of parameters, P.
     """
 
     name: str
@@ -36,7 +36,7 @@ class Selection(Protocol):
     size: int
 
     def select(self, change: Vector, round: int) -> Indices:
-        """The entries to send: int64 [k], ascending, unique, k >= 1.
+        """Return the indices to send: int64 [k], ascending, unique, k >= 1.
 
         Parameters
         ----------
@@ -46,11 +46,11 @@ class Selection(Protocol):
         ...
 
     def count(self, round: int) -> int | None:
-        """k where the round alone determines it, else None."""
+        """Return the number of selected parameters, or None if it depends on the data."""
         ...
 
     def indices(self, round: int, count: int) -> Indices:
-        """What a shared selection of `count` entries selects in a round; raises SelectionError if data-dependent."""
+        """Return a round's shared mask of `count` indices. Raises SelectionError if data-dependent."""
         ...
 
 

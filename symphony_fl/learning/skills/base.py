@@ -1,4 +1,4 @@
-"""What a task and a skill are. No torch: the server's face and the recipes may import this."""
+"""Tasks and the protocols of skills. Imports no torch, so the server and the recipes can use it."""
 
 from __future__ import annotations
 
@@ -67,9 +67,9 @@ class Task:
 
 @dataclass(frozen=True)
 class After:
-    r"""A stop string that counts only once ``mark`` and something behind it were written.
+    r"""A stop string that applies only after ``mark`` and some further text.
 
-    ``After("####", "\n")``: the line of the answer is the last one, and those before it are not.
+    ``After("####", "\n")`` stops at the end of the answer's line, and at no earlier line.
     """
 
     mark: str
@@ -81,14 +81,14 @@ Stop = str | After
 
 
 class Skill(Protocol):
-    r"""A kind of task: it draws tasks and it judges completions.
+    r"""A type of task, with a generator and a verifier.
 
     Attributes
     ----------
-    difficulties : the levels `generate` accepts, in rising order.
-    max_new_tokens : the length (end of sequence included) within which every right answer fits.
-    stop : strings that end an answer and are no part of it. ``("\n",)`` where an answer is one line; where it has
-        several, what the next question begins with. The end of sequence holds besides.
+    difficulties : the levels that `generate` accepts, in ascending order.
+    max_new_tokens : the token limit, which must cover every correct answer and the end token.
+    stop : strings that end a completion and are removed from it: ``("\n",)`` for one-line answers, or the start of
+        the next question. The end token always applies.
     """
 
     @property
@@ -104,11 +104,11 @@ class Skill(Protocol):
     def stop(self) -> tuple[Stop, ...]: ...
 
     def generate(self, rng: np.random.Generator, difficulty: int | None = None) -> Task:
-        """Draw one task; ``None`` draws the difficulty uniformly first. All chance comes from ``rng``."""
+        """Draw one task, using only ``rng`` for randomness. Without a difficulty, choose one uniformly."""
         ...
 
     def verify(self, task: Task, completion: str) -> float:
-        """The reward of a completion (text without the prompt), in [0, 1]."""
+        """Score a completion, given without its prompt, in [0, 1]."""
         ...
 
 

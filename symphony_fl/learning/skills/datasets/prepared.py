@@ -65,7 +65,9 @@ def check_split(folder: Path, split: str, digest: str = "") -> bool:
     """
     if not (folder / FILE).is_file():
         if digest:
-            raise SkillError(f"folder {folder}: no {FILE} in it, so digest {digest} says nothing")
+            raise SkillError(
+                f"folder {folder}: cannot check digest {digest} without {FILE}; run symphony data"
+            )
         return False
     try:
         entry = json.loads((folder / FILE).read_text("utf-8"))["splits"][split]
@@ -73,13 +75,13 @@ def check_split(folder: Path, split: str, digest: str = "") -> bool:
         found = Split(entry["rows"], entry["left_out"], files)
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise SkillError(
-            f"{folder / FILE}: no split {split!r}, or damaged ({type(error).__name__})"
+            f"{folder / FILE}: no split {split!r}, or corrupt ({type(error).__name__})"
         ) from None
     for name, (size, known) in found.files.items():
         file = folder / name
         same = file.is_file() and file.stat().st_size == size
         if not same or (file.suffix != _LARGE and _sha256(file) != known):
-            raise SkillError(f"{file}: missing or changed since it was prepared; prepare the folder anew")
+            raise SkillError(f"{file}: missing or changed since it was prepared; run symphony data again")
     if digest and found.digest != digest:
         raise SkillError(f"folder {folder}, {split}: has digest {found.digest}, the recipe names {digest}")
     return True
