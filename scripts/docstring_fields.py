@@ -19,6 +19,8 @@ def _expand_field(field: re.Match[str]) -> str:
 
 
 class DocstringFields(Extension):
+    """Rewrites the fields of each docstring before it is parsed."""
+
     def on_instance(self, *, obj: Object, **kwargs: Any) -> None:
         if obj.docstring is not None:
             obj.docstring.value = _SECTION.sub(

@@ -30,9 +30,9 @@ class GossipStrategy(Strategy):
     topology : a topology's name, or a function from the number of nodes to a `Topology`.
     rule : ``epidemic`` spreads every update to every client; ``average`` averages weights between neighbours;
         ``tree`` has clients sum the updates, so that traffic per client does not grow with their number.
-    selection : the sparsifier; by default ``topk`` for ``epidemic``, ``cyclic`` for ``tree``.
-    density : share of the weights in an update; by default 0.05 for ``epidemic``, 0.5 for ``tree``.
-    codec : the quantization; by default ``sign``, or ``float32`` with ``density=1``.
+    selection : the sparsifier; by default ``topk`` for ``epidemic``, and ``cyclic`` for the other rules.
+    density : share of the weights in an update; by default 0.05 for ``epidemic``, 0.5 for ``tree``, 1 for ``average``.
+    codec : the quantization; by default ``sign``, or ``float32`` with ``density=1`` or ``average``.
     step_size : factor on the merged update. The default is 1, or derived from the compression for ``tree``.
     fan_in : children per relay, for ``tree``.
     residual_decay : share of the unsent changes that is dropped each round.
