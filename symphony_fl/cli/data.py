@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
 from typing import Annotated
 
@@ -29,7 +28,7 @@ def data(
         typer.Option("--most", min=0, metavar="N", help="Maximum rows per split, chosen by hash (0: all)."),
     ] = 0,
 ) -> int:
-    """Validate a published benchmark and convert it for tasks.sources."""
+    """Validate a published benchmark and convert it for recipes."""
     from symphony_fl.learning.skills.base import SkillError
     from symphony_fl.learning.skills.datasets.sources import is_evaluation_split
     from symphony_fl.training.benchmark_data import convert_benchmark, describe_split
@@ -47,11 +46,6 @@ def data(
         raise typer.BadParameter(str(error), param_hint=name) from None
     for split, found in splits.items():
         print(describe_split(split, found))
-        print(f"  tasks.sources=[{SKILLS[name]}={folder}:{split}@{found.digest}]")
-    if evaluation := [split for split in splits if is_evaluation_split(split)]:
-        print(
-            f"warning: a run trains on the split in tasks.sources. Keep {' and '.join(evaluation)} out of it "
-            "and name it in tasks.tests instead.",
-            file=sys.stderr,
-        )
+        key = "tasks.tests" if is_evaluation_split(split) else "tasks.sources"
+        print(f"  {key}=[{SKILLS[name]}={folder}:{split}@{found.digest}]")
     return 0

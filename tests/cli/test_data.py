@@ -107,7 +107,10 @@ def _prepared(capsys: pytest.CaptureFixture[str], *words: object) -> dict[str, s
     """Split -> the entry that the command prints for it."""
     assert main(["data", *map(str, words)]) == 0
     printed = capsys.readouterr().out
-    return {found[1]: found[0] for found in re.findall(r"tasks\.sources=\[((?:.*):(\w+)@\w{16})\]", printed)}
+    return {
+        found[1]: found[0]
+        for found in re.findall(r"tasks\.(?:sources|tests)=\[((?:.*):(\w+)@\w{16})\]", printed)
+    }
 
 
 @pytest.mark.parametrize("layout", LAYOUTS)
@@ -123,6 +126,15 @@ def test_published_rows_are_asked(layout: str, tmp_path: Path, capsys: pytest.Ca
     assert len(tasks) == (10 if name == "gsm8k" else 9)
     answer = "#### {}" if name == "gsm8k" else "{}"
     assert all(skill.verify(t, answer.format(t.answer.partition("\n")[0])) == 1 for t in tasks.values())
+
+
+def test_the_printed_overrides_keep_the_test_split_out_of_training(tmp_path, capsys):
+    _lines(tmp_path / "download" / "train.jsonl", GSM8K[:6])
+    _lines(tmp_path / "download" / "test.jsonl", GSM8K[6:])
+    assert main(["data", "gsm8k", str(tmp_path / "download"), str(tmp_path / "rows")]) == 0
+    tasks = load_recipe("gsm8k", re.findall(r"tasks\.\w+=\[.*\]", capsys.readouterr().out)).tasks
+    (source,), (test,) = tasks.sources, tasks.tests
+    assert ":train@" in source and ":test@" in test
 
 
 def _database(file: Path, columns: str, rows: list[tuple]) -> None:
