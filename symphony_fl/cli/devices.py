@@ -103,7 +103,7 @@ def up(
         typer.Option(
             "--source",
             metavar="ENTRY",
-            help="Allow runs to read exactly this data source. Repeatable.",
+            help="Allow runs to read exactly this source: NAME=PATH:SPLIT, adapter=PATH or feedback=PATH. Repeatable.",
         ),
     ] = None,
     data: Annotated[

@@ -41,7 +41,9 @@ class Asked(BaseModel):
     )
     seconds: float = Field(30.0, gt=0, le=MAX_SECONDS, description="Request deadline, in seconds.")
     consent: StrictBool = Field(
-        False, description="Allow the request and its answers to be shown to raters and used for training."
+        False,
+        description="Allow the request and its answers to be shown to raters and used for training. "
+        "Without it, only an answer that you rate yourself is used for training.",
     )
     skill: str = Field("", max_length=64, description="Skill that answers the request. Empty to route it.")
     agent: str = Field("", max_length=64, description="Number or did:key of the only agent that may answer.")
