@@ -70,7 +70,7 @@ def _tour(page: Page, url: str, out: Path) -> None:
 @contextmanager
 def _gateway(run: Path) -> Iterator[str]:
     """The address at which one is signed in, once it answers."""
-    command = ["symphony", "gateway", "--run", str(run), "--port", "0"]
+    command = [sys.executable, "-m", "symphony_fl.cli.main", "gateway", "--run", str(run), "--port", "0"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
         try:
