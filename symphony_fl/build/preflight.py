@@ -121,7 +121,8 @@ def _report_rows(recipe: Recipe, skill: PromptAnswer, report: Report) -> None:
             report(f"{Path(path).name}: {line}")
     sizes = [len(part.own_rows) for part in parts]
     evaluated = len(held_out([skill.name], recipe.tasks.held_out, recipe.tasks.held_out_seed))
-    spread = f" ({min(sizes):,} to {max(sizes):,} per agent)" if len(sizes) > 1 else ""
+    extremes = " to ".join(f"{size:,}" for size in sorted({min(sizes), max(sizes)}))
+    spread = f" ({extremes} per agent)" if len(sizes) > 1 else ""
     report(f"{skill.name}: {sum(sizes):,} training rows{spread}, {evaluated:,} evaluation rows")
     excluded = sum(len(rows.examples) for rows in sources.values()) - sum(sizes)
     if isinstance(skill, DocumentSkill):
@@ -129,7 +130,9 @@ def _report_rows(recipe: Recipe, skill: PromptAnswer, report: Report) -> None:
             for line in replace(skill, agent=agent).describe_split():
                 report(f"{Path(path).name}: {line}")
     elif test is not None and excluded:
-        report(f"{skill.name}: {excluded:,} rows also occur in the test data and are not trained on")
+        report(
+            f"{skill.name}: rows left out of training because they are also in the test data: {excluded:,}"
+        )
     if test is not None and evaluated > recipe.tasks.held_out:
         report(f"{skill.name}: tasks.held_out does not limit test data; a smaller test file evaluates faster")
     if test is None and evaluated < recipe.tasks.held_out:
