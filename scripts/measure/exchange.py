@@ -32,6 +32,8 @@ SNIPS = {
     "tree": "exchange.rule=tree",
     "tree, low rate": "exchange.rule=tree learner.learning_rate=1e-3",
     "tree, rank 1 of q and v": f"{_TREE} adapter.rank=1 adapter.targets=[q_proj,v_proj] learner.learning_rate=2e-3",
+    "tree, 24% of rank 1": "exchange.rule=tree exchange.selection.density=0.24 adapter.rank=1",
+    "tree, lora_sb": f"{_TREE} adapter.kind=lora_sb adapter.rank=18 learner.learning_rate=2e-2",
     "choco": f"exchange.rule=choco exchange.selection=dense topology=ring {_HIGH_RATE}",
     "sparta": "exchange.rule=average exchange.selection=random exchange.selection.density=0.005 "
     f"exchange.codec=float32 rounds=30 learner.steps=1 {_HIGH_RATE}",
@@ -51,14 +53,14 @@ SCALING = [
 
 
 def build_snips_recipe(name: str, options: argparse.Namespace) -> sf.Recipe:
-    overrides = f"{COMMON} {SNIPS_JOB} {SNIPS[name]}".split()
+    overrides = f"{COMMON} {SNIPS_JOB} {SNIPS[name]} seed={options.seed}".split()
     request = TrainRequest([options.train], MODEL, None, "dirichlet:0.1", {"test": options.test}, overrides)
     return plan_training(request, lambda line: None)
 
 
-def build_scaling_recipe(name: str) -> sf.Recipe:
+def build_scaling_recipe(name: str, seed: int) -> sf.Recipe:
     exchange, _, agents = name.partition(":")
-    overrides = f"{COMMON} {SCALING_JOB} rounds=15 agents={agents}".split()
+    overrides = f"{COMMON} {SCALING_JOB} rounds=15 agents={agents} seed={seed}".split()
     # Without any step, updates are zeros and compress to almost nothing.
     overrides += ["learner.steps=8"] if int(agents) <= 64 else ["learner.steps=1", "rounds=2"]
     if exchange == "fedavg":
@@ -104,12 +106,15 @@ def main() -> None:
     parser.add_argument("folder", type=Path)
     parser.add_argument("--train")
     parser.add_argument("--test")
+    parser.add_argument("--seed", type=int, default=0, help="use one FOLDER per seed")
     parser.add_argument("--only", nargs="*", metavar="NAME")
     options = parser.parse_args()
     is_snips = options.job == "snips"
     for name in (list(SNIPS) if is_snips else SCALING) if options.only is None else options.only:
         if not (options.folder / name / "result.json").exists():
-            recipe = build_snips_recipe(name, options) if is_snips else build_scaling_recipe(name)
+            recipe = (
+                build_snips_recipe(name, options) if is_snips else build_scaling_recipe(name, options.seed)
+            )
             sf.run(recipe, folder=options.folder / name, in_process=True)
     rows = read_runs(options.folder)
     print(frontier_table(figures(rows, "fedavg")))
