@@ -109,6 +109,10 @@ def main() -> None:
     parser.add_argument("--seed", type=int, default=0, help="use one FOLDER per seed")
     parser.add_argument("--only", nargs="*", metavar="NAME")
     options = parser.parse_args()
+    if any(row["seed"] != options.seed for row in read_runs(options.folder)):
+        parser.error(
+            f"{options.folder} holds runs of another seed than {options.seed}; use one folder per seed"
+        )
     is_snips = options.job == "snips"
     for name in (list(SNIPS) if is_snips else SCALING) if options.only is None else options.only:
         if not (options.folder / name / "result.json").exists():
