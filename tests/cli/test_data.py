@@ -107,10 +107,10 @@ def _prepared(capsys: pytest.CaptureFixture[str], *words: object) -> dict[str, s
     """Split -> the entry that the command prints for it."""
     assert main(["data", *map(str, words)]) == 0
     printed = capsys.readouterr().out
-    return {
-        found[1]: found[0]
-        for found in re.findall(r"tasks\.(?:sources|tests)=\[((?:.*):(\w+)@\w{16})\]", printed)
-    }
+    entries = re.findall(r"tasks\.(\w+)=\[((?:.*):(\w+)@\w{16})\]", printed)
+    for key, _, split in entries:
+        assert key == ("sources" if split.startswith("train") else "tests")
+    return {split: entry for _, entry, split in entries}
 
 
 @pytest.mark.parametrize("layout", LAYOUTS)
