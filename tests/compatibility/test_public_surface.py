@@ -1,7 +1,7 @@
 """Programs written against a release keep their imports and calls. See `tests/support/public_surface.py`.
 
-The 0.2 snapshot covers its API reference. 0.1 had none: its snapshot covers every module with an `__all__`, and the
-other library modules whose interface survived.
+The snapshots of 0.2 and b85a6fcd cover their API reference. 0.1 had none: its snapshot covers every module with an
+`__all__`, and the other library modules whose interface survived.
 """
 
 import subprocess
@@ -23,6 +23,7 @@ KNOWN_BREAKS = {
         "symphony_fl.recipe:Recipe",  # the constructor follows the schema; `load_recipe` translates old keys
     },
     "0.2.0": set(),
+    "b85a6fcd": set(),
 }
 
 

@@ -30,8 +30,8 @@ def unpack(tmp_path, monkeypatch):
                         )
                     )
                     file.chmod(0o600)
-        for home in root.glob("*/*/agents/*"):
-            home.chmod(0o700)
+        for folder in root.glob("**/"):
+            folder.chmod(0o700)
         # The archive has no MLflow store, so the spool is delivered again from its start.
         if (state := root / name / "tracking.json").is_file():
             state.write_text('{"delivered": 0, "state": {}}')

@@ -17,8 +17,9 @@ def query(file, statement):
         return database.execute(statement).fetchall()
 
 
-def test_a_released_database_keeps_its_rows(unpack):
-    file = unpack("0.2", "requests.db")
+@pytest.mark.parametrize("release", ["0.2", "b85a6fcd"])
+def test_a_released_database_keeps_its_rows(unpack, release):
+    file = unpack(release, "requests.db")
     with closing(RequestStore(f"sqlite:///{file}")) as store:
         assert store.with_answer("b" * 32).outcome == {"answer": "abc"}
         assert store.judged_by("judge", ["b" * 32]) == {"b" * 32}

@@ -19,10 +19,11 @@ from symphony_fl.cli.main import main
 from symphony_fl.config.recipe import load_recipe
 from symphony_fl.identity.key_file import KeyFileError, open_key_file
 from symphony_fl.metrics.history import History
+from symphony_fl.storage.verdicts import read_verdicts
 from symphony_fl.storage.versions import STATE_VERSION, VERSIONS, FormatError, read_result, read_state_version
 from symphony_fl.tracking.spool import Spool
 
-RELEASES = ["0.1", "0.2"]
+RELEASES = ["0.1", "0.2", "b85a6fcd"]
 INTEGRATION = [pytest.mark.slow, pytest.mark.integration]
 # Converts a home as an agent's first commit does, and is killed before the nth rename.
 KILLED_MIGRATION = """
@@ -76,6 +77,8 @@ def check_resumed(run, finished):
     ("release", "name"),
     [
         ("0.2", "default"),
+        ("b85a6fcd", "default"),
+        ("b85a6fcd", "tree"),
         ("0.1", "selfplay"),
         *(pytest.param("0.1", name, marks=INTEGRATION) for name in ("clip", "choco", "async", "centralized")),
     ],
@@ -84,6 +87,20 @@ def test_an_interrupted_run_resumes(unpack, release, name):
     run = unpack(release, f"interrupted/{name}")
     run_here(str(run / "recipe.json"), [], run)
     check_resumed(run, unpack(release, f"finished/{name}"))
+
+
+def test_a_train_run_resumes_evaluates_and_exports(unpack, monkeypatch, tmp_path):
+    monkeypatch.setenv("HOME", str(unpack("b85a6fcd", "inputs").parent))
+    run, finished = unpack("b85a6fcd", "interrupted/rows"), unpack("b85a6fcd", "finished/rows")
+    assert load_recipe(str(run / "recipe.yaml")).digest == read_result(finished)["recipe_digest"]
+    run_here(str(run / "recipe.json"), [], run)
+    check_resumed(run, finished)
+    assert main(["eval", "--run", str(finished), "--json", str(tmp_path / "eval.json")]) == 0
+    assert (
+        json.loads((tmp_path / "eval.json").read_text())["score"] == read_result(finished)["accuracy_after"]
+    )
+    assert main(["export", "--run", str(finished), "--to", str(tmp_path / "export")]) == 0
+    assert read_verdicts(finished / "agents/0000")
 
 
 def test_a_run_resumes_after_a_kill_at_every_step_of_its_migration(unpack):

@@ -11,7 +11,7 @@ def read_snapshot(release):
     return json.loads((Path(__file__).parent / f"stored/surface-{release}.json").read_text())
 
 
-@pytest.mark.parametrize("release", ["0.1", "0.2"])
+@pytest.mark.parametrize("release", ["0.1", "0.2", "b85a6fcd"])
 def test_commands_and_flags_still_exist(release):
     current = list_commands()
     missing = [
@@ -22,7 +22,8 @@ def test_commands_and_flags_still_exist(release):
     assert not missing
 
 
-def test_routes_still_exist(unpack):
-    released = read_snapshot("0.2")["routes"]
+@pytest.mark.parametrize("release", ["0.2", "b85a6fcd"])
+def test_routes_still_exist(unpack, release):
+    released = read_snapshot(release)["routes"]
     assert "POST /v1/chat/completions" in released
-    assert set(released) <= set(list_routes(unpack("0.2", "finished/default")))
+    assert set(released) <= set(list_routes(unpack(release, "finished/default")))

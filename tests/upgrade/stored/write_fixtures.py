@@ -2,10 +2,12 @@
 
     git archive f7268cb | tar x -C OLD && cd OLD && python PATH/write_fixtures.py 0.1
 
-Release 0.1 is f7268cb and 0.2 is 126de19. Run the current release once before, so that the toy model is cached.
+Release 0.1 is f7268cb and 0.2 is 126de19. The release after them also calls itself 0.2.0, and is named by its commit,
+b85a6fcd. Put OLD on PYTHONPATH, and run the current release once before, so that the toy model is cached.
 
 surface-RELEASE.json   commands and flags, recipe keys and HTTP routes
 data-RELEASE.tar.xz    bundled recipes, runs and a gateway database; the keys in it protect nothing
+                       from b85a6fcd also: a run on model-written rows, devices, and messages of the drop-in
 """
 
 import dataclasses
@@ -17,6 +19,7 @@ import sys
 import tarfile
 import tempfile
 from pathlib import Path
+from unittest import mock
 
 HERE = Path(__file__).resolve().parent
 RELEASE = sys.argv[1]
@@ -35,20 +38,23 @@ RUNS = {
         "centralized": "async2_decentralized agents=3",
     },
     "0.2": {"default": "default agents=3 selfplay.bootstrap=0 ledger=true"},
+    "b85a6fcd": {
+        "default": "default agents=3 selfplay.bootstrap=0 ledger=true",
+        "tree": "scalable agents=3 selfplay.bootstrap=0",
+    },
 }[RELEASE]
+AUTONOMOUS = "agents=3 rounds=8 strategy.window=2 selfplay.bootstrap=0 tracking.plots=false"
 
 
-def write_run(root, name, command):
+def write_run(root, name, recipe):
     """Run to the end, and copy the directory in round 2, when the updates are signed but not yet delivered."""
     from loopback import real_network
 
     from strategies import server_app
     from strategies.recorder import Recorder
 
-    base, *overrides = command.split()
-    recipe = load_recipe(base, [*SMALL.split(), *overrides])
     folder = root / "finished" / name
-    folder.mkdir(parents=True)
+    folder.mkdir(parents=True, exist_ok=True)
     (folder / "recipe.json").write_text(recipe.to_json())
     log_figures = Recorder.log_figures
 
@@ -64,9 +70,58 @@ def write_run(root, name, command):
         )
     Recorder.log_figures = log_figures
     shutil.rmtree(folder / "plots")
-    if name != "default":  # only the final adapters are compared
+    if name not in ("default", "rows"):  # only the final adapters are compared
         for file in [*folder.glob("agents/*/*.*"), *folder.glob("tracking*")]:
             file.unlink()
+
+
+def write_row_run(root):
+    """Write a run as `symphony train` plans it, with its data and a small random chat model.
+
+    Paths identify a run, so they are relative to the home directory, which a test can move.
+    """
+    from random_models import character_tokenizer, random_model
+
+    from symphony_fl.training.plan import TrainRequest, plan_training, save_recipe
+
+    model, data = root / "inputs/model", root / "inputs/tickets.csv"
+    random_model("llama", max_position_embeddings=512, initializer_range=0.2).save_pretrained(model)
+    tokenizer = character_tokenizer()
+    tokenizer.chat_template = "{% for m in messages %}{{ m.role[0] }}:{{ m.content }}\n{% endfor %}a:"
+    tokenizer.save_pretrained(model)
+    kinds = ["parcel,late", "refund,money", "login,account"]
+    data.write_text("text,label,system\n" + "".join(f"{n} {kinds[n % 3]},be brief\n" for n in range(120)))
+    overrides = "rounds=3 adapter.rank=1 adapter.targets=[v_proj] learner.steps=1 tracking.agents=false"
+    request = TrainRequest(
+        ["~/inputs/tickets.csv"], str(model), 2, overrides=[*overrides.split(), "model.name=~/inputs/model"]
+    )
+    with mock.patch.dict(os.environ, HOME=str(root)):
+        recipe = plan_training(request, print)
+        save_recipe(recipe, root / "finished/rows")
+        write_run(root, "rows", recipe)
+
+
+def write_devices(root):
+    """Write an autonomous run with its three devices, and a backlog that the server has not confirmed."""
+    from devices_on_grid import Devices
+
+    from clients.autonomy.backlog import Backlog
+    from strategies import server_app
+    from symphony_fl.launch.run_directory import prepare_folder
+
+    recipe = load_recipe("autonomous", [*SMALL.split(), *AUTONOMOUS.split()])
+    folder = prepare_folder(recipe, root / "autonomous/run").parent
+    devices = Devices(folder.parent, recipe.agents)
+    try:
+        with devices.loop.working() as grid:
+            server_app.run_rounds(grid, server_app.Run(recipe, "run", folder))
+    finally:
+        devices.close()
+    for file in [*folder.parent.glob("*/*.log"), folder / "origin.json"]:
+        file.unlink(missing_ok=True)
+    backlog = Backlog(root / "backlog.sqlite", capacity=2)
+    for round in (1, 2, 3):
+        backlog.add("train", round, {"metrics": {"reward/local": round / 4}})
 
 
 def write_database(root):
@@ -86,10 +141,10 @@ def write_archive(root):
     with tarfile.open(HERE / f"data-{RELEASE}.tar.xz", "w:xz") as archive:
         for file in sorted(root.rglob("*")):
             name = str(file.relative_to(root))
-            if not file.is_file() or name.startswith("symphony/") or file.name == "README.md":
+            if not file.is_file() or name.startswith(("symphony/", ".")) or file.name == "README.md":
                 continue
             data = file.read_bytes()
-            if file.suffix in (".json", ".jsonl"):
+            if file.suffix in (".json", ".jsonl", ".yaml"):
                 data = data.replace(bytes(root), b"@ROOT@").replace(cache.encode(), b"@CACHE@")
             entry = tarfile.TarInfo(name)
             entry.size, entry.mode = len(data), 0o600
@@ -128,7 +183,15 @@ if __name__ == "__main__":
         for name in recipe_names():
             (root / "recipes" / f"{name}.json").write_text(load_recipe(name).to_json())
         for name, command in RUNS.items():
-            write_run(root, name, command)
+            base, *overrides = command.split()
+            write_run(root, name, load_recipe(base, [*SMALL.split(), *overrides]))
+        if RELEASE not in ("0.1", "0.2"):
+            from drop_in_transcript import RULES, record_transcript
+
+            write_row_run(root)
+            write_devices(root)
+            for rule in RULES:
+                record_transcript(rule, root / "drop_in")
         if RELEASE != "0.1":
             write_database(root)
         write_archive(root)
