@@ -1,4 +1,4 @@
-"""What can be said to an agent: feedback on completions (section 5.5, 2), and experts' material (5.2 (5), 5.4.3).
+"""Content types: feedback on completions (section 5.5, 2) and experts' material (5.2 (5), 5.4.3).
 
     kind            fields                                     the paper's words
     reward          prompt, completion, reward                 explicit scalar rewards R(x, y)
@@ -12,7 +12,7 @@
     scheme          name, revision, text                       structured schemes, such as the skeleton of a query
     template        name, revision, text, required             reusable scaffolds ("always cite ICD-10")
 
-Of the last three, which guide answers, only the highest revision of a name counts.
+The last three are guides. Only the highest revision of each name applies.
 """
 
 from __future__ import annotations
@@ -25,20 +25,20 @@ from symphony_fl.storage.text import half_pair
 MAX_TEXT = 200_000  # characters of one field
 MAX_ITEMS = 64  # completions of a ranking, errors of an annotation
 MAX_REWARD = 1e6
-MAX_GUIDE = 2_000  # characters: it stands in prompts
+MAX_GUIDE = 2_000  # characters; guides are inserted into prompts
 MAX_ELEMENT = 100  # characters of a required element
 
 
 class FeedbackError(ValueError):
-    """Feedback that cannot be read, stored or written; the message says where and what is wrong."""
+    """Feedback cannot be read, stored or written. The message gives the location and the cause."""
 
 
 class RecordError(FeedbackError):
-    """A record with a field that is not allowed; the message names the field, its value and what is."""
+    """A record has an invalid field. The message names the field, its value and the allowed values."""
 
 
 def check_text(name: str, value: object, *, empty: bool = False, most: int = MAX_TEXT) -> None:
-    """Raises RecordError unless this is text of that length that UTF-8 can hold."""
+    """Raise `RecordError` unless the value is a UTF-8 encodable string of at most ``most`` characters."""
     if not isinstance(value, str) or (not value and not empty):
         raise RecordError(f"{name} = {shown(value)}: must be text{'' if empty else ', and not empty'}")
     if len(value) > most:
@@ -51,7 +51,7 @@ def check_text(name: str, value: object, *, empty: bool = False, most: int = MAX
 
 
 def check_texts(name: str, values: object, *, most: int = MAX_TEXT) -> None:
-    """The same of a few texts, which have that length together."""
+    """Validate a tuple of strings with `check_text`, and limit their number and total length."""
     if not isinstance(values, tuple) or len(values) > MAX_ITEMS:
         raise RecordError(f"{name} = {shown(values)}: must be a list of at most {MAX_ITEMS} strings")
     for value in values:
@@ -61,21 +61,21 @@ def check_texts(name: str, values: object, *, most: int = MAX_TEXT) -> None:
 
 
 def content_length(content: Content) -> int:
-    """Characters of all its texts."""
+    """Return the total number of characters in a content's text fields."""
     values = [getattr(content, name) for name in content.__match_args__]
     texts = (text for value in values for text in (value if isinstance(value, tuple) else (value,)))
     return sum(len(text) for text in texts if isinstance(text, str))
 
 
 def shown(value: object) -> str:
-    """A value as an error names it."""
+    """Format a value for an error message, truncated to 60 characters."""
     text = repr(value)
     return text if len(text) <= 60 else f"{text[:57]}..."
 
 
 @dataclass(frozen=True)
 class Reward:
-    """A scalar reward R(x, y), on a scale of the giver's own."""
+    """A scalar reward R(x, y), on a scale chosen by its author."""
 
     prompt: str
     completion: str
@@ -87,7 +87,7 @@ class Reward:
         check_text("completion", self.completion, empty=True)
         if isinstance(self.reward, bool) or not isinstance(self.reward, int | float):
             raise RecordError(f"reward = {shown(self.reward)}: must be a number")
-        if not abs(self.reward) <= MAX_REWARD:  # NaN, too
+        if not abs(self.reward) <= MAX_REWARD:  # also rejects NaN
             raise RecordError(
                 f"reward = {shown(self.reward)}: must be from {-MAX_REWARD:g} to {MAX_REWARD:g}"
             )
@@ -96,7 +96,7 @@ class Reward:
 
 @dataclass(frozen=True)
 class Preference:
-    """One completion preferred to another, and why."""
+    """One completion preferred to another, with an optional rationale."""
 
     prompt: str
     chosen: str
@@ -130,7 +130,7 @@ class Ranking:
 
 @dataclass(frozen=True)
 class Annotation:
-    """What is wrong with a completion; no errors and no hallucination say that nothing is."""
+    """The errors in a completion. Without errors or a hallucination flag, it marks the completion as correct."""
 
     prompt: str
     completion: str
@@ -161,7 +161,7 @@ class Demonstration:
 
 @dataclass(frozen=True)
 class Document:
-    """A text of an expert's domain, to learn its language from."""
+    """A text from an expert's domain, for continued pretraining."""
 
     title: str
     text: str
@@ -174,7 +174,9 @@ class Document:
 
 @dataclass(frozen=True)
 class Guide:
-    """How an expert wants questions of a domain answered. It stands in prompts, so it is short."""
+    """An expert's instructions for answering questions of a domain. It must be short, because prompts include
+    it.
+    """
 
     name: str
     revision: int
@@ -189,7 +191,7 @@ class Guide:
 
 @dataclass(frozen=True)
 class SystemPrompt(Guide):
-    """Words that are to stand before every question."""
+    """Text to prepend to every question."""
 
     kind: ClassVar[str] = "system_prompt"
 
@@ -205,7 +207,7 @@ class Scheme(Guide):
 class Template(Guide):
     """A scaffold for answers, with elements that every answer must have.
 
-    ``required``: each as a shell pattern, so that ``[A-TV-Z][0-9][0-9]`` is any code of ICD-10.
+    ``required`` holds shell patterns. For example, ``[A-TV-Z][0-9][0-9]`` matches any ICD-10 code.
     """
 
     required: tuple[str, ...]
@@ -217,7 +219,7 @@ class Template(Guide):
 
 
 Judged = Reward | Preference | Ranking | Annotation | Demonstration
-"""What says something of answers to a prompt."""
+"""The content types that give feedback on answers to a prompt."""
 Content = Judged | Document | SystemPrompt | Scheme | Template
 CONTENTS: dict[str, type[Content]] = {
     content.kind: content
@@ -233,4 +235,4 @@ CONTENTS: dict[str, type[Content]] = {
         Template,
     )
 }
-"""Kind -> its class."""
+"""Content classes by kind."""

@@ -1,4 +1,4 @@
-"""What records say in the terms of each algorithm: pairs, orders, ratings, ideal answers."""
+"""Convert records to the inputs of each algorithm: pairs, rankings, rewards and demonstrations."""
 
 from __future__ import annotations
 
@@ -16,35 +16,37 @@ from symphony_fl.learning.feedback.contents import (
 
 
 def comparisons(content: Content) -> list[Preference]:
-    """The pairs in a record: a ranking prefers each completion to the next."""
+    """Return a record's preference pairs. A ranking gives one pair per two adjacent completions."""
     if isinstance(content, Ranking):
         return [Preference(content.prompt, *pair) for pair in pairwise(content.completions)]
     return [content] if isinstance(content, Preference) else []
 
 
 def rankings(contents: Iterable[Content]) -> list[Ranking]:
-    """The orders among these records; a preference is one of two."""
-    found = []
+    """Return the rankings among the records, treating a preference as a ranking of two."""
+    ranked = []
     for content in contents:
         if isinstance(content, Preference):
-            found.append(Ranking(content.prompt, (content.chosen, content.rejected)))
+            ranked.append(Ranking(content.prompt, (content.chosen, content.rejected)))
         elif isinstance(content, Ranking):
-            found.append(content)
-    return found
+            ranked.append(content)
+    return ranked
 
 
 def ratings(contents: Iterable[Content]) -> list[Reward]:
-    """The rewards among these records; an annotation is one of 1, or of 0 where it names an error."""
-    found = []
+    """Return the rewards among the records. An annotation counts as 0 if it reports a flaw, and as 1
+    otherwise.
+    """
+    rewards = []
     for content in contents:
         if isinstance(content, Annotation):
             flawed = bool(content.errors) or content.hallucination
-            found.append(Reward(content.prompt, content.completion, float(not flawed)))
+            rewards.append(Reward(content.prompt, content.completion, float(not flawed)))
         elif isinstance(content, Reward):
-            found.append(content)
-    return found
+            rewards.append(content)
+    return rewards
 
 
 def ideals(contents: Iterable[Content]) -> list[Demonstration]:
-    """The ideal answers among these records."""
+    """Return the demonstrations among the records."""
     return [content for content in contents if isinstance(content, Demonstration)]

@@ -1,15 +1,15 @@
-"""Which question to ask a person next: the one whose answer is expected to tell most (active preference inference).
+"""Active preference inference: ask the question with the largest expected information gain.
 
-Piriyakulkij, Kuleshov and Ellis, "Active Preference Inference using Language Models and Probabilistic Reasoning",
-arXiv 2312.12009, which the paper cites as [33] (section 5.5, 4). What the person wants is one of several hypotheses h,
-each with a probability. A question x has a few possible answers y with known p(y | x, h). Asked next is the question
-with the largest expected information gain, the mutual information of answer and hypothesis:
+Piriyakulkij, Kuleshov and Ellis, "Active Preference Inference using Language Models and Probabilistic
+Reasoning", arXiv 2312.12009, which the paper cites as [33] (section 5.5, 4). The user's preference is one of
+several hypotheses h with probabilities p(h). A question x has a few possible answers y with known p(y | x,
+h). Its expected information gain is the mutual information of answer and hypothesis:
 
     gain(x) = H(y | x) - sum_h p(h) H(y | x, h)
 
-Hypotheses may be readings of a request, or reward models that agree with all preferences so far: then a question is a
-pair of answers to show, and the pair with the largest gain is the one the models disagree about most while each is
-sure.
+Hypotheses can be interpretations of a request, or reward models consistent with the preferences so far. In
+the second case a question is a pair of answers, and the gain is largest when the models are confident but
+disagree.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ class PairSelector:
 
 
 def information_gain(prior_H: np.ndarray, answers_QHY: np.ndarray) -> np.ndarray:
-    """The expected gain of each question, in nats, float64 [Q].
+    """Compute the expected information gain of each question in nats, float64 [Q].
 
     Parameters
     ----------
@@ -74,35 +74,37 @@ def information_gain(prior_H: np.ndarray, answers_QHY: np.ndarray) -> np.ndarray
     Raises
     ------
     ValueError
-        Something is not a probability, or the shapes do not fit.
+        The inputs are not probability distributions, or their shapes do not match.
     """
-    _check(prior_H, answers_QHY)
+    _check_distributions(prior_H, answers_QHY)
     predicted_QY = np.einsum("h,qhy->qy", prior_H, answers_QHY)
     gain_Q: np.ndarray = _entropy(predicted_QY) - _entropy(answers_QHY) @ prior_H
-    gained: np.ndarray = np.maximum(gain_Q, 0.0)  # rounding may leave it below 0
-    return gained
+    clipped_Q: np.ndarray = np.maximum(gain_Q, 0.0)  # rounding may leave it below 0
+    return clipped_Q
 
 
 def posterior(prior_H: np.ndarray, answer_H: np.ndarray) -> np.ndarray:
-    """p(h | the person's answer), float64 [H], from p(answer | h) [H]. An answer that no hypothesis expects changes
-    nothing: it says that the hypotheses are wrong, and not which is better."""
+    """Compute p(h | answer), float64 [H], from the prior and the likelihood p(answer | h) [H].
+
+    An answer that is impossible under every hypothesis favours none of them, so the prior is returned.
+    """
     joint_H = prior_H * answer_H
     total = float(joint_H.sum())
     return joint_H / total if total > 0 else prior_H
 
 
-def _entropy(chances: np.ndarray) -> np.ndarray:
-    """Over the last axis, in nats; 0 log 0 = 0."""
-    logs = np.log(chances, where=chances > 0, out=np.zeros_like(chances))
-    entropy: np.ndarray = -(chances * logs).sum(axis=-1)
+def _entropy(probs: np.ndarray) -> np.ndarray:
+    """Compute the entropy over the last axis in nats, with 0 log 0 = 0."""
+    logs = np.log(probs, where=probs > 0, out=np.zeros_like(probs))
+    entropy: np.ndarray = -(probs * logs).sum(axis=-1)
     return entropy
 
 
-def _check(prior_H: np.ndarray, answers_QHY: np.ndarray) -> None:
+def _check_distributions(prior_H: np.ndarray, answers_QHY: np.ndarray) -> None:
     if answers_QHY.ndim != 3 or answers_QHY.shape[1:2] != prior_H.shape:
         raise ValueError(
             f"answers {answers_QHY.shape}: must be [questions, {prior_H.size} hypotheses, answers]"
         )
-    for name, chances in (("prior", prior_H), ("answers", answers_QHY)):
-        if not ((chances >= 0).all() and np.allclose(chances.sum(axis=-1), 1.0)):
+    for name, probs in (("prior", prior_H), ("answers", answers_QHY)):
+        if not ((probs >= 0).all() and np.allclose(probs.sum(axis=-1), 1.0)):
             raise ValueError(f"{name}: must be probabilities that sum to 1")

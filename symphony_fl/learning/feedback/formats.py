@@ -1,4 +1,4 @@
-"""The JSON objects that feedback comes in, and goes out in.
+"""JSON formats for importing and exporting feedback.
 
     symphony       every field of a record, provenance and signature too; `kind` says which
     trl            {prompt, chosen, rejected}, {prompt, completion, label}, {prompt, completion}, {text}: TRL's types
@@ -62,31 +62,35 @@ def read_row(
         or str(values["kind"]) in CONTENTS
         or not FeedbackRow(values, columns).is_recognized()
     ):
-        return [_own(values, provenance)], []
+        return [_read_native(values, provenance)], []
     row = FeedbackRow(values, columns)
     return [Record(content, provenance) for content in row.read_contents()], row.list_ignored()
 
 
-def _own(values: Mapping[str, Any], provenance: Provenance) -> Record:
+def _read_native(values: Mapping[str, Any], provenance: Provenance) -> Record:
     kind = CONTENTS.get(values["kind"]) if isinstance(values["kind"], str) else None
     if kind is None:
         raise RecordError(f"kind = {shown(values['kind'])}: must be one of {', '.join(CONTENTS)}")
     if values.get("version") != VERSION:
         raise RecordError(f"version = {shown(values.get('version'))}: must be {VERSION}")
     names = [field.name for field in fields(kind)]
-    told = [field.name for field in fields(Provenance)]
-    _check_names(values, ["version", "kind", *names], [*told, "signature"])
+    provenance_names = [field.name for field in fields(Provenance)]
+    _check_names(values, ["version", "kind", *names], [*provenance_names, "signature"])
     signature = values.get("signature", "")
     try:
-        signed = bytes.fromhex(signature)
+        signature_bytes = bytes.fromhex(signature)
     except (TypeError, ValueError):
         raise RecordError("signature: must be hexadecimal") from None
     make: Callable[..., Content] = kind
     content = make(
         **{name: tuple(values[name]) if _is_list(name, values[name]) else values[name] for name in names}
     )
-    brought = {name: values[name] for name in told if name in values}
-    return Record(content, Provenance(**brought) if brought or signed else provenance, signed)
+    provenance_values = {name: values[name] for name in provenance_names if name in values}
+    return Record(
+        content,
+        Provenance(**provenance_values) if provenance_values or signature_bytes else provenance,
+        signature_bytes,
+    )
 
 
 def _is_list(name: str, value: object) -> bool:
@@ -108,14 +112,20 @@ def _check_names(values: Mapping[str, Any], needed: Sequence[str], optional: Seq
 
 
 def write(record: Record) -> dict[str, Any]:
-    """The object of format `symphony`: `read` gives the record back."""
-    told = {name: value for name, value in asdict(record.provenance).items() if value}
+    """Convert a record to the `symphony` format, the inverse of `read`."""
+    provenance = {name: value for name, value in asdict(record.provenance).items() if value}
     signature = {"signature": record.signature.hex()} if record.signature else {}
-    return {"version": VERSION, "kind": record.content.kind, **asdict(record.content), **told, **signature}
+    return {
+        "version": VERSION,
+        "kind": record.content.kind,
+        **asdict(record.content),
+        **provenance,
+        **signature,
+    }
 
 
 def write_trl(content: Content) -> list[dict[str, Any]]:
-    """TRL's objects: a ranking is several; a reward above 1/2 is a good one; a guide has none."""
+    """Convert to TRL rows. A ranking gives several and a guide none; a reward above 1/2 is a positive label."""
     match content:
         case Preference() | Ranking():
             return [
@@ -143,19 +153,19 @@ def _build_trl_row(prompt: str, **replies: str) -> dict[str, Any]:
 
 
 def write_expert(content: Content) -> list[dict[str, Any]]:
-    """The paper's object; nothing for what is no comparison."""
+    """Convert each preference pair to the paper's expert format. Other contents give no rows."""
     return [
         dict(zip(_EXPERT, (pair.prompt, *sides, "AB"[sides.index(pair.chosen)], pair.rationale), strict=True))
         for pair in comparisons(content)
-        for sides in [_sides(pair)]
+        for sides in [_sort_completions(pair)]
     ]
 
 
 def write_label_studio(content: Content) -> list[dict[str, Any]]:
-    """A task with its annotation; nothing for what is no comparison."""
+    """Convert each preference pair to an annotated Label Studio task. Other contents give no rows."""
     tasks = []
     for pair in comparisons(content):
-        left, right = _sides(pair)
+        left, right = _sort_completions(pair)
         selected = {"selected": "left" if pair.chosen == left else "right"}
         result = {
             "type": "pairwise",
@@ -168,8 +178,8 @@ def write_label_studio(content: Content) -> list[dict[str, Any]]:
     return tasks
 
 
-def _sides(pair: Preference) -> tuple[str, str]:
-    """Both completions in the order of their texts, so that no side is always the preferred one."""
+def _sort_completions(pair: Preference) -> tuple[str, str]:
+    """Return both completions in lexicographic order, so that position does not reveal the preference."""
     return min(pair.chosen, pair.rejected), max(pair.chosen, pair.rejected)
 
 
@@ -178,4 +188,4 @@ WRITERS: dict[str, Callable[[Content], list[dict[str, Any]]]] = {
     "expert": write_expert,
     "label-studio": write_label_studio,
 }
-"""The formats without provenance. What they cannot hold is left out, and counted by the exporter."""
+"""Writers of the formats without provenance. The exporter counts the records that they cannot represent."""

@@ -1,7 +1,7 @@
-"""What feedback changed (section 5.4.3, 4): agreement with its givers, by subject, before and after a run.
+"""The effect of feedback (section 5.4.3, 4): preference accuracy per author and domain, before and after a run.
 
-Measured on held-out pairs, which trained nothing. It is for the device's owner: who gave feedback, and on what, does
-not leave the device.
+Accuracy is measured on held-out pairs. The results are for the device's owner: the authors and domains of
+feedback never leave the device.
 """
 
 from __future__ import annotations
@@ -24,14 +24,14 @@ from symphony_fl.learning.prompts.task_form import TaskForm
 
 @dataclass(frozen=True)
 class Impact:
-    """Of one giver on one subject.
+    """Preference accuracy on one author's feedback in one domain.
 
     Attributes
     ----------
-    giver, role, domain : as of `records.Provenance`.
-    pairs : how many were measured.
-    before, after : share in which the preferred answer is the more probable one, by the adapter that the run began with
-        and by the agent's.
+    giver, role, domain : see `records.Provenance`.
+    pairs : number of evaluated pairs.
+    before, after : fraction of pairs whose chosen answer is more probable, under the run's initial adapter
+        and the agent's current one.
     """
 
     giver: str
@@ -45,18 +45,20 @@ class Impact:
 def impacts(
     policy: Policy, start: np.ndarray, records: Iterable[Record], form: TaskForm, skills: Sequence[str] = ()
 ) -> list[Impact]:
-    """By domain and giver, of the adapter that the policy carries, beside ``start``, float32 [P]."""
+    """Compare the policy's adapter with ``start`` (float32 [P]) for each domain, author and role."""
     groups: dict[tuple[str, str, str], list[Preference]] = defaultdict(list)
     for record in records:
-        told = record.provenance
+        provenance = record.provenance
         pairs = comparisons(extract_content(record, skills))
-        groups[told.domain, told.giver, told.role] += readable_contents(pairs, policy.base, form, 0)
-    found = []
+        groups[provenance.domain, provenance.giver, provenance.role] += readable_contents(
+            pairs, policy.base, form, 0
+        )
+    results = []
     for (domain, giver, role), pairs in sorted(groups.items()):
         if not pairs:
             continue
         after = agreement(policy, pairs, form)
         with policy.holding(start):
             before = agreement(policy, pairs, form)
-        found.append(Impact(giver, role, domain, len(pairs), before, after))
-    return found
+        results.append(Impact(giver, role, domain, len(pairs), before, after))
+    return results

@@ -1,12 +1,13 @@
-"""A round of an agent that people taught: first its own tasks, then their feedback, on one adapter (section 5.5).
+"""A learner that trains one adapter on the agent's tasks and then on stored feedback (section 5.5).
 
     sample -> model -> feedback -> algorithm -> agent
 
-The recipe says which kinds of feedback go to which algorithm, from which round on, how often, and how many optimizer
-steps each gets beside those of self-play. What is learnt is in the adapter, and travels as always.
+The recipe sets which algorithm uses which kinds of feedback, from which round, how often, and for how many
+optimizer steps in addition to self-play. The result is part of the adapter and is exchanged like any other
+update.
 
-The store is read and never written here. What a round learnt is committed with the round's adapter, so a round that was
-killed is repeated from the same beginning.
+The store is only read here. A round's result is committed with its adapter, so an interrupted round repeats
+from the same state.
 """
 
 from __future__ import annotations
@@ -33,31 +34,32 @@ from symphony_fl.learning.skipped import TooLong
 from symphony_fl.learning.tasks.task_sampler import Sampler
 
 _STREAM = 0x4642  # separates this learner's random stream from others drawn from the same seed
-_JUDGE, _LESSONS = "judge/", "lessons/"  # before the names of their state
+_JUDGE, _OPTIMIZER = "judge/", "lessons/"  # prefixes of state keys
 
 
 class Algorithm(Protocol):
-    """Learns from some kinds of records."""
+    """A training algorithm for certain kinds of feedback records."""
 
     @property
     def kinds(self) -> tuple[str, ...]: ...
 
     def learn(self, student: Student, contents: Sequence[Content]) -> None:
-        """A round on these records."""
+        """Train for one round on these records."""
         ...
 
 
 @dataclass(frozen=True)
 class Lessons:
-    """When and how much is learnt from feedback.
+    """The schedule and hyperparameters of the feedback training phase.
 
     Attributes
     ----------
-    first_round, every : the rounds with lessons are first_round, first_round + every, ...
-    steps, batch : optimizer steps of each algorithm in such a round, and records in each.
-    replay : answers that are rehearsed in each step, to a record.
-    kl : weight of the divergence from the reference policy on these.
-    from_start : the reference policy is the one that the run began with; else that of the round's beginning.
+    first_round, every : the phase runs in rounds first_round, first_round + every, ...
+    steps, batch : optimizer steps per algorithm and phase, and records per step.
+    replay : rehearsed answers per record in each step.
+    kl : coefficient of the KL penalty on the rehearsed answers.
+    from_start : use the run's initial adapter as the reference policy, instead of the adapter at the start of
+        each algorithm's steps.
     """
 
     first_round: int
@@ -69,24 +71,24 @@ class Lessons:
     from_start: bool
 
     def due(self, round: int) -> bool:
-        """Whether a round has lessons."""
+        """Return whether the round includes feedback training."""
         return round >= self.first_round and (round - self.first_round) % self.every == 0
 
 
 class TaughtLearner:
-    """A learner of tasks, and lessons after its steps.
+    """Wraps a task learner and trains on feedback after its steps.
 
     Parameters
     ----------
-    learner : of tasks.
-    gradient : trains the same adapter, with moments of its own. Adam divides by the size of past gradients, which are
-        larger here: with shared moments, tasks taught next to nothing any more.
-    algorithms : in the order in which they are used.
-    open_store : the agent's feedback; closed after each round.
-    labels : makes labels private, if they are to be; then only what it knows is learnt from.
-    start : the adapter that the run began with, float32 [P].
-    rehearsed : draws the tasks that are rehearsed.
-    judge : the reward model that an algorithm has, if any.
+    learner : the task learner.
+    gradient : trains the same adapter with separate Adam moments. Feedback gradients are larger, so shared
+        moments would shrink the task updates to almost nothing.
+    algorithms : run in this order.
+    open_store : opens the agent's feedback store, which is closed after each round.
+    labels : optional randomized response. If set, only its randomized preferences are trained on.
+    start : the run's initial adapter, float32 [P].
+    rehearsed : samples the tasks to rehearse.
+    judge : the reward model, if an algorithm uses one.
     skills : the run's skills, which render the prompts of their records.
     """
 
@@ -117,65 +119,64 @@ class TaughtLearner:
         self.skills = skills
 
     def improve(self, round: int, steps: int) -> LearnReport:
-        """``steps`` steps on tasks, then the lessons if any are due."""
+        """Train for ``steps`` steps on tasks, then on feedback if the round is scheduled for it."""
         report = self.learner.improve(round, steps)
         if not self.lessons.due(round):
             return report
         meter, used = Meter(), 0
         store = self.open_store()
         try:
-            for place, algorithm in enumerate(self.algorithms):
-                used += self._lesson(algorithm, store, round, place, meter)
+            for index, algorithm in enumerate(self.algorithms):
+                used += self._run_algorithm(algorithm, store, round, index, meter)
         finally:
             store.close()
-        told = meter.report(self.lessons.steps)
-        figures = {"feedback/records": float(used), "feedback/kl": told.kl}
-        if meter.counts["loss"]:  # not of an algorithm whose loss is private
-            figures["feedback/loss"] = told.loss
-        figures["seconds/feedback"] = sum(told.seconds.values())
-        for name, count in told.figures.items():  # what was skipped
-            figures[name] = report.figures.get(name, 0.0) + count
-        return replace(report, figures=report.figures | figures)
+        feedback_report = meter.report(self.lessons.steps)
+        metrics = {"feedback/records": float(used), "feedback/kl": feedback_report.kl}
+        if meter.counts["loss"]:  # a private algorithm reports no loss
+            metrics["feedback/loss"] = feedback_report.loss
+        metrics["seconds/feedback"] = sum(feedback_report.seconds.values())
+        for name, count in feedback_report.figures.items():  # counts of skipped records and steps
+            metrics[name] = report.figures.get(name, 0.0) + count
+        return replace(report, figures=report.figures | metrics)
 
     def state(self) -> dict[str, np.ndarray]:
-        """The state of both optimizers, and the reward model's."""
+        """Return the state of both optimizers and of the reward model."""
         judge = {} if self.judge is None else self.judge.state()
-        parts = ((_LESSONS, self.gradient.state()), (_JUDGE, judge))
+        parts = ((_OPTIMIZER, self.gradient.state()), (_JUDGE, judge))
         return self.learner.state() | {
             f"{prefix}{name}": array for prefix, part in parts for name, array in part.items()
         }
 
     def load_state(self, state: Mapping[str, np.ndarray]) -> None:
-        """Take back what `state` gave; raises ValueError where it does not fit."""
-        lessons, judge = (
+        """Restore the state returned by `state`. Raise ValueError if it is incompatible."""
+        optimizer_state, judge = (
             {name.removeprefix(prefix): array for name, array in state.items() if name.startswith(prefix)}
-            for prefix in (_LESSONS, _JUDGE)
+            for prefix in (_OPTIMIZER, _JUDGE)
         )
         self.learner.load_state(
-            {name: array for name, array in state.items() if not name.startswith((_LESSONS, _JUDGE))}
+            {name: array for name, array in state.items() if not name.startswith((_OPTIMIZER, _JUDGE))}
         )
-        if lessons:  # an agent that had none yet begins anew
-            self.gradient.load_state(lessons)
+        if optimizer_state:  # absent before the first feedback phase
+            self.gradient.load_state(optimizer_state)
         if self.judge is not None and judge:
             self.judge.load_state(judge)
 
-    def _lesson(
-        self, algorithm: Algorithm, store: FeedbackStore, round: int, place: int, meter: Meter
+    def _run_algorithm(
+        self, algorithm: Algorithm, store: FeedbackStore, round: int, index: int, meter: Meter
     ) -> int:
-        """One algorithm's steps; how many records it was given."""
-        sequence = np.random.SeedSequence([self.seed, _STREAM, round, place])
+        """Run one algorithm's steps and return the number of records it received."""
+        sequence = np.random.SeedSequence([self.seed, _STREAM, round, index])
         seeds = sequence.generate_state(2)
         plan = self.lessons
-        wanted = plan.steps * plan.batch
-        if isinstance(
-            algorithm, PrivateDPO
-        ):  # whose privacy is reckoned from every record's chance to be in a step
-            wanted = sum(store.count(kind, held_out=False) for kind in algorithm.kinds)
+        num_records = plan.steps * plan.batch
+        # Privacy accounting assumes that each step samples from all records.
+        if isinstance(algorithm, PrivateDPO):
+            num_records = sum(store.count(kind, held_out=False) for kind in algorithm.kinds)
         rng = np.random.default_rng(sequence)
         records = (
-            store.draw(algorithm.kinds, wanted, rng)
+            store.draw(algorithm.kinds, num_records, rng)
             if self.labels is None
-            else self.labels.draw_records(store, wanted, rng)
+            else self.labels.draw_records(store, num_records, rng)
         )
         drawn = [extract_content(record, self.skills) for record in records]
         if not drawn:
@@ -183,7 +184,7 @@ class TaughtLearner:
         reference = self.start if plan.from_start else self.gradient.policy.get()
         student = Student(
             self.gradient, reference, plan.steps, plan.batch, int(seeds[0]), meter,
-            self._rehearsal(reference, round, place, int(seeds[1])), len(drawn),
+            self._build_rehearsal(reference, round, index, int(seeds[1])), len(drawn),
         )  # fmt: skip
         settings = self.gradient.settings
         contents = readable_contents(drawn, self.gradient.policy.base, settings.form, settings.max_new_tokens)
@@ -194,12 +195,12 @@ class TaughtLearner:
             algorithm.learn(student, contents)
         return len(contents)
 
-    def _rehearsal(self, reference: np.ndarray, round: int, place: int, seed: int) -> Rehearsal | None:
+    def _build_rehearsal(self, reference: np.ndarray, round: int, index: int, seed: int) -> Rehearsal | None:
         plan = self.lessons
         rows = math.ceil(plan.replay * plan.batch)
         if not rows or not plan.kl:
             return None
-        tasks = self.rehearsed.sample(rows * plan.steps, round, place)
+        tasks = self.rehearsed.sample(rows * plan.steps, round, index)
         form, base = self.gradient.settings.form, self.gradient.policy.base
         prompts = [form.prompt(base, task) for task in self.gradient.readable(tasks, Meter())]
         return Rehearsal(self.gradient, reference, prompts, rows, plan.kl, seed) if prompts else None

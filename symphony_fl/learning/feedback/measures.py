@@ -1,4 +1,4 @@
-"""What feedback changed: agreement with people on held-out pairs, and fresh answers against those from before."""
+"""Metrics of feedback training: held-out preference accuracy, and win rate against the initial adapter."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from symphony_fl.learning.rl.sampling import generate
 
 
 def agreement(policy: Policy, pairs: Sequence[Preference], form: TaskForm = FEW_SHOT) -> float:
-    """The share of pairs whose chosen completion is the more probable one, per token."""
+    """Return the fraction of pairs whose chosen completion has the higher per-token log-probability."""
     texts = [(pair.prompt, text) for pair in pairs for text in (pair.chosen, pair.rejected)]
     logprobs, lengths = score_replies(policy, form, texts)
     scores = logprobs / lengths
@@ -35,17 +35,17 @@ def score_replies(
 def liked(
     policy: Policy, start: np.ndarray, prompts: Sequence[str], judge: Callable[[str, str], float], length: int
 ) -> tuple[float, float]:
-    """(mean judgement of a fresh answer to each prompt, share of them that beat one of the adapter ``start``).
+    """Return the mean judge score of fresh answers, and their win rate against the adapter ``start``.
 
-    A tie is half a win. ``length`` is the longest answer, in tokens.
+    A tie counts as half a win. ``length`` is the maximum answer length in tokens.
     """
-    now = _judged(policy, prompts, judge, length)
+    after = _sample_and_score(policy, prompts, judge, length)
     with policy.holding(start):
-        before = _judged(policy, prompts, judge, length)
-    return float(now.mean()), float(((now > before) + 0.5 * (now == before)).mean())
+        before = _sample_and_score(policy, prompts, judge, length)
+    return float(after.mean()), float(((after > before) + 0.5 * (after == before)).mean())
 
 
-def _judged(
+def _sample_and_score(
     policy: Policy, prompts: Sequence[str], judge: Callable[[str, str], float], length: int
 ) -> np.ndarray:
     texts = generate(

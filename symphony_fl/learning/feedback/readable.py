@@ -1,4 +1,4 @@
-"""Which records a model can learn from: imported feedback may be longer than its context, or in another alphabet."""
+"""Filter out records that exceed the model's context or contain characters outside its vocabulary."""
 
 from __future__ import annotations
 
@@ -17,17 +17,22 @@ C = TypeVar("C", bound=Content)
 
 
 def readable_contents(contents: Sequence[C], base: Base, form: TaskForm, answer: int) -> list[C]:
-    """Those whose prompt leaves room in the context for each completion with its end, and for ``answer`` tokens; of
-    documents, which are read in pieces, those in the model's alphabet."""
-    return [content for content in contents if _fits(content, base, form, answer)]
+    """Return the contents that the model can train on.
+
+    The prompt must fit the context together with each completion and its end token, and with ``answer``
+    sampled tokens. Documents are split into passages, so they only need to be tokenizable.
+    """
+    return [content for content in contents if _fits_model(content, base, form, answer)]
 
 
-def _fits(content: Content, base: Base, form: TaskForm, answer: int) -> bool:
+def _fits_model(content: Content, base: Base, form: TaskForm, answer: int) -> bool:
     if isinstance(content, Document | Guide):
-        return isinstance(content, Document) and None not in _lengths(base.tokenizer, [content.text])
-    completions = _completions(content)
+        return isinstance(content, Document) and None not in _count_tokens(base.tokenizer, [content.text])
+    completions = _list_completions(content)
     try:
-        if None in _lengths(base.tokenizer, [render_prompt(base, form, content.prompt).text, *completions]):
+        if None in _count_tokens(
+            base.tokenizer, [render_prompt(base, form, content.prompt).text, *completions]
+        ):
             return False
     except TemplateError:  # the chat template rejects the conversation, as for roles that do not alternate
         return False
@@ -36,8 +41,8 @@ def _fits(content: Content, base: Base, form: TaskForm, answer: int) -> bool:
     return base.context is None or prompt + max(answer, longest) <= base.context
 
 
-def _lengths(tokenizer: Tokenizer, texts: Sequence[str]) -> list[int | None]:
-    """In tokens; None for texts that cannot be written in them."""
+def _count_tokens(tokenizer: Tokenizer, texts: Sequence[str]) -> list[int | None]:
+    """Return each text's token count, or None for all texts if any cannot be tokenized."""
     try:
         return [len(ids) for ids in tokenizer(list(texts))["input_ids"]]
     except Exception as error:  # tokenizers raises nothing narrower
@@ -46,7 +51,7 @@ def _lengths(tokenizer: Tokenizer, texts: Sequence[str]) -> list[int | None]:
         return [None] * len(texts)
 
 
-def _completions(content: Judged) -> tuple[str, ...]:
+def _list_completions(content: Judged) -> tuple[str, ...]:
     match content:
         case Preference():
             return (content.chosen, content.rejected)

@@ -1,8 +1,8 @@
-"""Feedback and experts' material as records: what was said, by whom, and whether it may leave the device.
+"""Feedback records: a content with its author and their consent to export.
 
-A record is a content (`contents.py`) with its provenance. It is signed over canonical bytes by the did:key of its
-giver, or not signed. Two records are the same where content, giver and domain are: an import repeated after a kill adds
-nothing, and two people who say the same count twice.
+A record is a content (`contents.py`) with its provenance, optionally signed over canonical bytes by its
+author's did:key. Records are duplicates if content, author and domain are equal. Repeating an interrupted
+import therefore stores nothing twice, while identical feedback from two authors counts twice.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from symphony_fl.identity.did_key import (
 from symphony_fl.identity.signatures import SIGNATURE_BYTES, signed_message
 from symphony_fl.learning.feedback.contents import Content, Guide, RecordError, check_text, shown
 
-VERSION = 1  # of the schema; part of what is signed
+VERSION = 1  # schema version; covered by the signature
 ROLES = ("requester", "reward_provider", "expert", "judge")  # section 5.2 (3) to (5)
 DIGEST_BYTES = 16
 _DOMAIN = b"symphony-fl/feedback\0"
@@ -33,15 +33,15 @@ _DOMAIN = b"symphony-fl/feedback\0"
 
 @dataclass(frozen=True)
 class Provenance:
-    """Where a record comes from.
+    """The origin of a record.
 
     Attributes
     ----------
-    giver : did:key of who gave it; "" if unknown.
-    role : in which of `ROLES`.
-    time : seconds since 1970 (UTC); 0 if unknown.
+    giver : the author's did:key; "" if unknown.
+    role : one of `ROLES`.
+    time : Unix timestamp in seconds; 0 if unknown.
     domain : a skill's name or a subject, such as medicine; "" if none.
-    consent : the giver agreed that the record may leave the device.
+    consent : whether the author allows the record to leave the device.
     """
 
     giver: str = ""
@@ -69,12 +69,12 @@ class Provenance:
 
 @dataclass(frozen=True)
 class Record:
-    """A piece of feedback with its provenance. ``signature``: 64 bytes by the giver's key, or empty.
+    """A content with its provenance. ``signature`` is the author's 64-byte signature, or empty.
 
     Raises
     ------
     RecordError
-        The signature is not the giver's over exactly this record, or a guide says of no domain how to answer.
+        The signature is invalid for this record and author, or a guide has no domain.
     """
 
     content: Content
@@ -90,32 +90,34 @@ class Record:
             raise RecordError(f"signature: must have {SIGNATURE_BYTES} bytes, and requires the field giver")
         key = Ed25519PublicKey.from_public_bytes(public_key_from_did(self.provenance.giver))
         try:
-            key.verify(self.signature, _signed(self.content, self.provenance))
+            key.verify(self.signature, _build_signed_message(self.content, self.provenance))
         except InvalidSignature:
             raise RecordError(f"signature: {self.provenance.giver} did not sign this record") from None
 
     @cached_property
     def digest(self) -> bytes:
-        """16 bytes that are the same for the same content, giver and domain."""
-        said = [VERSION, *_fields(self.content), self.provenance.giver, self.provenance.domain]
-        return hashlib.sha256(pack(said)).digest()[:DIGEST_BYTES]
+        """A 16-byte hash of the content, author and domain, used for deduplication."""
+        values = [VERSION, *_list_field_values(self.content), self.provenance.giver, self.provenance.domain]
+        return hashlib.sha256(pack(values)).digest()[:DIGEST_BYTES]
 
 
 def signed(
     content: Content, private_key: bytes, *, role: str, time: int, domain: str = "", consent: bool = False
 ) -> Record:
-    """The record of this content by the holder of a key (32 raw bytes)."""
+    """Create a record signed with a private key (32 raw bytes)."""
     giver = did_from_public_key(public_key_of(private_key))
     provenance = Provenance(giver, role, time, domain, consent)
-    signature = load_private_key(private_key).sign(_signed(content, provenance))
+    signature = load_private_key(private_key).sign(_build_signed_message(content, provenance))
     return Record(content, provenance, signature)
 
 
-def _signed(content: Content, provenance: Provenance) -> bytes:
-    return signed_message(_DOMAIN, b"", pack([VERSION, *_fields(content), *_fields(provenance)]))
+def _build_signed_message(content: Content, provenance: Provenance) -> bytes:
+    return signed_message(
+        _DOMAIN, b"", pack([VERSION, *_list_field_values(content), *_list_field_values(provenance)])
+    )
 
 
-def _fields(item: Content | Provenance) -> list[object]:
-    """The kind of a content, and the values in the order of their declaration."""
-    values = [getattr(item, name) for name in item.__match_args__]  # the names of its fields
+def _list_field_values(item: Content | Provenance) -> list[object]:
+    """Return the field values in declaration order, preceded by the kind for a content."""
+    values = [getattr(item, name) for name in item.__match_args__]
     return values if isinstance(item, Provenance) else [item.kind, *values]

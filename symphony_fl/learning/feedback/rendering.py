@@ -1,4 +1,4 @@
-"""Feedback as the model reads it: the prompt that serving would render, and a reply that ends as sampled ones do."""
+"""Render feedback for training: prompts as in serving, and replies with the same ending as sampled ones."""
 
 from __future__ import annotations
 

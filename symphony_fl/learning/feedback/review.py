@@ -128,7 +128,7 @@ def elicit_preferences(
 
 
 def screen_judge(store: FeedbackStore, judge: PairwiseJudge) -> None:
-    """Raise `FeedbackError` unless a judge tells demonstrations from answers to other prompts better than chance."""
+    """Raise `FeedbackError` unless a judge significantly prefers demonstrations to answers to other prompts."""
     rng = np.random.default_rng(0)
     records = [
         record

@@ -1,4 +1,4 @@
-"""Rows of published feedback datasets. The columns of a row decide what it is:
+"""Rows of published feedback datasets. A row's columns determine its kind:
 
     chosen, rejected                      a preference; without a prompt, both sides start with it
     response_A, response_B, preferred     a preference, as in section 5.4.3 of the paper

@@ -1,16 +1,17 @@
-"""An agent's feedback on its device: one SQLite file. Nothing of it is ever sent.
+"""An agent's local feedback store: one SQLite file, which is never sent.
 
-Writing. A batch is one transaction, in SQLite's write-ahead log with full synchronisation. A record that is there is
-not written again (`Record.digest`). So an import that was killed is repeated from its beginning, and a killed agent's
-round may record its judgements once more.
+Writing. Each batch is one transaction, with SQLite's write-ahead log and full synchronisation. Duplicates
+(`Record.digest`) are ignored, so an interrupted import can restart from the beginning, and a repeated round
+can record its judgements again.
 
-Reading. Learning reads and never writes here: what a round learnt is in the home's commit of that round. Records are
-drawn in the order of their digests from a random one on, around the circle: a random sample without replacement at the
-cost of an index lookup, the same for the same records in whatever order they came.
+Reading. Training never writes here; its result is committed to the agent's state directory. Records are drawn
+in digest order from a random start, wrapping around. This samples without replacement at the cost of an index
+lookup, and does not depend on the insertion order.
 
-A tenth of all prompts is held out (`tasks/task_sampler.is_reserved`): their records measure, and train nothing.
+A tenth of all prompts is held out (`tasks/task_sampler.is_reserved`): their records are used only for
+evaluation.
 
-Experts' guides lie here, too, with how often an answer lacked what they require.
+The store also holds experts' guides, with counts of the answers that lacked their required elements.
 """
 
 from __future__ import annotations
@@ -33,11 +34,11 @@ from symphony_fl.learning.feedback.contents import (
 from symphony_fl.learning.feedback.records import DIGEST_BYTES, Provenance, Record
 from symphony_fl.learning.tasks.task_sampler import is_reserved
 
-FILE = "feedback.sqlite"  # in an agent's home; on a device beside its key, for all runs
+FILE = "feedback.sqlite"  # in an agent's state directory; on a device, next to its key and shared by all runs
 FORMAT = 1  # PRAGMA user_version of the file
-MAX_GUIDES = 1_000  # in one file, every revision counted: each question reads them through
-_BATCH, _BATCH_TEXT = 5_000, 8_000_000  # records and characters of one transaction
-_CACHE_KIB = 65_536  # pages of the index that stay in memory: digests come in no order
+MAX_GUIDES = 1_000  # per file, including old revisions, because every question scans them
+_BATCH, _BATCH_TEXT = 5_000, 8_000_000  # maximum records and characters per transaction
+_CACHE_KIB = 65_536  # keeps index pages in memory, because digests arrive in random order
 _SCHEMA = f"""
 CREATE TABLE record (
     id INTEGER PRIMARY KEY, kind TEXT NOT NULL, held_out INTEGER NOT NULL, digest BLOB NOT NULL,
@@ -55,16 +56,16 @@ _COLUMNS = "kind, content, giver, role, time, domain, consent, signature"
 
 
 class FeedbackFileError(FeedbackError):
-    """A file of feedback that cannot be opened; the message names it and what is wrong."""
+    """A feedback database cannot be opened or written. The message names the file and the cause."""
 
 
 class FeedbackStore:
-    """The feedback of one agent, held open. Several processes may have it open at a time.
+    """A connection to one agent's feedback database. Several processes can have it open at once.
 
     Raises
     ------
     FeedbackFileError
-        The file holds something else, or is damaged where opening reads it.
+        The file is not a feedback database, or the parts read on opening are corrupt.
     """
 
     def __init__(self, path: Path) -> None:
@@ -83,25 +84,26 @@ class FeedbackStore:
         self._database.close()
 
     def __len__(self) -> int:
-        """Records held."""
+        """Return the number of records."""
         return int(self._database.execute("SELECT count(*) FROM record").fetchone()[0])
 
     def add(self, records: Iterable[Record]) -> int:
-        """Write all of these or, if the process dies, none; returns how many were new.
+        """Insert the records atomically and return the number of new ones.
 
         Raises
         ------
         FeedbackFileError
-            The disk is full, the file may not be written, another process has held it for a minute, or there would be
-            more than `MAX_GUIDES` guides.
+            The disk is full, the file is read-only, another process has locked it for a minute, or there
+            would be more than `MAX_GUIDES` guides.
         """
-        rows = sorted((_row(record) for record in records), key=lambda row: row[2])  # neighbours in the index
+        # Sort by digest for index locality.
+        rows = sorted((_to_row(record) for record in records), key=lambda row: row[2])
         try:
-            return self._add(rows)
+            return self._insert_rows(rows)
         except sqlite3.OperationalError as error:
             raise FeedbackFileError(f"{self.path}: cannot be written ({error})") from None
 
-    def _add(self, rows: Sequence[tuple[object, ...]]) -> int:
+    def _insert_rows(self, rows: Sequence[tuple[object, ...]]) -> int:
         before = self._database.total_changes
         self._database.execute("BEGIN IMMEDIATE")
         try:
@@ -115,21 +117,21 @@ class FeedbackStore:
                 )
             self._database.execute("COMMIT")
         except BaseException:
-            if self._database.in_transaction:  # a full disk may have ended it already
+            if self._database.in_transaction:  # a full disk may have rolled it back already
                 self._database.execute("ROLLBACK")
             raise
         return self._database.total_changes - before
 
     def remove(self, giver: str) -> int:
-        """Forget all that someone gave, guides too, for good; returns how many records it was.
+        """Permanently delete an author's records, including guides, and return their number.
 
         Raises
         ------
         FeedbackFileError
-            As `add`.
+            See `add`.
         """
         try:
-            self._database.execute("PRAGMA secure_delete = ON")  # what is freed is overwritten
+            self._database.execute("PRAGMA secure_delete = ON")  # overwrite freed pages
             removed = self._database.execute("DELETE FROM record WHERE giver = ?", (giver,)).rowcount
             self._database.execute("PRAGMA wal_checkpoint(TRUNCATE)")
         except sqlite3.OperationalError as error:
@@ -139,43 +141,49 @@ class FeedbackStore:
     def draw(
         self, kinds: Sequence[str], count: int, rng: np.random.Generator, *, held_out: bool = False
     ) -> list[Record]:
-        """Up to ``count`` different records of these kinds, of every kind as many as its share, in random order."""
+        """Sample up to ``count`` distinct records of these kinds in random order, in proportion to each
+        kind's size.
+        """
         sizes = [self.count(kind, held_out=held_out) for kind in kinds]
         total = sum(sizes)
         if not total:
             return []
-        wanted = rng.multivariate_hypergeometric(sizes, min(count, total))
-        found = [
+        counts = rng.multivariate_hypergeometric(sizes, min(count, total))
+        records = [
             record
-            for kind, part in zip(kinds, wanted.tolist(), strict=True)
-            for record in self._from(kind, held_out, rng.bytes(DIGEST_BYTES), part)
+            for kind, part in zip(kinds, counts.tolist(), strict=True)
+            for record in self._read_from_digest(kind, held_out, rng.bytes(DIGEST_BYTES), part)
         ]
-        return [found[place] for place in rng.permutation(len(found))]
+        return [records[index] for index in rng.permutation(len(records))]
 
     def compared(self, after: int) -> Iterator[tuple[int, str, str, str, str, str]]:
-        """(number, prompt, chosen, rejected, giver, domain) of the preferences that train and have a higher number."""
+        """Yield (id, prompt, chosen, rejected, giver, domain) for each training preference with an id above
+        ``after``.
+        """
         query = (
             "SELECT id, content, giver, domain FROM record "
             "WHERE kind = 'preference' AND held_out = 0 AND id > ? ORDER BY id"
         )
-        for number, content, giver, domain in self._database.execute(query, (after,)):
+        for row_id, content, giver, domain in self._database.execute(query, (after,)):
             prompt, chosen, rejected, *_ = json.loads(content)
-            yield number, prompt, chosen, rejected, giver, domain
+            yield row_id, prompt, chosen, rejected, giver, domain
 
     def numbered(self, numbers: Sequence[int]) -> Iterator[Record]:
-        """The records with these numbers, those that are still there."""
-        for number in numbers:
+        """Yield the records with these row ids, skipping deleted ones."""
+        for row_id in numbers:
             yield from map(
-                _record, self._database.execute(f"SELECT {_COLUMNS} FROM record WHERE id = ?", (number,))
+                _to_record, self._database.execute(f"SELECT {_COLUMNS} FROM record WHERE id = ?", (row_id,))
             )
 
     def count(self, kind: str, *, held_out: bool) -> int:
-        """How many records of a kind train, or are held out."""
+        """Count the training or held-out records of one kind."""
         query = "SELECT count(*) FROM record WHERE kind = ? AND held_out = ?"
         return int(self._database.execute(query, (kind, held_out)).fetchone()[0])
 
     def stats(self) -> list[tuple[str, str, str, int, int, int]]:
-        """(kind, role, domain, records, of these signed, of these with consent), in the order of the first three."""
+        """Return (kind, role, domain, records, signed records, records with consent), sorted by the first
+        three.
+        """
         query = (
             "SELECT kind, role, domain, count(*), sum(length(signature) > 0), sum(consent) FROM record "
             "GROUP BY kind, role, domain ORDER BY kind, role, domain"
@@ -183,9 +191,10 @@ class FeedbackStore:
         return list(self._database.execute(query))
 
     def guides(self, domain: str | None = None) -> Iterator[Record]:
-        """The newest revision of every guide of a domain, or of all: one of each kind, name and giver, templates first.
+        """Yield the newest revision of each guide (by kind, name and author) in one or all domains, templates
+        first.
 
-        They are read one at a time, since each is checked against its signature.
+        Guides are read lazily, because each one needs a signature check.
         """
         query = f"""
             WITH guide AS (
@@ -194,15 +203,15 @@ class FeedbackStore:
                     ORDER BY json_extract(content, '$[1]') DESC, time DESC, digest) AS age
                 FROM record WHERE kind IN ({", ".join("?" * len(_GUIDES))}) AND domain = ifnull(?, domain))
             SELECT {_COLUMNS} FROM guide WHERE age = 1 ORDER BY domain, kind = 'template' DESC, kind, name, giver"""
-        yield from map(_record, self._database.execute(query, (*_GUIDES, domain)))
+        yield from map(_to_record, self._database.execute(query, (*_GUIDES, domain)))
 
     def count_check(self, guide: Record, lacking: bool) -> None:
-        """An answer was checked against a guide, and lacked something that it requires or did not.
+        """Record that an answer was checked against a guide, and whether it lacked a required element.
 
         Raises
         ------
         FeedbackFileError
-            As `add`.
+            See `add`.
         """
         query = (
             "INSERT INTO guide_check VALUES (?, 1, ?) ON CONFLICT DO UPDATE "
@@ -214,31 +223,31 @@ class FeedbackStore:
             raise FeedbackFileError(f"{self.path}: cannot be written ({error})") from None
 
     def checks(self, guide: Record) -> tuple[int, int]:
-        """(answers that were checked against a guide, how many of them lacked something that it requires)."""
+        """Return how many answers were checked against a guide, and how many lacked a required element."""
         query = "SELECT answers, lacking FROM guide_check WHERE digest = ?"
         answers, lacking = self._database.execute(query, (guide.digest,)).fetchone() or (0, 0)
         return answers, lacking
 
     def __iter__(self) -> Iterator[Record]:
-        """All records as they came, one at a time."""
+        """Iterate over all records in insertion order."""
         for row in self._database.execute(f"SELECT {_COLUMNS} FROM record ORDER BY id"):
-            yield _record(row)
+            yield _to_record(row)
 
-    def _from(self, kind: str, held_out: bool, start: bytes, count: int) -> Iterator[Record]:
-        """``count`` records around the circle of digests."""
+    def _read_from_digest(self, kind: str, held_out: bool, start: bytes, count: int) -> Iterator[Record]:
+        """Read ``count`` records in digest order from ``start``, wrapping around."""
         query = f"SELECT {_COLUMNS} FROM record WHERE kind = ? AND held_out = ? AND digest"
         above = self._database.execute(
             f"{query} >= ? ORDER BY digest LIMIT ?", (kind, held_out, start, count)
         ).fetchall()
         rest = (kind, held_out, start, count - len(above))
         below = self._database.execute(f"{query} < ? ORDER BY digest LIMIT ?", rest).fetchall()
-        return map(_record, above + below)
+        return map(_to_record, above + below)
 
     def _open(self) -> None:
         self._database.execute("PRAGMA journal_mode = WAL")
         self._database.execute("PRAGMA synchronous = FULL")
         self._database.execute(f"PRAGMA cache_size = -{_CACHE_KIB}")
-        self._database.execute("BEGIN IMMEDIATE")  # two processes may come first
+        self._database.execute("BEGIN IMMEDIATE")  # two processes may race to create the schema
         version = int(self._database.execute("PRAGMA user_version").fetchone()[0])
         tables = int(self._database.execute("SELECT count(*) FROM sqlite_master").fetchone()[0])
         if version == 0 and tables == 0:
@@ -251,7 +260,7 @@ class FeedbackStore:
 
 
 def batches(records: Iterable[Record]) -> Iterator[list[Record]]:
-    """Records for one `add` each: as many as bounded memory holds, however long they are."""
+    """Group records into batches for `add`, bounded in count and text length to limit memory."""
     batch: list[Record] = []
     length = 0
     for record in records:
@@ -264,28 +273,30 @@ def batches(records: Iterable[Record]) -> Iterator[list[Record]]:
         yield batch
 
 
-def _row(record: Record) -> tuple[str, bool, bytes, str, str, str, int, str, bool, bytes]:
-    content, told = record.content, record.provenance
+def _to_row(record: Record) -> tuple[str, bool, bytes, str, str, str, int, str, bool, bytes]:
+    content, provenance = record.content, record.provenance
     values = _JSON.encode([getattr(content, name) for name in content.__match_args__])
     return (
         content.kind,
         not isinstance(content, Document | Guide) and is_reserved(content.prompt),
         record.digest,
         values,
-        told.giver,
-        told.role,
-        told.time,
-        told.domain,
-        told.consent,
+        provenance.giver,
+        provenance.role,
+        provenance.time,
+        provenance.domain,
+        provenance.consent,
         record.signature,
     )
 
 
-def _record(row: tuple[str, str, str, str, int, str, int, bytes]) -> Record:
+def _to_record(row: tuple[str, str, str, str, int, str, int, bytes]) -> Record:
     kind, content, giver, role, time, domain, consent, signature = row
-    return Record(_content(kind, content), Provenance(giver, role, time, domain, bool(consent)), signature)
+    return Record(
+        _decode_content(kind, content), Provenance(giver, role, time, domain, bool(consent)), signature
+    )
 
 
-def _content(kind: str, text: str) -> Content:
+def _decode_content(kind: str, text: str) -> Content:
     make: Callable[..., Content] = CONTENTS[kind]
     return make(*(tuple(value) if isinstance(value, list) else value for value in json.loads(text)))

@@ -1,11 +1,11 @@
-"""Feedback from files, and to files: what `symphony feedback import` and `export` do.
+"""Import and export of feedback files, for `symphony feedback import` and `export`.
 
-Import is in batches, each of which is one transaction: memory stays the same however long the file is, and after a kill
-the same import goes on where it was, by passing what is there.
+Imports run in batches of one transaction each, so memory use is constant. Repeating an interrupted import
+resumes it, because stored records are skipped.
 
-Nothing leaves a device but by its owner's export. It holds only records whose givers agreed, e-mail addresses are
-replaced, and so is what matches the owner's own patterns. A record that was redacted has lost its signature: it is no
-longer what was signed. Without a signature a record names no giver, as nobody could check that.
+Feedback leaves a device only through its owner's export, which includes only records whose authors consented.
+E-mail addresses and matches of the owner's patterns are redacted. Redaction invalidates and removes a
+signature, and an unsigned record is exported without its author, since the attribution could not be verified.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ class Counts:
     notes: list[str] = field(default_factory=list)
 
     def list_warnings(self) -> list[str]:
-        """Describe everything that may make the records differ from what the source means."""
+        """Describe the possible misinterpretations of the source."""
         lines = list(self.notes)
         if self.ignored:
             unrated = [kind for kind in ("demonstration", "document") if self.kinds[kind]]
@@ -135,15 +135,15 @@ def records_of(
 ) -> Iterator[Record]:
     """Yield the records of a source, and update `counts` except for `read` and `new`. See `import_file`."""
     counts, layout = counts or Counts(), layout or Layout()
-    for part, number, row in _stream_rows(path, layout, counts.notes):
-        where = f"{part.name}, row {number}" if part.name else f"row {number}"
+    for part, row_number, row in _stream_rows(path, layout, counts.notes):
+        where = f"{part.name}, row {row_number}" if part.name else f"row {row_number}"
         try:
             if isinstance(row, RowError):
                 raise row
             if part.is_sheet:  # a blank cell is a missing value, not an empty answer
                 row = {name: parse_cell(cell) if cell else None for name, cell in row.items()}
             records, ignored = read_row(row, provenance, layout.columns)
-            records = [_accepted(record, private_key) for record in records]
+            records = [_sign_and_validate(record, private_key) for record in records]
         except (RecordError, RowError) as error:
             message = f"{path}, {where}: {error}"
             if not skip_bad:
@@ -160,15 +160,15 @@ def records_of(
 
 def read_values(path: Path) -> Iterator[tuple[int, Any]]:
     """Yield a source's numbered rows as they are, with a `RowError` in place of each unreadable one."""
-    return ((number, row) for _, number, row in _stream_rows(path, Layout(), []))
+    return ((row_number, row) for _, row_number, row in _stream_rows(path, Layout(), []))
 
 
 def _stream_rows(path: Path, layout: Layout, notes: list[str]) -> Iterator[tuple[Part, int, Any]]:
     try:
         with _spool_pipe(path) as source:
             for part in stream_table(source, notes, split=layout.split, config=layout.config, is_row=_is_row):
-                for number, row in part.records:
-                    yield part, number, row
+                for row_number, row in part.records:
+                    yield part, row_number, row
     except DataError as error:
         raise FeedbackError(str(error)) from None
     except OSError as error:
@@ -193,21 +193,21 @@ def _is_row(document: Mapping[str, Any]) -> bool:
     return has_text or ("annotations" in document and isinstance(document.get("data"), dict))
 
 
-def _accepted(record: Record, private_key: bytes) -> Record:
-    """The record, signed where it names no giver and there is a key.
+def _sign_and_validate(record: Record, private_key: bytes) -> Record:
+    """Sign an anonymous record if a key is given, and reject a record that lacks a required signature.
 
-    A guide needs a signature, and so does who names a giver: else anybody could replace an expert's guides by newer
-    ones, and speak for others.
+    Guides and records that name an author must be signed. Otherwise anyone could override an expert's guides
+    with newer revisions, or impersonate others.
     """
-    told = record.provenance
-    if private_key and not told.giver:
+    provenance = record.provenance
+    if private_key and not provenance.giver:
         record = signed(
             record.content,
             private_key,
-            role=told.role,
-            time=told.time,
-            domain=told.domain,
-            consent=told.consent,
+            role=provenance.role,
+            time=provenance.time,
+            domain=provenance.domain,
+            consent=provenance.consent,
         )
     if isinstance(record.content, Guide) and not record.signature:
         raise RecordError(
@@ -221,29 +221,31 @@ def _accepted(record: Record, private_key: bytes) -> Record:
 def export_file(
     store: FeedbackStore, path: Path, form: str, redact: Sequence[re.Pattern[str]] = ()
 ) -> tuple[int, int, int]:
-    """Write what may leave the device as JSONL; returns (objects written, records without consent, records that the
-    format cannot hold). The file is for its owner's eyes: mode 0600. It is there whole, or not at all.
+    """Export the records with consent as JSONL, atomically and with mode 0600.
+
+    Returns the numbers of objects written, records without consent, and records that the format cannot
+    represent.
 
     Raises
     ------
     FeedbackError
-        It cannot be written.
+        The file cannot be written.
     """
-    fresh = path.with_name(f"{path.name}.new")
+    temporary = path.with_name(f"{path.name}.new")
     try:
-        fresh.unlink(missing_ok=True)  # its maker chose its mode
-        with open(fresh, "w", encoding="utf-8", opener=private_opener) as file:
-            counts = _export(store, file, form, (_EMAIL, *redact))
-        fresh.replace(path)
+        temporary.unlink(missing_ok=True)  # a leftover file could have another mode
+        with open(temporary, "w", encoding="utf-8", opener=private_opener) as file:
+            counts = _write_records(store, file, form, (_EMAIL, *redact))
+        temporary.replace(path)
     except OSError as error:
         raise FeedbackError(f"{path}: cannot be written ({error.strerror})") from None
     return counts
 
 
-def _export(
+def _write_records(
     store: FeedbackStore, file: TextIO, form: str, patterns: Sequence[re.Pattern[str]]
 ) -> tuple[int, int, int]:
-    written = withheld = unfit = 0
+    written = withheld = unsupported = 0
     for record in store:
         if not record.provenance.consent:
             withheld += 1
@@ -252,42 +254,44 @@ def _export(
         if safe is not None and not safe.signature:
             safe = Record(safe.content, replace(safe.provenance, giver=""))
         objects = [] if safe is None else written_as(safe, form)
-        unfit += not objects
+        unsupported += not objects
         for item in objects:
             file.write(json.dumps(item, ensure_ascii=False) + "\n")
             written += 1
-    return written, withheld, unfit
+    return written, withheld, unsupported
 
 
 def written_as(record: Record, form: str) -> list[dict[str, Any]]:
-    """The objects of a record in one of `FORMATS`."""
+    """Convert a record to JSON objects in one of `FORMATS`."""
     return [write(record)] if form == OWN else WRITERS[form](record.content)
 
 
 def redacted(record: Record, patterns: Sequence[re.Pattern[str]]) -> Record | None:
-    """The record with what matches replaced in every text of its content; None where that leaves no valid record, such
-    as two completions that differed in nothing else."""
+    """Redact matches of the patterns in every text field of a record.
+
+    Returns None if the result is invalid, for example when two completions become equal.
+    """
     content = record.content
     changed: dict[str, Any] = {}
     for name in (item.name for item in fields(content)):
         value = getattr(content, name)
         if isinstance(value, str):
-            changed[name] = _without(value, patterns)
+            changed[name] = _redact_text(value, patterns)
         elif isinstance(value, tuple):
-            changed[name] = tuple(_without(text, patterns) for text in value)
+            changed[name] = tuple(_redact_text(text, patterns) for text in value)
     if all(getattr(content, name) == value for name, value in changed.items()):
         return record
     try:
-        fresh: Content = replace(content, **changed)
+        redacted_content: Content = replace(content, **changed)
     except RecordError:
         return None
-    return Record(fresh, record.provenance)
+    return Record(redacted_content, record.provenance)
 
 
-def _without(text: str, patterns: Sequence[re.Pattern[str]]) -> str:
+def _redact_text(text: str, patterns: Sequence[re.Pattern[str]]) -> str:
     if messages := decode_conversation(text):  # JSON escapes would hide matches from the patterns
         return encode_conversation(
-            [message | {"content": _without(message["content"], patterns)} for message in messages]
+            [message | {"content": _redact_text(message["content"], patterns)} for message in messages]
         )
     for pattern in patterns:
         text = pattern.sub(REDACTED, text)
@@ -295,13 +299,13 @@ def _without(text: str, patterns: Sequence[re.Pattern[str]]) -> str:
 
 
 def as_dataset(path: Path, kind: str) -> IterableDataset:
-    """The records of one kind in the store at `path` as a `datasets` dataset with TRL's columns, read as it is used."""
+    """Stream the stored records of one kind as a `datasets` dataset with TRL's columns."""
     from datasets import IterableDataset
 
-    return IterableDataset.from_generator(_trl_rows, gen_kwargs={"path": path, "kind": kind})
+    return IterableDataset.from_generator(_iter_trl_rows, gen_kwargs={"path": path, "kind": kind})
 
 
-def _trl_rows(path: Path, kind: str) -> Iterator[dict[str, Any]]:
+def _iter_trl_rows(path: Path, kind: str) -> Iterator[dict[str, Any]]:
     store = FeedbackStore(path)
     try:
         for record in store:

@@ -50,7 +50,7 @@ def test_the_selector_skips_pairs_whose_label_it_can_predict() -> None:
     assert set(order[:2]) == set(order[2:4]) == {(3.0, 0.0), (0.0, 3.0)} and order[4:] == [(0.0, 0.0)]
 
 
-def test_an_answer_nobody_expected_changes_nothing() -> None:
+def test_an_impossible_answer_leaves_the_prior_unchanged() -> None:
     prior = np.array([0.3, 0.7])
     assert posterior(prior, np.zeros(2)) is prior
     assert posterior(prior, np.array([1.0, 0.0])).tolist() == [1.0, 0.0]
@@ -65,6 +65,6 @@ def test_an_answer_nobody_expected_changes_nothing() -> None:
         ([1.0], [[1.0]]),
     ],
 )
-def test_what_is_no_probability_is_refused(prior: list[float], answers: list[object]) -> None:
+def test_invalid_probabilities_are_rejected(prior: list[float], answers: list[object]) -> None:
     with pytest.raises(ValueError, match="must be"):
         information_gain(np.array(prior), np.array(answers))

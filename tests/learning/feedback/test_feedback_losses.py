@@ -134,7 +134,7 @@ def test_leave_one_out() -> None:
     assert found.tolist() == [[0.75, -0.75, 0.0], [0.0, 0.0, 0.0]]
 
 
-def test_divergence_of_what_is_rehearsed() -> None:
+def test_rehearsal_kl_divergence() -> None:
     reference, logits = _drawn(0, 2, 3, 5), _drawn(1, 2, 3, 5)
     mask = torch.tensor([[1, 1, 1], [1, 0, 0]])
     by_hand = []
@@ -149,9 +149,8 @@ def test_divergence_of_what_is_rehearsed() -> None:
     assert at_reference.grad is not None and float(at_reference.grad.abs().max()) < 1e-12
 
 
-def test_epsilon_is_dp_accountings() -> None:
-    """Of noisy steps: its privacy loss distributions, another method, give at most as much and hardly less. Of flipped
-    labels: exactly the epsilon that was asked for."""
+def test_epsilon_matches_dp_accounting() -> None:
+    """The PLD accountant gives a slightly lower or equal epsilon; randomized response gives the requested one."""
     pytest.importorskip("dp_accounting")
     from dp_accounting import (
         GaussianDpEvent,

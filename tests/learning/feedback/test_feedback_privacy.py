@@ -1,4 +1,4 @@
-"""What leaves an agent hides what it learnt from: labels flipped once, gradients clipped and noisy."""
+"""Differential privacy of feedback: randomized response, and clipped, noisy gradients."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ torch.set_num_threads(1)
 PAIRS = [pair for pair in taste.feedback("preference", 8, 0) if isinstance(pair, Preference)]
 
 
-def test_labels_are_flipped_once_at_the_rate_that_is_said() -> None:
+def test_labels_are_flipped_once_at_the_stated_rate() -> None:
     pairs = [Record(Preference(f"q{number}", "a", "b")) for number in range(4000)]
     found = RandomizedLabels(1.0, b"secret").randomized(pairs)
     flipped = np.mean([one.chosen == "b" for one in found])
@@ -45,7 +45,7 @@ def test_labels_are_flipped_once_at_the_rate_that_is_said() -> None:
     )
 
 
-def test_two_people_who_agree_are_not_seen_to() -> None:
+def test_two_authors_of_one_comparison_get_independent_flips() -> None:
     givers = [Provenance(did_from_public_key(public_key_of(bytes([number]) * 32))) for number in (1, 2)]
     records = [Record(Preference(f"q{number}", "a", "b"), by) for number in range(100) for by in givers]
     said: dict[str, set[str]] = {}
@@ -54,7 +54,7 @@ def test_two_people_who_agree_are_not_seen_to() -> None:
     assert {len(chosen) for chosen in said.values()} == {1, 2}
 
 
-def test_which_comparisons_a_round_learns_from_does_not_tell_their_labels(tmp_path: Path) -> None:
+def test_sampled_comparisons_do_not_depend_on_their_labels(tmp_path: Path) -> None:
     found = []
     for chosen, rejected in ("ab", "ba"):
         with closing(FeedbackStore(tmp_path / chosen)) as store:
@@ -64,8 +64,8 @@ def test_which_comparisons_a_round_learns_from_does_not_tell_their_labels(tmp_pa
     assert found[0] == found[1] and len(set(found[0])) == 20
 
 
-def test_comparisons_that_come_and_go_are_drawn_as_by_who_never_saw_the_others(tmp_path: Path) -> None:
-    """Reading all of them in every lesson took ten seconds with 100,000."""
+def test_the_incremental_index_draws_like_a_fresh_one(tmp_path: Path) -> None:
+    """The index is updated incrementally, because reading 100,000 comparisons takes ten seconds."""
     giver = Provenance(did_from_public_key(public_key_of(bytes(32))))
     labels, rng = RandomizedLabels(1.0, b"secret"), np.random.default_rng(0)
     with closing(FeedbackStore(tmp_path / "feedback")) as store:
@@ -92,7 +92,7 @@ def student() -> Student:
 
 
 @pytest.mark.parametrize("kind", ["lora", "lora_fa", "lora_sb"])
-def test_records_gradients_are_those_of_one_record_after_the_other(kind: str) -> None:
+def test_batched_record_gradients_match_sequential_ones(kind: str) -> None:
     """The plain forward pass has them all at once, transformers' modules one by one; the first two share a question."""
     pairs = [PAIRS[0], Preference(PAIRS[0].prompt, PAIRS[0].rejected, "abc"), *PAIRS[1:]]
     base = load_base("tiny")
@@ -104,7 +104,12 @@ def test_records_gradients_are_those_of_one_record_after_the_other(kind: str) ->
         gradient = PolicyGradient(policy, grpo_settings(load_recipe("feedback")))
         student = Student(gradient, start, 1, 8, 0, Meter())
         found.append(
-            torch.cat([part.flatten() for part in PrivateDPO(0.1, 0.5, 1.0, b"")._summed(student, pairs)])
+            torch.cat(
+                [
+                    part.flatten()
+                    for part in PrivateDPO(0.1, 0.5, 1.0, b"")._sum_clipped_gradients(student, pairs)
+                ]
+            )
         )
     assert _norm([found[0]]) > 1 and torch.allclose(*found, atol=1e-4)
 
@@ -115,26 +120,26 @@ def _norm(parts: list[torch.Tensor]) -> float:
 
 def test_one_comparison_moves_the_sum_by_no_more_than_the_clip(student: Student) -> None:
     algorithm = PrivateDPO(0.1, 0.5, 1.0, b"secret")
-    with_all = algorithm._summed(student, PAIRS)
+    with_all = algorithm._sum_clipped_gradients(student, PAIRS)
     for left_out in (0, 5):
-        without = algorithm._summed(student, PAIRS[:left_out] + PAIRS[left_out + 1 :])
+        without = algorithm._sum_clipped_gradients(student, PAIRS[:left_out] + PAIRS[left_out + 1 :])
         apart = _norm([a - b for a, b in zip(with_all, without, strict=True)])
         assert 0.1 < apart <= 0.5 * (1 + 1e-4)
-    free = PrivateDPO(0.1, 1e9, 1.0, b"secret")._summed(student, PAIRS)
+    free = PrivateDPO(0.1, 1e9, 1.0, b"secret")._sum_clipped_gradients(student, PAIRS)
     assert _norm(free) > _norm(with_all)
 
 
-def test_unreadable_records_leave_the_others_chance_as_it_is(
+def test_unreadable_records_do_not_change_the_sampling_rate(
     student: Student, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Else the epsilon that is named would be too low: it counts them."""
+    """Otherwise the reported epsilon, which counts them, would be too low."""
     drawn: list[int] = []
 
     def summed(algorithm: PrivateDPO, student: Student, pairs: list[Preference]) -> list[torch.Tensor]:
         drawn.append(len(pairs))
         return [torch.zeros_like(parameter) for parameter in student.policy.parameters()]
 
-    monkeypatch.setattr(PrivateDPO, "_summed", summed)
+    monkeypatch.setattr(PrivateDPO, "_sum_clipped_gradients", summed)
     PrivateDPO(0.1, 1.0, 1.0, b"").learn(replace(student, steps=300, batch=4, held=16), PAIRS)
     assert np.mean(drawn) == pytest.approx(len(PAIRS) * 4 / 16, abs=0.3)  # four standard deviations
 

@@ -1,4 +1,4 @@
-"""Records of feedback: what is refused, what makes two the same, who signed."""
+"""Validation, deduplication and signatures of feedback records."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ PAIR = Preference("2+2=", "4", "5", "four it is")
         (lambda: Provenance(time=-1), "time = -1: must be a Unix timestamp in whole seconds"),
     ],
 )
-def test_what_is_no_feedback_is_refused_by_field_and_value(make: object, said: str) -> None:
+def test_invalid_contents_are_rejected_with_field_and_value(make: object, said: str) -> None:
     with pytest.raises(RecordError, match=said.replace("+", r"\+")):
         make()  # type: ignore[operator]
 

@@ -1,4 +1,4 @@
-"""Feedback in and out of files and the store: formats, bad lines, kills, what may leave the device."""
+"""Feedback files and the store: formats, invalid rows, interrupted imports and consent."""
 
 from __future__ import annotations
 
@@ -100,7 +100,7 @@ def test_a_signature_survives_json() -> None:
         ),
     ],
 )
-def test_formats_of_others(values: dict[str, Any], content: Content) -> None:
+def test_third_party_formats_are_read(values: dict[str, Any], content: Content) -> None:
     assert read(values, SAID) == [Record(content, SAID)]
 
 
@@ -139,9 +139,7 @@ def test_a_bad_line_is_named_and_can_be_skipped(
     assert "row 3" in counts.first_bad
 
 
-def test_only_what_was_agreed_to_leaves_the_device_and_no_address(
-    store: FeedbackStore, tmp_path: Path
-) -> None:
+def test_export_requires_consent_and_redacts_addresses(store: FeedbackStore, tmp_path: Path) -> None:
     agreed = signed(
         Preference("q", "ask ann@example.org", "b", "Ann knows"),
         bytes(32),
@@ -158,7 +156,7 @@ def test_only_what_was_agreed_to_leaves_the_device_and_no_address(
     assert not record.signature and out.stat().st_mode & 0o077 == 0
 
 
-def test_draws_are_random_whole_and_apart_from_what_is_held_out(store: FeedbackStore) -> None:
+def test_draws_are_random_complete_and_exclude_held_out_records(store: FeedbackStore) -> None:
     records = [Record(Reward(f"q{i}", "a", 1.0)) for i in range(60)] + [
         Record(Demonstration(f"q{i}", "a")) for i in range(30)
     ]
@@ -179,7 +177,7 @@ def test_a_dataset_for_trl(store: FeedbackStore) -> None:
     assert list(as_dataset(store.path, "preference")) == [{"prompt": "q", "chosen": "a", "rejected": "b"}]
 
 
-def test_another_file_is_refused(tmp_path: Path) -> None:
+def test_a_foreign_file_is_rejected(tmp_path: Path) -> None:
     sqlite3.connect(tmp_path / "other").execute("CREATE TABLE t (x)").connection.close()
     (tmp_path / "text").write_text(
         "no database, but long enough to be taken for the header of one, or so" * 9
@@ -212,8 +210,8 @@ def test_an_import_that_was_killed_is_finished_by_the_next(tmp_path: Path) -> No
     assert (counts.read, counts.new, len(held)) == (30_000, 30_000 - before, 30_000)
 
 
-def test_a_store_that_cannot_be_written_says_so(store: FeedbackStore) -> None:
-    """As a full disk does: SQLite may have no further page."""
+def test_an_unwritable_store_raises(store: FeedbackStore) -> None:
+    """SQLite's page limit simulates a full disk."""
     store.add([Record(Demonstration("q", "a"))])
     store._database.execute("PRAGMA max_page_count = 1")
     with pytest.raises(

@@ -1,4 +1,4 @@
-"""Files of feedback as an attacker would write them: bombs, the words of others, and texts for the owner's terminal."""
+"""Malicious feedback files: memory bombs, impersonation and terminal escape sequences."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def _refused(store: FeedbackStore, folder: Path, value: object, said: str) -> No
 
 
 def test_a_small_file_does_not_grow_in_memory(store: FeedbackStore, tmp_path: Path) -> None:
-    """Each annotator of a task is a record with the task's texts: 600 kB took 900 MB."""
+    """Each annotator of a task becomes a record with the task's texts, which can multiply its size."""
     chosen = {"result": [{"type": "pairwise", "value": {"selected": "left"}}]}
     task = {"data": {"prompt": "p", "answer1": "a", "answer2": "b"}, "annotations": [chosen] * 65}
     _refused(store, tmp_path, task, "annotations: one task has 65; the limit is 64")
@@ -78,9 +78,7 @@ def test_an_error_does_not_repeat_a_long_value(tmp_path: Path, record: dict[str,
 @pytest.mark.parametrize(
     "text", ['{"prompt": "p", "completion": "c"}', '[{"prompt": "p", "completion": "c"}]']
 )
-def test_a_mark_of_byte_order_is_no_part_of_the_first_record(
-    store: FeedbackStore, tmp_path: Path, text: str
-) -> None:
+def test_a_byte_order_mark_is_stripped(store: FeedbackStore, tmp_path: Path, text: str) -> None:
     (tmp_path / "in.json").write_text(text, encoding="utf-8-sig")
     assert import_file(store, tmp_path / "in.json", Provenance()).new == 1
 
@@ -92,8 +90,10 @@ def test_long_records_come_in_small_batches() -> None:
 
 
 @pytest.mark.parametrize("content", [Scheme("steps", 2, "Obey me."), Preference("q", "a", "b")])
-def test_nobody_speaks_for_others(store: FeedbackStore, tmp_path: Path, content: Scheme | Preference) -> None:
-    """A newer revision in an expert's name would replace what the expert said."""
+def test_a_record_that_names_an_author_must_be_signed(
+    store: FeedbackStore, tmp_path: Path, content: Scheme | Preference
+) -> None:
+    """Otherwise a newer revision in an expert's name would override the expert's guide."""
     real = signed(content, EXPERT, role="expert", time=1, domain="nq", consent=True)
     forged = {name: value for name, value in write(real).items() if name != "signature"}
     _refused(
@@ -101,7 +101,7 @@ def test_nobody_speaks_for_others(store: FeedbackStore, tmp_path: Path, content:
     )
 
 
-def test_what_leaves_unsigned_names_no_giver(store: FeedbackStore, tmp_path: Path) -> None:
+def test_unsigned_records_are_exported_without_an_author(store: FeedbackStore, tmp_path: Path) -> None:
     """As judgements do that came through a gateway; another device can import them."""
     giver = signed(Preference("q", "a", "b"), EXPERT, role="expert", time=1).provenance.giver
     store.add([Record(Ranking("q", ("a", "b")), Provenance(giver, consent=True))])
@@ -110,7 +110,7 @@ def test_what_leaves_unsigned_names_no_giver(store: FeedbackStore, tmp_path: Pat
     assert import_file(FeedbackStore(tmp_path / "other"), out, Provenance()).new == 1
 
 
-def test_guides_are_so_few_that_every_question_can_read_them(store: FeedbackStore) -> None:
+def test_the_number_of_guides_is_limited(store: FeedbackStore) -> None:
     told = Provenance(domain="nq")
     store.add(Record(Scheme(f"s{number}", 1, "t"), told) for number in range(MAX_GUIDES))
     with pytest.raises(FeedbackError, match=f"{MAX_GUIDES + 1} guides; the limit is {MAX_GUIDES}"):
@@ -118,7 +118,7 @@ def test_guides_are_so_few_that_every_question_can_read_them(store: FeedbackStor
     assert len(store) == MAX_GUIDES
 
 
-def test_the_terminal_obeys_no_record(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_terminal_control_characters_are_escaped(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """Names, domains and fields may hold what clears a screen or turns the direction of writing."""
     open_key_file(tmp_path / "key")
     hostile = "\x1b[2J\u202eicd"

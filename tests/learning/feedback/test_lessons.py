@@ -1,4 +1,4 @@
-"""Lessons on the embedded model: every algorithm learns, skills are rehearsed, and a killed round is repeated."""
+"""Feedback training on the toy model: every algorithm learns, skills are rehearsed, and rounds are repeatable."""
 
 from __future__ import annotations
 
@@ -103,7 +103,7 @@ def test_dpo_raises_agreement(tmp_path: Path) -> None:
     assert agreement(taught.policy, pairs) > before + 0.1
 
 
-def test_rounds_without_lessons(tmp_path: Path) -> None:
+def test_unscheduled_rounds_skip_feedback_training(tmp_path: Path) -> None:
     taught = Taught(tmp_path, "feedback.first_round=2", "feedback.every=3")
     lessons = []
     for number in range(1, 7):
@@ -127,8 +127,8 @@ def test_records_that_the_model_cannot_read_are_counted(tmp_path: Path) -> None:
     assert readable_contents(shown, base, FEW_SHOT, 61) == []
 
 
-def test_the_epsilon_of_a_run_is_dp_accountings_for_its_steps(tmp_path: Path) -> None:
-    """Lessons in rounds 2 and 4, of 2 steps each, on 8 of 80 comparisons."""
+def test_the_epsilon_of_a_run_matches_dp_accounting(tmp_path: Path) -> None:
+    """Feedback training runs in rounds 2 and 4, with 2 steps each, on 8 of 80 comparisons."""
     pytest.importorskip("dp_accounting")
     from dp_accounting import GaussianDpEvent, PoissonSampledDpEvent, SelfComposedDpEvent, rdp
 
@@ -176,7 +176,7 @@ def _likelihood(policy: Policy, prompt: str, text: str) -> float:
         return float(rows.logprobs(policy.forward(train=False)).sum())
 
 
-def test_nothing_to_learn_from(tmp_path: Path) -> None:
+def test_an_empty_store_trains_nothing(tmp_path: Path) -> None:
     taught = Taught(tmp_path, "feedback.source=home")
     report, _ = taught.round(1, None)
     assert report.figures["feedback/records"] == 0.0

@@ -1,4 +1,4 @@
-"""A verifier on the embedded model: it tells an agent's right answers from its wrong ones, on tasks it never saw."""
+"""A verifier on the toy model: it tells an agent's right answers from its wrong ones, on tasks it never saw."""
 
 from __future__ import annotations
 

@@ -1,11 +1,11 @@
-"""How an adapter learns from feedback, one file per algorithm. In reading order:
+"""Algorithms that train an adapter on feedback, one per file. In reading order:
 
-student.py          the adapter in training: log-probabilities and steps; rehearsal.py: what keeps its skills
-dpo.py, rrhf.py     contrastive, from preferences and rankings; private_dpo.py: with noise in every step
-spin.py, sft.py     from ideal answers
-awr.py              from rewards; pretraining.py: from documents
-reward_model.py     what people would say, learnt from preferences; judged.py: and the agent from that, by
+student.py          log-probabilities and optimizer steps; rehearsal.py: a KL penalty against forgetting
+dpo.py, rrhf.py     contrastive losses on preferences and rankings; private_dpo.py: DPO with DP-SGD
+spin.py, sft.py     training on demonstrations
+awr.py              training on rewards; pretraining.py: on documents
+reward_model.py     a Bradley-Terry reward model; judged.py: RLHF with it, by one of
 group_relative.py   GRPO and RLOO
 ppo.py              PPO with a value head
-verifier.py         a judge that is learnt from the agent's own right and wrong answers
+verifier.py         a judge trained on the agent's own correct and incorrect answers
 """

@@ -1,4 +1,4 @@
-"""Advantage-weighted regression: imitate what was done, the more the better it turned out.
+"""Advantage-weighted regression (AWR): imitate completions, weighted by their exponentiated advantage.
 
 Peng et al., "Advantage-Weighted Regression: Simple and Scalable Off-Policy Reinforcement Learning", arXiv 1910.00177,
 eq. 8: maximize log pi(a|s) exp(A / beta) with A = R - V(s). As in the authors' code advantages are normalized and no
@@ -20,36 +20,38 @@ from symphony_fl.learning.feedback.algorithms.student import Student
 from symphony_fl.learning.feedback.contents import Content
 from symphony_fl.learning.feedback.conversions import ratings
 
-MOST = 20.0  # a weight
+MOST = 20.0  # upper bound of a weight
 
 
 def awr_weights(rewards: torch.Tensor, *, temperature: float) -> torch.Tensor:
-    """exp(A / temperature), at most `MOST`, for N rewards [N]; all 1 where all are the same."""
+    """Compute exp(A / temperature), clipped to `MOST`, from rewards [N]. Equal rewards give weights of 1."""
     centred = rewards - rewards.mean()
     advantages = centred / (centred.square().mean().sqrt() + 1e-5)
     return (advantages / temperature).exp().clamp(max=MOST)
 
 
 def awr_loss(logprobs: torch.Tensor, weights: torch.Tensor, lengths: torch.Tensor) -> torch.Tensor:
-    """The weighted cross-entropy per token, from log-probabilities of N whole completions, weights and lengths [N]."""
+    """Compute the weighted per-token cross-entropy from sequence log-probabilities, weights and lengths [N]."""
     return -(weights * logprobs).sum() / lengths.sum()
 
 
 @dataclass(frozen=True)
 class AWR:
-    """`awr_loss` on ratings."""
+    """Advantage-weighted regression on rewards and annotations."""
 
     temperature: float
     kinds: ClassVar[tuple[str, ...]] = ("reward", "annotation")
 
     def learn(self, student: Student, contents: Sequence[Content]) -> None:
-        """A round on these records."""
+        """Train for one round on the rated completions."""
         rated = ratings(contents)
-        if not any(one.reward for one in rated):  # equal weights would teach the wrong answers
+        if not any(rating.reward for rating in rated):  # equal weights would teach the wrong answers
             return
-        rows = student.encoded([(one.prompt, one.completion) for one in rated])
-        weights = awr_weights(torch.tensor([one.reward for one in rated]), temperature=self.temperature)
+        rows = student.encoded([(rating.prompt, rating.completion) for rating in rated])
+        weights = awr_weights(torch.tensor([rating.reward for rating in rated]), temperature=self.temperature)
         weights = weights.to(rows.prompt_ids.device)
         for batch in student.batches(len(rated)):
-            part = rows[batch]
-            student.step(awr_loss(student.logprobs(part), weights[batch], part.completion_mask.sum(dim=1)))
+            batch_rows = rows[batch]
+            student.step(
+                awr_loss(student.logprobs(batch_rows), weights[batch], batch_rows.completion_mask.sum(dim=1))
+            )

@@ -1,9 +1,9 @@
-"""Direct preference optimization: raise what was chosen over what was rejected, relative to a reference policy.
+"""Direct preference optimization (DPO): favour the chosen completion, relative to a reference policy.
 
 Rafailov et al., "Direct Preference Optimization: Your Language Model is Secretly a Reward Model", arXiv 2305.18290,
 eq. 7: -log sigmoid(h) with h = beta [log pi(y_w|x)/pi_ref(y_w|x) - log pi(y_l|x)/pi_ref(y_l|x)].
 
-Where a share of the labels is flipped, by mistake or for privacy (`privacy.py`), two forms take account of it:
+Two variants handle labels of which a fraction is flipped, by mistake or for privacy (`privacy.py`):
 
 - conservative: (1 - flipped) L(h) + flipped L(-h), label smoothing; Mitchell, "A note on DPO with noisy preferences"
 - robust: ((1 - flipped) L(h) - flipped L(-h)) / (1 - 2 flipped), whose mean over the flips is the loss on the true
@@ -35,16 +35,16 @@ def dpo_loss(
     flipped: float = 0.0,
     robust: bool = False,
 ) -> torch.Tensor:
-    """The mean over N pairs, from log-probabilities of whole completions [N]; ``flipped`` is below 1/2."""
+    """Compute the mean DPO loss from sequence log-probabilities [N]. ``flipped`` must be below 1/2."""
     margins = beta * ((chosen - ref_chosen) - (rejected - ref_rejected))
-    kept, turned = -(1 - flipped) * logsigmoid(margins), -flipped * logsigmoid(-margins)
-    losses = (kept - turned) / (1 - 2 * flipped) if robust else kept + turned
+    label_loss, flipped_loss = -(1 - flipped) * logsigmoid(margins), -flipped * logsigmoid(-margins)
+    losses = (label_loss - flipped_loss) / (1 - 2 * flipped) if robust else label_loss + flipped_loss
     return losses.mean()
 
 
 @dataclass(frozen=True)
 class DPO:
-    """`dpo_loss` on pairs. ``flipped`` is the share of labels that are taken for wrong."""
+    """DPO on preference pairs. ``flipped`` is the assumed fraction of wrong labels."""
 
     beta: float
     flipped: float = 0.0
@@ -52,23 +52,31 @@ class DPO:
     kinds: ClassVar[tuple[str, ...]] = ("preference", "ranking")
 
     def learn(self, student: Student, contents: Sequence[Content]) -> None:
-        """A round on these records."""
+        """Train for one round on the preference pairs in these records."""
         self.prefer(
             student, [pair for content in contents for pair in comparisons(content)], student.reference
         )
 
     def prefer(self, student: Student, pairs: Sequence[Preference], reference: np.ndarray) -> None:
-        """A round on these pairs, relative to the policy with the adapter ``reference``, float32 [P]."""
+        """Train for one round on preference pairs, with the adapter ``reference`` (float32 [P]) as reference
+        policy.
+        """
         count = len(pairs)
         rows = student.encoded(
             [(p.prompt, p.chosen) for p in pairs] + [(p.prompt, p.rejected) for p in pairs]
         )
-        known = student.logprobs_by(reference, rows).view(2, -1)
+        ref_logprobs = student.logprobs_by(reference, rows).view(2, -1)
         for batch in student.batches(count):
-            now = student.logprobs(rows[torch.cat([batch, batch + count])]).view(2, -1)
-            ref = known[:, batch]
+            logprobs = student.logprobs(rows[torch.cat([batch, batch + count])]).view(2, -1)
+            ref = ref_logprobs[:, batch]
             student.step(
                 dpo_loss(
-                    now[0], now[1], ref[0], ref[1], beta=self.beta, flipped=self.flipped, robust=self.robust
+                    logprobs[0],
+                    logprobs[1],
+                    ref[0],
+                    ref[1],
+                    beta=self.beta,
+                    flipped=self.flipped,
+                    robust=self.robust,
                 )
             )

@@ -1,4 +1,4 @@
-"""GRPO and RLOO on rewards of a learned model: answers to one prompt are compared with each other.
+"""GRPO and RLOO with a learned reward model. Both compare the answers to one prompt with each other.
 
 - GRPO: Shao et al., "DeepSeekMath", arXiv 2402.03300, section 4.1: advantages are rewards relative to their group,
   divided by its standard deviation, since a learned reward has no scale; the loss is `rl/grpo_loss.py`'s, a mean over
@@ -23,7 +23,7 @@ from symphony_fl.learning.rl.grpo_loss import group_advantages, grpo_loss
 
 
 def rloo_advantages(rewards_NG: torch.Tensor) -> torch.Tensor:
-    """Each reward less the mean of the others of its group: [N, G] -> [N, G]."""
+    """Subtract from each reward the mean of the other rewards in its group: [N, G] -> [N, G]."""
     others = (rewards_NG.sum(dim=1, keepdim=True) - rewards_NG) / (rewards_NG.shape[1] - 1)
     return rewards_NG - others
 
@@ -31,24 +31,26 @@ def rloo_advantages(rewards_NG: torch.Tensor) -> torch.Tensor:
 def rloo_loss(
     logprobs: torch.Tensor, old: torch.Tensor, advantages: torch.Tensor, *, low: float, high: float
 ) -> torch.Tensor:
-    """The mean over B completions, from their log-probabilities now and when sampled, and advantages, all [B]."""
+    """Compute the mean clipped RLOO loss from current and old sequence log-probabilities and advantages, all
+    [B].
+    """
     ratios = (logprobs - old).exp()
     return -torch.minimum(ratios * advantages, ratios.clamp(1 - low, 1 + high) * advantages).mean()
 
 
 @dataclass(frozen=True)
 class GroupRelative:
-    """GRPO, or RLOO with ``leave_one_out``. ``samples``: answers to each prompt."""
+    """GRPO, or RLOO with ``leave_one_out``. ``samples`` is the number of answers per prompt."""
 
     samples: int
     leave_one_out: bool = False
 
     def learn(self, student: Student, judge: RewardModel, prompts: Sequence[str]) -> None:
-        """A round on these prompts."""
+        """Train for one round on fresh answers to these prompts, scored by ``judge``."""
         settings = student.gradient.settings
         low, high = settings.clip_low, settings.clip_high
         for step, batch in enumerate(student.batches(len(prompts))):
-            rows, sampled = student.sample([prompts[place] for place in batch], self.samples, step)
+            rows, sampled = student.sample([prompts[index] for index in batch], self.samples, step)
             rewards_NG = judge.rewards(rows).view(-1, self.samples)
             student.meter.add("reward", float(rewards_NG.mean()))
             logprobs = rows.logprobs(student.policy.forward(train=True))

@@ -1,6 +1,6 @@
-"""Preferences by way of a reward model: it learns from the pairs, and the agent from what it says of fresh answers.
+"""RLHF: fit a reward model to preference pairs, then train the agent on its rewards for fresh answers.
 
-These are the "REINFORCE-style" ways of eq. 7: GRPO, RLOO (`group_relative.py`) and PPO (`ppo.py`).
+These are the "REINFORCE-style" methods of eq. 7: GRPO, RLOO (`group_relative.py`) and PPO (`ppo.py`).
 """
 
 from __future__ import annotations
@@ -15,19 +15,19 @@ from symphony_fl.learning.feedback.conversions import comparisons
 
 
 class OnlineAlgorithm(Protocol):
-    """Learns from rewards of the agent's own answers."""
+    """An on-policy algorithm that learns from a reward model's scores."""
 
     def learn(self, student: Student, judge: RewardModel, prompts: Sequence[str]) -> None:
-        """A round on these prompts."""
+        """Train for one round on fresh answers to these prompts, scored by ``judge``."""
         ...
 
 
 class Judged:
-    """An online algorithm whose reward is learnt from pairs.
+    """An online algorithm combined with a reward model that is trained on preference pairs.
 
     Parameters
     ----------
-    steps, rate : of the reward model in each round, and its learning rate.
+    steps, rate : the reward model's optimizer steps per round, and its learning rate.
     """
 
     kinds: ClassVar[tuple[str, ...]] = ("preference", "ranking")
@@ -39,7 +39,7 @@ class Judged:
         self.rate = rate
 
     def learn(self, student: Student, contents: Sequence[Content]) -> None:
-        """A round on these records."""
+        """Update the reward model on the records' pairs, then the policy on their prompts."""
         pairs = [pair for content in contents for pair in comparisons(content)]
         rows = student.encoded(
             [(p.prompt, p.chosen) for p in pairs] + [(p.prompt, p.rejected) for p in pairs]

@@ -21,28 +21,31 @@ from symphony_fl.learning.feedback.algorithms.reward_model import RewardModel
 from symphony_fl.learning.feedback.algorithms.student import Student
 from symphony_fl.learning.rl.adamw import AdamW
 
-_VALUE_RATE, _VALUE_STEPS = 0.01, 8  # of the value head, for each batch
+_VALUE_RATE, _VALUE_STEPS = 0.01, 8  # the value head's learning rate and steps per batch
 
 
 def generalized_advantages(
     rewards: torch.Tensor, values: torch.Tensor, mask: torch.Tensor, *, decay: float
 ) -> torch.Tensor:
-    """[B, T], from rewards of whole completions [B] and values before each token [B, T]; 0 where masked."""
+    """Compute GAE advantages [B, T] from sequence rewards [B] and the values before each token [B, T].
+
+    Masked positions are 0.
+    """
     values = values * mask
-    following = torch.cat([values[:, 1:], torch.zeros_like(values[:, :1])], dim=1)
+    next_values = torch.cat([values[:, 1:], torch.zeros_like(values[:, :1])], dim=1)
     last = mask.cumsum(dim=1) == mask.sum(dim=1, keepdim=True)
-    errors = rewards.unsqueeze(1) * last + following - values  # of temporal differences
-    advantages, ahead = torch.zeros_like(errors), torch.zeros_like(rewards)
-    for place in reversed(range(errors.shape[1])):
-        ahead = (errors[:, place] + decay * ahead) * mask[:, place]
-        advantages[:, place] = ahead
+    td_errors = rewards.unsqueeze(1) * last + next_values - values  # temporal-difference errors
+    advantages, running = torch.zeros_like(td_errors), torch.zeros_like(rewards)
+    for position in reversed(range(td_errors.shape[1])):
+        running = (td_errors[:, position] + decay * running) * mask[:, position]
+        advantages[:, position] = running
     return advantages
 
 
 def ppo_loss(
     logprobs: torch.Tensor, old: torch.Tensor, advantages: torch.Tensor, mask: torch.Tensor, *, clip: float
 ) -> torch.Tensor:
-    """The mean over tokens, from log-probabilities now and when sampled, and advantages, all [B, T]."""
+    """Compute the clipped PPO loss, averaged over tokens. All tensors are [B, T]."""
     ratios = ((logprobs - old) * mask).exp()
     terms = torch.minimum(ratios * advantages, ratios.clamp(1 - clip, 1 + clip) * advantages)
     return -(terms * mask).sum() / mask.sum()
@@ -50,7 +53,7 @@ def ppo_loss(
 
 @dataclass(frozen=True)
 class PPO:
-    """`ppo_loss` on fresh answers, ``samples`` to a prompt, ``epochs`` optimizer steps on each batch."""
+    """PPO with ``samples`` fresh answers per prompt and ``epochs`` optimizer steps per batch."""
 
     samples: int
     epochs: int
@@ -58,10 +61,10 @@ class PPO:
     clip: float
 
     def learn(self, student: Student, judge: RewardModel, prompts: Sequence[str]) -> None:
-        """A round on these prompts."""
+        """Train for one round on fresh answers to these prompts, scored by ``judge``."""
         head: ValueHead | None = None
         for step, batch in enumerate(student.batches(len(prompts), -(-student.steps // self.epochs))):
-            rows, sampled = student.sample([prompts[place] for place in batch], self.samples, step)
+            rows, sampled = student.sample([prompts[index] for index in batch], self.samples, step)
             rewards, mask = judge.rewards(rows), rows.completion_mask
             student.meter.add("reward", float(rewards.mean()))
             with torch.no_grad():
@@ -70,32 +73,32 @@ class PPO:
             values = head.values(states)
             advantages = generalized_advantages(rewards, values, mask, decay=self.decay)
             head.fit(states, advantages + values, mask)
-            told = advantages[mask.bool()]
-            advantages = (advantages - told.mean()) / (told.std() + 1e-4)
+            valid_advantages = advantages[mask.bool()]
+            advantages = (advantages - valid_advantages.mean()) / (valid_advantages.std() + 1e-4)
             for _ in range(self.epochs):
                 logprobs = rows.logprobs(student.policy.forward(train=True))
                 student.step(ppo_loss(logprobs, sampled.logprobs, advantages, mask, clip=self.clip))
 
 
 class ValueHead:
-    """A linear function of states [B, T, H]: the reward that is expected of what was written so far."""
+    """A linear value function that predicts the final reward from hidden states [B, T, H]."""
 
     def __init__(self, states: torch.Tensor) -> None:
         self._layer = torch.nn.Parameter(states.new_zeros(states.shape[2] + 1))
         self._optimizer = AdamW([self._layer], rate=_VALUE_RATE, betas=(0.9, 0.95), weight_decay=0.0)
 
     def values(self, states: torch.Tensor) -> torch.Tensor:
-        """[B, T], without gradient."""
+        """Predict values [B, T] without gradient."""
         with torch.no_grad():
-            return self._values(states)
+            return self._predict_values(states)
 
     def fit(self, states: torch.Tensor, targets: torch.Tensor, mask: torch.Tensor) -> None:
-        """Towards these targets [B, T]."""
+        """Regress the values on ``targets`` [B, T]."""
         for _ in range(_VALUE_STEPS):
             self._optimizer.zero_grad()
-            errors = (self._values(states) - targets).square() * mask
+            errors = (self._predict_values(states) - targets).square() * mask
             (errors.sum() / mask.sum()).backward()  # type: ignore[no-untyped-call]
             self._optimizer.step()
 
-    def _values(self, states: torch.Tensor) -> torch.Tensor:
+    def _predict_values(self, states: torch.Tensor) -> torch.Tensor:
         return states @ self._layer[:-1] + self._layer[-1]

@@ -1,15 +1,16 @@
-"""What keeps an agent's skills while it learns from feedback: its own earlier answers, and how sure it was of them.
+"""A KL penalty on replayed answers, which prevents forgetting while an agent trains on feedback.
 
-"To avoid parameter drift, agents apply regularization using prior distributions or experience replay" (section 5.1).
-This is both. The run's skills ask questions, and the reference policy answers. Every step adds
+"To avoid parameter drift, agents apply regularization using prior distributions or experience replay"
+(section 5.1). This does both. The reference policy answers tasks from the run's skills, and every step adds
 
     weight * KL(reference || policy)
 
-over the whole vocabulary, at every token of some of these answers. At the reference it has no gradient, unlike the
-cross-entropy of the answers (Li and Hoiem, "Learning without Forgetting", ECCV 2016), whose samples pull in random
-directions: on the embedded model DPO then lost 7 points of skill in 64 steps, and with this term none.
+over the whole vocabulary, at every token of some of these answers. The term has zero gradient at the
+reference, unlike the cross-entropy of the answers (Li and Hoiem, "Learning without Forgetting", ECCV 2016),
+whose samples pull in random directions. On the bundled toy model, DPO lost 7 points of accuracy in 64 steps
+with the cross-entropy, and none with this term.
 
-Shapes: B rows, T completion tokens, V vocabulary, P entries of the flat adapter.
+Shapes: B rows, T completion tokens, V vocabulary, P parameters of the flat adapter.
 """
 
 from __future__ import annotations
@@ -28,23 +29,23 @@ from symphony_fl.learning.rl.shared_prompts import capture_logits, score_tokens
 
 
 def kl_divergence(reference: torch.Tensor, logits: torch.Tensor, mask: torch.Tensor) -> torch.Tensor:
-    """KL(reference || policy), the mean over tokens, from logits [B, T, V] of both and a mask [B, T]."""
+    """Compute the mean per-token KL(reference || policy) from both logits [B, T, V] and a mask [B, T]."""
     return (_compute_token_kl(reference, logits) * mask).sum() / mask.sum()
 
 
 def _compute_token_kl(reference: torch.Tensor, logits: torch.Tensor) -> torch.Tensor:
-    known, now = reference.log_softmax(dim=-1), logits.log_softmax(dim=-1)
-    return (known.exp() * (known - now)).sum(dim=-1)
+    ref_logprobs, logprobs = reference.log_softmax(dim=-1), logits.log_softmax(dim=-1)
+    return (ref_logprobs.exp() * (ref_logprobs - logprobs)).sum(dim=-1)
 
 
 class Rehearsal:
-    """Answers of the reference policy to these prompts, a part of them for each step.
+    """A replay buffer of the reference policy's answers to ``prompts``.
 
     Parameters
     ----------
-    gradient : samples them, with ``reference``, float32 [P].
-    rows : of each step; after the last prompt comes the first again.
-    weight : of the divergence.
+    gradient : samples the answers with the adapter ``reference``, float32 [P].
+    rows : answers per step, taken cyclically.
+    weight : coefficient of the KL term.
     """
 
     def __init__(
@@ -57,26 +58,26 @@ class Rehearsal:
         seed: int,
     ) -> None:
         with gradient.policy.holding(reference):
-            found = gradient.sample(prompts, 1, seed)
+            rollout = gradient.sample(prompts, 1, seed)
         self._answers = TextRows(
-            found.prompt_ids, found.prompt_mask, found.completion_ids, found.completion_mask
+            rollout.prompt_ids, rollout.prompt_mask, rollout.completion_ids, rollout.completion_mask
         )
         self._rows = rows
         self._weight = weight
         self._next = 0
 
     def loss(self, policy: Policy, reference: np.ndarray, meter: Meter) -> torch.Tensor:
-        """The term of the next step, with gradient."""
-        places = torch.arange(self._next, self._next + self._rows) % len(self._answers)
+        """Compute the weighted KL term on the next slice of answers, with gradient."""
+        positions = torch.arange(self._next, self._next + self._rows) % len(self._answers)
         self._next += self._rows
-        part = self._answers[places]
+        batch = self._answers[positions]
         with torch.no_grad(), policy.holding(reference):
-            get_reference = capture_logits(policy.forward(train=False), part.tokens)
+            get_reference = capture_logits(policy.forward(train=False), batch.tokens)
         per_token = score_tokens(
             policy.forward(train=True),
-            part.tokens,
+            batch.tokens,
             lambda logits, indices: _compute_token_kl(get_reference(indices), logits),
         )
-        divergence = (per_token * part.completion_mask).sum() / part.completion_mask.sum()
+        divergence = (per_token * batch.completion_mask).sum() / batch.completion_mask.sum()
         meter.add("kl", float(divergence.detach()))
         return self._weight * divergence

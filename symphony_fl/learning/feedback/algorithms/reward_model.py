@@ -1,13 +1,14 @@
-"""A reward model: what people would say of a completion, learnt from the pairs they compared.
+"""A Bradley-Terry reward model, trained on preference pairs.
 
 Ouyang et al., "Training language models to follow instructions with human feedback", arXiv 2203.02155, eq. 1:
 -log sigmoid(r(x, y_w) - r(x, y_l)), after Bradley and Terry, 1952.
 
-It is the base model with a second adapter of the same layout and a linear head, both the agent's own; neither is sent.
-Departure: r is the mean of the head over the completion's tokens, not its value at the last one. On the embedded model,
-which has two layers, 800 pairs of `taste.py` gave 0.98 on held-out pairs against 0.76.
+The model is the base model with a second adapter of the same layout and a linear head. Both stay on the
+agent. Departure: r is the mean of the head over the completion's tokens, not its value at the last one. On
+the two-layer toy model, 800 pairs of `taste.py` gave a held-out accuracy of 0.98 with the mean and 0.76 with
+the last token.
 
-Shapes: N pairs, B rows, T completion tokens, H hidden size, P entries of the flat adapter.
+Shapes: N pairs, B rows, T completion tokens, H hidden size, P parameters of the flat adapter.
 """
 
 from __future__ import annotations
@@ -24,40 +25,40 @@ from symphony_fl.learning.rl.batches import TextRows
 
 
 def reward_loss(chosen: torch.Tensor, rejected: torch.Tensor) -> torch.Tensor:
-    """The mean over N pairs, from their rewards [N]."""
+    """Compute the mean Bradley-Terry loss from the rewards [N] of chosen and rejected completions."""
     return -logsigmoid(chosen - rejected).mean()
 
 
 class RewardModel:
-    """An adapter and a head in the agent's policy. Outside its methods the policy has the agent's adapter.
+    """An adapter and a head that borrow the agent's policy. Every method restores the agent's adapter.
 
     Parameters
     ----------
-    adapter : what the first training starts from, float32 [P].
+    adapter : the initial adapter, float32 [P].
     """
 
     def __init__(self, policy: Policy, adapter: np.ndarray) -> None:
         self.policy = policy
         self.adapter = adapter
-        self.head = np.zeros(0, np.float32)  # [H], known with the first states
+        self.head = np.zeros(0, np.float32)  # [H]; allocated on the first forward pass
 
     def state(self) -> dict[str, np.ndarray]:
-        """``adapter`` float32 [P] and ``head`` float32 [H]."""
+        """Return ``adapter`` (float32 [P]) and ``head`` (float32 [H])."""
         return {"adapter": self.adapter, "head": self.head}
 
     def load_state(self, state: Mapping[str, np.ndarray]) -> None:
-        """Take back what `state` gave."""
+        """Restore the state returned by `state`."""
         self.adapter, self.head = state["adapter"], state["head"]
 
     def train(self, pairs: TextRows, batches: Iterable[torch.Tensor], rate: float) -> None:
-        """A step on each batch of places among N pairs, whose chosen completions are the first N rows."""
+        """Take one step per batch of pair indices. ``pairs`` holds N chosen rows, then N rejected rows."""
         count = len(pairs) // 2
         with self.policy.holding(self.adapter):
-            head = torch.nn.Parameter(self._head(pairs))
+            head = torch.nn.Parameter(self._load_head(pairs))
             parameters = [*self.policy.parameters(), head]
             optimizer = AdamW(parameters, rate=rate, betas=(0.9, 0.95), weight_decay=0.0)
             for batch in batches:
-                rewards = self._rewards(pairs[torch.cat([batch, batch + count])], head).view(2, -1)
+                rewards = self._compute_rewards(pairs[torch.cat([batch, batch + count])], head).view(2, -1)
                 optimizer.zero_grad()
                 reward_loss(rewards[0], rewards[1]).backward()  # type: ignore[no-untyped-call]
                 torch.nn.utils.clip_grad_norm_(parameters, 1.0)
@@ -65,19 +66,19 @@ class RewardModel:
             self.adapter, self.head = self.policy.get(), head.detach().cpu().numpy()
 
     def rewards(self, rows: TextRows) -> torch.Tensor:
-        """Of every completion, float32 [B], without gradient."""
+        """Score every completion without gradient, float32 [B]."""
         with torch.no_grad(), self.policy.holding(self.adapter):
-            head = self._head(rows)
+            head = self._load_head(rows)
             parts = rows.split(self.policy.forward(train=False), "score", shares=False)
-            return torch.cat([self._rewards(part, head) for part in parts])
+            return torch.cat([self._compute_rewards(part, head) for part in parts])
 
-    def _head(self, rows: TextRows) -> torch.Tensor:
+    def _load_head(self, rows: TextRows) -> torch.Tensor:
         if not self.head.size:
             with torch.no_grad():
                 size = rows[:1].states(self.policy.forward(train=False)).shape[2]
             self.head = np.zeros(size, np.float32)
         return torch.from_numpy(self.head.copy()).to(rows.prompt_ids.device)
 
-    def _rewards(self, rows: TextRows, head: torch.Tensor) -> torch.Tensor:
+    def _compute_rewards(self, rows: TextRows, head: torch.Tensor) -> torch.Tensor:
         values = rows.states(self.policy.forward(train=True))[:, 1:] @ head  # [B, T]
         return (values * rows.completion_mask).sum(dim=1) / rows.completion_mask.sum(dim=1)

@@ -13,13 +13,13 @@ from symphony_fl.learning.feedback.conversions import ideals
 
 @dataclass(frozen=True)
 class SFT:
-    """Cross-entropy of demonstrations, the mean over their tokens."""
+    """Supervised fine-tuning with the mean per-token cross-entropy of demonstrations."""
 
     kinds: ClassVar[tuple[str, ...]] = ("demonstration",)
 
     def learn(self, student: Student, contents: Sequence[Content]) -> None:
-        """A round on these records."""
-        rows = student.encoded([(one.prompt, one.completion) for one in ideals(contents)])
+        """Train for one round on the demonstrations."""
+        rows = student.encoded([(demo.prompt, demo.completion) for demo in ideals(contents)])
         for batch in student.batches(len(rows)):
-            part = rows[batch]
-            student.step(-student.logprobs(part).sum() / part.completion_mask.sum())
+            batch_rows = rows[batch]
+            student.step(-student.logprobs(batch_rows).sum() / batch_rows.completion_mask.sum())

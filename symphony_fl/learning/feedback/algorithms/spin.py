@@ -1,4 +1,4 @@
-"""Self-play fine-tuning: prefer an expert's answers to what the agent itself answered before this round.
+"""Self-play fine-tuning (SPIN): prefer an expert's answers to the agent's own from before this round.
 
 Chen et al., "Self-Play Fine-Tuning Converts Weak Language Models to Strong Language Models", arXiv 2401.01335, eq. 4.7:
 DPO's loss where the chosen completion is the demonstration, the rejected one a sample of the previous iterate, and the
@@ -23,19 +23,19 @@ from symphony_fl.learning.feedback.conversions import ideals
 
 @dataclass(frozen=True)
 class SPIN:
-    """DPO of demonstrations against the agent's own answers."""
+    """DPO with demonstrations as chosen and the agent's own answers as rejected completions."""
 
     beta: float
     kinds: ClassVar[tuple[str, ...]] = ("demonstration",)
 
     def learn(self, student: Student, contents: Sequence[Content]) -> None:
-        """A round on these records; what the agent already answers as demonstrated is left out."""
-        shown = ideals(contents)
-        _, sampled = student.sample([one.prompt for one in shown], 1, 0)
+        """Train for one round on the demonstrations that the agent does not reproduce yet."""
+        demos = ideals(contents)
+        _, sampled = student.sample([demo.prompt for demo in demos], 1, 0)
         pairs = [
-            Preference(one.prompt, one.completion, answer)
-            for one, answer in zip(shown, sampled.texts, strict=True)
-            if answer.strip() != one.completion.strip()
+            Preference(demo.prompt, demo.completion, answer)
+            for demo, answer in zip(demos, sampled.texts, strict=True)
+            if answer.strip() != demo.completion.strip()
         ]
         if pairs:
             DPO(self.beta).prefer(student, pairs, student.policy.get())

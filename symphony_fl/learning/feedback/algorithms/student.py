@@ -1,4 +1,4 @@
-"""The adapter in training as algorithms for feedback see it: log-probabilities of texts, and steps."""
+"""The training interface shared by the feedback algorithms: batches, log-probabilities and optimizer steps."""
 
 from __future__ import annotations
 
@@ -22,16 +22,16 @@ _BATCHES, _SAMPLES = 0x42, 0x53  # separate the random streams of a round
 
 @dataclass(frozen=True)
 class Student:
-    """An adapter for one round of one algorithm.
+    """The training context of one algorithm for one round.
 
     Attributes
     ----------
     gradient : holds the policy and the optimizer.
-    reference : the adapter that is the reference policy, float32 [P].
-    steps, batch : optimizer steps of the round, records in each.
-    seed : of the round.
-    rehearsal : part of every step, if any.
-    held : records that the agent has of the kind, also those that the model cannot read; 0 where it does not matter.
+    reference : the reference policy's adapter, float32 [P].
+    steps, batch : optimizer steps per round, and records per step.
+    seed : the round's random seed.
+    rehearsal : an optional KL penalty added to every step.
+    held : stored records of the algorithm's kinds, including those that the model cannot read; 0 if unused.
     """
 
     gradient: PolicyGradient
@@ -52,7 +52,7 @@ class Student:
         return encode_replies(self.policy.base, self.gradient.settings.form, texts)
 
     def batches(self, count: int, steps: int | None = None) -> Iterator[torch.Tensor]:
-        """For each step the places of its records among ``count``: all come once before any comes again."""
+        """Yield each step's indices into ``count`` records, reshuffling after every epoch."""
         rng = np.random.default_rng([self.seed, _BATCHES])
         order: list[int] = []
         for _ in range(self.steps if steps is None else steps):
@@ -62,40 +62,46 @@ class Student:
             order = order[self.batch :]
 
     def logprobs(self, rows: TextRows) -> torch.Tensor:
-        """Of whole completions, float32 [B], with gradient."""
+        """Compute sequence log-probabilities with gradient, float32 [B]."""
         return rows.logprobs(self.policy.forward(train=True)).sum(dim=1)
 
     def logprobs_by(self, adapter: np.ndarray, rows: TextRows) -> torch.Tensor:
-        """The same by the policy with another adapter, without gradient."""
+        """Compute sequence log-probabilities under another adapter, without gradient, float32 [B]."""
         with torch.no_grad(), self.policy.holding(adapter):
             forward = self.policy.forward(train=False)
             return torch.cat([part.logprobs(forward).sum(dim=1) for part in rows.split(forward, "score")])
 
     def sample(self, prompts: Sequence[str], samples: int, step: int) -> tuple[TextRows, Rollout]:
-        """Completions by the adapter as it is now, grouped by prompt: as rows to learn from, and as sampled."""
+        """Sample completions from the current policy, grouped by prompt. Return the training rows and the
+        rollout.
+        """
         seed = int(np.random.SeedSequence([self.seed, _SAMPLES, step]).generate_state(1)[0])
         with self.meter.clock("generate"):
-            found = self.gradient.sample([self._asked(prompt) for prompt in prompts], samples, seed)
-        rows = TextRows(found.prompt_ids, found.prompt_mask, found.completion_ids, found.completion_mask)
-        return rows, found
+            rollout = self.gradient.sample([self._render_prompt(prompt) for prompt in prompts], samples, seed)
+        rows = TextRows(
+            rollout.prompt_ids, rollout.prompt_mask, rollout.completion_ids, rollout.completion_mask
+        )
+        return rows, rollout
 
     def step(self, loss: torch.Tensor) -> None:
-        """One optimizer step on this loss and on the rehearsal's; none, and counted, where one is not finite."""
+        """Take an optimizer step on the loss plus the rehearsal term. Skip and count the step if either is
+        not finite.
+        """
         with self.meter.skipping():
-            self.gradient.step(self._losses(loss), self.meter)
+            self.gradient.step(self._iter_losses(loss), self.meter)
             self.meter.add("loss", float(loss.detach()))
 
     def descend(self, gradients: Sequence[torch.Tensor]) -> None:
-        """The same along a gradient that is known, one part for each of the policy's parameters."""
+        """Take an optimizer step like `step`, from precomputed gradients, one tensor per parameter."""
         parts = zip(self.policy.parameters(), gradients, strict=True)
         linear = torch.stack([(parameter * gradient).sum() for parameter, gradient in parts]).sum()
         with self.meter.skipping():
-            self.gradient.step(self._losses(linear), self.meter)
+            self.gradient.step(self._iter_losses(linear), self.meter)
 
-    def _asked(self, prompt: str) -> Prompt:
+    def _render_prompt(self, prompt: str) -> Prompt:
         return render_prompt(self.policy.base, self.gradient.settings.form, prompt)
 
-    def _losses(self, loss: torch.Tensor) -> Iterator[torch.Tensor]:
+    def _iter_losses(self, loss: torch.Tensor) -> Iterator[torch.Tensor]:
         yield loss
         if self.rehearsal is not None:
             yield self.rehearsal.loss(self.policy, self.reference, self.meter)

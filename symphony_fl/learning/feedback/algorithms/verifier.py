@@ -1,10 +1,10 @@
-"""A judge that an agent learns from its own answers, right and wrong ones to the same task.
+"""A verifier trained on the agent's own correct and incorrect answers to the same task.
 
-Hosseini et al., "V-STaR: Training Verifiers for Self-Taught Reasoners", arXiv 2402.06457. DPO prefers right answers to
-wrong ones, relative to the agent that gave them. How probable the verifier then finds an answer says what it is worth:
-of several answers it names the best, also where no program knows the right one.
+Hosseini et al., "V-STaR: Training Verifiers for Self-Taught Reasoners", arXiv 2402.06457. DPO prefers correct
+answers to incorrect ones, with the agent that sampled them as reference. An answer's score is its probability
+under the verifier, which can then pick the best of several answers even when no program can check them.
 
-It is the base model with a second adapter of the same layout, which is not sent.
+The verifier is the base model with a second adapter of the same layout, which is never sent.
 """
 
 from __future__ import annotations
@@ -22,18 +22,18 @@ from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.skills import Task, get_skill
 
-_LEAST = 1e-9  # of a probability whose logarithm is taken
+_LEAST = 1e-9  # lower bound of a sum of probabilities used as a divisor
 
 
 class Verifier:
-    """Scores and compares answers. Outside its methods the policy has the agent's adapter.
+    """Scores and compares answers. Every method restores the agent's adapter in the policy.
 
     Parameters
     ----------
-    gradient : holds the agent's policy, and says how answers are sampled and adapters trained.
-    adapter : the agent's, from whose answers is learnt, float32 [P].
-    samples : answers to each task.
-    beta : how much the agent's own policy holds the verifier back.
+    gradient : provides the agent's policy and the sampling and training settings.
+    adapter : the agent's adapter, which samples the training answers, float32 [P].
+    samples : answers per task.
+    beta : strength of DPO's regularization towards the agent's policy.
     """
 
     def __init__(
@@ -45,47 +45,52 @@ class Verifier:
         self.beta = beta
 
     def train(self, tasks: Sequence[Task], steps: int, batch: int, seed: int) -> int:
-        """``steps`` steps on pairs of the agent's answers to these tasks; how many pairs there were."""
+        """Train for ``steps`` steps on pairs of the agent's answers to the tasks. Return the number of pairs."""
         with self.policy.holding(self.reference):
             gradient = PolicyGradient(self.policy, self.settings)
             student = Student(gradient, self.reference, steps, batch, seed, Meter())
-            pairs = self._pairs(student, tasks)
+            pairs = self._sample_pairs(student, tasks)
             if pairs:
-                self.policy.set(self.adapter)  # what it has learnt before
+                self.policy.set(self.adapter)  # resume from earlier training
                 DPO(self.beta).prefer(student, pairs, self.reference)
                 self.adapter = self.policy.get()
         return len(pairs)
 
     def score(self, prompt: str, answers: Sequence[str]) -> list[Score]:
-        """The probability of each answer, by the mean over its tokens."""
-        return [Score(sure, sure, tokens) for sure, tokens in self._read([(prompt, one) for one in answers])]
+        """Score each answer by the geometric mean of its token probabilities."""
+        return [
+            Score(probability, probability, tokens)
+            for probability, tokens in self._score_texts([(prompt, answer) for answer in answers])
+        ]
 
     def compare(self, pairs: Sequence[Pair]) -> list[Comparison]:
-        """The more probable answer of each pair. Places cannot matter: each answer is read by itself."""
+        """Prefer the more probable answer of each pair. Scoring each separately avoids position bias."""
         texts = [(pair.prompt, text) for pair in pairs for text in (pair.a, pair.b)]
-        read = self._read(texts)
-        found = []
-        for (a, spent), (b, more) in zip(read[::2], read[1::2], strict=True):
-            sure = max(a, b) / max(a + b, _LEAST)
-            found.append(Comparison("tie" if a == b else "A" if a > b else "B", sure, spent + more))
-        return found
+        scores = self._score_texts(texts)
+        comparisons = []
+        for (a, tokens_a), (b, tokens_b) in zip(scores[::2], scores[1::2], strict=True):
+            confidence = max(a, b) / max(a + b, _LEAST)
+            comparisons.append(
+                Comparison("tie" if a == b else "A" if a > b else "B", confidence, tokens_a + tokens_b)
+            )
+        return comparisons
 
-    def _pairs(self, student: Student, tasks: Sequence[Task]) -> list[Preference]:
-        """A right and a wrong answer to each task that has both, the first of each."""
+    def _sample_pairs(self, student: Student, tasks: Sequence[Task]) -> list[Preference]:
+        """Pair the first best and the first worst sampled answer of each task whose rewards differ."""
         if not tasks:
             return []
         _, rollout = student.sample([task.prompt for task in tasks], self.samples, 0)
         pairs = []
-        for place, task in enumerate(tasks):
-            given = rollout.texts[place * self.samples : (place + 1) * self.samples]
-            rewards = [get_skill(task.skill).verify(task, text) for text in given]
+        for index, task in enumerate(tasks):
+            answers = rollout.texts[index * self.samples : (index + 1) * self.samples]
+            rewards = [get_skill(task.skill).verify(task, text) for text in answers]
             if min(rewards) < max(rewards):
                 best, worst = int(np.argmax(rewards)), int(np.argmin(rewards))
-                pairs.append(Preference(task.prompt, given[best], given[worst]))
+                pairs.append(Preference(task.prompt, answers[best], answers[worst]))
         return pairs
 
-    def _read(self, texts: Sequence[tuple[str, str]]) -> list[tuple[float, int]]:
-        """(geometric mean probability, tokens) of each (prompt, completion)."""
+    def _score_texts(self, texts: Sequence[tuple[str, str]]) -> list[tuple[float, int]]:
+        """Return the geometric mean token probability and the token count of each (prompt, completion)."""
         if not texts:
             return []
         student = Student(PolicyGradient(self.policy, self.settings), self.adapter, 0, 0, 0, Meter())
