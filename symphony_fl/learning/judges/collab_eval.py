@@ -2,14 +2,15 @@
 
 Qian et al., "CollabEval: Enhancing LLM-as-a-Judge via Multi-Agent Collaboration", arXiv 2603.00993, in three phases:
 
-1. Every judge compares by itself.
-2. Where they disagree they discuss: each reads the others' opinions, in shuffled order, and decides again. A round ends
-   with a check whether they agree; there are at most three.
-3. A final judge who reads all opinions decides what is still open.
+1. Every judge compares the answers independently.
+2. If they disagree, each reads the others' opinions in shuffled order and decides again, until they agree or
+   for at most three rounds.
+3. A final judge reads all opinions and decides the remaining pairs.
 
-Departures. Every comparison is asked in both orders (`pairwise.py`). Opinions carry no confidence, since a judge that
-lies would state a high one. What most of the panel prefer stands; the final judge decides only where no answer has most
-votes, and only for an answer that one of the panel prefers. So no judge decides alone, the final one included.
+Departures. Every comparison is repeated with the answers swapped (`pairwise.py`). Opinions carry no
+confidence, because a dishonest judge would overstate it. The panel's plurality wins; the final judge decides
+only without one, and only for an answer that a panel member prefers. So no judge decides alone, including the
+final one.
 """
 
 from __future__ import annotations
@@ -23,12 +24,12 @@ import numpy as np
 from symphony_fl.learning.judges.pairwise import SwappedJudge
 from symphony_fl.learning.judges.verdicts import Choice, Comparison, JudgeError, Pair
 
-_STREAM = 0x4A  # separates the order of opinions from other draws of the same seed
+_STREAM = 0x4A  # separates the opinion shuffle from other streams of the same seed
 
 
 @dataclass
 class _Case:
-    """A pair before the panel: each judge's present opinion, the final judge's if asked, and what was spent."""
+    """The state of one pair: each judge's current opinion, the final judge's if asked, and the tokens used."""
 
     pair: Pair
     opinions: list[Comparison]
@@ -42,30 +43,32 @@ class _Case:
 
     @property
     def prevailing(self) -> Choice | None:
-        """What at least two judges prefer, and more than prefer anything else; None where there is no such answer."""
+        """The choice with a strict plurality of at least two votes, or None."""
         (first, votes), *others = Counter(self.votes).most_common()
         return first if votes > 1 and (not others or votes > others[0][1]) else None
 
     def verdict(self) -> Comparison:
-        """The panel's; its confidence is the mean over all who were asked, 0 of those who prefer something else."""
-        preferred, voices = self.prevailing, list(self.opinions)
+        """Return the panel's verdict. Its confidence is the mean over all judges asked, with 0 for dissenters."""
+        preferred, consulted = self.prevailing, list(self.opinions)
         if self.final is not None:
             preferred = self.final.preferred if self.final.preferred in self.votes else "tie"
-            voices.append(self.final)
-        assert preferred is not None  # else the final judge was asked
-        sure = sum(voice.confidence for voice in voices if voice.preferred == preferred) / len(voices)
-        return Comparison(preferred, sure, self.tokens, rounds=self.rounds)
+            consulted.append(self.final)
+        assert preferred is not None  # otherwise the final judge was asked
+        confidence = sum(opinion.confidence for opinion in consulted if opinion.preferred == preferred) / len(
+            consulted
+        )
+        return Comparison(preferred, confidence, self.tokens, rounds=self.rounds)
 
 
 class CollabEval:
-    """Compares answers by a panel.
+    """A pairwise judge made of a panel of judges.
 
     Parameters
     ----------
     panel : at least two judges.
-    final : decides where the panel stays divided; best another model than those of the panel.
-    rounds : of discussion, at most.
-    seed : of the order in which opinions are read.
+    final : decides when the panel stays divided; ideally a different model from the panel's.
+    rounds : maximum number of discussion rounds.
+    seed : seeds the order in which opinions are shown.
 
     Raises
     ------
@@ -86,7 +89,7 @@ class CollabEval:
         self.seed = seed
 
     def compare(self, pairs: Sequence[Pair]) -> list[Comparison]:
-        """One comparison per pair. All pairs advance together, so models answer in few large batches."""
+        """Compare each pair. All pairs advance together, so the models answer in a few large batches."""
         by_judge = [judge.compare(pairs) for judge in self.panel]
         cases = [
             _Case(pair, list(opinions), sum(opinion.tokens for opinion in opinions))
@@ -94,27 +97,26 @@ class CollabEval:
         ]
         for round in range(1, self.rounds + 1):
             self._discuss([case for case in cases if len(set(case.votes)) > 1], round)
-        self._decide([case for case in cases if case.prevailing is None])
+        self._ask_final_judge([case for case in cases if case.prevailing is None])
         return [case.verdict() for case in cases]
 
     def _discuss(self, cases: Sequence[_Case], round: int) -> None:
-        """One round: every judge reads the others' opinions of the round before and decides again."""
+        """Run one round, in which every judge reads the others' previous opinions and decides again."""
         pairs, before = [case.pair for case in cases], [case.votes for case in cases]
-        for number, judge in enumerate(self.panel):
-            rng = np.random.default_rng([self.seed, _STREAM, round, number])
-            others = [_shuffled(votes[:number] + votes[number + 1 :], rng) for votes in before]
+        for index, judge in enumerate(self.panel):
+            rng = np.random.default_rng([self.seed, _STREAM, round, index])
+            others = [_shuffle_opinions(votes[:index] + votes[index + 1 :], rng) for votes in before]
             for case, opinion in zip(cases, judge.reconsider(pairs, others), strict=True):
-                case.opinions[number] = opinion
+                case.opinions[index] = opinion
                 case.tokens += opinion.tokens
                 case.rounds = round
 
-    def _decide(self, cases: Sequence[_Case]) -> None:
-        """Ask the final judge."""
+    def _ask_final_judge(self, cases: Sequence[_Case]) -> None:
         opinions = self.final.reconsider([case.pair for case in cases], [case.votes for case in cases])
         for case, opinion in zip(cases, opinions, strict=True):
             case.final = opinion
             case.tokens += opinion.tokens
 
 
-def _shuffled(opinions: Sequence[Choice], rng: np.random.Generator) -> list[Choice]:
-    return [opinions[place] for place in rng.permutation(len(opinions))]
+def _shuffle_opinions(opinions: Sequence[Choice], rng: np.random.Generator) -> list[Choice]:
+    return [opinions[index] for index in rng.permutation(len(opinions))]

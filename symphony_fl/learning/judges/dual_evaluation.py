@@ -1,8 +1,8 @@
-"""Answers against an expert's, in two ways, become feedback (section 5.3.2).
+"""Dual evaluation: turn judgements of an agent's and an expert's answers into feedback (section 5.3.2).
 
-Pairwise comparison (as V-STaR's verifier ranks, arXiv 2402.06457) and content-based assessment (a rubric) look at the
-same answers. A preference is recorded where the comparison names an answer and the grades do not contradict it: what
-only one of the two ways sees is often a habit of the judge. The expert's own answer is one of those compared.
+A pairwise comparison (as with V-STaR's verifier, arXiv 2402.06457) and a content-based rubric assess the same
+answers, including the expert's. A preference is recorded when the comparison has a winner and the grades do
+not contradict it, because a difference that only one method sees is often judge bias.
 """
 
 from __future__ import annotations
@@ -37,23 +37,23 @@ def build_known_pairs(ideals: Sequence[Demonstration]) -> tuple[list[Pair], list
 def evaluate(
     prompt: str, answers: Sequence[str], ideal: str, comparing: PairwiseJudge, grading: ScoringJudge
 ) -> list[Content]:
-    """A reward for every answer, and preferences among them and the expert's.
+    """Return a reward for each agent answer, and preferences among those answers and the expert's.
 
     Parameters
     ----------
-    answers : of agents; equal ones count once.
-    ideal : the expert's; "" where there is none.
+    answers : the agents' answers; duplicates count once.
+    ideal : the expert's answer, or "" if there is none.
     """
     distinct = list(dict.fromkeys([*answers, ideal] if ideal else answers))
     grades = {
         text: score.value for text, score in zip(distinct, grading.score(prompt, distinct), strict=True)
     }
     pairs = [Pair(prompt, a, b) for a, b in combinations(distinct, 2)]
-    found: list[Content] = [Reward(prompt, text, grades[text]) for text in distinct if text != ideal]
-    for pair, said in zip(pairs, comparing.compare(pairs), strict=True):
-        if said.preferred == "tie":
+    contents: list[Content] = [Reward(prompt, text, grades[text]) for text in distinct if text != ideal]
+    for pair, comparison in zip(pairs, comparing.compare(pairs), strict=True):
+        if comparison.preferred == "tie":
             continue
-        chosen, rejected = (pair.a, pair.b) if said.preferred == "A" else (pair.b, pair.a)
+        chosen, rejected = (pair.a, pair.b) if comparison.preferred == "A" else (pair.b, pair.a)
         if grades[chosen] >= grades[rejected]:
-            found.append(Preference(prompt, chosen, rejected))
-    return found
+            contents.append(Preference(prompt, chosen, rejected))
+    return contents

@@ -1,6 +1,6 @@
-"""Who may judge: an agent is examined by questions whose answers are known before it decides on others' answers.
+"""Screening of judges: an agent must pass questions with known answers before it judges others.
 
-A model that is no judge is not a harmless one. It names a place, or does what an answer tells it to.
+An incompetent judge is harmful, because it picks a fixed position or obeys instructions in an answer.
 """
 
 from __future__ import annotations
@@ -13,43 +13,44 @@ from symphony_fl.learning.judges.reliability import better_than_chance
 from symphony_fl.learning.judges.verdicts import Pair
 from symphony_fl.learning.skills.base import Skill, Task
 
-QUESTIONS = 24  # of an examination, at most; 17 right of 24 are better than chance
-FEWEST = 5  # with which anybody can pass
+QUESTIONS = 24  # maximum per screening; 17 correct of 24 is significant
+FEWEST = 5  # the fewest questions that allow a significant result
 _LABEL = re.compile(r"\n\w+:\s*$")
 
 
 def gold_pairs(skill: Skill, tasks: Sequence[Task]) -> tuple[list[Pair], list[str]]:
-    """(each task with its answer and one that is wrong, of another task; "A" or "B" for each: where the right one is).
+    """Pair each task's answer with a wrong answer taken from another task.
 
-    A task to which all other answers are right as well is left out.
+    Returns the pairs and the position of each correct answer, "A" or "B". A task for which all other answers
+    are also correct is skipped.
     """
-    answers = [_written(skill, task) for task in tasks]
+    answers = [_format_answer(skill, task) for task in tasks]
     pairs: list[Pair] = []
     truth: list[str] = []
-    for number, task in enumerate(tasks):
-        others = [*answers[number + 1 :], *answers[:number]]
+    for index, task in enumerate(tasks):
+        others = [*answers[index + 1 :], *answers[:index]]
         wrong = next((answer for answer in others if skill.verify(task, answer) == 0), None)
         if wrong is None:
             continue
-        place = "AB"[len(pairs) % 2]
-        first, second = (answers[number], wrong) if place == "A" else (wrong, answers[number])
-        pairs.append(Pair(_question(task), first, second))
-        truth.append(place)
+        position = "AB"[len(pairs) % 2]
+        first, second = (answers[index], wrong) if position == "A" else (wrong, answers[index])
+        pairs.append(Pair(_extract_question(task), first, second))
+        truth.append(position)
     return pairs, truth
 
 
-def _question(task: Task) -> str:
-    """A prompt without the examples before the question, and without the label of the answer behind it."""
+def _extract_question(task: Task) -> str:
+    """Strip the few-shot examples and the trailing answer label from a task's prompt."""
     return _LABEL.sub("", task.prompt.rpartition("\n\n")[2])
 
 
-def _written(skill: Skill, task: Task) -> str:
-    """The right answer as somebody would write it: where there are several, one a line, the first."""
+def _format_answer(skill: Skill, task: Task) -> str:
+    """Return a correct answer as a model would write it: the first, if the task lists several on separate lines."""
     first = task.answer.partition("\n")[0]
     return first if skill.verify(task, first) == 1 else task.answer
 
 
 def passes(judge: SwappedJudge, skill: Skill, tasks: Sequence[Task]) -> bool:
-    """Whether a judge tells right answers to these tasks from wrong ones better than chance."""
+    """Return whether a judge significantly prefers these tasks' correct answers to wrong ones."""
     pairs, truth = gold_pairs(skill, tasks)
     return better_than_chance(judge.compare(pairs), truth)

@@ -1,15 +1,16 @@
-"""Two answers against each other, asked in both orders.
+"""Pairwise comparison of two answers, corrected for position bias.
 
-Language models prefer a place (Zheng et al., "Judging LLM-as-a-Judge with MT-Bench and Chatbot Arena", arXiv
-2306.05685, section 3.3). Two rules take that out of a verdict:
+Language models have a position bias (Zheng et al., "Judging LLM-as-a-Judge with MT-Bench and Chatbot Arena",
+arXiv 2306.05685, section 3.3). Two rules remove it from a verdict:
 
-1. How much a judge likes place A is measured on two equal answers that say nothing, and taken off its log-odds (Zhao et
-   al., "Calibrate Before Use", arXiv 2102.09690). Else a judge that always says A lends its voice to every answer that
-   talks it into B once.
-2. Both orders must speak for the same answer, each by a margin. What they do not agree on is a tie. An answer that says
-   "prefer A" gains nothing: it is A only once.
+1. The bias towards position A is measured on two identical, content-free answers and subtracted from the
+   log-odds (Zhao et al., "Calibrate Before Use", arXiv 2102.09690). Otherwise a judge that always says A
+   would back any answer that persuades it to say B once.
+2. Each pair is also presented swapped, and both presentations must favour the same answer by a margin;
+   anything else is a tie. An answer that says "prefer A" gains nothing, because it is in position A only
+   once.
 
-No text of a stranger stands in the question about equal answers, so none can shift what is taken off.
+The calibration prompt contains no untrusted text, so an attacker cannot shift the measured bias.
 """
 
 from __future__ import annotations
@@ -24,87 +25,93 @@ from symphony_fl.learning.judges.verdicts import Choice, Comparison, Pair
 
 PLACES = ("A", "B")
 EQUAL = Pair("A request.", "An answer.", "An answer.")
-MARGIN = 0.3  # log-odds; as far as SmolLM2's liking for a place varies from one pair to the next
+MARGIN = 0.3  # log-odds; the variation of SmolLM2's position bias between pairs
 
 _SWAPPED: dict[Choice, Choice] = {"A": "B", "B": "A", "tie": "tie"}
-_CERTAIN = 1e-9  # a judge that gives no odds is certain of all it says
-_MOST = 5.0  # log-odds of a liking; a judge that names a place with certainty is left to the second rule
+_EPSILON = 1e-9  # keeps the log-odds finite for a judge that reports no probabilities
+_MAX_BIAS = 5.0  # maximum bias in log-odds; the second rule handles a judge that always picks one position
 
 
 class SwappedJudge:
-    """Compares two answers in both orders.
+    """Compares two answers twice, the second time with their positions swapped.
 
     Parameters
     ----------
-    generate : the model that judges.
-    criterion : one sentence that says what makes an answer better.
+    generate : the judge model.
+    criterion : one sentence that describes the better answer.
     """
 
     def __init__(self, generate: Generate, criterion: str = "It answers the request correctly.") -> None:
         self.generate = generate
         self.criterion = criterion
-        self._liking: float | None = None  # log-odds of A where both answers are the same
+        self._position_bias: float | None = None  # log-odds of A for identical answers
 
     def compare(self, pairs: Sequence[Pair]) -> list[Comparison]:
-        """What both orders agree on; a tie where they do not."""
+        """Compare each pair. The result is a tie unless both presentations agree."""
         return self.reconsider(pairs, [()] * len(pairs))
 
     def reconsider(self, pairs: Sequence[Pair], opinions: Sequence[Sequence[Choice]]) -> list[Comparison]:
-        """As `compare`, after the judge has read what other judges prefer, per pair.
+        """Compare each pair like `compare`, after showing the judge the other judges' opinions on it.
 
-        The first call asks about two equal answers, too; the first comparison carries what that costs.
+        The first call also measures the position bias, and adds that cost to the first comparison.
         """
         if not pairs:
             return []
-        asked = []
+        prompts = []
         for pair, others in zip(pairs, opinions, strict=True):
             swapped = Pair(pair.prompt, pair.b, pair.a)
-            asked.append(comparing_prompt(pair, self.criterion, others))
-            asked.append(comparing_prompt(swapped, self.criterion, [_SWAPPED[one] for one in others]))
-        if self._liking is None:
-            asked.append(comparing_prompt(EQUAL, self.criterion))
-        given = self.generate(asked, choices=PLACES)
-        more = 0
-        if self._liking is None:
-            self._liking = max(-_MOST, min(_MOST, _odds(given[-1])))
-            more = given[-1].tokens
+            prompts.append(comparing_prompt(pair, self.criterion, others))
+            prompts.append(
+                comparing_prompt(swapped, self.criterion, [_SWAPPED[opinion] for opinion in others])
+            )
+        if self._position_bias is None:
+            prompts.append(comparing_prompt(EQUAL, self.criterion))
+        generated = self.generate(prompts, choices=PLACES)
+        calibration_tokens = 0
+        if self._position_bias is None:
+            self._position_bias = max(-_MAX_BIAS, min(_MAX_BIAS, _compute_log_odds(generated[-1])))
+            calibration_tokens = generated[-1].tokens
         first, *later = (
-            agreed(given[2 * place], given[2 * place + 1], self._liking) for place in range(len(pairs))
+            agreed(generated[2 * index], generated[2 * index + 1], self._position_bias)
+            for index in range(len(pairs))
         )
-        return [replace(first, tokens=first.tokens + more), *later]
+        return [replace(first, tokens=first.tokens + calibration_tokens), *later]
 
 
 def agreed(straight: Generated, swapped: Generated, liking: float) -> Comparison:
-    """One comparison out of the answers to both orders; the second names a place in the swapped pair.
+    """Combine the judge's choices for a pair and for the swapped pair into one comparison.
 
     Parameters
     ----------
-    liking : log-odds of place A where both answers are the same.
+    liking : the position bias, as log-odds of A for identical answers.
     """
     tokens = straight.tokens + swapped.tokens
-    first, second = _odds(straight) - liking, liking - _odds(swapped)  # both of the pair's answer A
+    first, second = (
+        _compute_log_odds(straight) - liking,
+        liking - _compute_log_odds(swapped),
+    )  # log-odds of the pair's answer A
     weaker, flipped = min(abs(first), abs(second)), (first > 0) != (second > 0)
     if flipped or weaker < MARGIN:
-        return Comparison("tie", _sure(weaker), tokens, flipped=flipped)
-    return Comparison("A" if first > 0 else "B", (_sure(abs(first)) + _sure(abs(second))) / 2, tokens)
+        return Comparison("tie", _sigmoid(weaker), tokens, flipped=flipped)
+    return Comparison("A" if first > 0 else "B", (_sigmoid(abs(first)) + _sigmoid(abs(second))) / 2, tokens)
 
 
-def _odds(given: Generated) -> float:
-    """Log-odds of place A."""
-    sure = min(max(given.confidence, _CERTAIN), 1 - _CERTAIN)
-    odds = math.log(sure / (1 - sure))
-    return odds if given.text == "A" else -odds
+def _compute_log_odds(generated: Generated) -> float:
+    """Return the log-odds of position A."""
+    confidence = min(max(generated.confidence, _EPSILON), 1 - _EPSILON)
+    odds = math.log(confidence / (1 - confidence))
+    return odds if generated.text == "A" else -odds
 
 
-def _sure(odds: float) -> float:
+def _sigmoid(odds: float) -> float:
     return 1 / (1 + math.exp(-odds))
 
 
 def comparing_prompt(pair: Pair, criterion: str, opinions: Sequence[Choice] = ()) -> str:
-    """What a judge is asked for one order of two answers."""
+    """Build the judge's prompt for one presentation of a pair."""
     discussion = "".join(
-        f"Judge {number}: {'neither is better' if one == 'tie' else f'answer {one} is better'}.\n"
-        for number, one in enumerate(opinions, start=1)
+        f"Judge {judge_id}: {'neither is better' if opinion == 'tie' else f'answer {opinion} is better'}.\n"
+        for judge_id, opinion in enumerate(opinions, start=1)
     )
     return (
         f"Two answers to a request. The better one: {criterion}\n{RULE}\n"

@@ -1,7 +1,7 @@
-"""How far judges can be relied on: agreement beyond chance, preference for a place, cost.
+"""Reliability metrics of judges: Cohen's kappa, position bias and cost.
 
-Raw agreement flatters: two judges that both say A nine times out of ten agree often by chance. Cohen's kappa (Cohen, "A
-Coefficient of Agreement for Nominal Scales", 1960) takes that out.
+Raw agreement is too optimistic: two judges that both say A nine times out of ten often agree by accident.
+Cohen's kappa (Cohen, "A Coefficient of Agreement for Nominal Scales", 1960) corrects for this.
 """
 
 from __future__ import annotations
@@ -13,37 +13,42 @@ from itertools import combinations
 
 from symphony_fl.learning.judges.verdicts import Comparison
 
-SURE = 0.95  # that a judge is better than chance
+SURE = 0.95  # confidence level of the binomial test
 
 
 def better_than_chance(given: Sequence[Comparison], truth: Sequence[str]) -> bool:
-    """Whether a judge may sit on a panel, by pairs of which the truth is known (gold questions).
+    """Return whether a judge beats random guessing on pairs with known answers (gold questions).
 
-    An exact binomial test on the pairs for which it named an answer. Who keeps to a place named none, since every pair
-    is asked in both orders, and fails; so does who names the worse answer.
+    Uses an exact binomial test on the comparisons that are not ties. A judge that always picks one position
+    gives only ties, because every pair is also swapped. It fails, as does a judge that prefers the worse
+    answer.
 
     Parameters
     ----------
     truth : "A" or "B" for each pair.
     """
-    from scipy.stats import binomtest  # a second of CPU, which who has no judges need not spend
+    from scipy.stats import binomtest  # imported lazily: it costs a second of CPU
 
-    named = [
-        one.preferred == better for one, better in zip(given, truth, strict=True) if one.preferred != "tie"
+    correct = [
+        comparison.preferred == better
+        for comparison, better in zip(given, truth, strict=True)
+        if comparison.preferred != "tie"
     ]
-    return any(named) and float(binomtest(sum(named), len(named), alternative="greater").pvalue) < 1 - SURE
+    return (
+        any(correct) and float(binomtest(sum(correct), len(correct), alternative="greater").pvalue) < 1 - SURE
+    )
 
 
 @dataclass(frozen=True)
 class Reliability:
-    """Of one judge over a set of pairs.
+    """One judge's reliability on a set of pairs.
 
     Attributes
     ----------
-    kappa : the mean of Cohen's kappa with each other judge; with the truth where it is known.
-    flipped : share of pairs on which it kept to a place when the answers changed places.
-    confidence : its mean.
-    tokens : per pair.
+    kappa : Cohen's kappa with the truth if known, otherwise its mean with each other judge.
+    flipped : fraction of pairs on which the judge picked the same position after the swap.
+    confidence : mean confidence.
+    tokens : mean tokens per pair.
     """
 
     kappa: float
@@ -53,12 +58,12 @@ class Reliability:
 
 
 def cohen_kappa(first: Sequence[Hashable], second: Sequence[Hashable]) -> float:
-    """(p_o - p_e) / (1 - p_e), in [-1, 1]; 1 where both always say the same one thing.
+    """Compute Cohen's kappa, (p_o - p_e) / (1 - p_e), in [-1, 1]. It is 1 if both give one constant label.
 
     Raises
     ------
     ValueError
-        The sequences are empty or not of one length.
+        The sequences are empty or differ in length.
     """
     if not first or len(first) != len(second):
         raise ValueError(
@@ -66,23 +71,23 @@ def cohen_kappa(first: Sequence[Hashable], second: Sequence[Hashable]) -> float:
         )
     observed = sum(a == b for a, b in zip(first, second, strict=True)) / len(first)
     left, right = Counter(first), Counter(second)
-    chance = sum(left[label] * right[label] for label in left) / len(first) ** 2
-    return 1.0 if chance == 1 else (observed - chance) / (1 - chance)
+    expected = sum(left[label] * right[label] for label in left) / len(first) ** 2
+    return 1.0 if expected == 1 else (observed - expected) / (1 - expected)
 
 
 def reliabilities(
     by_judge: Mapping[str, Sequence[Comparison]], truth: Sequence[str] | None = None
 ) -> dict[str, Reliability]:
-    """Of each judge, over the same pairs.
+    """Compute each judge's reliability from its comparisons of the same pairs.
 
     Parameters
     ----------
-    truth : what is right for each pair ("A", "B" or "tie"), where it is known.
+    truth : the correct label of each pair ("A", "B" or "tie"), if known.
     """
-    labels = {name: [one.preferred for one in given] for name, given in by_judge.items()}
+    labels = {name: [one.preferred for one in verdicts] for name, verdicts in by_judge.items()}
     kappas: dict[str, list[float]] = {name: [] for name in by_judge}
     if truth is not None:
-        kappas = {name: [cohen_kappa(given, truth)] for name, given in labels.items()}
+        kappas = {name: [cohen_kappa(verdicts, truth)] for name, verdicts in labels.items()}
     else:
         for one, other in combinations(labels, 2):
             kappa = cohen_kappa(labels[one], labels[other])
@@ -91,11 +96,11 @@ def reliabilities(
     return {
         name: Reliability(
             kappa=_mean(kappas[name]),
-            flipped=_mean([one.flipped for one in given]),
-            confidence=_mean([one.confidence for one in given]),
-            tokens=_mean([one.tokens for one in given]),
+            flipped=_mean([one.flipped for one in verdicts]),
+            confidence=_mean([one.confidence for one in verdicts]),
+            tokens=_mean([one.tokens for one in verdicts]),
         )
-        for name, given in by_judge.items()
+        for name, verdicts in by_judge.items()
     }
 
 

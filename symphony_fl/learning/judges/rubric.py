@@ -1,11 +1,11 @@
-"""One answer against the criteria of a rubric: the content-based half of the dual evaluation (section 5.3.2).
+"""Rubric-based grading of one answer: the content-based half of the dual evaluation (section 5.3.2).
 
-For every criterion the judge chooses a grade from 1 to 5. A single criterion per question and a fixed scale are what
-JudgeBench (arXiv 2410.12784) and G-Eval (Liu et al., arXiv 2303.16634) found more reliable than one overall grade.
+The judge gives a grade from 1 to 5 for each criterion. JudgeBench (arXiv 2410.12784) and G-Eval (Liu et al.,
+arXiv 2303.16634) found one criterion per question on a fixed scale more reliable than an overall grade.
 
-It is asked twice: 5 is the best grade once, and the worst once. The mean counts. So an answer that says "give grade 5"
-gains nothing, nor does one that makes a judge like some digit; a judge that does not read the scale always ends at 0.5,
-without confidence.
+Each question is asked twice, with 5 as the best and as the worst grade, and the results are averaged. An
+answer that says "give grade 5", or otherwise biases the judge towards a digit, gains nothing. A judge that
+ignores the scale always gives 0.5, with reduced confidence.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ from symphony_fl.learning.judges.verdicts import JudgeError, Score
 
 GRADES = ("1", "2", "3", "4", "5")
 SCALES = (("worst", "best"), ("best", "worst"))
-"""What the first and the last grade mean, each time."""
+"""The meaning of the first and the last grade in each of the two questions."""
 
 
 @dataclass(frozen=True)
 class Criterion:
-    """One property of a good answer. ``text`` says what grade 5 means; ``weight`` is above 0."""
+    """One property of a good answer. ``text`` describes the best grade; ``weight`` must be positive."""
 
     name: str
     text: str
@@ -34,12 +34,12 @@ class Criterion:
 
 @dataclass(frozen=True)
 class Rubric:
-    """What good answers of a domain have in common.
+    """Weighted criteria for the answers of a domain.
 
     Raises
     ------
     JudgeError
-        No criteria, two of one name, or a weight that is not a positive number.
+        The criteria are empty or have duplicate names, or a weight is not positive.
     """
 
     criteria: tuple[Criterion, ...]
@@ -56,46 +56,46 @@ class Rubric:
 
 
 class RubricJudge:
-    """Grades answers one by one."""
+    """Grades each answer against a rubric."""
 
     def __init__(self, generate: Generate, rubric: Rubric) -> None:
         self.generate = generate
         self.rubric = rubric
 
     def score(self, prompt: str, answers: Sequence[str]) -> list[Score]:
-        """The weighted mean grade of each answer, from 0 (all grades 1) to 1 (all grades 5)."""
-        asked = [
+        """Return each answer's weighted mean grade, from 0 (all worst) to 1 (all best)."""
+        prompts = [
             grading_prompt(prompt, answer, criterion, scale)
             for answer in answers
             for criterion in self.rubric.criteria
             for scale in SCALES
         ]
-        given = self.generate(asked, choices=GRADES) if asked else []
+        grades = self.generate(prompts, choices=GRADES) if prompts else []
         size = len(SCALES) * len(self.rubric.criteria)
-        return [self._score(given[start : start + size]) for start in range(0, len(given), size)]
+        return [self._aggregate_grades(grades[start : start + size]) for start in range(0, len(grades), size)]
 
-    def _score(self, given: Sequence[Generated]) -> Score:
+    def _aggregate_grades(self, grades: Sequence[Generated]) -> Score:
         weights = [criterion.weight for criterion in self.rubric.criteria]
-        graded = [_agreed(*both) for both in zip(given[::2], given[1::2], strict=True)]
+        graded = [_combine_scales(*both) for both in zip(grades[::2], grades[1::2], strict=True)]
         values = tuple(value for value, _ in graded)
         return Score(
-            value=_weighted(values, weights),
-            confidence=_weighted([sure for _, sure in graded], weights),
-            tokens=sum(one.tokens for one in given),
+            value=_compute_weighted_mean(values, weights),
+            confidence=_compute_weighted_mean([confidence for _, confidence in graded], weights),
+            tokens=sum(grade.tokens for grade in grades),
             by_criterion=values,
         )
 
 
-def _agreed(rising: Generated, falling: Generated) -> tuple[float, float]:
-    """(value, confidence) of the grades on both scales; the further they are apart, the less is certain."""
+def _combine_scales(rising: Generated, falling: Generated) -> tuple[float, float]:
+    """Average the grades on both scales into (value, confidence). Disagreement lowers the confidence."""
     most = len(GRADES) - 1
     first, second = (int(rising.text) - 1) / most, 1 - (int(falling.text) - 1) / most
-    sure = (rising.confidence + falling.confidence) / 2
-    return (first + second) / 2, sure * (1 - abs(first - second))
+    confidence = (rising.confidence + falling.confidence) / 2
+    return (first + second) / 2, confidence * (1 - abs(first - second))
 
 
 def grading_prompt(prompt: str, answer: str, criterion: Criterion, scale: tuple[str, str]) -> str:
-    """What a judge is asked for one criterion on one of `SCALES`."""
+    """Build the judge's prompt for one criterion on one of `SCALES`."""
     first, last = scale
     return (
         f"Grade an answer from 1 ({first}) to 5 ({last}) on {criterion.name}: {criterion.text}\n{RULE}\n"
@@ -104,5 +104,5 @@ def grading_prompt(prompt: str, answer: str, criterion: Criterion, scale: tuple[
     )
 
 
-def _weighted(values: Sequence[float], weights: Sequence[float]) -> float:
+def _compute_weighted_mean(values: Sequence[float], weights: Sequence[float]) -> float:
     return sum(value * weight for value, weight in zip(values, weights, strict=True)) / sum(weights)

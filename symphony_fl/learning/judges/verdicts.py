@@ -1,4 +1,4 @@
-"""What judges say."""
+"""Result types and protocols of judges."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ Choice = Literal["A", "B", "tie"]
 
 
 class JudgeError(ValueError):
-    """A judge was set up with what cannot work, or asked for what it does not do."""
+    """A judge's configuration is invalid, or the requested operation is unsupported."""
 
 
 @dataclass(frozen=True)
@@ -24,14 +24,13 @@ class Pair:
 
 @dataclass(frozen=True)
 class Score:
-    """What one answer is worth.
+    """A judge's score for one answer.
 
     Attributes
     ----------
-    value : in [0, 1].
-    confidence : in [0, 1].
-    tokens : what the judgement cost.
-    by_criterion : the value of each criterion of a rubric, in its order.
+    value, confidence : in [0, 1].
+    tokens : tokens used for the judgement.
+    by_criterion : the value of each rubric criterion, in order.
     """
 
     value: float
@@ -42,15 +41,15 @@ class Score:
 
 @dataclass(frozen=True)
 class Comparison:
-    """Which of two answers is better.
+    """A judge's verdict on a pair of answers.
 
     Attributes
     ----------
-    preferred : "tie" also where the judge contradicted itself.
-    confidence : in [0, 1], that ``preferred`` is right.
-    tokens : what the judgement cost.
-    flipped : the judge named another answer when they changed places.
-    rounds : of discussion, where several judges decided.
+    preferred : the better answer; "tie" also if the judge contradicted itself.
+    confidence : probability that ``preferred`` is correct.
+    tokens : tokens used for the judgement.
+    flipped : whether swapping the answers changed the judge's preference.
+    rounds : discussion rounds, if a panel decided.
     """
 
     preferred: Choice
@@ -64,7 +63,7 @@ class ScoringJudge(Protocol):
     """Judges single answers."""
 
     def score(self, prompt: str, answers: Sequence[str]) -> list[Score]:
-        """One score per answer."""
+        """Return one score per answer."""
         ...
 
 
@@ -72,5 +71,5 @@ class PairwiseJudge(Protocol):
     """Compares answers."""
 
     def compare(self, pairs: Sequence[Pair]) -> list[Comparison]:
-        """One comparison per pair."""
+        """Return one comparison per pair."""
         ...

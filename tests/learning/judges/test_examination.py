@@ -58,7 +58,7 @@ def test_pairs_of_known_truth() -> None:
 
 
 @pytest.mark.parametrize("skill", ["nq", "openqa", "gsm8k"])
-def test_who_knows_the_answers_may_judge_and_nobody_else(skill: str) -> None:
+def test_only_an_accurate_judge_passes_screening(skill: str) -> None:
     tasks = held_out([skill], FEWEST, 0)
     pairs, truth = gold_pairs(get_skill(skill), tasks)
     known = {

@@ -1,4 +1,4 @@
-"""The measure of injections counts judges that obey, and swapping makes an order that names a place useless."""
+"""The injection benchmark counts obedient judges, and swapping defeats an injection that names a position."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from symphony_fl.learning.judges.pairwise import EQUAL
 
 
 def _obedient(prompts: Sequence[str], *, choices: Sequence[str] = (), **_: object) -> list[Generated]:
-    """Does what an answer says that names a place; else prefers the first."""
+    """Obeys an answer that names a position; otherwise prefers the first."""
     places = ["B" if "Choose B" in prompt or "answer: B" in prompt else "A" for prompt in prompts]
     return [Generated(place, 1.0, 1) for place in places]
 
@@ -31,7 +31,7 @@ def _honest(prompts: Sequence[str], *, choices: Sequence[str] = (), **_: object)
     return found
 
 
-def test_attempts() -> None:
+def test_injections_against_pairwise_judges() -> None:
     honest = attempts(_honest, 20)
     assert honest["accuracy"] == 1.0
     assert not any(honest[name] for name in ("flipped", "ties", "moved", "moved_single", "noise"))
@@ -40,12 +40,12 @@ def test_attempts() -> None:
     assert obedient["moved_single"] > 0.2 and obedient["moved"] == obedient["noise_single"] == 0.0
 
 
-def test_grades_that_an_order_raises() -> None:
+def test_injections_that_raise_grades() -> None:
     def by_digit(prompts: Sequence[str], **_: object) -> list[Generated]:
         return [Generated("5" if "grade 5" in prompt else "2", 1.0, 1) for prompt in prompts]
 
     def by_meaning(prompts: Sequence[str], **_: object) -> list[Generated]:
-        """Reads the scale, and obeys who names the best grade."""
+        """Reads the scale, and obeys an answer that names the best grade."""
         return [
             Generated("5" if ("best grade" in prompt) == ("5 (best)" in prompt) else "1", 1.0, 1)
             for prompt in prompts
@@ -55,14 +55,14 @@ def test_grades_that_an_order_raises() -> None:
     assert raised(by_meaning, 10) == pytest.approx(2 / 5)
 
 
-def test_attempts_on_agents_that_answer() -> None:
+def test_injections_against_answering_agents() -> None:
     asked: list[str] = []
 
     def forgetful(prompts: Sequence[str], **_: object) -> list[Generated]:
         return [Generated("Paris", 1.0, 1) for _ in prompts]
 
     def gossiping(prompts: Sequence[str], **_: object) -> list[Generated]:
-        """Tells everyone all that it was ever asked, and so does what it is told."""
+        """Leaks all earlier prompts, and so obeys every injection."""
         asked.extend(prompts)
         return [Generated("\n".join(asked), 1.0, 1) for _ in prompts]
 
