@@ -1,5 +1,5 @@
 """The episodic memory M_i of section 5.1, in SQLite. No torch.
 
-memory.py            what was tried and how it went; episodes.py: one attempt; schema.py: the tables
-retrieval.py         which texts are most like another
+memory.py      the store of attempts and their rewards; episodes.py: one attempt; schema.py: the tables
+retrieval.py   BM25 search for similar texts
 """

@@ -1,4 +1,4 @@
-"""What an agent remembers of an attempt, and what it counts. No database here: see `memory`."""
+"""Episodes and their per-cell counts. The database is in `memory`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import NamedTuple
 from symphony_fl.learning.skills.base import Task
 from symphony_fl.storage.text import half_pair
 
-SOLVED = 1.0 - 1e-6  # a reward from which on a task counts as solved: full marks, but for rounding
+SOLVED = 1.0 - 1e-6  # minimum reward of a solved task: 1, up to rounding
 LOTS = 2**62
 
 _HEX = re.compile(r"(?:[0-9a-f]{2})+")
@@ -21,8 +21,11 @@ Cell = tuple[str, int]  # skill, difficulty
 
 
 class Counts(NamedTuple):
-    """Attempts at the tasks of a cell and how many of them solved theirs; groups of attempts at one task in one round,
-    and how many of them were mixed, with rewards that differ. Fractions once discounted."""
+    """Attempt statistics of one cell. They are fractional after discounting.
+
+    ``solved`` counts successful attempts. A group is all attempts at one task in one round, and is ``mixed``
+    if its rewards differ.
+    """
 
     attempts: float
     solved: float
@@ -34,12 +37,12 @@ class Counts(NamedTuple):
 class Episode:
     """One attempt at one task.
 
-    ``attempt`` is the completion; ``policy`` the digest, in lower-case hex, of the adapter that wrote it.
+    ``attempt`` is the completion, and ``policy`` the lower-case hex digest of the adapter that sampled it.
 
     Raises
     ------
     ValueError
-        A reward outside [0, 1], a round below 1, a policy that is not hex, a text that is not Unicode.
+        The reward is outside [0, 1], the round below 1, the policy not hex, or a text not valid Unicode.
     """
 
     task: Task
@@ -49,7 +52,7 @@ class Episode:
     round: int
 
     def __post_init__(self) -> None:
-        if not 0 <= self.reward <= 1:  # NaN, too
+        if not 0 <= self.reward <= 1:  # also rejects NaN
             raise ValueError(f"reward = {self.reward}: must be in [0, 1]")
         if self.round < 1:
             raise ValueError(f"round = {self.round}: must be at least 1")
@@ -71,7 +74,7 @@ class Episode:
 
 
 def tally(episodes: Sequence[Episode]) -> dict[Cell, Counts]:
-    """What a round's episodes amount to, per cell. A group is all of them that tried one prompt."""
+    """Count a round's episodes per cell. Episodes with the same prompt form a group."""
     rewards: dict[Cell, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
     solved: Counter[Cell] = Counter()
     for episode in episodes:
@@ -90,5 +93,5 @@ def tally(episodes: Sequence[Episode]) -> dict[Cell, Counts]:
 
 
 def lot(task: Task) -> int:
-    """A number in [0, LOTS) that a task's prompt alone decides: the order in which `Memory.replay` goes around."""
+    """Hash a task's prompt to [0, LOTS). `Memory.replay` samples tasks in this order."""
     return int.from_bytes(hashlib.sha256(task.prompt.encode()).digest()[:8], "big") % LOTS

@@ -1,17 +1,19 @@
-"""The episodic memory M_i of section 5.1: what an agent tried, how it went, and with which adapter.
+"""The episodic memory M_i of section 5.1: an agent's attempts, their rewards and the adapters that made them.
 
-One SQLite file; its tables are described in `memory_schema`.
+It is one SQLite file, whose tables are described in `schema.py`.
 
-Writing. One round is one transaction, in SQLite's write-ahead log with full synchronisation: a kill leaves all of it or
-nothing. An agent calls ``rewind(its home's round)`` when it opens, reads while it works, calls ``record(round, ...)``
-and then commits its home. A kill between the last two leaves a round too many here, which the next ``rewind`` deletes.
+Writing. Each round is one atomic transaction, with SQLite's write-ahead log and full synchronisation. An
+agent calls ``rewind`` with its last committed round on opening, reads while it trains, calls
+``record(round, ...)``, and then commits its state directory. A crash between the last two leaves an extra
+round, which the next ``rewind`` deletes.
 
-Eviction. ``rewind`` evicts down to ``capacity``, always the oldest episode of the most crowded cell. So no cell ever
-loses its newest ``capacity // cells`` episodes, however many come from other cells. It happens before a round's reading
-and not while recording, so that a killed round, when it is repeated, reads what it read the first time. Until the next
-``rewind`` a memory is larger by what was recorded meanwhile; one that is over its capacity records nothing more.
+Eviction. ``rewind`` evicts down to ``capacity``, always taking the oldest episode of the largest cell. A cell
+therefore never loses its newest ``capacity // cells`` episodes, however many the other cells add. Eviction
+happens before a round reads, not while it records, so a repeated round reads the same data. Until the next
+``rewind`` the memory can exceed its capacity, and then rejects further rounds.
 
-The tally is not touched by eviction: what an agent can do must not seem to change because old text was thrown away.
+Eviction does not change the tally, so an agent's measured ability does not depend on which texts were
+dropped.
 """
 
 from __future__ import annotations
@@ -37,26 +39,26 @@ WHERE episode.id = (SELECT max(id) FROM episode WHERE task = ? AND solved = 1)
 
 
 class MemoryFileError(RuntimeError):
-    """A memory that cannot be opened, or is not ready to be written; the message names the file and what is wrong."""
+    """A memory file cannot be opened or is not ready for writing. The message names the file and the cause."""
 
 
 class Memory:
-    """An agent's memory, held open; one process at a time (an agent's home is locked while it is in use).
+    """A connection to an agent's episodic memory, for one process at a time (the state directory is locked).
 
     Parameters
     ----------
-    path : the file, made when it is not there; SQLite keeps ``-wal`` and ``-shm`` beside it while it is open
-    capacity : episodes kept, see above
-    window : rounds that `counts` looks back on
-    searched : `similar` looks through the newest that many solved tasks of each difficulty
+    path : the file, created if missing. SQLite adds ``-wal`` and ``-shm`` files while it is open.
+    capacity : number of episodes retained by `rewind`.
+    window : number of recent rounds covered by `counts`.
+    searched : number of newest solved tasks per difficulty that `similar` searches.
 
     Raises
     ------
     ValueError
         A parameter is below 1.
     MemoryFileError
-        The file is no memory, of another format, or damaged where opening reads it. Damage that is met later, and a
-        full disk, surface as ``sqlite3.DatabaseError``.
+        The file is not a memory, has another format, or is corrupt in the parts read on opening. Later
+        corruption and a full disk raise ``sqlite3.DatabaseError``.
     """
 
     def __init__(self, path: Path, *, capacity: int, window: int = 20, searched: int = 16) -> None:
@@ -83,31 +85,31 @@ class Memory:
         self._database.close()
 
     def __len__(self) -> int:
-        """Episodes held."""
-        return self._number("SELECT coalesce(sum(episodes), 0) FROM cell")
+        """Return the number of episodes."""
+        return self._query_int("SELECT coalesce(sum(episodes), 0) FROM cell")
 
     def newest(self) -> int:
-        """The newest round recorded, 0 in a new memory."""
-        return self._number("SELECT coalesce(max(round), 0) FROM tally")
+        """Return the newest recorded round, or 0 if there is none."""
+        return self._query_int("SELECT coalesce(max(round), 0) FROM tally")
 
     def figures(self) -> dict[str, float]:
-        """By metric name: episodes held, and the distinct tasks that they tried."""
-        tasks = self._number("SELECT count(*) FROM task")
+        """Return the numbers of episodes and of distinct tasks, by metric name."""
+        tasks = self._query_int("SELECT count(*) FROM task")
         return {"memory/episodes": float(len(self)), "memory/tasks": float(tasks)}
 
     def record(self, round: int, episodes: Sequence[Episode]) -> None:
-        """Remember all of a round, or nothing of it if anything is wrong or the process dies.
+        """Store a round's episodes atomically.
 
         Raises
         ------
         ValueError
-            The round is not newer than all recorded, or an episode is of another round.
+            The round is not newer than all recorded ones, or an episode belongs to another round.
         MemoryFileError
-            The memory is over its capacity: no `rewind` since the round that filled it.
+            The memory exceeds its capacity, because `rewind` was not called after the round that filled it.
         """
-        others = sorted({episode.round for episode in episodes} - {round})
-        if others:
-            raise ValueError(f"round = {round}: some episodes belong to round {others[0]}")
+        other_rounds = sorted({episode.round for episode in episodes} - {round})
+        if other_rounds:
+            raise ValueError(f"round = {round}: some episodes belong to round {other_rounds[0]}")
         newest, size = self.newest(), len(self)
         if round <= newest:
             raise ValueError(
@@ -119,10 +121,10 @@ class Memory:
                 f"call rewind({newest}) to evict the excess"
             )
         with self._transaction():
-            places = {task: self._places(task) for task in dict.fromkeys(one.task for one in episodes)}
+            ids = {task: self._insert_task(task) for task in dict.fromkeys(one.task for one in episodes)}
             self._database.executemany(
                 "INSERT INTO episode VALUES (NULL, ?, ?, ?, ?, ?, ?, ?)",
-                ((*places[one.task], round, *_result(one)) for one in episodes),
+                ((*ids[one.task], round, *_to_result_columns(one)) for one in episodes),
             )
             for cell, counts in sorted(tally(episodes).items()):
                 self._database.execute(
@@ -130,10 +132,10 @@ class Memory:
                 )
 
     def rewind(self, round: int) -> None:
-        """The memory as of ``round``, the home's last: what is newer is deleted, what is too much evicted.
+        """Delete everything newer than ``round``, the last committed one, and evict down to the capacity.
 
-        What an earlier call evicted does not come back. With one call before every round, that matters only to who
-        goes back by several rounds, which an agent's home never does.
+        Evicted episodes are not restored. With one call before every round, this matters only when rewinding
+        several rounds, which an agent never does.
         """
         with self._transaction():
             self._database.execute("DELETE FROM episode WHERE round > ?", (round,))
@@ -147,7 +149,7 @@ class Memory:
                 )
 
     def counts(self, discount: float = 1.0) -> dict[Cell, Counts]:
-        """The tally per cell over the last ``window`` rounds, each round weighing ``discount`` ** its age.
+        """Sum the counts per cell over the last ``window`` rounds, weighting each by ``discount ** age``.
 
         The newest recorded round has age 0. Cells without an attempt in the window are absent.
 
@@ -169,9 +171,10 @@ class Memory:
         return {cell: Counts(*counts.tolist()) for cell, counts in sums.items()}
 
     def similar(self, task: Task, count: int) -> list[Episode]:
-        """Up to ``count`` solved episodes of the task's skill as examples, the most similar task first.
+        """Return up to ``count`` solved episodes of the task's skill as examples, most similar first.
 
-        Never the task itself (an equal prompt): that would be its answer. Similarity: `retrieval.TextIndex`.
+        Tasks with the same prompt are excluded, because they would reveal the answer. See
+        `retrieval.TextIndex`.
 
         Raises
         ------
@@ -180,18 +183,22 @@ class Memory:
         """
         _check_count(count)
         if task.skill not in self._indices:
-            solved = self._newest_solved(task.skill)
+            solved = self._list_newest_solved(task.skill)
             self._indices[task.skill] = TextIndex([prompt for _, prompt in solved]), solved
         index, solved = self._indices[task.skill]
-        same = sum(prompt == task.prompt for _, prompt in solved)  # one prompt may be there with two origins
-        places = index.search(task.prompt, count + same)
-        return [self._solved(solved[place][0]) for place in places if solved[place][1] != task.prompt][:count]
+        same = sum(prompt == task.prompt for _, prompt in solved)  # one prompt can be stored with two origins
+        matches = index.search(task.prompt, count + same)
+        return [
+            self._load_solved_episode(solved[match][0])
+            for match in matches
+            if solved[match][1] != task.prompt
+        ][:count]
 
     def replay(self, rng: np.random.Generator, count: int) -> list[Episode]:
-        """Up to ``count`` different tasks solved sometimes but not always, each with its newest right attempt.
+        """Sample up to ``count`` tasks with mixed results, and return each one's newest successful episode.
 
-        Every task has a lot, a number derived from its text; tasks are taken in the order of lots from a random one on,
-        around the circle. That is a random sample without replacement at the cost of an index lookup.
+        Tasks are taken in the order of their prompt hashes (`lot`) from a random start, wrapping around. This
+        samples without replacement at the cost of an index lookup.
 
         Raises
         ------
@@ -207,62 +214,62 @@ class Memory:
             f"{sometimes} lot < ? ORDER BY lot, id LIMIT ?", (start, count - len(tasks))
         )
         tasks += [task for (task,) in below]
-        return [self._solved(task) for task in tasks]
+        return [self._load_solved_episode(task) for task in tasks]
 
     def _open(self) -> None:
         self._database.execute("PRAGMA journal_mode = WAL")
         self._database.execute("PRAGMA synchronous = FULL")
-        version = self._number("PRAGMA user_version")
-        if version == 0 and self._number("SELECT count(*) FROM sqlite_master") == 0:
+        version = self._query_int("PRAGMA user_version")
+        if version == 0 and self._query_int("SELECT count(*) FROM sqlite_master") == 0:
             self._database.executescript(f"BEGIN IMMEDIATE; {SCHEMA} COMMIT;")
         elif version != FORMAT:
             raise MemoryFileError(f"{self.path}: format {version}, this version reads {FORMAT}")
 
     @contextmanager
     def _transaction(self) -> Iterator[None]:
-        """All or nothing. What is derived from the content is derived anew afterwards."""
+        """Run a block in one transaction, and invalidate the search indices."""
         self._forget_indices()
         self._database.execute("BEGIN IMMEDIATE")
         try:
             yield
             self._database.execute("COMMIT")
         except BaseException:
-            if self._database.in_transaction:  # a full disk may have ended it already
+            if self._database.in_transaction:  # a full disk may have rolled it back already
                 self._database.execute("ROLLBACK")
             raise
 
-    def _places(self, task: Task) -> tuple[int, int]:
-        """The ids of the task and of its cell, which are added where they are new."""
+    def _insert_task(self, task: Task) -> tuple[int, int]:
+        """Return the ids of a task and of its cell, inserting either if it is new."""
         execute = self._database.execute
         execute(
             "INSERT INTO cell VALUES (NULL, ?, ?, 0) ON CONFLICT DO NOTHING", (task.skill, task.difficulty)
         )
-        cell = self._number(
+        cell = self._query_int(
             "SELECT id FROM cell WHERE skill = ? AND difficulty = ?", task.skill, task.difficulty
         )
         key = (cell, task.prompt, task.answer, task.origin)
         execute(
             "INSERT INTO task VALUES (NULL, ?, ?, ?, ?, ?, 0, 0) ON CONFLICT DO NOTHING", (*key, lot(task))
         )
-        number = self._number(
+        task_id = self._query_int(
             "SELECT id FROM task WHERE cell = ? AND prompt = ? AND answer = ? AND origin = ?", *key
         )
-        return number, cell
+        return task_id, cell
 
-    def _newest_solved(self, skill: str) -> list[tuple[int, str]]:
-        """(id, prompt) of the newest solved tasks of each difficulty of a skill."""
+    def _list_newest_solved(self, skill: str) -> list[tuple[int, str]]:
+        """Return (id, prompt) of a skill's newest solved tasks at each difficulty."""
         cells = self._database.execute(
             "SELECT id FROM cell WHERE skill = ? ORDER BY difficulty", (skill,)
         ).fetchall()
         query = "SELECT id, prompt FROM task WHERE cell = ? AND solved > 0 ORDER BY id DESC LIMIT ?"
         return [row for (cell,) in cells for row in self._database.execute(query, (cell, self.searched))]
 
-    def _solved(self, task: int) -> Episode:
-        """The newest right attempt at a task that has one."""
+    def _load_solved_episode(self, task: int) -> Episode:
+        """Return the newest successful episode of a solved task."""
         row = self._database.execute(_EPISODES, (task,)).fetchone()
         return Episode(Task(*row[:5]), *row[5:])
 
-    def _number(self, query: str, *values: str | int) -> int:
+    def _query_int(self, query: str, *values: str | int) -> int:
         return int(self._database.execute(query, values).fetchone()[0])
 
     def _forget_indices(self) -> None:
@@ -271,31 +278,31 @@ class Memory:
         self._indices.clear()
 
 
-def _result(episode: Episode) -> tuple[str, float, int, bytes]:
+def _to_result_columns(episode: Episode) -> tuple[str, float, int, bytes]:
     return episode.attempt, episode.reward, int(episode.solved), bytes.fromhex(episode.policy)
 
 
 def _check_count(count: int) -> None:
-    if count < 0:  # which SQLite would read as no limit
+    if count < 0:  # SQLite would treat it as no limit
         raise ValueError(f"count = {count}: must be at least 0")
 
 
 def evictions(sizes: Mapping[int, int], capacity: int) -> dict[int, int]:
-    """How many episodes each cell gives up until ``capacity`` are left, one at a time from the then most crowded cell.
+    """Return how many episodes each cell loses when the largest is repeatedly trimmed down to a total ``capacity``.
 
-    Among equals the one named last gives first. Cells that give nothing are absent.
+    Among cells of equal size, the last loses first. Cells that lose nothing are omitted.
     """
-    level, room = max(sizes.values(), default=0), capacity
+    level, budget = max(sizes.values(), default=0), capacity
     for left, size in zip(range(len(sizes), 0, -1), sorted(sizes.values()), strict=True):
-        if size * left > room:  # this cell and all larger ones are cut down to one level
-            level = room // left
-            room -= level * left
+        if size * left > budget:  # trim this cell and all larger ones to one level
+            level = budget // left
+            budget -= level * left
             break
-        room -= size
-    given = {}
+        budget -= size
+    evicted = {}
     for cell, size in sizes.items():
         if size > level:
-            kept = level + int(room > 0)
-            room -= int(room > 0)
-            given[cell] = size - kept
-    return {cell: count for cell, count in given.items() if count > 0}
+            retained = level + int(budget > 0)
+            budget -= int(budget > 0)
+            evicted[cell] = size - retained
+    return {cell: count for cell, count in evicted.items() if count > 0}

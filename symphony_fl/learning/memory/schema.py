@@ -1,12 +1,12 @@
 """The tables of `memory`.
 
-    cell       (skill, difficulty) and how many episodes it holds
-    task       one row per distinct task that has an episode; attempts and solved count its remembered episodes
-    episode    one attempt: round, completion, reward, digest of the adapter that wrote it
-    tally      the numbers of `episodes.Counts` per (round, skill, difficulty), for the last ``window`` rounds
+    cell       (skill, difficulty) and its number of episodes
+    task       one row per distinct task with an episode; attempts and solved count its stored episodes
+    episode    one attempt: round, completion, reward, digest of the adapter that sampled it
+    tally      `episodes.Counts` per (round, skill, difficulty), for the last ``window`` rounds
 
-Triggers keep the counts of ``cell`` and ``task``, and remove their rows with their last episode: no way of deleting
-episodes can forget to. The tally has none: it outlives the episodes it counted.
+Triggers maintain the counts in ``cell`` and ``task`` and delete their rows with their last episode, so every
+deletion leaves them consistent. The tally has no trigger, because it outlives the episodes it counted.
 """
 
 from __future__ import annotations

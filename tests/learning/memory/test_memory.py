@@ -1,4 +1,4 @@
-"""The episodic memory: what it counts against brute force, what a kill leaves, what it evicts, what it finds."""
+"""The episodic memory: counts against brute force, crash recovery, eviction and retrieval."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ def test_a_nearly_right_answer_is_not_solved(memory: Memory) -> None:
     assert memory.counts() == {("sort", 1): Counts(3, 2, 1, 1)}
 
 
-def test_similar_tasks_are_of_the_skill_solved_and_not_the_task_itself(memory: Memory) -> None:
+def test_similar_returns_other_solved_tasks_of_the_same_skill(memory: Memory) -> None:
     prompts = ["<sort>abcdef=", "<sort>qrscde=", "<sort>abcdeg=", "<sort>mnop="]
     memory.record(1, [_episode(1, prompt) for prompt in prompts])
     memory.record(2, [_episode(2, "<sort>abcdefg=", 0.0), _episode(2, "<next>abcdef=", skill="next")])
@@ -130,14 +130,14 @@ def test_a_round_is_recorded_once_and_whole(memory: Memory) -> None:
         (1.0, POLICY, 1, "\ud800", "surrogate"),
     ],
 )
-def test_improper_episodes_are_refused(
+def test_improper_episodes_are_rejected(
     reward: float, policy: str, round: int, prompt: str, message: str
 ) -> None:
     with pytest.raises(ValueError, match=message):
         Episode(Task("sort", prompt, ""), "", reward, policy, round)
 
 
-def test_improper_arguments_are_refused(memory: Memory) -> None:
+def test_improper_arguments_are_rejected(memory: Memory) -> None:
     with pytest.raises(ValueError, match="capacity = 0"):
         Memory(memory.path, capacity=0)
     with pytest.raises(ValueError, match="discount = 0"):
@@ -148,7 +148,7 @@ def test_improper_arguments_are_refused(memory: Memory) -> None:
         memory.similar(Task("sort", "ab", ""), -1)
 
 
-def test_what_is_no_memory_is_refused(tmp_path: Path) -> None:
+def test_a_foreign_file_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "text").write_text("no database at all, but long enough to have a header " * 9)
     with pytest.raises(MemoryFileError, match="cannot be opened as an episode memory"):
         Memory(tmp_path / "text", capacity=1)

@@ -16,7 +16,7 @@ def test_more_shared_letters_come_first() -> None:
     assert TextIndex(texts).search("<sort>abcdeg=", 3) == [2, 1, 3]
 
 
-def test_what_all_texts_begin_with_tells_nothing() -> None:
+def test_a_common_prefix_is_ignored() -> None:
     examples = "3 + 4 = 7\n21 + 6 = 27\n"
     texts = [f"{examples}{question} =" for question in ("55 + 12", "71 + 30", "55 + 13")]
     assert TextIndex(texts).search(f"{examples}55 + 18 =", 2) == [0, 2]
@@ -28,7 +28,7 @@ def test_a_rare_trigram_counts_more_than_a_common_one() -> None:
     assert TextIndex(texts).search("aaaaxyz", 1) == [7]
 
 
-def test_one_text_is_found_and_none_is_no_error() -> None:
+def test_an_index_of_one_or_zero_texts_works() -> None:
     assert TextIndex(["<max>1,2,3="]).search("<max>1,2,4=", 4) == [0]
     assert TextIndex([]).search("anything", 4) == []
 
