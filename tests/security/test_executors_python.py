@@ -89,8 +89,8 @@ def test_a_batch_has_a_deadline_of_its_own(monkeypatch: pytest.MonkeyPatch) -> N
         starts.append(arguments)
         return talk(*arguments)
 
-    talk = executor._talk
-    monkeypatch.setattr(executor, "_talk", counted)
+    talk = executor._run_worker
+    monkeypatch.setattr(executor, "_run_worker", counted)
     limits = PythonLimits(seconds=SECONDS / 2, batch_seconds=SECONDS)
     found = run_calls([Call(SPIN, (1,))] * 40, limits)
     assert {outcome.error for outcome in found} == {"time"} and len(found) == 40

@@ -1,16 +1,18 @@
-"""Seconds of executor time that several batches of untrusted programs may take together."""
+"""A time budget shared by several batches of untrusted programs."""
 
 from __future__ import annotations
 
 
 class Allowance:
-    """What is left of it. Charged is the time programs ran, not the starts of processes, so that an honest program's
-    share is the same thousandth of it on a busy machine.
+    """The remaining time budget.
+
+    Only the programs' run time is charged, not process startup, so that an honest program uses the same tiny
+    share on a busy machine.
 
     Parameters
     ----------
-    seconds : at first.
-    within : another allowance that is charged too, and never exceeded.
+    seconds : the initial budget.
+    within : a parent budget, which is also charged and never exceeded.
     """
 
     def __init__(self, seconds: float, within: Allowance | None = None) -> None:
@@ -19,12 +21,12 @@ class Allowance:
 
     @property
     def left(self) -> float:
-        """Seconds, 0 when it is used up."""
-        own = max(0.0, self._left)
-        return own if self._within is None else min(own, self._within.left)
+        """The remaining seconds, at least 0."""
+        remaining = max(0.0, self._left)
+        return remaining if self._within is None else min(remaining, self._within.left)
 
     def spend(self, seconds: float) -> None:
-        """Charge what was spent."""
+        """Charge elapsed seconds to this budget and its parent."""
         self._left -= seconds
         if self._within is not None:
             self._within.spend(seconds)

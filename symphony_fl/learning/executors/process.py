@@ -1,4 +1,4 @@
-"""Starting and ending the processes in which untrusted code runs: shared by python.py and sql_process.py."""
+"""Start and kill the worker processes that run untrusted code, for python.py and sql_process.py."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-START_SECONDS = 30.0  # of the interpreter, on a busy machine
+START_SECONDS = 30.0  # timeout for interpreter startup on a busy machine
 _ROOT = Path(__file__).resolve().parents[3]
 
 
@@ -20,9 +20,9 @@ class SandboxError(RuntimeError):
 def start(main: str, hash_seed: int = 0) -> subprocess.Popen[bytes]:
     """Start a fresh interpreter that runs ``main``, a line of Python, and sees our packages but no site-packages.
 
-    It leads a process group of its own, so that ``end`` reaches whatever it may have started.
+    The process leads its own process group, so that ``end`` also kills its descendants.
     """
-    # -P -s -S and an environment of one variable are what -I is, which would ignore that variable
+    # Equivalent to -I, except that -I would ignore PYTHONHASHSEED.
     program = f"import sys; sys.path.insert(0, sys.argv[1]); {main}"
     return subprocess.Popen(
         [sys.executable, "-P", "-s", "-S", "-c", program, str(_ROOT)],
@@ -36,11 +36,11 @@ def start(main: str, hash_seed: int = 0) -> subprocess.Popen[bytes]:
 
 
 def end(process: subprocess.Popen[bytes]) -> None:
-    """Kill the process and everything of its group, and collect it. Its own code is kept if it has ended by itself."""
+    """Kill the process group and reap the process. A process that already exited keeps its return code."""
     try:
         os.killpg(process.pid, signal.SIGKILL)
     except ProcessLookupError:
-        pass  # it is gone, and its group with it
+        pass  # the whole group has exited
     process.wait()
     for pipe in (process.stdin, process.stdout):
         if pipe is not None:
@@ -48,7 +48,7 @@ def end(process: subprocess.Popen[bytes]) -> None:
 
 
 def read_layers(hello: bytes) -> tuple[str, ...]:
-    """The layers of python_sandbox.py that hold, from a worker's first message.
+    """Parse a worker's first message and return the active layers of python_sandbox.py.
 
     Raises
     ------

@@ -1,16 +1,15 @@
 """Calls of untrusted pure functions, in a confined process of their own.
 
-Two walls, either of which should hold alone:
+There are two layers of defence, each meant to suffice alone:
 
 - the language: a syntax check in this process (python_syntax.py), restricted builtins and modules in the other;
-- the process: a fresh interpreter that limits itself for good before the first program runs (python_sandbox.py says
-  what holds on which system, and what is not promised). It is killed with its whole group when a call takes too long.
-  Its output is bounded and read as literals, never unpickled.
+- the process: a fresh interpreter that confines itself irreversibly before the first program runs
+  (python_sandbox.py lists the guarantees per system, and their limits). Its whole group is killed when a call
+  times out. Its output is bounded and parsed as literals, never unpickled.
 
-Several calls share one process, because starting one costs more than most calls. Calls of one batch are therefore not
-protected from each other, should one break the first wall. If one hangs or kills the process, the calls
-after it go on in
-a fresh one.
+Several calls share one process, because starting one costs more than most calls. The calls of a batch are
+therefore not protected from one that escapes the language restrictions. If a call hangs or kills the process,
+the remaining ones continue in a fresh process.
 """
 
 from __future__ import annotations
@@ -35,13 +34,16 @@ from symphony_fl.learning.executors.python_syntax import (
 )
 
 _MAIN = "from symphony_fl.learning.executors.python_worker import main; main()"
-_LINE_OVERHEAD = 100  # characters of a line beside the value
+_LINE_OVERHEAD = 100  # characters per line in addition to the value
 
 
 @dataclass(frozen=True)
 class PythonLimits:
-    """What one call may cost: wall-clock seconds, memory of the process, characters of program and of result; and a
-    batch of calls: wall-clock seconds, starts of processes not counted."""
+    """Resource limits of Python calls.
+
+    ``seconds`` is wall-clock time per call, and ``batch_seconds`` per batch, excluding process startup.
+    ``memory_bytes`` applies to the process. The character limits apply to each program and result.
+    """
 
     seconds: float = 2.0
     batch_seconds: float = 4.0
@@ -60,9 +62,12 @@ class Call:
 
 @dataclass(frozen=True)
 class Outcome:
-    """``value`` if ``error`` is empty. Errors: too_long, unparsable, forbidden (nothing ran); time, memory, recursion,
-    died, result too long, "result of type T", "exception E"; not_run after an error, where the caller asked for that;
-    and non_deterministic, of ``run_twice`` only."""
+    """The result of a call: ``value`` if ``error`` is empty.
+
+    Errors before execution: too_long, unparsable, forbidden. During execution: time, memory, recursion, died,
+    result too long, "result of type T", "exception E". With ``all_or_none``: not_run. From ``run_twice``:
+    non_deterministic.
+    """
 
     value: object = None
     error: str = ""
@@ -78,32 +83,32 @@ def run_calls(
     allowance: Allowance | None = None,
     all_or_none: bool = False,
 ) -> list[Outcome]:
-    """One outcome per call, in order.
+    """Run the calls in a sandbox and return one outcome per call, in order.
 
     Parameters
     ----------
-    hash_seed : decides the iteration order of sets of strings.
-    allowance : what the calls may take beside ``limits``; calls without any left have the outcome time.
-    all_or_none : the first error ends the batch, the calls behind it are not_run.
+    hash_seed : determines the iteration order of sets of strings.
+    allowance : a time budget in addition to ``limits``. Once it is exhausted, calls fail with ``time``.
+    all_or_none : stop at the first error and mark the remaining calls ``not_run``.
 
     Raises
     ------
     SandboxError
         The process could not be started or confined.
     ValueError
-        An argument is no plain value.
+        An argument is not a plain value.
     """
     batch = Allowance(limits.batch_seconds, allowance)
-    outcomes: list[Outcome | None] = [_refusal(call, limits) for call in calls]
+    outcomes: list[Outcome | None] = [_check_call(call, limits) for call in calls]
     if all_or_none and any(outcomes):
         return [outcome or Outcome(None, "not_run") for outcome in outcomes]
-    waiting = [place for place, outcome in enumerate(outcomes) if outcome is None]
+    waiting = [index for index, outcome in enumerate(outcomes) if outcome is None]
     while waiting and batch.left > 0:
-        _, found = _talk([calls[place] for place in waiting], limits, hash_seed, batch, all_or_none)
-        for place, outcome in zip(waiting, found, strict=False):
-            outcomes[place] = outcome
-        waiting = waiting[len(found) :]
-        if all_or_none and found[-1].error:
+        _, results = _run_worker([calls[index] for index in waiting], limits, hash_seed, batch, all_or_none)
+        for index, outcome in zip(waiting, results, strict=False):
+            outcomes[index] = outcome
+        waiting = waiting[len(results) :]
+        if all_or_none and results[-1].error:
             return [outcome or Outcome(None, "not_run") for outcome in outcomes]
     return [outcome or Outcome(None, "time") for outcome in outcomes]
 
@@ -114,8 +119,10 @@ def run_twice(
     allowance: Allowance | None = None,
     all_or_none: bool = False,
 ) -> list[Outcome]:
-    """As ``run_calls``, in two processes with different hash seeds; unequal results are non_deterministic. Under
-    ``all_or_none`` calls of which one failed are not run again."""
+    """Run the calls with two different hash seeds, and mark differing results ``non_deterministic``.
+
+    With ``all_or_none``, a batch with a failed call is not run again.
+    """
     first = run_calls(calls, limits, 0, allowance, all_or_none)
     if all_or_none and any(outcome.error for outcome in first):
         return first
@@ -129,18 +136,18 @@ def run_twice(
 
 
 def sandbox_layers() -> tuple[str, ...]:
-    """The layers of python_sandbox.py that hold on this machine.
+    """Return the layers of python_sandbox.py that are active on this machine.
 
     Raises
     ------
     SandboxError
-        As of ``run_calls``.
+        See ``run_calls``.
     """
-    layers, _ = _talk([], LIMITS, 0, Allowance(LIMITS.batch_seconds), False)
+    layers, _ = _run_worker([], LIMITS, 0, Allowance(LIMITS.batch_seconds), False)
     return layers
 
 
-def _refusal(call: Call, limits: PythonLimits) -> Outcome | None:
+def _check_call(call: Call, limits: PythonLimits) -> Outcome | None:
     if not is_plain(call.arguments):
         raise ValueError(
             f"arguments {call.arguments!r:.80}: the allowed types are None, bool, int, float, str, list, "
@@ -153,13 +160,14 @@ def _refusal(call: Call, limits: PythonLimits) -> Outcome | None:
     return None
 
 
-def _talk(
+def _run_worker(
     calls: Sequence[Call], limits: PythonLimits, hash_seed: int, allowance: Allowance, all_or_none: bool
 ) -> tuple[tuple[str, ...], list[Outcome]]:
-    """Start a worker, give it the calls, collect its lines; it is gone when this returns.
+    """Start a worker, send it the calls, read its results, and kill it.
 
-    Returns the worker's layers and the outcomes of the first calls, at least one if there are any: up to and including
-    the one that hung or killed the process, or under ``all_or_none`` the first that failed.
+    Returns the worker's layers and the outcomes of a non-empty prefix of the calls, if there are any. The
+    prefix ends with the call that hung or killed the process, or with the first failure under
+    ``all_or_none``.
     """
     request = {
         "calls": [{"program": call.program, "arguments": repr(call.arguments)} for call in calls],
@@ -168,13 +176,13 @@ def _talk(
         "result_chars": limits.result_chars,
     }
     process = start(_MAIN, hash_seed)
-    late = False
+    timed_out = False
     outcomes: list[Outcome] = []
     try:
         assert process.stdin is not None
         with process.stdin as stdin:
             stdin.write(json.dumps(request).encode())
-        lines = _lines(process, limits, allowance)
+        lines = _read_lines(process, limits, allowance)
         layers = read_layers(next(lines, b""))
         while len(outcomes) < len(calls) and not (all_or_none and outcomes and outcomes[-1].error):
             line = next(lines, None)
@@ -184,49 +192,51 @@ def _talk(
     except BrokenPipeError:
         raise SandboxError("the sandbox process exited before it read its input") from None
     except TimeoutError:
-        late = True
+        timed_out = True
     finally:
         end(process)
     if len(outcomes) < len(calls) and not (all_or_none and outcomes and outcomes[-1].error):
-        spent = late or process.returncode == -signal.SIGXCPU
-        outcomes.append(Outcome(None, "time" if spent else "died"))
+        out_of_time = timed_out or process.returncode == -signal.SIGXCPU
+        outcomes.append(Outcome(None, "time" if out_of_time else "died"))
     return layers, outcomes
 
 
-def _lines(process: subprocess.Popen[bytes], limits: PythonLimits, allowance: Allowance) -> Iterator[bytes]:
-    """The process's lines; each has its own deadline and a bounded length. All but the first are charged.
+def _read_lines(
+    process: subprocess.Popen[bytes], limits: PythonLimits, allowance: Allowance
+) -> Iterator[bytes]:
+    """Yield the worker's output lines, each with a deadline and a length limit. Charge all but the first.
 
     Raises
     ------
     SandboxError
-        No first line in time.
+        The first line timed out.
     TimeoutError
-        No further line in time.
+        A later line timed out.
     """
     assert process.stdout is not None
-    longest = 12 * limits.result_chars + _LINE_OVERHEAD  # JSON writes an emoji in 12 characters
+    max_length = 12 * limits.result_chars + _LINE_OVERHEAD  # JSON writes an emoji in 12 characters
     with selectors.DefaultSelector() as selector:
         selector.register(process.stdout, selectors.EVENT_READ)
-        held, began, seconds, started = b"", time.monotonic(), START_SECONDS, False
-        while len(held) <= longest:
+        buffer, began, seconds, started = b"", time.monotonic(), START_SECONDS, False
+        while len(buffer) <= max_length:
             ready = selector.select(max(0.0, began + seconds - time.monotonic()))
-            read = os.read(process.stdout.fileno(), 65536) if ready else b""
-            *whole, held = (held + read).split(b"\n")
-            if started and (whole or not read):
+            chunk = os.read(process.stdout.fileno(), 65536) if ready else b""
+            *complete_lines, buffer = (buffer + chunk).split(b"\n")
+            if started and (complete_lines or not chunk):
                 allowance.spend(time.monotonic() - began)
             if not ready and not started:
                 raise SandboxError(f"the sandbox process did not start within {START_SECONDS:g} s")
             if not ready:
                 raise TimeoutError
-            if not read:
+            if not chunk:
                 return
-            for line in whole:
+            for line in complete_lines:
                 yield line
                 started, began, seconds = True, time.monotonic(), min(limits.seconds, allowance.left)
 
 
 def _read_outcome(line: bytes, limits: PythonLimits) -> Outcome:
-    """One line of a process that may have been taken over: nothing in it is believed."""
+    """Parse and validate one result line, which is untrusted because the worker may be compromised."""
     try:
         message = json.loads(line)
         error, text = message.get("error", ""), message.get("value", "")

@@ -1,19 +1,19 @@
-"""How a worker process confines itself before it runs a program or a query. Nothing of it can be undone afterwards.
+"""Irreversible self-confinement of a worker process, applied before it runs a program or a query.
 
-    layer        where                       what it stops
+    layer        platform                    restriction
     limits       every POSIX system          CPU seconds, memory (not on macOS), files written, core dumps; no new file
                                              descriptor of any kind: no file, socket or pipe can be opened; no new
                                              process or thread
-    user         started by root             root's processes are not counted, so it becomes `nobody` first
+    user         started by root             root is exempt from the process limit, so it switches to uid 65534
     network      Linux that permits it       a network namespace of its own, without any interface
     parent       Linux                       it dies with its parent
     seccomp      Linux on x86-64, aarch64    only the system calls that computing, memory, stdin and stdout need; others
                                              fail with EPERM: open, socket, fork, exec, kill, ptrace, ...
-                                             Where files stay open (SQL): also to read at a place, and a file's size
+                                             With open files (SQL), positional reads and stat are also allowed
 
-Not promised: protection from faults of the kernel or the hardware, from side channels, or from what a program can do by
-using its share of CPU and memory fully. On systems without the seccomp layer, code that broke out of the language could
-signal other processes of the same user.
+Not covered: kernel or hardware faults, side channels, and a program that uses its full share of CPU and
+memory. Without the seccomp layer, code that escaped the language restrictions could signal other processes of
+the same user.
 """
 
 from __future__ import annotations
@@ -72,23 +72,24 @@ _CALLS = {
 }
 
 
-# pread64, newfstatat: for files that are open already. The latter also tells whether another file exists.
+# pread64 and newfstatat, for files that are already open. newfstatat also reveals whether another file
+# exists.
 READ_FILES = {"x86_64": (17, 262), "aarch64": (67, 79)}
 
 
 def confine(
     cpu_seconds: int, memory_bytes: int, also: Mapping[str, tuple[int, ...]] | None = None
 ) -> list[str]:
-    """Confine this process for good; returns the names of the layers that hold on this machine.
+    """Confine this process irreversibly, and return the names of the layers that are active on this machine.
 
     Parameters
     ----------
-    also : machine -> system calls that are allowed beside those of every worker.
+    also : additional allowed system calls, by machine architecture.
 
     Raises
     ------
     OSError
-        A layer this machine should have could not be set up. Nothing untrusted may run then.
+        A layer that this machine should support could not be set up. No untrusted code may run.
     """
     layers = ["limits"]
     libc = ctypes.CDLL(None, use_errno=True)
@@ -99,7 +100,7 @@ def confine(
         os.setresgid(_NOBODY, _NOBODY, _NOBODY)
         os.setresuid(_NOBODY, _NOBODY, _NOBODY)
         layers.append("user")
-    _limit(cpu_seconds, memory_bytes)
+    _set_resource_limits(cpu_seconds, memory_bytes)
     if sys.platform == "linux":
         _prctl(libc, _PR_SET_PDEATHSIG, signal.SIGKILL)
         layers.append("parent")
@@ -111,12 +112,12 @@ def confine(
 
 
 def _leave_network(libc: ctypes.CDLL) -> bool:
-    """Whether a network namespace of its own was permitted; without privileges that takes a user namespace too."""
+    """Try to enter a new network namespace, and return whether it worked. Non-root needs a user namespace too."""
     flags = _NEW_NETWORK if os.geteuid() == 0 else _NEW_USER | _NEW_NETWORK
     return bool(libc.unshare(flags) == 0)
 
 
-def _limit(cpu_seconds: int, memory_bytes: int) -> None:
+def _set_resource_limits(cpu_seconds: int, memory_bytes: int) -> None:
     limits = {
         resource.RLIMIT_CPU: cpu_seconds,
         resource.RLIMIT_AS: memory_bytes,
@@ -130,9 +131,9 @@ def _limit(cpu_seconds: int, memory_bytes: int) -> None:
 
 
 def _filter_calls(libc: ctypes.CDLL, arch: int, calls: tuple[int, ...]) -> None:
-    """Install a seccomp filter: the given calls of the given architecture pass, others fail with EPERM."""
+    """Install a seccomp filter that allows these system calls on this architecture. Others fail with EPERM."""
     load_arch, load_call = (0x20, 0, 0, 4), (0x20, 0, 0, 0)  # words of struct seccomp_data
-    checks = [(0x15, len(calls) - place, 0, call) for place, call in enumerate(calls)]  # equal: jump to ALLOW
+    checks = [(0x15, len(calls) - index, 0, call) for index, call in enumerate(calls)]  # equal: jump to ALLOW
     ends = [(0x06, 0, 0, _EPERM), (0x06, 0, 0, _ALLOW)]
     program = [load_arch, (0x15, 1, 0, arch), (0x06, 0, 0, _KILL), load_call, *checks, *ends]
     code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *step) for step in program))

@@ -1,9 +1,10 @@
-"""The part of Python that small pure functions may be written in, checked on the syntax tree before anything runs.
+"""The subset of Python allowed in untrusted functions, checked on the syntax tree before anything runs.
 
-Refused: classes, decorators, `global`, `with`, `async`, star imports, imports outside ``MODULES``, names beginning with
-two underscores, attributes that begin with an underscore or belong to frames, generators and tracebacks, assignment
-to attributes, and `format`/`format_map`, whose replacement fields read attributes at run time. This is the first of two
-walls; a known way around it would still meet the process's own limits (python_sandbox.py).
+Rejected: classes, decorators, `global`, `with`, `async`, star imports, imports outside ``MODULES``, names
+beginning with two underscores, attributes that begin with an underscore or belong to frames, generators and
+tracebacks, assignment to attributes, and `format`/`format_map`, whose replacement fields read attributes at
+run time. This is the first of two layers of defence; code that bypasses it is still confined by
+python_sandbox.py.
 """
 
 from __future__ import annotations
@@ -25,8 +26,9 @@ MODULES: dict[str, tuple[str, ...]] = {
     "collections": ("Counter", "OrderedDict", "defaultdict", "deque"),
     "re": tuple("findall finditer fullmatch match search split sub subn IGNORECASE MULTILINE DOTALL".split()),
 }
-"""What each module that may be imported holds; a program sees these names and no others (no string.Formatter, no
-functools.update_wrapper: they read attributes by name)."""
+"""The importable modules and their only visible names. string.Formatter and functools.update_wrapper are
+excluded, because they read attributes by name.
+"""
 
 BUILTINS: tuple[str, ...] = tuple(
     "abs all any bin bool bytes chr dict divmod enumerate filter float frozenset hex int isinstance iter len "
@@ -99,7 +101,7 @@ _HIDDEN = re.compile(r"_|(?:f|tb|gi|cr|ag|co)_|(?:format|format_map|mro|with_tra
 
 
 class PythonError(ValueError):
-    """A program or an argument list is refused before it runs. ``reason``: too_long, unparsable or forbidden."""
+    """A program or argument list was rejected before running. ``reason`` is too_long, unparsable or forbidden."""
 
     def __init__(self, reason: str, detail: str) -> None:
         super().__init__(f"program rejected, {reason}: {detail}")
@@ -107,7 +109,7 @@ class PythonError(ValueError):
 
 
 def parse_program(source: str, max_chars: int) -> ast.Module:
-    """The syntax tree of a program that defines a function ``f`` and uses only what is allowed.
+    """Parse a program, and check that it defines a function ``f`` and uses only the allowed subset.
 
     Raises
     ------
@@ -116,9 +118,9 @@ def parse_program(source: str, max_chars: int) -> ast.Module:
     """
     tree = _parse(source, max_chars)
     for node in ast.walk(tree):
-        what = _forbidden(node)
-        if what:
-            raise PythonError("forbidden", f"line {getattr(node, 'lineno', 0)}: {what}")
+        violation = _find_violation(node)
+        if violation:
+            raise PythonError("forbidden", f"line {getattr(node, 'lineno', 0)}: {violation}")
     if not any(isinstance(node, ast.FunctionDef) and node.name == "f" for node in tree.body):
         raise PythonError("unparsable", "no function f is defined")
     return tree
@@ -129,12 +131,12 @@ def _parse(source: str, max_chars: int) -> ast.Module:
         raise PythonError("too_long", f"{len(source)} characters exceed the limit of {max_chars}")
     try:
         return ast.parse(source)
-    except (SyntaxError, ValueError, RecursionError, MemoryError) as error:  # of text too deep, or with a NUL
+    except (SyntaxError, ValueError, RecursionError, MemoryError) as error:  # also for deep nesting or a NUL
         raise PythonError("unparsable", f"{type(error).__name__}: {error}") from None
 
 
-def _forbidden(node: ast.AST) -> str:
-    """What is wrong with one node by itself; empty if nothing is."""
+def _find_violation(node: ast.AST) -> str:
+    """Describe the forbidden construct in one node, ignoring its children. Return "" if it is allowed."""
     if not isinstance(node, _NODES):
         return type(node).__name__
     if isinstance(node, ast.FunctionDef) and node.decorator_list:
@@ -155,7 +157,7 @@ def _forbidden(node: ast.AST) -> str:
 
 
 def read_literals(text: str, max_chars: int) -> tuple[object, ...]:
-    """The values of an argument list such as ``3, [1, 2]``: plain data only (see ``is_plain``), at least one.
+    """Parse a non-empty argument list of plain values (see ``is_plain``), such as ``3, [1, 2]``.
 
     Raises
     ------
@@ -177,8 +179,11 @@ def read_literals(text: str, max_chars: int) -> tuple[object, ...]:
 
 
 def is_plain(value: object, depth: int = 10) -> bool:
-    """Whether a value is made of None, bool, int, finite float, str, list, tuple and dict, no subclasses: its repr is a
-    literal of it, and the same in every process (that of a set is not)."""
+    """Return whether a value consists only of None, bool, int, finite float, str, list, tuple and dict.
+
+    Subclasses are excluded. The repr of such a value is a literal and, unlike a set's, is the same in every
+    process.
+    """
     if depth == 0:
         return False
     if isinstance(value, (list, tuple)):
@@ -193,7 +198,7 @@ def is_plain(value: object, depth: int = 10) -> bool:
 
 
 def same_value(left: object, right: object) -> bool:
-    """Equality of plain values that tells True from 1 from 1.0; floats to 9 significant digits."""
+    """Compare plain values, distinguishing True, 1 and 1.0. Floats are compared to 9 significant digits."""
     if type(left) is not type(right):
         return False
     if isinstance(left, float) and isinstance(right, float):

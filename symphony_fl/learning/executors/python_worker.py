@@ -5,7 +5,7 @@
     stdout   {"layers": [...]} once confined, or {"broken": "why not"};
              then, for each call in order, {"value": "repr"} or {"error": "name"}
 
-Programs have passed python_syntax.py before they come here; they see only its builtins and modules.
+Programs have already passed python_syntax.py, and see only its builtins and modules.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ from symphony_fl.learning.executors.python_syntax import BUILTINS, MODULES, is_p
 
 
 def main() -> None:
-    """Entry point."""
+    """Read the request, confine the process, and answer each call."""
     request = json.loads(sys.stdin.buffer.read())
-    scope = builtins_of_programs()  # loads modules, which needs files: before the confinement
+    scope = builtins_of_programs()  # imports need file access, so they precede confinement
     try:
         layers = confine(request["cpu_seconds"], request["memory_bytes"])
     except OSError as error:
@@ -33,12 +33,11 @@ def main() -> None:
         return
     _emit({"layers": layers})
     for call in request["calls"]:
-        _emit(_answer(call["program"], call["arguments"], request["result_chars"], scope))
+        _emit(_run_call(call["program"], call["arguments"], request["result_chars"], scope))
 
 
 def call_function(program: str, arguments: Sequence[object], scope: Mapping[str, object]) -> object:
-    """``f(*arguments)`` of a checked program that sees the builtins of ``scope`` only. Whatever it raises,
-    it raises."""
+    """Return ``f(*arguments)`` of a checked program, with ``scope`` as its only builtins. Exceptions propagate."""
     namespace: dict[str, object] = {"__builtins__": dict(scope), "__name__": "program"}
     exec(compile(program, "program", "exec", dont_inherit=True), namespace)
     function = namespace["f"]
@@ -46,7 +45,7 @@ def call_function(program: str, arguments: Sequence[object], scope: Mapping[str,
 
 
 def builtins_of_programs() -> dict[str, object]:
-    """The builtins of ``BUILTINS``, and an import that knows only ``MODULES``."""
+    """Build the programs' builtins: ``BUILTINS``, and an import function restricted to ``MODULES``."""
     modules = {}
     for name, members in MODULES.items():
         module = importlib.import_module(name)
@@ -60,9 +59,9 @@ def builtins_of_programs() -> dict[str, object]:
     return {name: getattr(builtins, name) for name in BUILTINS} | {"__import__": import_module}
 
 
-def _answer(program: str, arguments: str, result_chars: int, scope: Mapping[str, object]) -> dict[str, str]:
+def _run_call(program: str, arguments: str, result_chars: int, scope: Mapping[str, object]) -> dict[str, str]:
     try:
-        # the parent wrote this text: the repr of plain values
+        # `arguments` is trusted: the parent wrote it as the repr of plain values.
         value = call_function(program, eval(arguments, {"__builtins__": {}}), scope)
         if not is_plain(value):
             return {"error": f"result of type {type(value).__name__}"}
@@ -71,7 +70,7 @@ def _answer(program: str, arguments: str, result_chars: int, scope: Mapping[str,
         return {"error": "memory"}
     except RecursionError:
         return {"error": "recursion"}
-    except Exception as error:  # designed loss: the program's own failure is its answer
+    except Exception as error:  # the program's exception is its result
         return {"error": f"exception {type(error).__name__}"}
     return {"value": text} if len(text) <= result_chars else {"error": "result too long"}
 

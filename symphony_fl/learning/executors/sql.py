@@ -1,13 +1,13 @@
 """Untrusted SELECTs on a read-only SQLite database, in bounded time and space, and the comparison of their results.
 
-Two walls: a guarded connection (sql_guard.py), in a process that confines itself (sql_worker.py), is given a deadline
-and killed when it is late (sql_process.py). Databases of files are trusted; only queries are not. Files are opened
-`mode=ro&immutable=1`.
+There are two layers of defence: a guarded connection (sql_guard.py), and a self-confined process
+(sql_worker.py) that is killed when it misses its deadline (sql_process.py). Database files are trusted; only
+queries are not. Files are opened with `mode=ro&immutable=1`.
 
-Results are compared by execution accuracy as of Spider (Yu et al., arXiv 1809.08887; the judge as of Zhong et al.,
-arXiv 2010.02840): multisets of rows, or lists if the *gold* query is ordered. Departures: the column order matters here
-(theirs tries all permutations), column names do not (as theirs). "Ordered" means a top-level ORDER BY found by a parser
-(theirs searches the text). Numbers are equal to 9 significant digits.
+Results are compared by Spider's execution accuracy (Yu et al., arXiv 1809.08887; evaluator of Zhong et al.,
+arXiv 2010.02840): as multisets of rows, or as lists if the *gold* query is ordered. Column names are ignored,
+as there. Departures: column order matters (Spider tries all permutations), and "ordered" means a top-level
+ORDER BY found by a parser (Spider searches the text). Numbers are compared to 9 significant digits.
 """
 
 from __future__ import annotations
@@ -28,26 +28,26 @@ _keys = itertools.count()
 
 
 class Database:
-    """One database to be queried; a context manager."""
+    """A read-only database for untrusted queries. Use it as a context manager."""
 
     def __init__(self, source: File | str) -> None:
-        """``source``: see ``from_file`` and ``from_script``."""
+        """Wrap a file or a script; see ``from_file`` and ``from_script``."""
         self._source = source
         self._key = next(_keys)
 
     @classmethod
     def from_script(cls, script: str) -> Database:
-        """In memory, from a *trusted* script of CREATE and INSERT statements. It runs with the first query."""
+        """Create an in-memory database from a *trusted* script of CREATE and INSERT statements, run on first use."""
         return cls(script)
 
     @classmethod
     def from_file(cls, path: Path) -> Database:
-        """A database file, read-only; it must not be changed by anyone while it is open.
+        """Open a database file read-only. The file must not change while it is open.
 
         Raises
         ------
         FileNotFoundError
-            There is none.
+            The file does not exist.
         """
         return cls(File.at(path))
 
@@ -60,19 +60,19 @@ class Database:
         PROCESS.forget(self._key)
 
     def query(self, sql: str, limits: SqlLimits = SqlLimits()) -> list[Row]:  # noqa: B008 (frozen)
-        """All rows of one SELECT.
+        """Run one SELECT and return all rows.
 
         Raises
         ------
         SqlError
-            It is not one SELECT, uses what is forbidden, fails, or exceeds a limit.
+            The query is not a single SELECT, uses a forbidden feature, fails, or exceeds a limit.
         SandboxError
-            Nothing can be run safely on this machine.
+            The sandbox is unavailable on this machine.
         """
         return self._query(sql, limits, backwards=False)
 
     def query_reversed(self, sql: str, limits: SqlLimits = SqlLimits()) -> list[Row]:  # noqa: B008 (frozen)
-        """As ``query``, with SQLite reading unordered rows backwards: a query whose result this changes has none."""
+        """Run ``query`` with unordered rows scanned in reverse, to detect results that depend on the scan order."""
         return self._query(sql, limits, backwards=True)
 
     def _query(self, sql: str, limits: SqlLimits, backwards: bool) -> list[Row]:
@@ -84,18 +84,18 @@ class Database:
 
 
 def hold_files(paths: Iterable[Path]) -> None:
-    """Have the process that runs queries hold these database files at once: each new one takes a new process.
+    """Register several database files with the worker at once, because each new file restarts it.
 
     Raises
     ------
     FileNotFoundError
-        One is not there.
+        A file does not exist.
     """
     PROCESS.hold([File.at(path) for path in paths])
 
 
 def is_ordered(query: str) -> bool:
-    """Whether a (trusted or already executed) query has a top-level ORDER BY.
+    """Return whether a trusted or already executed query has a top-level ORDER BY.
 
     Raises
     ------
@@ -106,14 +106,14 @@ def is_ordered(query: str) -> bool:
 
 
 def parse(query: str) -> Any:
-    """The query as a sqlglot expression.
+    """Parse a query into a sqlglot expression.
 
     Raises
     ------
     SqlError
         It cannot be parsed, or is not a SELECT or a compound of them.
     """
-    import sqlglot  # 0.2 s: only where it is used
+    import sqlglot  # imported lazily: it takes 0.2 s
 
     try:
         expression = sqlglot.parse_one(query, read="sqlite")
@@ -125,13 +125,13 @@ def parse(query: str) -> Any:
 
 
 def same_result(gold: Sequence[Row], rows: Sequence[Row], ordered: bool) -> bool:
-    """Whether two results are equal: as lists if ``ordered``, as multisets if not."""
-    expected, found = ([tuple(map(_canonical, row)) for row in result] for result in (gold, rows))
-    return expected == found if ordered else Counter(expected) == Counter(found)
+    """Return whether two results are equal, as lists if ``ordered`` and otherwise as multisets."""
+    expected, actual = ([tuple(map(_canonicalize_cell, row)) for row in result] for result in (gold, rows))
+    return expected == actual if ordered else Counter(expected) == Counter(actual)
 
 
-def _canonical(cell: Cell) -> Cell:
-    """Numbers to 9 significant digits; whole ones as integers, so that 3 and 3.0 are equal, and '3' is not."""
+def _canonicalize_cell(cell: Cell) -> Cell:
+    """Round a float to 9 significant digits, and convert whole ones to int, so that 3 equals 3.0 but not '3'."""
     if not isinstance(cell, float) or abs(cell) == float("inf"):
         return cell
     rounded = cell if cell.is_integer() else float(f"{cell:.9g}")

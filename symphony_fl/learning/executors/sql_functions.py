@@ -1,10 +1,10 @@
-"""The functions that a query may call: what the same arguments always give, and soon.
+"""The SQL functions that a query may call. All are deterministic and fast.
 
-Most are SQLite's own. Three kinds are ours, under their names:
+Most are SQLite's own. Three groups are overridden:
 
 - LIKE and GLOB match in linear time, where SQLite's take exponential time for patterns with many wildcards.
-- Dates are SQLite's, but a date that depends on today or on this machine's time zone has no answer: 'now',
-  'localtime', a call without a time.
+- Date functions delegate to SQLite, but fail if the result depends on the clock or the time zone: 'now',
+  'localtime', or a call without a time.
 - Square roots, powers and logarithms, which not every SQLite is built with.
 """
 
@@ -18,10 +18,10 @@ from collections.abc import Callable
 
 Cell = int | float | str | bytes | None
 
-_PATTERN = 100  # characters
+_MAX_PATTERN = 100  # characters
 _DATES = {"date": 0, "time": 0, "datetime": 0, "julianday": 0, "unixepoch": 0, "strftime": 1}
-"""Name -> the place of the time among its arguments."""
-_HERE_AND_NOW = frozenset({"now", "localtime", "utc", "subsec", "subsecond"})
+"""The index of each date function's time argument."""
+_CLOCK_MODIFIERS = frozenset({"now", "localtime", "utc", "subsec", "subsecond"})
 
 _MATHEMATICS: dict[str, Callable[..., float]] = {
     "sqrt": math.sqrt,
@@ -44,116 +44,122 @@ FUNCTIONS = frozenset(
 
 
 def define(connection: sqlite3.Connection, look: Callable[[], None]) -> None:
-    """Put our functions in the place of SQLite's. ``look`` is called with every match: it stops what is late."""
+    """Register the overrides on a connection. Every pattern match calls ``look``, which enforces the deadline."""
 
-    def matching(match: Callable[[Cell, Cell], bool | None]) -> Callable[[Cell, Cell], bool | None]:
-        def matched(pattern: Cell, text: Cell) -> bool | None:
+    def with_deadline(match: Callable[[Cell, Cell], bool | None]) -> Callable[[Cell, Cell], bool | None]:
+        def check_and_match(pattern: Cell, text: Cell) -> bool | None:
             look()
             return match(pattern, text)
 
-        return matched
+        return check_and_match
 
-    connection.create_function("like", 2, matching(like), deterministic=True)
-    connection.create_function("glob", 2, matching(glob), deterministic=True)
+    connection.create_function("like", 2, with_deadline(like), deterministic=True)
+    connection.create_function("glob", 2, with_deadline(glob), deterministic=True)
     for name in _DATES:
-        connection.create_function(name, -1, functools.partial(_date, name), deterministic=True)
+        connection.create_function(name, -1, functools.partial(_call_date_function, name), deterministic=True)
     for name, compute in _MATHEMATICS.items():
-        places = 2 if compute is math.pow else 1
-        connection.create_function(name, places, functools.partial(_number, compute), deterministic=True)
+        arity = 2 if compute is math.pow else 1
+        connection.create_function(
+            name, arity, functools.partial(_call_math_function, compute), deterministic=True
+        )
 
 
 def like(pattern: Cell, text: Cell) -> bool | None:
-    """SQLite's LIKE: % any text, _ one character, ASCII letters in either case."""
-    return _matches(pattern, text, _like_pieces, re.IGNORECASE)
+    """Implement SQLite's LIKE: % matches any text and _ one character; ASCII letters ignore case."""
+    return _match_pattern(pattern, text, _split_like, re.IGNORECASE)
 
 
 def glob(pattern: Cell, text: Cell) -> bool | None:
-    """SQLite's GLOB: * any text, ? one character, [a-c] and [^a-c] one of a set, letters as they are."""
-    return _matches(pattern, text, _glob_pieces, re.RegexFlag(0))
+    """Implement SQLite's case-sensitive GLOB: * matches any text, ? one character, [a-c] and [^a-c] a set."""
+    return _match_pattern(pattern, text, _split_glob, re.RegexFlag(0))
 
 
-def _matches(
-    pattern: Cell, text: Cell, read: Callable[[str], list[list[str]]], flags: re.RegexFlag
+def _match_pattern(
+    pattern: Cell, text: Cell, split: Callable[[str], list[list[str]]], flags: re.RegexFlag
 ) -> bool | None:
-    """``read`` gives what stands between a pattern's wildcards, as one expression per character.
+    """Match a pattern that ``split`` cuts at its wildcards into segments of one regex per character.
 
-    Between two wildcards the leftmost match of a piece is as good as any, so nothing is ever tried twice.
+    The leftmost match of each segment is always sufficient, so there is no backtracking.
     """
     if pattern is None or text is None:
         return None
-    if len(str(pattern)) > _PATTERN:
+    if len(str(pattern)) > _MAX_PATTERN:
         raise ValueError("pattern too long")
-    pieces = read(str(pattern))
-    first, *rest = (re.compile("".join(piece), flags | re.ASCII | re.DOTALL) for piece in pieces)
+    segments = split(str(pattern))
+    first, *rest = (re.compile("".join(segment), flags | re.ASCII | re.DOTALL) for segment in segments)
     subject = str(text)
     if not rest:
         return first.fullmatch(subject) is not None
-    found = first.match(subject)
-    for piece in rest[:-1]:
-        found = found and piece.search(subject, found.end())
-    tail = len(subject) - len(pieces[-1])
-    return found is not None and tail >= found.end() and rest[-1].fullmatch(subject, tail) is not None
+    match = first.match(subject)
+    for segment in rest[:-1]:
+        match = match and segment.search(subject, match.end())
+    tail = len(subject) - len(segments[-1])
+    return match is not None and tail >= match.end() and rest[-1].fullmatch(subject, tail) is not None
 
 
-def _like_pieces(pattern: str) -> list[list[str]]:
-    return [["." if one == "_" else re.escape(one) for one in piece] for piece in pattern.split("%")]
+def _split_like(pattern: str) -> list[list[str]]:
+    return [["." if char == "_" else re.escape(char) for char in segment] for segment in pattern.split("%")]
 
 
-def _glob_pieces(pattern: str) -> list[list[str]]:
-    pieces: list[list[str]] = [[]]
-    place = 0
-    while place < len(pattern):
-        one = pattern[place]
-        place += 1
-        if one == "*":
-            pieces.append([])
-        elif one == "[":
-            expression, place = _set(pattern, place)
-            pieces[-1].append(expression)
+def _split_glob(pattern: str) -> list[list[str]]:
+    segments: list[list[str]] = [[]]
+    index = 0
+    while index < len(pattern):
+        char = pattern[index]
+        index += 1
+        if char == "*":
+            segments.append([])
+        elif char == "[":
+            expression, index = _translate_set(pattern, index)
+            segments[-1].append(expression)
         else:
-            pieces[-1].append("." if one == "?" else re.escape(one))
-    return pieces
+            segments[-1].append("." if char == "?" else re.escape(char))
+    return segments
 
 
-def _set(pattern: str, start: int) -> tuple[str, int]:
-    """(the expression of a set that begins there, the place behind it); a set without an end matches nothing."""
+def _translate_set(pattern: str, start: int) -> tuple[str, int]:
+    """Translate the character set at ``start``. Return its regex and end index; an unclosed set matches nothing."""
     begin = start + (pattern[start : start + 1] == "^")
-    end = pattern.find("]", begin + 1)  # one that comes first is a member
+    end = pattern.find("]", begin + 1)  # a leading ] is a member of the set
     if end < 0:
         return "(?!)", len(pattern)
-    members, before, place = "", "", begin
-    while place < end:
-        one = pattern[place]
-        if one == "-" and before and place + 1 < end:
-            place += 1
-            members += f"{re.escape(before)}-{re.escape(pattern[place])}" if before <= pattern[place] else ""
+    members, before, index = "", "", begin
+    while index < end:
+        char = pattern[index]
+        if char == "-" and before and index + 1 < end:
+            index += 1
+            members += f"{re.escape(before)}-{re.escape(pattern[index])}" if before <= pattern[index] else ""
             before = ""
         else:
-            members, before = members + re.escape(one), one
-        place += 1
+            members, before = members + re.escape(char), char
+        index += 1
     return f"[{'^' if begin > start else ''}{members}]", end + 1
 
 
 @functools.cache
-def _calendar() -> sqlite3.Connection:
-    """Where SQLite's own functions still have their names."""
+def _get_plain_connection() -> sqlite3.Connection:
+    """Return a connection whose date functions are not overridden."""
     return sqlite3.connect(":memory:", check_same_thread=False)
 
 
-def _date(name: str, *arguments: Cell) -> Cell:
+def _call_date_function(name: str, *arguments: Cell) -> Cell:
     times = arguments[_DATES[name] :]
-    if not times or any(isinstance(one, str) and one.lower() in _HERE_AND_NOW for one in times):
+    if not times or any(
+        isinstance(argument, str) and argument.lower() in _CLOCK_MODIFIERS for argument in times
+    ):
         raise ValueError(f"{name}: the result depends on the current time or time zone")
-    found: Cell = (
-        _calendar().execute(f"SELECT {name}({', '.join('?' * len(arguments))})", arguments).fetchone()[0]
+    result: Cell = (
+        _get_plain_connection()
+        .execute(f"SELECT {name}({', '.join('?' * len(arguments))})", arguments)
+        .fetchone()[0]
     )
-    return found
+    return result
 
 
-def _number(compute: Callable[..., float], *arguments: Cell) -> float | None:
-    """NULL where there is no such number, as in SQLite."""
+def _call_math_function(compute: Callable[..., float], *arguments: Cell) -> float | None:
+    """Apply a math function, returning NULL for an undefined result, as SQLite does."""
     try:
-        found = compute(*(float(one) for one in arguments if one is not None))
+        result = compute(*(float(argument) for argument in arguments if argument is not None))
     except (TypeError, ValueError, OverflowError, ZeroDivisionError):
         return None
-    return float(found)
+    return float(result)

@@ -1,16 +1,15 @@
-"""One guarded SQLite connection: what a query may use, and what it may cost. Runs in the process of sql_worker.py.
+"""A SQLite connection that restricts the features and resources of queries. Runs in sql_worker.py's process.
 
-What holds, for any query text:
+Guarantees for any query text:
 
-- It changes nothing and reaches nothing else: an authorizer allows SELECT, READ of the tables that were there at
-  opening, RECURSIVE and deterministic functions (sql_functions.py). ATTACH, PRAGMA, DDL, DML, extensions and the
-  schema tables are refused while the query is compiled. EXPLAIN is refused by the columns of its result, which no
-  authorizer sees.
-- It stays small: limits on the query's length and nesting, on cells, rows and the whole result, and SQLite's
-  `hard_heap_limit` on what sorting and recursion hold. The heap limit is SQLite's, so it counts *all* SQLite
-  connections of the process, and can only be lowered.
-- Most queries end in time by themselves: a progress handler stops them, and LIKE and GLOB look at the clock.
-  One instruction that takes long is not stopped here: the process that asked kills this one.
+- No writes or outside access: an authorizer allows SELECT, READ of the tables present at opening, RECURSIVE
+  and deterministic functions (sql_functions.py). ATTACH, PRAGMA, DDL, DML, extensions and the schema tables
+  are rejected at compile time. The authorizer does not see EXPLAIN, which is detected by its result columns.
+- Bounded memory: limits on the query's length and nesting, on cells, rows and the whole result, and SQLite's
+  `hard_heap_limit` for sorting and recursion. The heap limit covers *all* SQLite connections of the process,
+  and can only be lowered.
+- Bounded time in most cases: a progress handler interrupts the query, and LIKE and GLOB check the deadline. A
+  single long instruction cannot be interrupted; the parent then kills this process.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ Row = tuple[Cell, ...]
 
 HEAP_BYTES = 128 * 2**20
 COLUMNS = 200
-_STEPS_BETWEEN_LOOKS = 1000  # virtual machine instructions: well under a millisecond
+_PROGRESS_INTERVAL = 1000  # virtual machine instructions: well under a millisecond
 
 _LIMITS = {
     sqlite3.SQLITE_LIMIT_LENGTH: 100_000,  # bytes of a cell or a row
@@ -43,7 +42,7 @@ _LIMITS = {
 
 
 class SqlError(ValueError):
-    """A query gave no result. ``reason``: forbidden, time, memory, too_long, too_large, invalid, or died."""
+    """A query failed. ``reason`` is forbidden, time, memory, too_long, too_large, invalid or died."""
 
     def __init__(self, reason: str, detail: str) -> None:
         super().__init__(f"query rejected, {reason}: {detail}")
@@ -53,7 +52,7 @@ class SqlError(ValueError):
 
 @dataclass(frozen=True)
 class SqlLimits:
-    """What one query may cost: wall-clock seconds, characters of text, rows, and bytes of all cells together."""
+    """Limits per query: wall-clock seconds, characters of SQL, rows, and total bytes of all cells."""
 
     seconds: float = 1.0
     query_chars: int = 2000
@@ -62,7 +61,7 @@ class SqlLimits:
 
 
 class Guard:
-    """Guards ``connection`` for good; nothing else should touch it from here on."""
+    """Restricts ``connection`` permanently. Do not use the connection directly afterwards."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._connection = connection
@@ -72,12 +71,11 @@ class Guard:
         ).fetchall()
         self._tables = frozenset(name for (name,) in tables if not name.startswith("sqlite_"))
         connection.execute("PRAGMA query_only = ON")
-        connection.execute(
-            "PRAGMA temp_store = MEMORY"
-        )  # spilled rows count against the heap limit, not the disk
+        # Spilled rows then count against the heap limit instead of filling the disk.
+        connection.execute("PRAGMA temp_store = MEMORY")
         connection.execute(f"PRAGMA hard_heap_limit = {HEAP_BYTES}")
-        define(connection, self._look)
-        connection.text_factory = _text
+        define(connection, self._check_deadline)
+        connection.text_factory = _decode_text
         for limit, value in _LIMITS.items():
             connection.setlimit(limit, value)
         connection.set_authorizer(self._authorize)
@@ -86,38 +84,38 @@ class Guard:
         self._connection.close()
 
     def shrink(self) -> None:
-        """Give back the memory of pages that were read."""
-        self._trusted("PRAGMA shrink_memory")
+        """Release the page cache."""
+        self._execute_trusted("PRAGMA shrink_memory")
 
     def query(self, sql: str, limits: SqlLimits, backwards: bool) -> list[Row]:
-        """All rows of one SELECT; ``backwards``: SQLite reads unordered rows in the other direction.
+        """Run one SELECT and return all rows. ``backwards`` reverses the scan order of unordered rows.
 
         Raises
         ------
         SqlError
-            It is not one SELECT, uses what is forbidden, fails, or exceeds a limit.
+            The query is not a single SELECT, uses a forbidden feature, fails, or exceeds a limit.
         """
         if backwards:
-            self._trusted("PRAGMA reverse_unordered_selects = ON")
+            self._execute_trusted("PRAGMA reverse_unordered_selects = ON")
         self._deadline = time.monotonic() + limits.seconds
-        self._connection.set_progress_handler(self._is_late, _STEPS_BETWEEN_LOOKS)
+        self._connection.set_progress_handler(self._is_late, _PROGRESS_INTERVAL)
         try:
             cursor = self._connection.execute(sql)
             if cursor.description is None:
                 raise SqlError("invalid", "not a query")
-            if cursor.description in _explained():
+            if cursor.description in _list_explain_columns():
                 raise SqlError("forbidden", "EXPLAIN")
-            return _fetch(cursor, limits)
+            return _fetch_rows(cursor, limits)
         except (sqlite3.Error, sqlite3.Warning) as error:  # Warning: several statements, in Python 3.11
-            raise SqlError(_reason(error), str(error)) from None
+            raise SqlError(_classify_error(error), str(error)) from None
         except MemoryError:
             raise SqlError("memory", f"SQLite reached its memory limit of {HEAP_BYTES} bytes") from None
         finally:
             self._connection.set_progress_handler(None, 0)
             if backwards:
-                self._trusted("PRAGMA reverse_unordered_selects = OFF")
+                self._execute_trusted("PRAGMA reverse_unordered_selects = OFF")
 
-    def _trusted(self, statement: str) -> None:
+    def _execute_trusted(self, statement: str) -> None:
         self._connection.set_authorizer(None)
         self._connection.execute(statement)
         self._connection.set_authorizer(self._authorize)
@@ -125,8 +123,8 @@ class Guard:
     def _is_late(self) -> bool:
         return time.monotonic() > self._deadline
 
-    def _look(self) -> None:
-        if self._is_late():  # a thousand instructions may be as many calls of a function
+    def _check_deadline(self) -> None:
+        if self._is_late():  # all instructions between two progress checks can be function calls
             self._connection.interrupt()
 
     def _authorize(self, action: int, first: str | None, second: str | None, *_: str | None) -> int:
@@ -141,32 +139,32 @@ class Guard:
 
 
 @functools.cache
-def _explained() -> tuple[object, ...]:
-    """The columns of EXPLAIN and of EXPLAIN QUERY PLAN, in this version of SQLite."""
+def _list_explain_columns() -> tuple[object, ...]:
+    """Return the result columns of EXPLAIN and EXPLAIN QUERY PLAN in this version of SQLite."""
     connection = sqlite3.connect(":memory:")
-    found = tuple(
-        connection.execute(f"{words} SELECT 1").description for words in ("EXPLAIN", "EXPLAIN QUERY PLAN")
+    descriptions = tuple(
+        connection.execute(f"{prefix} SELECT 1").description for prefix in ("EXPLAIN", "EXPLAIN QUERY PLAN")
     )
     connection.close()
-    return found
+    return descriptions
 
 
-def _text(data: bytes) -> str:
-    """Text that is not UTF-8, as old databases hold, stays comparable: each such byte becomes a character."""
+def _decode_text(data: bytes) -> str:
+    """Decode text with surrogate escapes, so that invalid UTF-8 in old databases stays comparable."""
     return data.decode("utf-8", "surrogateescape")
 
 
-def _reason(error: Exception) -> str:
+def _classify_error(error: Exception) -> str:
     text = str(error)
     if "interrupted" in text:
         return "time"
-    # a function of ours raises where it is asked for the time of day, or given too long a pattern
+    # Our overrides raise for clock-dependent dates and overlong patterns.
     if "not authorized" in text or "prohibited" in text or "user-defined function" in text:
         return "forbidden"
     return "too_large" if "too big" in text else "invalid"
 
 
-def _fetch(cursor: sqlite3.Cursor, limits: SqlLimits) -> list[Row]:
+def _fetch_rows(cursor: sqlite3.Cursor, limits: SqlLimits) -> list[Row]:
     rows: list[Row] = []
     size = 0
     for row in cursor:

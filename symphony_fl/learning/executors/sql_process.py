@@ -1,14 +1,14 @@
-"""The parent's side of the SQL worker: one lasting process, killed at a query's deadline, started when needed.
+"""The parent side of the SQL worker: one persistent process, started on demand and killed at a query's deadline.
 
-Starting a worker costs some 60 ms of CPU, a query over its pipe some 0.1 ms, so the worker outlives queries. It holds
-the files that were asked for, which it must open before it confines itself: a new file, or one that changed, takes a
-new worker. Databases of scripts are sent along with their first query.
+Starting a worker costs about 60 ms of CPU and a query about 0.1 ms, so the worker is reused. It must open its
+database files before confining itself, so a new or modified file restarts it. Script databases are sent with
+their first query.
 
-A worker that ends by itself is replaced and the query asked again, once: it may have been killed for reasons of its
-own, such as the CPU seconds of its whole life or the end of the thread that started it. Or the query killed it, which
-will show. One that is late, or answers what no worker of ours would, is killed and the query refused.
+If the worker exits, it is restarted and the query is retried once. The cause may be unrelated, such as its
+lifetime CPU limit or the end of the thread that started it; if the query killed it, the retry fails too. A
+worker that times out or sends a malformed reply is killed, and the query fails.
 
-Safe to share between threads, which take turns. A forked child lets go of its parent's worker and starts its own.
+Thread-safe: queries are serialized. A forked child detaches from its parent's worker and starts its own.
 """
 
 from __future__ import annotations
@@ -29,9 +29,9 @@ from symphony_fl.learning.executors.process import START_SECONDS, SandboxError, 
 from symphony_fl.learning.executors.sql_functions import Cell
 from symphony_fl.learning.executors.sql_guard import COLUMNS, Row, SqlError, SqlLimits
 
-GRACE_SECONDS = 0.5  # beyond a query's seconds, for a clean refusal and for the rows' way here
+GRACE_SECONDS = 0.5  # added to a query's timeout, for a clean error or the transfer of its rows
 _MAIN = "from symphony_fl.learning.executors.sql_worker import main; main()"
-_FILES = 200  # open in a worker at once
+_FILES = 200  # maximum open files per worker
 _SCRIPTS = 64
 _HELLO_BYTES = 4096
 _REASONS = frozenset(("forbidden", "time", "memory", "too_large", "invalid"))
@@ -39,7 +39,7 @@ _REASONS = frozenset(("forbidden", "time", "memory", "too_large", "invalid"))
 
 @dataclass(frozen=True)
 class File:
-    """A database file as it was when it was opened: one that is another by now is opened anew."""
+    """The identity of a database file when it was opened. A file that has since changed is reopened."""
 
     path: Path
     inode: int
@@ -48,7 +48,7 @@ class File:
 
     @classmethod
     def at(cls, path: Path) -> File:
-        """Raises FileNotFoundError where there is none."""
+        """Read a file's current identity. Raise FileNotFoundError if it does not exist."""
         if not path.is_file():
             raise FileNotFoundError(f"database {path}: no such file")
         status = path.stat()
@@ -62,16 +62,16 @@ class SqlProcess:
         self.renew()
 
     def renew(self) -> None:
-        """Know of no worker; in a forked child, whose parent keeps it."""
+        """Reset to the state without a worker. This does not kill it, so a forked child can call it."""
         self._lock = threading.Lock()
         self._process: subprocess.Popen[bytes] | None = None
-        self._files: list[File] = []  # those of the worker, the one used last at the end
+        self._files: list[File] = []  # the worker's files, most recently used last
         self._keys: dict[File, int] = {}
-        self._scripts: list[int] = []  # keys of those that the worker holds
+        self._scripts: list[int] = []  # keys of the worker's script databases
         self._forget: list[int] = []
 
     def let_go(self) -> None:
-        """In a forked child: close the parent's pipes here, so that the worker ends with the parent."""
+        """Close the inherited pipes in a forked child, so that the worker exits with the parent."""
         if self._process is not None:
             for pipe in (self._process.stdin, self._process.stdout):
                 if pipe is not None:
@@ -87,16 +87,16 @@ class SqlProcess:
         self._scripts, self._forget = [], []
 
     def hold(self, files: Sequence[File]) -> None:
-        """Have the worker hold these files from its next query on, as far as it may hold so many."""
+        """Have the worker open these files before its next query, up to its file limit."""
         with self._lock:
             if not set(files) <= set(self._files):
                 self.close()
                 paths = {file.path for file in files}
-                held = [file for file in self._files if file.path not in paths]
-                self._files = [*held, *files][-_FILES:]
+                others = [file for file in self._files if file.path not in paths]
+                self._files = [*others, *files][-_FILES:]
 
     def forget(self, script: int) -> None:
-        """A script's database is not needed any more."""
+        """Release a script's database."""
         with self._lock:
             if script in self._scripts:
                 self._scripts.remove(script)
@@ -105,48 +105,51 @@ class SqlProcess:
     def query(
         self, source: File | str, script: int, sql: str, limits: SqlLimits, backwards: bool
     ) -> list[Row]:
-        """All rows of one SELECT on a file, or on the script with that key.
+        """Run one SELECT on a file, or on the script with the key ``script``, and return all rows.
 
         Raises
         ------
         SqlError
-            See sql_guard.py; `time` also where the worker had to be killed, `died` where it ended.
+            See sql_guard.py. The reason is also `time` if the worker had to be killed, and `died` if it
+            exited.
         SandboxError
             No worker can be started or confined.
         """
         with self._lock:
             for last in (False, True):
-                worker = self._worker(source)
+                worker = self._ensure_worker(source)
                 try:
-                    return self._ask(worker, self._request(source, script, sql, limits, backwards), limits)
+                    return self._send_query(
+                        worker, self._build_request(source, script, sql, limits, backwards), limits
+                    )
                 except (EOFError, BrokenPipeError):
                     self.close()
                     if last:
                         raise SqlError("died", "the SQL worker exited while running the query") from None
         raise AssertionError
 
-    def _worker(self, source: File | str) -> subprocess.Popen[bytes]:
-        """The worker, started if there is none or if it does not hold the file."""
+    def _ensure_worker(self, source: File | str) -> subprocess.Popen[bytes]:
+        """Return the worker, starting one if there is none or if it has not opened the file."""
         if isinstance(source, File):
             if source in self._files:
                 self._files.remove(source)
             elif self._process is not None:
                 self.close()
-            self._files = [*[held for held in self._files if held.path != source.path][-_FILES + 1 :], source]
+            self._files = [*[file for file in self._files if file.path != source.path][-_FILES + 1 :], source]
         if self._process is None:
             self._process = start(_MAIN)
             try:
-                self._greet(self._process)
+                self._handshake(self._process)
             except BaseException:
                 self.close()
                 raise
         return self._process
 
-    def _greet(self, worker: subprocess.Popen[bytes]) -> None:
+    def _handshake(self, worker: subprocess.Popen[bytes]) -> None:
         for pipe in (worker.stdin, worker.stdout):
             assert pipe is not None
             os.set_blocking(pipe.fileno(), False)
-        self._keys = {file: -1 - place for place, file in enumerate(self._files)}
+        self._keys = {file: -1 - index for index, file in enumerate(self._files)}
         deadline = time.monotonic() + START_SECONDS
         try:
             _send(worker, {"files": [str(file.path) for file in self._files]}, deadline)
@@ -156,31 +159,33 @@ class SqlProcess:
         except TimeoutError:
             raise SandboxError(f"the sandbox process did not start within {START_SECONDS:g} s") from None
 
-    def _request(
+    def _build_request(
         self, source: File | str, script: int, sql: str, limits: SqlLimits, backwards: bool
     ) -> dict[str, Any]:
-        known = isinstance(source, File) or script in self._scripts
+        is_loaded = isinstance(source, File) or script in self._scripts
         if not isinstance(source, File):
-            self._scripts = [held for held in self._scripts if held != script] + [script]
+            self._scripts = [key for key in self._scripts if key != script] + [script]
             self._forget += self._scripts[:-_SCRIPTS]
             del self._scripts[:-_SCRIPTS]
         forget, self._forget = self._forget, []
         return {
             "database": self._keys[source] if isinstance(source, File) else script,
-            "script": None if known else source,
+            "script": None if is_loaded else source,
             "forget": forget,
             "sql": sql,
             "backwards": backwards,
             "limits": [limits.seconds, limits.query_chars, limits.rows, limits.result_bytes],
         }
 
-    def _ask(self, worker: subprocess.Popen[bytes], request: dict[str, Any], limits: SqlLimits) -> list[Row]:
-        # JSON writes an emoji in 12 bytes, and a cell without any in at most 24
-        longest = 1024 + 12 * limits.result_bytes + 4 * COLUMNS * limits.rows
+    def _send_query(
+        self, worker: subprocess.Popen[bytes], request: dict[str, Any], limits: SqlLimits
+    ) -> list[Row]:
+        # In JSON, an emoji takes 12 bytes, and a cell without text at most 24.
+        max_bytes = 1024 + 12 * limits.result_bytes + 4 * COLUMNS * limits.rows
         deadline = time.monotonic() + limits.seconds + GRACE_SECONDS
         try:
             _send(worker, request, deadline)
-            return _read_answer(_receive(worker, longest, deadline), limits)
+            return _read_answer(_receive(worker, max_bytes, deadline), limits)
         except TimeoutError:
             self.close()
             raise SqlError(
@@ -190,24 +195,24 @@ class SqlProcess:
             if error.reason == "died":
                 self.close()
             raise
-        except BaseException:  # a signal's: the answer to come would be taken for the next query's
+        except BaseException:  # after a signal, the pending reply would be mistaken for the next query's
             self.close()
             raise
 
 
 def _read_answer(body: bytes, limits: SqlLimits) -> list[Row]:
-    """The rows in a message of a process that may have been taken over: nothing in it is believed.
+    """Parse and validate a reply's rows, which are untrusted because the worker may be compromised.
 
     Raises
     ------
     SqlError
-        It is a refusal; `died` if no worker of ours would say so.
+        The worker reported an error, or sent a malformed reply (`died`).
     """
     try:
         message = json.loads(body)
         if "error" in message and message["error"] in _REASONS:
             raise SqlError(message["error"], str(message["detail"])[:200])
-        rows = [tuple(map(_cell, row)) for row in message["rows"]]
+        rows = [tuple(map(_decode_cell, row)) for row in message["rows"]]
     except SqlError:
         raise
     except (ValueError, TypeError, KeyError, RecursionError, MemoryError):
@@ -217,7 +222,7 @@ def _read_answer(body: bytes, limits: SqlLimits) -> list[Row]:
     return rows
 
 
-def _cell(value: Any) -> Cell:
+def _decode_cell(value: Any) -> Cell:
     if isinstance(value, dict):
         return bytes.fromhex(value["hex"])
     if value is not None and type(value) not in (int, float, str):
@@ -227,7 +232,7 @@ def _cell(value: Any) -> Cell:
 
 
 def _send(worker: subprocess.Popen[bytes], message: dict[str, Any], deadline: float) -> None:
-    """Raises TimeoutError; BrokenPipeError where the process has ended."""
+    """Send one frame. Raise TimeoutError at the deadline, or BrokenPipeError if the worker has exited."""
     assert worker.stdin is not None
     body = json.dumps(message).encode()
     view = memoryview(len(body).to_bytes(4, "big") + body)
@@ -235,38 +240,38 @@ def _send(worker: subprocess.Popen[bytes], message: dict[str, Any], deadline: fl
         try:
             view = view[os.write(worker.stdin.fileno(), view) :]
         except BlockingIOError:
-            _wait(worker.stdin.fileno(), select.POLLOUT, deadline)
+            _wait_ready(worker.stdin.fileno(), select.POLLOUT, deadline)
 
 
-def _receive(worker: subprocess.Popen[bytes], longest: int, deadline: float) -> bytes:
-    """The body of the one frame that is due.
+def _receive(worker: subprocess.Popen[bytes], max_bytes: int, deadline: float) -> bytes:
+    """Receive exactly one frame and return its body.
 
     Raises
     ------
     TimeoutError
-        It is late.
+        The deadline passed.
     EOFError
         The process has ended.
     SqlError
-        `died` where the frame is longer than ``longest``, or more comes than one.
+        With reason `died`, if the frame exceeds ``max_bytes`` or is followed by more data.
     """
     assert worker.stdout is not None
-    held, wanted = bytearray(), 4
-    while len(held) < wanted:
-        _wait(worker.stdout.fileno(), select.POLLIN, deadline)
-        read = os.read(worker.stdout.fileno(), 1 << 16)
-        if not read:
+    buffer, frame_size = bytearray(), 4
+    while len(buffer) < frame_size:
+        _wait_ready(worker.stdout.fileno(), select.POLLIN, deadline)
+        chunk = os.read(worker.stdout.fileno(), 1 << 16)
+        if not chunk:
             raise EOFError
-        held += read
-        if wanted == 4 and len(held) >= 4:
-            wanted += int.from_bytes(held[:4], "big")
-        if max(wanted, len(held)) > longest or len(held) > max(4, wanted):
-            raise SqlError("died", f"the SQL worker returned too many bytes ({max(wanted, len(held))})")
-    return bytes(held[4:])
+        buffer += chunk
+        if frame_size == 4 and len(buffer) >= 4:
+            frame_size += int.from_bytes(buffer[:4], "big")
+        if max(frame_size, len(buffer)) > max_bytes or len(buffer) > max(4, frame_size):
+            raise SqlError("died", f"the SQL worker returned too many bytes ({max(frame_size, len(buffer))})")
+    return bytes(buffer[4:])
 
 
-def _wait(descriptor: int, event: int, deadline: float) -> None:
-    """Raises TimeoutError unless the pipe is ready before the deadline."""
+def _wait_ready(descriptor: int, event: int, deadline: float) -> None:
+    """Wait until a pipe is ready, or raise TimeoutError at the deadline."""
     poll = select.poll()
     poll.register(descriptor, event)
     if not poll.poll(max(0.0, deadline - time.monotonic()) * 1000):
@@ -274,7 +279,7 @@ def _wait(descriptor: int, event: int, deadline: float) -> None:
 
 
 PROCESS = SqlProcess()
-"""The one of this process."""
+"""The process-wide instance."""
 
 atexit.register(PROCESS.close)
 os.register_at_fork(after_in_child=PROCESS.let_go)

@@ -8,7 +8,7 @@ A frame is the length of its body, 4 bytes, and the body, JSON.
                  "limits": [seconds, query_chars, rows, result_bytes]}
     and out     {"rows": [[cell, ...], ...]} or {"error": reason, "detail": text}; bytes are {"hex": text}
 
-Keys of files are their places in the list, from -1 downwards; those of scripts are 0 and above.
+The file at index i has the key -1 - i. Scripts have keys from 0 upwards.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ from typing import Any
 from symphony_fl.learning.executors.python_sandbox import READ_FILES, confine
 from symphony_fl.learning.executors.sql_guard import HEAP_BYTES, Guard, SqlError, SqlLimits
 
-_CPU_SECONDS = 600  # of the whole process; one that has used them up is replaced by the next
+_CPU_SECONDS = 600  # over the process's lifetime; an exhausted worker is restarted
 _MEMORY_BYTES = HEAP_BYTES + 256 * 2**20  # the interpreter, the rows and their text
 
 
 def main() -> None:
-    """Entry point."""
+    """Open the databases, confine the process, and answer queries until stdin closes."""
     databases = _open_files(json.loads(_read_frame())["files"])
     try:
         layers = confine(_CPU_SECONDS, _MEMORY_BYTES, READ_FILES)
@@ -52,25 +52,25 @@ def main() -> None:
         database = databases[key]
         if isinstance(database, Guard):
             last = key
-            _write_frame(_answer(database, request))
+            _write_frame(_run_query(database, request))
         else:
             _write_frame({"error": "invalid", "detail": database[:200]})
 
 
 def _open_files(paths: list[str]) -> dict[int, Guard | str]:
-    """The databases by key, or what is wrong with them."""
+    """Open the database files by key, with an error message in place of each that fails."""
     databases = dict[int, Guard | str]()
-    for place, path in enumerate(paths):
+    for index, path in enumerate(paths):
         try:
             uri = f"{Path(path).as_uri()}?mode=ro&immutable=1"
-            databases[-1 - place] = Guard(sqlite3.connect(uri, uri=True, cached_statements=0))
+            databases[-1 - index] = Guard(sqlite3.connect(uri, uri=True, cached_statements=0))
         except sqlite3.Error as error:
-            databases[-1 - place] = f"database {path}: {error}"
+            databases[-1 - index] = f"database {path}: {error}"
     return databases
 
 
 def _run_script(script: str) -> Guard | str:
-    """The database it makes, or what is wrong with it."""
+    """Build an in-memory database from a script, or return an error message."""
     connection = sqlite3.connect(":memory:", cached_statements=0)
     try:
         connection.executescript(script)
@@ -80,7 +80,7 @@ def _run_script(script: str) -> Guard | str:
         return f"script: {error}"
 
 
-def _answer(database: Guard, request: dict[str, Any]) -> dict[str, Any]:
+def _run_query(database: Guard, request: dict[str, Any]) -> dict[str, Any]:
     try:
         return {"rows": database.query(request["sql"], SqlLimits(*request["limits"]), request["backwards"])}
     except SqlError as error:
@@ -89,7 +89,7 @@ def _answer(database: Guard, request: dict[str, Any]) -> dict[str, Any]:
 
 def _write_frame(message: dict[str, Any]) -> None:
     try:
-        body = json.dumps(message, default=_hex).encode()
+        body = json.dumps(message, default=_encode_bytes).encode()
     except MemoryError:
         body = json.dumps({"error": "memory", "detail": "out of memory while encoding the result"}).encode()
     view = memoryview(len(body).to_bytes(4, "big") + body)
@@ -97,12 +97,12 @@ def _write_frame(message: dict[str, Any]) -> None:
         view = view[os.write(1, view) :]
 
 
-def _hex(cell: bytes) -> dict[str, str]:
+def _encode_bytes(cell: bytes) -> dict[str, str]:
     return {"hex": cell.hex()}
 
 
 def _read_frame() -> bytes:
-    """The next body; empty at the end of the input."""
+    """Read the next frame's body, or b"" at the end of the input."""
     head = sys.stdin.buffer.read(4)
     return sys.stdin.buffer.read(int.from_bytes(head, "big")) if len(head) == 4 else b""
 

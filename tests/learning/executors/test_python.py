@@ -1,4 +1,4 @@
-"""The Python executor: right values, and both of its walls, each tried without the other."""
+"""The Python executor: correct values, and each of its two defence layers tested without the other."""
 
 from __future__ import annotations
 
@@ -52,8 +52,8 @@ def one(program: str, *arguments: object, limits: PythonLimits = LIMITS) -> Outc
 
 
 def unchecked(monkeypatch: pytest.MonkeyPatch, program: str, *arguments: object) -> Outcome:
-    """As ``one``, without the first wall."""
-    monkeypatch.setattr(python, "_refusal", lambda call, limits: None)
+    """Like ``one``, but without the syntax check."""
+    monkeypatch.setattr(python, "_check_call", lambda call, limits: None)
     return one(program, *arguments)
 
 
@@ -75,7 +75,7 @@ def test_values(program: str, arguments: tuple, value: object) -> None:
     assert outcome == Outcome(value) and type(outcome.value) is type(value)
 
 
-def test_a_batch_goes_on_after_calls_that_fail() -> None:
+def test_a_batch_continues_after_failed_calls() -> None:
     calls = [
         Call("def f(x): return x", (1,)),
         Call("def f(x):\n while True: pass", (1,)),
@@ -106,7 +106,7 @@ def test_one_call_sees_nothing_of_another() -> None:
     assert [o.value for o in run_calls(calls, QUICK)] == [[1, 1], [1, 2], 2]
 
 
-def test_two_hash_seeds_find_what_is_not_deterministic() -> None:
+def test_two_hash_seeds_detect_nondeterminism() -> None:
     found = run_twice(
         [Call("def f(x): return list(set(x))", ("abcdefgh",)), Call("def f(x): return 1 / x", (0,))]
     )
@@ -140,7 +140,7 @@ def test_two_hash_seeds_find_what_is_not_deterministic() -> None:
         "import math as __m\ndef f(x): return 1",
     ],
 )
-def test_the_language_wall(program: str) -> None:
+def test_the_syntax_check_rejects_forbidden_code(program: str) -> None:
     with pytest.raises(PythonError) as refused:
         parse_program(program, 2000)
     assert refused.value.reason == "forbidden"
@@ -174,8 +174,8 @@ def test_the_modules_hold_nothing_else() -> None:
         "os['setuid'](0)",
     ],
 )
-def test_the_process_wall(monkeypatch: pytest.MonkeyPatch, escaped: str) -> None:
-    """Code that broke out of the language meets an operating system that refuses."""
+def test_the_sandbox_blocks_escaped_code(monkeypatch: pytest.MonkeyPatch, escaped: str) -> None:
+    """Code that broke out of the language meets an operating system that rejects."""
     outcome = unchecked(monkeypatch, ESCAPE.format(escaped), 1)
     assert outcome.error in ("exception PermissionError", "exception OSError", "exception BlockingIOError")
 
@@ -198,7 +198,7 @@ def test_without_privileges_and_without_the_filter_a_fork_bomb_ends_as_well() ->
         "import os, sys; sys.path.insert(0, sys.argv[1])\n"
         "from symphony_fl.learning.executors import python_sandbox as s\n"
         "if os.geteuid() == 0: os.setgroups([]); os.setresgid(1234, 1234, 1234); os.setresuid(1234, 1234, 1234)\n"
-        "s._limit(5, 2**28)\n"
+        "s._set_resource_limits(5, 2**28)\n"
         "for attempt in (os.fork, os.pipe, lambda: open('/etc/passwd')):\n"
         "    try: attempt()\n"
         "    except OSError as error: os.write(1, type(error).__name__.encode() + b' ')\n"
@@ -250,7 +250,7 @@ def test_no_process_stays() -> None:
     st.text(max_size=80)
     | st.lists(st.sampled_from("def f ( x ) : return \n [ ] + 1 lambda".split(" "))).map(" ".join)
 )
-def test_any_text_is_parsed_or_refused(text: str) -> None:
+def test_any_text_is_parsed_or_rejected(text: str) -> None:
     for read in (parse_program, read_literals):
         try:
             read(text, 60)
@@ -261,7 +261,7 @@ def test_any_text_is_parsed_or_refused(text: str) -> None:
 @pytest.mark.parametrize(
     "text", ["(" * 300, "-" * 1000 + "1", "1+" * 900 + "1", "9" * 5000, "\0", "f(" * 150, "[" * 99 + "]" * 99]
 )
-def test_deep_text_is_refused(text: str) -> None:
+def test_deep_text_is_rejected(text: str) -> None:
     with pytest.raises(PythonError):
         read_literals(text, 6000)
     with pytest.raises(PythonError):

@@ -1,4 +1,4 @@
-"""The SQL judge: equivalent and different queries told apart, and nothing gets out, stays long or grows large."""
+"""The SQL executor: result comparison, confinement, and time and memory limits."""
 
 from __future__ import annotations
 
@@ -180,7 +180,7 @@ def test_different_queries_are_told_apart(database: Database, gold: str, query: 
 
 
 @pytest.mark.parametrize("query", FORBIDDEN)
-def test_what_is_no_select_of_the_data_is_refused(database: Database, query: str) -> None:
+def test_anything_but_a_select_of_the_data_is_rejected(database: Database, query: str) -> None:
     with pytest.raises(SqlError) as refused:
         database.query(query)
     assert refused.value.reason == "forbidden"
@@ -236,7 +236,7 @@ def test_a_file_is_read_and_not_changed(tmp_path: Path) -> None:
 
 
 @given(st.text(alphabet="ab%_.*\n", max_size=8), st.text(alphabet="abAB.*\n", max_size=8))
-def test_like_is_sqlites_own(pattern: str, text: str) -> None:
+def test_like_matches_sqlite(pattern: str, text: str) -> None:
     connection = sqlite3.connect(":memory:")
     assert bool(like(pattern, text)) == bool(
         connection.execute("SELECT ? LIKE ?", (text, pattern)).fetchone()[0]
@@ -245,7 +245,7 @@ def test_like_is_sqlites_own(pattern: str, text: str) -> None:
 
 
 @given(st.text("ab*?[]^-.", max_size=9), st.text("ab]^-.*\n", max_size=8))
-def test_glob_is_sqlites_own(pattern: str, text: str) -> None:
+def test_glob_matches_sqlite(pattern: str, text: str) -> None:
     connection = sqlite3.connect(":memory:")
     assert bool(glob(pattern, text)) == bool(
         connection.execute("SELECT ? GLOB ?", (text, pattern)).fetchone()[0]
@@ -272,7 +272,7 @@ def test_glob_is_sqlites_own(pattern: str, text: str) -> None:
         ("printf('%.2f', 2.5)", "2.50"),
     ],
 )
-def test_functions_that_depend_on_nothing_else(database: Database, expression: str, value: object) -> None:
+def test_only_deterministic_functions_are_allowed(database: Database, expression: str, value: object) -> None:
     assert database.query(f"SELECT {expression}") == [(value,)]
 
 
@@ -281,7 +281,7 @@ def test_functions_that_depend_on_nothing_else(database: Database, expression: s
     st.text(max_size=60)
     | st.lists(st.sampled_from("SELECT * FROM singer WHERE ( ) , 1 'a' id".split())).map(" ".join)
 )
-def test_any_text_gives_rows_or_a_named_refusal(query: str) -> None:
+def test_any_text_gives_rows_or_a_named_rejection(query: str) -> None:
     with Database.from_script(SCRIPT) as database:
         try:
             database.query(query, SqlLimits(seconds=0.5))
