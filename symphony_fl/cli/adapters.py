@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import sys
 import time
+from collections import Counter
 from dataclasses import asdict
 from pathlib import Path
 from statistics import fmean
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
     from symphony_fl.serving.finished_run import FinishedRun, RunAgent
 
 PROGRESS_SECONDS = 5.0
+MAX_PRINTED_FIELDS = 20
 AgentNumber = Annotated[int, typer.Option("--agent", min=0, metavar="N", help="Agent index.")]
 DeviceFolder = Annotated[
     Path | None,
@@ -80,8 +82,24 @@ def eval_(
     run: RunFolder = None,
     agent: AgentNumber = 0,
     metric: Annotated[
-        Literal["exact", "match", "numeric", "f1", "contains", "math", "python", "reward"] | None,
-        typer.Option(metavar="NAME", help="exact, match, numeric, f1, contains, math, python or reward."),
+        Literal[
+            "exact",
+            "match",
+            "numeric",
+            "f1",
+            "contains",
+            "math",
+            "python",
+            "json",
+            "tool_calls",
+            "set",
+            "reward",
+        ]
+        | None,
+        typer.Option(
+            metavar="NAME",
+            help="exact, match, numeric, f1, contains, math, python, json, tool_calls, set or reward.",
+        ),
     ] = None,
     most: Annotated[
         int | None, typer.Option(min=1, metavar="N", help="Evaluate only the first N rows.")
@@ -152,6 +170,10 @@ def eval_(
     result = _summarize_rows(rows)
     for row in rows[:10]:
         print(f"  {row.score:.2f}  {row.prompt[-60:]!r} -> {row.completion[:60]!r}")
+    for name, score in list(result["fields"].items())[:MAX_PRINTED_FIELDS]:
+        print(f"field {name[:60]!r}: {100 * score:.1f} %")
+    if (hidden := len(result["fields"]) - MAX_PRINTED_FIELDS) > 0:
+        print(f"{hidden:,} rarer fields are listed by --json")
     if any(row.reward not in (None, row.score) for row in rows):
         print(f"mean reward: {result['reward']:.3f}")
     print(
@@ -162,11 +184,24 @@ def eval_(
 
 
 def _summarize_rows(rows: list[Answered]) -> dict[str, Any]:
-    """Average the scores as a run does: within each skill, then over the skills."""
+    """Average the scores as a run does: within each skill, then over the skills.
+
+    A field is averaged over the rows whose answer has it. The most frequent fields come first.
+    """
     names = dict.fromkeys(row.skill for row in rows)
     skills = {name: fmean(row.score for row in rows if row.skill == name) for name in names}
     rewards = [row.reward for row in rows if row.reward is not None]
-    return {"score": fmean(skills.values()), "skills": skills, "reward": fmean(rewards) if rewards else None}
+    counts = Counter(name for row in rows for name in row.fields)
+    totals: dict[str, float] = dict.fromkeys(counts, 0.0)
+    for row in rows:
+        for name, score in row.fields.items():
+            totals[name] += score
+    return {
+        "score": fmean(skills.values()),
+        "skills": skills,
+        "fields": {name: totals[name] / count for name, count in counts.most_common()},
+        "reward": fmean(rewards) if rewards else None,
+    }
 
 
 def _print_note(line: str) -> None:

@@ -5,6 +5,7 @@ formats.py      one reader per file format; text_files.py: compression and encod
 examples.py     `load_examples`: rows as prompts and answers
 columns.py      choice of the prompt and answer columns; values.py: cells as text, answers and messages
 conversations.py  conversations as text: JSON and Human/Assistant transcripts
+labels.py       spellings and sets of class labels; tool_calls.py: tools and their calls as text
 templates.py    prompt templates over columns
 partitions.py   division of rows among agents
 documents.py    `read_documents`: a folder tree or a text column; document_formats.py: text, Markdown, HTML, PDF

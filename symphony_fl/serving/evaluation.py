@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +18,7 @@ from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.rl.sampling import answer_greedily
 from symphony_fl.learning.skills import SkillError, Task, get_skill, install_prompts
+from symphony_fl.learning.skills.answers import score_fields
 from symphony_fl.learning.skills.datasets.documents import DocumentSkill
 from symphony_fl.learning.skills.datasets.prompt_answer import Progress, PromptAnswer, stop_of
 from symphony_fl.learning.skills.questions import QuestionSkill
@@ -29,7 +30,10 @@ from symphony_fl.serving.replies import TextSkill, render_input, select_skill
 
 @dataclass(frozen=True)
 class Answered:
-    """A task with its completion, raw reward and score in [0, 1]. The reward is None where there is none."""
+    """A task with its completion, raw reward and score in [0, 1]. The reward is None where there is none.
+
+    `fields` holds a score per field of the answer, for the metrics that have fields.
+    """
 
     prompt: str
     answer: str
@@ -37,6 +41,7 @@ class Answered:
     reward: float | None
     score: float = 0.0
     skill: str = ""
+    fields: dict[str, float] = field(default_factory=dict)
 
 
 def evaluate_adapter(
@@ -91,6 +96,10 @@ def evaluate_adapter(
             reward = answer.reward if math.isfinite(answer.reward) else None
             rows[index] = replace(rows[index], completion=answer.text, reward=reward, score=answer.score)
             progress(done + skips.total(), len(tasks))
+        rows = [
+            replace(row, fields=_score_fields(task, row.completion))
+            for task, row in zip(tasks, rows, strict=True)
+        ]
     finally:
         install_sources(recipe)  # restores the run's own skills
     for reason, count in (+skips).items():
@@ -106,6 +115,13 @@ def evaluate_adapter(
 def evaluated(policy: Policy, file: Path, metric: str, most: int, recipe: Recipe) -> list[Answered]:
     """Evaluate the first `most` rows of a file by `metric`. See `evaluate_adapter`."""
     return evaluate_adapter(policy, recipe, str(file), {"metric": metric}, limit=most)
+
+
+def _score_fields(task: Task, completion: str) -> dict[str, float]:
+    skill = get_skill(task.skill)
+    if not isinstance(skill, PromptAnswer) or task.example is None:
+        return {}
+    return score_fields(skill.metric, task.example.answers, completion)
 
 
 def _draw_held_out(recipe: Recipe, skill_name: str, changes: Mapping[str, Any]) -> list[Task]:

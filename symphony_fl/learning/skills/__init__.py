@@ -9,7 +9,8 @@ questions.py      questions in plain lines; proposals.py: tasks that a model wri
 requested.py      the task of a question that a person asks
 expressions.py    arithmetic evaluated exactly; metrics.py: how answers are compared; numbers.py: the number in one
 text.py           where the answer is in what a model wrote; requested.py: a person's question as a task
-answers.py        answer extraction and metrics of rows
+answers.py        answer extraction and metrics of rows; structured.py: JSON and tool calls
+normalization.py  text as `match` and `f1` compare it; corruptions.py: wrong answers that test a metric
 reward_functions.py   TRL reward functions; reward_source.py: saving a callable as a file
 
 A new family is a file with a tuple of skills, listed in ``_FAMILIES``.

@@ -1,12 +1,15 @@
 r"""Metrics that score a completion against gold answers, for built-in skills, users' rows and evaluation.
 
-    exact     equal text, apart from surrounding white space
-    match     equal text after SQuAD's normalisation: no case, punctuation or articles
-    f1        word overlap after the same normalisation
-    contains  the answer occurs in the completion, and not as part of a longer word or number
-    numeric   equal numbers: integers exactly, others to a relative 1e-6
-    math      equal expressions, according to math-verify
-    python    share of the test cases ``[[arguments, value], ...]`` that the completion's function passes
+    exact       equal text, apart from surrounding white space
+    match       equal text after normalisation: no case, emphasis, articles or punctuation outside numbers
+    f1          word overlap after the same normalisation; character overlap in scripts without spaces
+    contains    the answer occurs in the completion, and not as part of a longer word or number
+    numeric     equal numbers: integers exactly, others to a relative 1e-6
+    math        equal expressions, according to math-verify
+    python      share of the test cases ``[[arguments, value], ...]`` that the completion's function passes
+    json        share of the fields that are right; missing and invented fields count as wrong
+    tool_calls  the right functions (half of the score) with the right arguments; `f1` where no call is due
+    set         F1 over labels, in any order
 
 Scores are in [0, 1], and the best of several answers counts. Gold answers and completions pass through the same
 extraction, so a worked solution that ends in ``#### 7`` or ``\boxed{7}`` is a valid gold answer.
@@ -17,22 +20,52 @@ from __future__ import annotations
 import json
 import re
 import statistics
+from collections import Counter
 from collections.abc import Callable, Sequence
 from fractions import Fraction
 from typing import Any
 
+from symphony_fl.data.labels import fold_label, split_labels
+from symphony_fl.data.tool_calls import CALL_START
 from symphony_fl.learning.executors.python import Call, run_calls
 from symphony_fl.learning.executors.python_syntax import same_value
 from symphony_fl.learning.skills.base import SkillError
-from symphony_fl.learning.skills.metrics import exact_match, f1, first_line, math_equal, normalise_answer
+from symphony_fl.learning.skills.metrics import (
+    exact_match,
+    f1,
+    first_line,
+    math_equal,
+    normalise_answer,
+    overlap_f1,
+)
+from symphony_fl.learning.skills.normalization import UNSPACED, normalize_text
 from symphony_fl.learning.skills.numbers import read_last_number, read_lone_number, read_number
-from symphony_fl.learning.skills.text import answer_block, find_marked_answer, unwrap_answer, without_thoughts
+from symphony_fl.learning.skills.structured import (
+    MAX_DEPTH,
+    MAX_ITEMS,
+    compare_calls,
+    compare_fields,
+    compare_json,
+    find_calls,
+    find_json,
+)
+from symphony_fl.learning.skills.text import (
+    answer_block,
+    find_marked_answer,
+    strip_emphasis,
+    unwrap_answer,
+    without_thoughts,
+)
 
 TOLERANCE = Fraction(1, 10**6)
 MAX_CASES = 32  # per answer of the python metric
 _INFERENCE_ROWS = 2000
-_INFERENCE_SHARE = 0.98  # a few malformed answers do not change the inferred metric
+_INFERENCE_SHARE = 0.9  # a few malformed answers do not change the inferred metric
 _SHORT_ANSWER_WORDS = 6
+_ROWS_PER_LABEL = 4
+_MISSING = frozenset(
+    {"n/a", "na", "#n/a", "nan", "null", "none", "unknown", "missing", "tbd", "?", "-", "--", "–", "—"}
+)
 
 _PLAIN_NUMBER = re.compile(
     r"[-+−]?[$€£]?(?:0|[1-9]\d{0,2}(?:,\d{3})+|[1-9]\d*|(?=\.\d))(?:\.\d+)?(?:[eE][-+]?\d+)?"
@@ -41,6 +74,8 @@ _LATEX = re.compile(r"\\(?:boxed|[dt]?frac|sqrt|pi)\b")
 _PROSE = re.compile(r"(?<!\S)[^\W\d_]{2,}[:,]?\s+(?![-+*/^=]\s)|\d\s+[^\W\d_]{3,}")
 _INLINE_MATH = re.compile(r"\$([^$]{1,200})\$(?!\d)|\\[(\[](.{1,200}?)\\[)\]]")
 _CONCLUSION = re.compile(r"\banswer(?: is\b:?|:)", re.IGNORECASE)
+_DECIMAL_COMMA = re.compile(r"(?<![\d,.])(\d+),(\d{1,2}|\d{4,})(?![,.]?\d)")
+_WORD = re.compile(rf"[{UNSPACED}]{{1,2}}|[^\s{UNSPACED}]+")  # about two characters where there are no spaces
 _WORD_CHARACTER = r"[^\W\u0e00-\u1dff\u2e80-\U0010ffff]"  # except in scripts without spaces between words
 
 
@@ -50,6 +85,21 @@ def score_answer(metric: str, answers: Sequence[str], completion: str) -> float:
     reply = without_thoughts(completion).strip()
     golds = (without_thoughts(answer).strip() for answer in answers)
     return max((compare(gold, reply) for gold in golds if gold and reply), default=0.0)
+
+
+def score_fields(metric: str, answers: Sequence[str], completion: str) -> dict[str, float]:
+    """Return a score for each top-level field of the closest answer; none if the metric or the answer has no fields.
+
+    The fields of tool calls are `name` and `arguments`. An invented top-level field lowers only `score_answer`.
+    """
+    if metric not in ("json", "tool_calls") or not answers:
+        return {}
+    closest = max(answers, key=lambda answer: score_answer(metric, [answer], completion))
+    gold, reply = without_thoughts(closest), without_thoughts(completion)
+    if metric == "json":
+        return compare_fields(find_json(unwrap_answer(gold)), find_json(unwrap_answer(reply)))
+    expected = find_calls(gold)
+    return compare_calls(expected, find_calls(reply) or []) if expected else {}
 
 
 def check_answer(metric: str, answer: str) -> str | None:
@@ -65,6 +115,13 @@ def check_answer(metric: str, answer: str) -> str | None:
             f"answer {answer[:60]!r} must be 1 to {MAX_CASES} pairs [[arguments, value], ...] as JSON "
             "(metric 'python')"
         )
+    if metric == "json" and find_json(unwrap_answer(gold)) is None:
+        return (
+            f"answer {answer[:60]!r} must be a JSON object or list of at most {MAX_DEPTH} levels and "
+            f"{MAX_ITEMS:,} items per list (metric 'json')"
+        )
+    if metric == "tool_calls" and find_calls(gold) is None:
+        return f"answer {answer[:60]!r} must have JSON with `name` and `arguments` in each {CALL_START}"
     return None
 
 
@@ -78,16 +135,48 @@ def infer_metric(answer_lists: Sequence[Sequence[str]]) -> str:
     enough = _INFERENCE_SHARE * len(answers)
     if sum(bool(_parse_cases(answer)) for answer in answers) >= enough:
         return "python"
-    results = [find_marked_answer(answer) or answer for answer in answers]
-    if sum(map(_is_quantity, results)) >= enough:
-        return "numeric"
+    if any(CALL_START in answer for answer in answers):
+        return "tool_calls"
+    present = [answer for answer in answers if answer.lower() not in _MISSING]
+    if len(present) > len(answers) / 2 and (metric := _infer_value_metric(present)):
+        return metric
     if sum(bool(_LATEX.search(answer)) for answer in answers) >= len(answers) / 10:
         return "math"
-    distinct = {unwrap_answer(answer).lower() for answer in answers}
-    if len(distinct) <= len(answers) / 2:  # labels; normalisation must not merge C, C# and C++
+    if _are_label_sets(answers):
+        return "set"
+    distinct = {fold_label(unwrap_answer(answer)) for answer in answers}
+    if len(distinct) <= len(answers) / 2:  # labels, which normalisation must not merge
         return "match" if len(set(map(normalise_answer, distinct))) == len(distinct) else "exact"
-    words = statistics.median(len(answer.split()) for answer in distinct)
+    words = statistics.median(len(_WORD.findall(answer)) for answer in set(answers))
     return "f1" if words > _SHORT_ANSWER_WORDS else "match"
+
+
+def _infer_value_metric(answers: Sequence[str]) -> str | None:
+    """Return the metric of answers that are nearly all numbers, formulas or JSON, or else None."""
+    enough = _INFERENCE_SHARE * len(answers)
+    results = [strip_emphasis(find_marked_answer(answer) or answer) for answer in answers]
+    others = [result for result in results if not _is_quantity(result)]
+    if len(results) - len(others) >= enough:
+        return "math" if any(map(_LATEX.search, others)) else "numeric"
+    if sum(find_json(unwrap_answer(answer), whole=True) is not None for answer in answers) >= enough:
+        return "set" if _are_label_sets(answers) else "json"
+    return None
+
+
+def _are_label_sets(answers: Sequence[str]) -> bool:
+    """Tell whether answers combine a few recurring labels freely, unlike "Paris, France" or coordinates."""
+    if any("{" in answer or "\n" in answer for answer in answers):
+        return False
+    rows = [list(map(fold_label, split_labels(answer))) for answer in answers]
+    counts = Counter(label for row in rows for label in row)
+    leading, following = {row[0] for row in rows if row}, {label for row in rows for label in row[1:]}
+    return (
+        sum(len(row) > 1 for row in rows) >= len(rows) / 20
+        and len(counts) * _ROWS_PER_LABEL <= len(rows)
+        and len(set(map(len, rows))) > 1
+        and bool(leading & following)
+        and all(len(set(row)) == len(row) for row in rows)
+    )
 
 
 def extract_number(text: str, *, strict: bool = False) -> Fraction | None:
@@ -95,6 +184,7 @@ def extract_number(text: str, *, strict: bool = False) -> Fraction | None:
 
     With `strict`, a number inside prose does not count, as in the GSM8K benchmark.
     """
+    text = strip_emphasis(text if strict else _DECIMAL_COMMA.sub(r"\1.\2", text))
     marked = find_marked_answer(text)
     if marked is not None:
         return read_number(marked if strict else _CONCLUSION.split(marked)[-1].rpartition("=")[2])
@@ -147,6 +237,10 @@ def _score_f1(gold: str, reply: str) -> float:
 
 
 def _score_contains(gold: str, reply: str) -> float:
+    return float(_contains(gold, reply) or _contains(gold, strip_emphasis(reply)))
+
+
+def _contains(gold: str, reply: str) -> bool:
     pattern = re.escape(gold)
     if gold[0].isdecimal():
         pattern = rf"(?<!\d[.,])(?<!(?<!\w)[-−.]){pattern}"
@@ -156,7 +250,7 @@ def _score_contains(gold: str, reply: str) -> float:
         pattern += f"(?!{_WORD_CHARACTER})"
     if re.match(_WORD_CHARACTER, gold[0]):
         pattern = f"(?<!{_WORD_CHARACTER}){pattern}"
-    return float(re.search(pattern, reply) is not None)
+    return re.search(pattern, reply) is not None
 
 
 def _score_numeric(gold: str, reply: str) -> float:
@@ -169,7 +263,7 @@ def _score_numeric(gold: str, reply: str) -> float:
 
 
 def _score_math(gold: str, reply: str) -> float:
-    expected, actual = _extract_expression(gold), _extract_expression(reply)
+    expected, actual = (_extract_expression(strip_emphasis(text)) for text in (gold, reply))
     if expected == actual:
         return 1.0
     numeric = _is_quantity(expected) and (_PLAIN_NUMBER.fullmatch(actual) or _PROSE.search(actual))
@@ -198,6 +292,31 @@ def _score_python(gold: str, reply: str) -> float:
     )
 
 
+def _score_json(gold: str, reply: str) -> float:
+    expected = find_json(unwrap_answer(gold))
+    return 0.0 if expected is None else compare_json(expected, find_json(unwrap_answer(reply)))
+
+
+def _score_tool_calls(gold: str, reply: str) -> float:
+    expected, actual = find_calls(gold), find_calls(reply)
+    if expected is None or actual is None:
+        return 0.0
+    if not expected:
+        return 0.0 if actual else f1(reply, [gold])
+    return statistics.fmean(compare_calls(expected, actual).values())
+
+
+def _score_set(gold: str, reply: str) -> float:
+    expected, actual = _read_label_set(gold), _read_label_set(reply)
+    return 1.0 if expected == actual else overlap_f1(actual, expected)
+
+
+def _read_label_set(text: str) -> set[str]:
+    """Return the normalised labels in the first paragraph of `text`, which may be a bulleted list."""
+    labels = split_labels(strip_emphasis(unwrap_answer(text).partition("\n\n")[0]))
+    return {normalize_text(fold_label(label)) or label for label in labels}
+
+
 _METRICS: dict[str, Callable[[str, str], float]] = {
     "exact": _score_exact,
     "match": _score_match,
@@ -206,6 +325,9 @@ _METRICS: dict[str, Callable[[str, str], float]] = {
     "contains": _score_contains,
     "math": _score_math,
     "python": _score_python,
+    "json": _score_json,
+    "tool_calls": _score_tool_calls,
+    "set": _score_set,
 }
 METRIC_NAMES = tuple(_METRICS)
 

@@ -1,8 +1,7 @@
-"""How answers are compared, as published.
+"""Comparisons of answers that follow published benchmarks.
 
-    normalise_answer   SQuAD (Rajpurkar et al., arXiv 1606.05250, evaluate-v1.1): no case, punctuation, articles;
-                       Unicode NFD first, as for Natural Questions (Karpukhin et al., arXiv 2004.04906)
-    exact_match        the same paper's first figure, used for Natural Questions (open) and HotpotQA
+    normalise_answer   SQuAD (Rajpurkar et al., arXiv 1606.05250), with the departures of `normalization.py`
+    exact_match        the same paper's first metric, used for Natural Questions (open) and HotpotQA
     gsm8k_answer       GSM8K (Cobbe et al., arXiv 2110.14168): the number after the first ``####``
     math_equal         equality of two mathematical expressions by math-verify
     first_line         where a few-shot answer ends
@@ -16,15 +15,12 @@ from __future__ import annotations
 
 import logging
 import re
-import string
-import unicodedata
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
+from symphony_fl.learning.skills.normalization import drop_articles, normalize_text
 from symphony_fl.learning.skills.text import without_thoughts
 
-_ARTICLES = re.compile(r"\b(a|an|the)\b")
-_WITHOUT_PUNCTUATION = str.maketrans("", "", string.punctuation)
 # The published pattern asks for exactly one space; models leave it out or write a dollar sign.
 _GSM8K = re.compile(r"####\s*(?:\$\s*)?(-?[0-9][0-9.,]*)")
 
@@ -60,20 +56,13 @@ _CUBE = re.compile(r"(?:\^|\*\*)\W*[0-3](?!\d)")
 
 
 def normalise_answer(text: str) -> str:
-    """Lower case, without punctuation, the words a, an, the, and surplus white space."""
-    return " ".join(_ARTICLES.sub(" ", _without_punctuation(text)).split())
-
-
-def _without_punctuation(text: str) -> str:
-    plain = unicodedata.normalize("NFD", text).lower().translate(_WITHOUT_PUNCTUATION)
-    if not plain.isascii():  # typographic quotes and dashes count as their ASCII forms do
-        plain = "".join(sign for sign in plain if not unicodedata.category(sign).startswith("P"))
-    return " ".join(plain.split())
+    """Drop case, emphasis, articles and punctuation, but keep signs, operators and separators within numbers."""
+    return drop_articles(normalize_text(text))
 
 
 def _normalised(prediction: str, gold: str) -> tuple[str, str]:
     """Both as they are compared: by the first form that leaves something of the gold answer."""
-    for form in (normalise_answer, _without_punctuation):
+    for form in (normalise_answer, normalize_text):
         if form(gold):
             return form(prediction), form(gold)
     return prediction.strip(), gold.strip()
@@ -91,12 +80,14 @@ def f1(prediction: str, golds: Sequence[str]) -> float:
 
 
 def _f1(prediction: str, gold: str) -> float:
-    said, meant = (text.split() for text in _normalised(prediction, gold))
-    common = (Counter(said) & Counter(meant)).total()
-    if common == 0:
-        return 0.0
-    precision, recall = common / len(said), common / len(meant)
-    return 2 * precision * recall / (precision + recall)
+    predicted, expected = _normalised(prediction, gold)
+    return overlap_f1(predicted.split(), expected.split())
+
+
+def overlap_f1(predicted: Collection[str], expected: Collection[str]) -> float:
+    """Return the harmonic mean of precision and recall over items, with multiplicity; 0 if none is shared."""
+    common = (Counter(predicted) & Counter(expected)).total()
+    return 2 * common / (len(predicted) + len(expected)) if common else 0.0
 
 
 def gsm8k_answer(text: str) -> str | None:

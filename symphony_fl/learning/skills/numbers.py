@@ -22,6 +22,8 @@ import re
 import sys
 from fractions import Fraction
 
+from symphony_fl.learning.skills.text import strip_emphasis
+
 LONGEST = 200  # characters of a line that is read
 _LARGEST_POWER = 30  # of ten, in 2e3
 
@@ -67,7 +69,7 @@ def read_last_number(text: str) -> Fraction | None:
 
 
 def _strip_markup(text: str) -> str:
-    plain = text.replace("{,}", ",").replace("\\,", "").replace("−", "-")
+    plain = strip_emphasis(text).replace("{,}", ",").replace("\\,", "").replace("−", "-")
     return _MARKUP.sub(" ", _FRACTION.sub(r"\1/\2", plain))
 
 

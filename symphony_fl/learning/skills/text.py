@@ -11,6 +11,14 @@ _CLOSED = re.compile(r"</(?:think|thinking|thought|reasoning)>")
 _HASH_MARK = re.compile(r"(?<!#)#{4,}+\s*+([^\n]+)(?=(\s*\S)?)")
 _HEADING = re.compile(r"[*_ ]*(?:\d+[.):][*_ ]+)?[^\W\d_]{3}")
 _BRACE = re.compile(r"\\.|[{}]")
+_MARKDOWN_EMPHASIS = re.compile(  # not the operators of 2*3*4 and 2**10, or the underscores of snake_case
+    r"(?<![A-Za-z0-9*_`)}])(\*{1,3}|_{1,3}|`)(?=[^\s*])(?!\1)(.{1,500}?)(?<=\S)\1(?![A-Za-z0-9*(])(?!\1)"
+)
+_LATEX_EMPHASIS = re.compile(
+    r"\\(?:text(?:bf|it|tt|sf)|math(?:bf|it|tt|sf)|boldsymbol|bm|emph|underline)\s*"
+    r"\{((?:[^{}]|\{(?:[^{}]|\{[^{}]*+\})*+\})*+)\}"
+)
+_EMPHASIS_LEVELS = 3
 
 
 def without_thoughts(completion: str) -> str:
@@ -24,6 +32,13 @@ def reopen_thoughts(prompt: str, completion: str) -> str:
     """Prefix `completion` with the reasoning tag that ends `prompt`, if the completion never closes it."""
     tag = prompt[prompt.rfind("<") :].rstrip()
     return tag + completion if _OPENED.fullmatch(tag) and not _CLOSED.search(completion) else completion
+
+
+def strip_emphasis(text: str) -> str:
+    r"""Remove Markdown and LaTeX emphasis, as in ``**5**`` and ``\textbf{5}``, and keep the emphasised text."""
+    for _ in range(_EMPHASIS_LEVELS):
+        text = _LATEX_EMPHASIS.sub(r"\1", _MARKDOWN_EMPHASIS.sub(r"\2", text))
+    return text
 
 
 def unwrap_answer(text: str) -> str:

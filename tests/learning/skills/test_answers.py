@@ -66,7 +66,7 @@ def test_worked_solutions_are_gold_answers(metric: str) -> None:
         assert [score_answer(metric, [solution], reply) for reply in replies] == [1, 1, 0]
 
 
-@pytest.mark.parametrize("metric", TEXT_METRICS)
+@pytest.mark.parametrize("metric", [metric for metric in TEXT_METRICS if metric != "json"])
 def test_only_finished_reasoning_scores(metric: str) -> None:
     assert score_answer(metric, ["6", "7"], "<think>8?</think>\n7") == 1
     for completion in ("<think>7", "Well <think>\n#### 7", "<think>a</think><think>7", "<think>7</think>"):
@@ -104,7 +104,8 @@ def test_unknown_metric() -> None:
         (["007", "012"], "match"),
         ([r"\frac{x}{2}", "3"], "math"),
         (["card_lost", "top_up"] * 3, "match"),
-        (["C", "C#", "C++"] * 3, "exact"),
+        (["C", "C#", "C++"] * 3, "match"),
+        (["yes!", "yes?"] * 3, "exact"),
         (["Oslo", "1972", "Leonardo da Vinci"], "match"),
         (["Open the settings and choose a new password there."], "f1"),
         (["[[[1], 2]]"], "python"),
