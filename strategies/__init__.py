@@ -15,6 +15,7 @@ fedavg.py            Flower's FedAvg on the same agents: the baseline
 centralized.py       one trainer, the others sample for it
 build.py             from a recipe to its strategy
 recorder.py          from replies to history and MLflow; results.py: what is written at the end
+learning_monitor.py  validation curves, completions and warnings; early_stopping.py: plateaus and time limits
 grids/               how messages reach nodes
 in_process.py        a run without Flower's processes
 superlink/           Flower's SuperLink behind a credential

@@ -32,6 +32,7 @@ class RecordedFedAvg(FedAvg):
     def configure_train(
         self, server_round: int, arrays: ArrayRecord, config: ConfigRecord, grid: Grid
     ) -> Iterable[Message]:
+        self.recorder.stopping.begin_round(server_round)
         arrays = self._convert(arrays, self.dtype)
         messages = self._to_agents(super().configure_train(server_round, arrays, config, grid))
         for agent, _ in messages:
@@ -51,6 +52,7 @@ class RecordedFedAvg(FedAvg):
         # Floating-point sums depend on the order of terms; the order of arrival must not.
         ordered = [reply for _, reply in sorted(recorded, key=lambda pair: pair[0])]
         aggregated = super().aggregate_train(server_round, ordered)
+        self.recorder.finish_training(server_round)
         if not self.recorder.evaluates(server_round):
             self.recorder.round_finished(server_round)
         return aggregated

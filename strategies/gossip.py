@@ -69,6 +69,7 @@ class Gossip(Strategy):
     ) -> Iterable[Message]:
         """A message to every connected agent, with its mail."""
         number = self.finished + server_round
+        self.recorder.stopping.begin_round(number)
         self._gather(grid)
         self.guests.see(grid, number, config)
         for member in self.roster.members():
@@ -87,6 +88,7 @@ class Gossip(Strategy):
             # The reply is lost, though the round may be done: the agent is asked again who it is.
             self.roster.greet_again(agent)
         self._finish_exchange(number)
+        self.recorder.finish_training(number)
         if not self.recorder.evaluates(number):
             self.recorder.round_finished(number)
         return None, self.recorder.summarize_training(number)

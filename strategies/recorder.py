@@ -13,23 +13,27 @@ from flwr.app import Message, MetricRecord
 from flwr.common import log
 
 from clients.protocol.messages import MessageError, array_bytes, content_bytes, unpack_details
+from strategies.early_stopping import EarlyStopping
 from strategies.grids.progress import tell
+from strategies.learning_monitor import ACCURACY_DROP as ACCURACY_DROP
+from strategies.learning_monitor import REWARD_PREFIXES as REWARD_PREFIXES
+from strategies.learning_monitor import LearningMonitor
 from symphony_fl.errors import printable
 from symphony_fl.launch.failure_causes import said
 from symphony_fl.launch.progress import Step, format_round
 from symphony_fl.learning.model.free_memory import read_peak_memory
 from symphony_fl.metrics.capabilities import agent_figures, network_figures, skill_scores
 from symphony_fl.metrics.history import Event, History
+from symphony_fl.metrics.validation import PREFIX as VALIDATION
 from symphony_fl.tracking.tracker import Tracker
 
 METRIC_NAME = re.compile(r"[a-z_]+(/[A-Za-z0-9_.-]+)?")
 MAX_METRICS = 1000  # per reply
-ACCURACY_DROP = 0.05  # below the best so far; causes a warning
 SHOWN = {"reward": "reward/local", "accuracy": "accuracy/mean", "sent": "bytes/sent"}  # beside the bar
 DIRECT, FALLBACK = "direct/", "fallback/"  # `clients/transport/peer_to_peer.py`
 MAX_DIRECT = 1 << 40  # bytes an agent may say it got from another at once
 MAX_HELD_OUT = 10**9  # rows of one skill
-REWARD_PREFIXES = ("reward_function/", "reward_metric/")  # `symphony_fl/learning/skills/reward_functions.py`
+_AVERAGED_GROUPS = {"train": (*REWARD_PREFIXES, "sampled/"), "evaluate": ("accuracy_field/", "completions/")}
 
 
 @dataclass(frozen=True)
@@ -47,7 +51,7 @@ class Recorder:
 
     With `direct`, agents exchange mail that the server does not see; its bytes are recorded as the receivers report
     them. `places`: agents and guests. A `mismatch` metric above `mismatch_limit` causes one warning.
-    `rounds` is 0 for an open-ended run.
+    `rounds` is 0 for an open-ended run. `has_answers` is false if the scores are rescaled rewards.
     """
 
     def __init__(
@@ -62,8 +66,13 @@ class Recorder:
         direct: bool = False,
         places: int | None = None,
         mismatch_limit: float = float("inf"),
+        stopping: EarlyStopping | None = None,
+        has_answers: bool = True,
     ) -> None:
         self.history = history
+        self.stopping = stopping or EarlyStopping(history, rounds)
+        self._monitor = LearningMonitor(history, tracker, has_answers=has_answers)
+        self._has_answers = has_answers
         self._tracker = tracker
         self._agents = agents
         self._places = places or agents
@@ -73,14 +82,17 @@ class Recorder:
         self._direct = direct
         self._mismatch_limit = mismatch_limit
         self.first_failure = ""  # of an agent in a round, and why
-        self._warned: set[str] = set()
-        self._best_accuracy = max(history.mean("evaluate", "accuracy/mean").values(), default=0.0)
         self._started = time.monotonic()
         self._bytes: dict[int, dict[str, float]] = defaultdict(lambda: defaultdict(float))
 
     def evaluates(self, round: int) -> bool:
         """Whether agents are evaluated in this round: every so many rounds and in the last."""
-        return round == self._rounds or round % self._evaluate_every == 0
+        return round == self.stopping.last_round or round % self._evaluate_every == 0
+
+    def finish_training(self, round: int) -> None:
+        """Report the validation that came with a round's training, and decide whether the round is the last."""
+        self._monitor.report_validation(round - 1)
+        self.stopping.finish_training(round)
 
     def sent(self, agent: int, size: int) -> None:
         self._bytes[agent]["bytes/sent"] += size
@@ -171,9 +183,13 @@ class Recorder:
         event = Event(kind, round, agent, metrics, report.adapter, report.solved, own)
         if not key or self.history.get(kind, round, agent) != event:
             self.history.add(event)
-        self._tracker.agent(agent, own or round, metrics, key)
+        step = own or round
+        if kind == "train" and (validation := {k: v for k, v in metrics.items() if k.startswith(VALIDATION)}):
+            self._tracker.agent(agent, step - 1, validation, key)  # it precedes the round's training
+            metrics = {name: value for name, value in metrics.items() if name not in validation}
+        self._tracker.agent(agent, step, metrics, key)
         if metrics.get("mismatch", 0.0) > self._mismatch_limit:
-            self._warn_once(
+            self._monitor.warn_once(
                 "mismatch",
                 f"warning: agent {agent}, round {round}: sampled and trained log-probabilities differ by "
                 f"{metrics['mismatch']:.2g} per token, but rounding explains at most {self._mismatch_limit:.2g}. "
@@ -226,12 +242,15 @@ class Recorder:
             figures |= {f"accuracy_skill/{skill}": mean for skill, mean in means}
             for agent, own in zip(agents, agent_figures(scores_NS, self._skills), strict=True):
                 self._tracker.agent(agent, round, own, key)
+        self._monitor.report_validation(round - 1)
         self._tracker.run(round, figures, key)
         log(INFO, "%s", self._progress(round, figures))
         shown = {short: figures[name] for short, name in SHOWN.items() if name in figures}
+        if not self._has_answers:
+            shown.pop("accuracy", None)
         tell(Step("figures", round=round, rounds=self._rounds, figures=shown))
-        self._warn_about_rewards(round, figures)
-        self._warn_about_learning(round, figures)
+        self._monitor.report_validation(round)
+        self._monitor.check_round(round, figures)
 
     def summarize_training(self, round: int) -> MetricRecord | None:
         """Return a round's mean reward for Flower's `Result`, or None if no agent reported one."""
@@ -246,68 +265,25 @@ class Recorder:
         sent = sum(self.history.total("bytes/sent", round).values()) / self._agents
         return MetricRecord({"accuracy": accuracy, "bytes-sent": sent})
 
-    def _warn_about_rewards(self, round: int, figures: Mapping[str, float]) -> None:
-        """Report rewards that are out of range or give no gradient, each once."""
-        if figures.get("reward/clipped"):
-            self._warn_once(
-                "clipped",
-                f"warning: {figures['reward/clipped']:.1%} of the held-out rewards lie outside [0, 1], or outside "
-                "tasks.rows.reward_range if it is set; accuracy clips them, training does not",
-            )
-        if figures.get("zero_advantage", 0.0) < 1:
-            return
-        finding = f"no group had a learning signal in round {round}"
-        cause = "all samples of each prompt got the same reward"
-        if figures.get("reward/local") == 1 and not any(name.startswith(REWARD_PREFIXES) for name in figures):
-            self._warn_once("solved", f"note: {finding}: every sample was already correct")
-        elif "supervised/loss" in figures:
-            self._warn_once(
-                "signal", f"note: {finding}: {cause}, so only the supervised targets were trained on"
-            )
-        else:
-            self._warn_once(
-                "signal",
-                f"warning: {finding}: {cause}. If this persists, check the metric or reward function and "
-                "learner.max_new_tokens, raise learner.samples, or set learner.supervised for rows with answers",
-            )
-
-    def _warn_about_learning(self, round: int, figures: Mapping[str, float]) -> None:
-        """Report a fall in held-out accuracy, and a round without an accepted proposal, each once."""
-        if (accuracy := figures.get("accuracy/mean")) is not None:
-            if accuracy < self._best_accuracy - ACCURACY_DROP:
-                self._warn_once(
-                    "accuracy",
-                    f"warning: held-out accuracy fell from {self._best_accuracy:.3f} to {accuracy:.3f} by round "
-                    f"{round}. Unless the held-out set is small, lower learner.learning_rate, or inspect the "
-                    "proposals with `symphony report`",
-                )
-            self._best_accuracy = max(self._best_accuracy, accuracy)
-        if figures.get("proposals/accepted") == 0:
-            self._warn_once("labels", f"note: no proposal passed the label check in round {round}")
-
-    def _warn_once(self, topic: str, text: str) -> None:
-        if topic not in self._warned:
-            self._warned.add(topic)
-            log(WARNING, "symphony: %s", text)
-
-    def _average_reward_metrics(self, round: int) -> dict[str, float]:
-        """Return the means over agents of the metrics that reward functions logged in a round."""
+    def _average_groups(self, round: int) -> dict[str, float]:
+        """Return a round's means over agents of the metrics whose names vary, such as those of reward functions."""
         values: dict[str, list[float]] = defaultdict(list)
-        for event in self.history.events("train", round):
-            for name, value in event.metrics.items():
-                if name.startswith(REWARD_PREFIXES):
-                    values[name].append(value)
+        for kind, prefixes in _AVERAGED_GROUPS.items():
+            for event in self.history.events(kind, round):
+                for name, value in event.metrics.items():
+                    if name.startswith(prefixes):
+                        values[name].append(value)
         return {name: sum(values[name]) / len(values[name]) for name in sorted(values)[:MAX_METRICS]}
 
     def _figures(self, round: int) -> dict[str, float]:
         """Means over agents; gains per kilobyte as in section 6.4 of the paper."""
-        figures = self._average_reward_metrics(round)
+        figures = self._average_groups(round)
         for kind, names in (
             (
                 "train",
                 ("reward/local", "drift", "similarity", "staleness", "zero_advantage", "supervised/loss"),
             ),
-            ("train", ("proposals/accepted", "proposals/effective")),
+            ("train", ("loss", "proposals/accepted", "proposals/effective")),
             ("evaluate", ("accuracy/mean", "drift", "reward/held_out", "reward/clipped")),
         ):
             for name in names:
@@ -333,7 +309,13 @@ class Recorder:
         parts = [format_round(round, self._rounds)]
         if "reward/local" in figures:
             parts.append(f"reward {figures['reward/local']:.3f}")
-        if "accuracy/mean" in figures:
+        if len(functions := [name for name in figures if name.startswith("reward_function/")]) > 1:
+            parts += [f"{name.partition('/')[2]} {figures[name]:.3f}" for name in functions[:5]]
+        if "supervised/loss" in figures:
+            parts.append(f"loss {figures['supervised/loss']:.3f}")
+        if "sampled/length" in figures:
+            parts.append(f"{figures['sampled/length']:.1f} tokens")
+        if "accuracy/mean" in figures and self._has_answers:
             parts.append(
                 f"accuracy {figures['accuracy/mean']:.3f} (lowest agent {figures['accuracy/min']:.3f})"
             )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from logging import WARNING
 from pathlib import Path
+from statistics import fmean
 from typing import Any
 
 import numpy as np
@@ -21,9 +22,12 @@ from symphony_fl.learning.skills import SkillError
 from symphony_fl.learning.skills.datasets.sources import list_sample_skills
 from symphony_fl.metrics.capabilities import by_did, capability_vectors, network_figures, skill_scores
 from symphony_fl.metrics.history import History
+from symphony_fl.storage.completions import FILE as COMPLETIONS
 from symphony_fl.storage.folders import home_folder, write_json
 from symphony_fl.storage.versions import add_version
 from symphony_fl.tracking.tracker import Tracker
+
+BEST_ROUND = "validation/best_round"
 
 
 def publish(
@@ -52,6 +56,7 @@ def publish(
         **history.summary(recipe.agents),
         **_rollout_figures(recipe, history),
         **_honest_accuracy(recipe, history),
+        **_summarize_learning(recipe, history),
         **(outcome or {}),
         "samples": _count_samples(recipe, history),
         "parts": parts(recipe, history),
@@ -73,6 +78,8 @@ def publish(
     tracker.result(result)
     tracker.artifact(write_json(folder / "result.json", add_version(result, "result.json")))
     tracker.artifact(folder / "recipe.json")
+    if (completions := home_folder(folder, 0) / COMPLETIONS).is_file():  # on devices, they stay there
+        tracker.table(completions)
     if history.rounds("evaluate"):
         if recipe.tracking.plots:
             from symphony_fl.reports.plots import plot_run  # loads matplotlib
@@ -93,6 +100,24 @@ def _count_samples(recipe: Recipe, history: History) -> int:
     if is_centralized(recipe):
         return len(history.rounds("train")) * per_step
     return sum(1 for _ in history.events("train")) * learner.steps * per_step
+
+
+def _summarize_learning(recipe: Recipe, history: History) -> dict[str, Any]:
+    """Return the result's entries about validation, early stopping, fields and completions, where they apply."""
+    summary: dict[str, Any] = {} if recipe.has_answers else {"has_answers": False}
+    trained = max(history.rounds("train"), default=0)
+    if (stop := history.get("stop", trained, 0)) is not None and trained < recipe.rounds:
+        summary["stopped_by"] = "plateau" if "plateau" in stop.metrics else "time"
+    final = [
+        event.metrics for event in history.events("evaluate", max(history.rounds("evaluate"), default=0))
+    ]
+    if best := {int(metrics[BEST_ROUND]) for metrics in final if BEST_ROUND in metrics}:
+        summary["best_rounds"] = sorted(best)
+    for key, prefix in (("fields", "accuracy_field/"), ("completions", "completions/")):
+        for name in dict.fromkeys(name for metrics in final for name in metrics if name.startswith(prefix)):
+            mean = fmean(metrics[name] for metrics in final if name in metrics)
+            summary.setdefault(key, {})[name.removeprefix(prefix)] = mean
+    return summary
 
 
 def _honest_accuracy(recipe: Recipe, history: History) -> dict[str, float]:

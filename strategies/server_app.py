@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import shutil
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from logging import INFO, WARNING
 from pathlib import Path
@@ -19,6 +20,7 @@ from clients.protocol.messages import ARRAYS, CONFIG, NEWEST, ROUND, pack_greeti
 from strategies.autonomous import Autonomous, restore_roster
 from strategies.build import build_strategy
 from strategies.common_start import agree_on_start
+from strategies.early_stopping import EarlyStopping, RunStopped
 from strategies.grids.multiplex import MultiplexGrid
 from strategies.grids.per_message import PerMessageGrid
 from strategies.grids.progress import ProgressGrid
@@ -48,6 +50,7 @@ from symphony_fl.launch.runtime import FLOWER
 from symphony_fl.launch.watchdog import die_with_launcher
 from symphony_fl.metrics.history import History
 from symphony_fl.storage.folders import (
+    EVALUATIONS,
     closed_run_folder,
     keep_private,
     run_folder,
@@ -120,6 +123,7 @@ def run_rounds(grid: Grid, run: Run) -> None:
     history = History(folder / "history.jsonl", write=True)
     tracker = open_tracker(recipe, run.name, folder)
     started -= reopen_run(recipe, folder)
+    shutil.rmtree(folder / EVALUATIONS, ignore_errors=True)  # reward code may have changed since a kill
     try:
         if not resuming:
             _gather_agents(grid, run, roster)
@@ -130,6 +134,8 @@ def run_rounds(grid: Grid, run: Run) -> None:
             raise
         publish(run.runtime, recipe, folder, roster, history, tracker, time.monotonic() - started, error)
         raise
+    finally:
+        shutil.rmtree(folder / EVALUATIONS, ignore_errors=True)
     publish(
         run.runtime, recipe, folder, roster, history, tracker, time.monotonic() - started, outcome=outcome
     )
@@ -155,16 +161,19 @@ def _rounds(grid: Grid, run: Run, roster: Roster, history: History, tracker: Tra
     write_json(run.folder / AGENTS, roster.summary())
     for member in roster.members():
         tracker.tag_agent(member.agent, {"did": member.did, "base": member.base})
+    rounds = 0 if recipe.open_ended else recipe.rounds
     recorder = Recorder(
         history,
         tracker,
         agents=recipe.agents,
-        rounds=0 if recipe.open_ended else recipe.rounds,
+        rounds=rounds,
         evaluate_every=recipe.tasks.evaluate_every,
         skills=recipe.tasks.skills,
         direct=recipe.exchange.transport != "superlink",
         places=recipe.places,
         mismatch_limit=derive_mismatch_limit(recipe),
+        stopping=EarlyStopping(history, rounds, recipe.tasks.patience, recipe.limits.minutes),
+        has_answers=recipe.has_answers,
     )
     if not recipe.autonomous:
         _drive_rounds(grid, run, roster, recorder)
@@ -194,22 +203,29 @@ def _drive_rounds(grid: Grid, run: Run, roster: Roster, recorder: Recorder) -> N
         _evaluate_before(grid, roster, recorder, config, recipe)
         if recorder.first_failure and not history.rounds("evaluate"):
             raise NoEvaluationError(f"every evaluation before round 1 failed; {recorder.first_failure}")
-    if finished >= recipe.rounds and _evaluated(history, recipe):
-        log(INFO, "symphony: all %d rounds are already done; resume with rounds=N to add more", recipe.rounds)
+    rounds = recorder.stopping.last_round
+    if finished >= rounds and rounds in history.rounds("evaluate"):
+        ended = (
+            f"all {rounds} rounds are already done"
+            if rounds == recipe.rounds
+            else "the run stopped on a plateau"
+        )
+        log(INFO, "symphony: %s; resume with rounds=N to add more", ended)
         return
-    # A run stopped between its last training and its last evaluation repeats that round: agents that have
-    # finished it answer from their homes without training again.
-    finished = min(finished, recipe.rounds - 1)
+    # A run stopped between its last training and its last evaluation repeats that round. Agents that have
+    # finished it reply from their stored state without training again.
+    finished = min(finished, rounds - 1)
     strategy = build_strategy(recipe, roster, recorder, finished)
-    strategy.start(
-        grid=grid,
-        initial_arrays=_initial_arrays(grid, roster, recipe, config),
-        num_rounds=recipe.rounds - finished,
-        timeout=recipe.limits.round_timeout,
-        train_config=config,
-        evaluate_config=config,
-    )
-    last = 1 if recipe.asynchronous else recipe.rounds
+    with suppress(RunStopped):
+        strategy.start(
+            grid=grid,
+            initial_arrays=_initial_arrays(grid, roster, recipe, config),
+            num_rounds=rounds - finished,
+            timeout=recipe.limits.round_timeout,
+            train_config=config,
+            evaluate_config=config,
+        )
+    last = 1 if recipe.asynchronous else recorder.stopping.last_round
     why = recorder.first_failure or "no reply"
     if max(history.rounds("train"), default=0) < last:
         raise NoRoundError(f"no agent finished round {last}; the first failure: {why}")
@@ -277,10 +293,6 @@ def _initial_arrays(grid: Grid, roster: Roster, recipe: Recipe, config: ConfigRe
     if reply.has_error():
         raise RuntimeError(f"agent {first.agent} could not send its adapter: {reply.error.reason}")
     return reply.content.array_records[ARRAYS]
-
-
-def _evaluated(history: History, recipe: Recipe) -> bool:
-    return recipe.rounds in history.rounds("evaluate")
 
 
 @contextmanager

@@ -8,7 +8,9 @@ agent_ledger.py      what the agent puts on record, and its neighbours' records 
 answering.py         on what terms the agent answers others' requests, and its answers (`requests`)
 common_start.py      a theta_0 that another processor rounded differently is replaced by a neighbour's
 joining.py           an agent that joins a running network takes the state that the others share (`guests`)
-evaluation.py        held-out accuracy; trace.py: the agent's own updates, kept for comparison
+evaluation.py        held-out accuracy; validation.py: the validation curve and the best adapter
+greedy_answers.py    the answers behind both; shared_work.py: their division among simulated agents
+trace.py             the agent's own updates, stored for comparison
 trainer.py           `centralized`: agent 0, which learns; worker.py: the others, which sample for it;
                      rollout_agent.py: what both have
 """

@@ -16,6 +16,7 @@ from clients.agents.base_agent import BaseAgent
 from clients.agents.evaluation import evaluation
 from clients.agents.task_sharing import TaskSharing, compared, sort_mail, waiting
 from clients.agents.trace import Trace
+from clients.agents.validation import is_due_before, validate_adapter
 from clients.exchange.edge_encryption import EdgeEncryption
 from clients.exchange.exchange import DENSITY, PREFIX, Exchange
 from clients.exchange.replicated import CHECKPOINT_ARRAY, ReplicatedExchange
@@ -30,6 +31,7 @@ from symphony_fl.build.learners import recipe_learner, recipe_memory, recipe_rew
 from symphony_fl.build.samplers import name_reward_cells
 from symphony_fl.config.learning import SharedRewardOptions
 from symphony_fl.config.options import Recipe
+from symphony_fl.exchange.flat import digest
 from symphony_fl.exchange.messages.header import MAX_REPORTS, RewardReport
 from symphony_fl.learning.memory.episodes import Episode
 from symphony_fl.learning.report import LearnReport, average_scores
@@ -199,6 +201,9 @@ class Agent(BaseAgent):
         if answered is not None:
             self._keep()
             return answered
+        if is_due_before(self.recipe, round):
+            self.policy.set(self.state.adapter)
+            self.metrics |= validate_adapter(self.policy, self.recipe, round - 1, self.home.folder)
         averaged = self._improve(round)
         with self.timed("seal"):
             sealed = self.exchange.seal(self.state, round, self._tell(round))
@@ -222,6 +227,7 @@ class Agent(BaseAgent):
         """Greedy held-out accuracy on every skill, the agent's own or not; at the end, export the adapter."""
         self.policy.set(self.state.adapter)
         found, solved = evaluation(self.policy, self.recipe, self.number, round, self.home.folder)
+        evaluated = digest(self.policy.get()).hex() if self.recipe.tasks.validation else self.adapter_digest()
         told = feedback_figures(self.recipe, self.policy, self.number, round, self.initial, self.feedback)
         self.metrics |= found | told
         if self.ledger is not None:
@@ -230,7 +236,7 @@ class Agent(BaseAgent):
         if round == self.recipe.rounds and self._kept:
             self.commit()  # so that the home of a finished run holds everything merged
         averaged = {"num-examples": float(len(solved)), "accuracy": found["accuracy/mean"]}
-        return Report(averaged, self.metrics, self.adapter_digest(), solved=solved)
+        return Report(averaged, self.metrics, evaluated, solved=solved)
 
     def _improve(self, round: int) -> dict[str, float]:
         """Learn for a round. Where the model's answers are not finite the agent goes back and learns from there: to its

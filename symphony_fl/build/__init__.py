@@ -3,7 +3,7 @@
 components.py        short name -> component
 checks.py            refuses, before a run starts, what does not fit together or would do nothing; task_checks.py:
                      tasks that cannot be asked; learning_checks.py: memory, self-play and shared reward that would
-                     have nothing to act on
+                     have nothing to act on; validation_checks.py: validation and early stopping
 learners.py          policy, memory, sampler, learner, shared reward of an agent
 local_data.py        a device's own data and reward functions in place of the recipe's
 preflight.py         checks and warnings that need the data or the tokenizer

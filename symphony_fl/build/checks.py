@@ -25,6 +25,7 @@ from symphony_fl.build.local_data import localize_recipe
 from symphony_fl.build.preflight import preflight
 from symphony_fl.build.resources import InsufficientMemoryError
 from symphony_fl.build.task_checks import check_rows, check_tasks
+from symphony_fl.build.validation_checks import check_validation
 from symphony_fl.config.adapter_start import check_start
 from symphony_fl.config.exchange import (
     AverageOptions,
@@ -105,6 +106,7 @@ def check_recipe(recipe: Recipe, *, local: bool = True) -> Recipe:
     _check_learner(recipe)
     _check_adapter(recipe, local)
     check_reward(recipe)
+    check_validation(recipe)
     check_feedback(recipe)
     _check_defence(recipe)
     _check_ranks(recipe)

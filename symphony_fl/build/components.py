@@ -102,6 +102,7 @@ def build_row_skill(recipe: Recipe, options: RowsOptions, agent: int = 0) -> Pro
         rewards=RewardFunctions(tuple(rows.rewards), weights) if rows.rewards else None,
         reward_range=tuple(rows.reward_range),
         max_steps=recipe.rounds * recipe.learner.steps,
+        validation=recipe.tasks.validation,
         agent=owners.index(agent) if agent in owners else 0,
         description=rows.description,
         example_requests=tuple(rows.examples),
@@ -206,6 +207,15 @@ def held_out_tasks(recipe: Recipe) -> list[Task]:
     """The tasks every agent is evaluated on; the same for all recipes that share skills, sources, number and seed."""
     install_sources(recipe)
     return held_out(recipe.tasks.skills, recipe.tasks.held_out, recipe.tasks.held_out_seed)
+
+
+def list_validation_tasks(recipe: Recipe) -> list[Task]:
+    """Return the validation rows of all skills; none without `tasks.validation`."""
+    if not recipe.tasks.validation:
+        return []
+    install_sources(recipe)
+    skills = [SKILLS[name] for name in recipe.tasks.skills]
+    return [task for skill in skills if isinstance(skill, PromptAnswer) for task in skill.validation_tasks]
 
 
 def recipe_density(recipe: Recipe, size: int) -> Density:

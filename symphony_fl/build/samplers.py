@@ -10,6 +10,7 @@ from symphony_fl.config.options import Recipe
 from symphony_fl.learning.memory.episodes import Cell
 from symphony_fl.learning.memory.memory import Memory
 from symphony_fl.learning.tasks.curriculum import Curriculum, emphasis
+from symphony_fl.learning.tasks.epochs import EpochSampler
 from symphony_fl.learning.tasks.replay import Recall, ReplaySampler, alike, renewed, stored
 from symphony_fl.learning.tasks.task_sampler import InTurns, Sampler, TaskSampler
 
@@ -57,6 +58,8 @@ def build_row_sampler(recipe: Recipe, agent: int, seed: int, shared: Mapping[str
     parts = {name: part for name, part in recipe_emphasis(recipe, agent, shared).items() if name in names}
     if not parts:
         return None
+    if recipe.tasks.order == "shuffled":
+        return _build_epoch_sampler(recipe, agent, seed)
     if not isinstance(recipe.curriculum, LearnabilityOptions):
         return TaskSampler(list(parts), seed)
     needs = _compute_needs(recipe, shared)
@@ -67,6 +70,8 @@ def recipe_sampler(
     recipe: Recipe, agent: int, memory: Memory | None, seed: int, shared: Mapping[str, float]
 ) -> Sampler:
     """Fresh tasks, and those that the memory brings back."""
+    if recipe.tasks.order == "shuffled" and not getattr(recipe.learner, "supervised", 0):
+        return _build_epoch_sampler(recipe, agent, seed)
     parts, turns = recipe_emphasis(recipe, agent, shared), recipe.tasks.turns
     if turns:
         fresh: Sampler = InTurns(
@@ -78,6 +83,13 @@ def recipe_sampler(
     if memory is None or not isinstance(options, EpisodicOptions) or not options.replay:
         return fresh
     return ReplaySampler(fresh, _recall(options, memory, fresh, seed), options.replay, seed)
+
+
+def _build_epoch_sampler(recipe: Recipe, agent: int, seed: int) -> Sampler:
+    rows = [options for options in recipe.tasks.rows if options.name in recipe.skills_of(agent)]
+    return EpochSampler(
+        [build_row_skill(recipe, options, agent) for options in rows], seed, recipe.learner.steps
+    )
 
 
 def _fresh(

@@ -49,12 +49,15 @@ def train(
         str,
         typer.Option(
             metavar="NAME",
-            help="exact, match, numeric, f1, contains, math, python or reward. Default: inferred.",
+            help="exact, match, numeric, f1, contains, math, python, json, tool_calls, set or reward. Default: inferred.",
         ),
     ] = "",
     reward: Annotated[
         list[str] | None,
-        typer.Option(metavar="FILE:FUNCTION", help="TRL reward function. Repeat for several."),
+        typer.Option(
+            metavar="FILE:FUNCTION",
+            help="TRL reward function, or a classifier as model:NAME[:LABEL]. Repeat for several.",
+        ),
     ] = None,
     split: Annotated[
         str, typer.Option(metavar="NAME", help="Split of a folder or hub dataset. Default: train.")
@@ -79,6 +82,13 @@ def train(
     documents: Annotated[
         bool, typer.Option("--documents", help="Read DATA as unlabelled text. Default: if it holds no table.")
     ] = False,
+    epochs: Annotated[
+        float | None,
+        typer.Option(
+            metavar="N", help="Passes over the rows. Default: 1, capped at an estimated 20 minutes."
+        ),
+    ] = None,
+    minutes: Annotated[float | None, typer.Option(metavar="N", help="Time limit of the run.")] = None,
 ) -> int:
     """Train a model on your data with gossiping agents."""
     if dry_run and json_file:
@@ -106,7 +116,8 @@ def train(
     }
     report = partial(print, flush=True)
     recipe = plan_training(
-        TrainRequest(data, model, agents, partition, rows, overrides, network is not None), report
+        TrainRequest(data, model, agents, partition, rows, overrides, network is not None, epochs, minutes),
+        report,
     )
     folder = folder or new_run_folder(recipe)
     if dry_run:

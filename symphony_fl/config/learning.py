@@ -140,6 +140,20 @@ class TaskOptions(Options):
     evaluate_every: int = option(
         5, "evaluation interval in rounds; the start and end are always evaluated", low=1
     )
+    validation: int = option(
+        0,
+        "rows of each skill in tasks.rows, at most a tenth, that are set aside to follow training and to select the "
+        "best adapter; 0: none, and the last adapter is exported",
+        low=0,
+        high=10000,
+    )
+    validate_every: int = option(1, "validation interval in rounds", low=1)
+    patience: int = option(0, "validations without improvement after which the run stops; 0: never", low=0)
+    order: Literal["random", "shuffled"] = option(
+        "random",
+        "random: rows are drawn with replacement; shuffled: the supervised rows, or else the prompts, go through "
+        "each agent's rows in epochs",
+    )
     unseen: list[str] = option([], "untrained skills, evaluated before the first and after the last round")
     harder: list[str] = option(
         [],

@@ -14,6 +14,12 @@ class LimitOptions(Options):
     round_timeout: float = option(
         3600.0, "seconds after which a round continues without missing agents", above=0
     )
+    minutes: float = option(
+        0.0,
+        "time limit of a synchronous run, which ends with the last round that fits; 0: none",
+        low=0,
+        high=1e7,
+    )
     at_once: int = option(
         0,
         "concurrent simulated agents, each in a process with its own base model; 0: as CPUs and memory allow",

@@ -32,24 +32,9 @@ from symphony_fl.config.strategy import (
     GossipOptions,
     VirtualClockOptions,
 )
+from symphony_fl.config.tracking import EXPERIMENT as EXPERIMENT
+from symphony_fl.config.tracking import TrackingOptions as TrackingOptions
 from symphony_fl.config.versions import VERSION, dump_stable
-
-EXPERIMENT = "symphony-fl"
-
-
-class TrackingOptions(Options):
-    """Experiment tracking."""
-
-    uri: str = option(
-        "",
-        "MLflow tracking URI; empty: a SQLite file under the Symphony folder. Or tensorboard:FOLDER, wandb:FOLDER",
-    )
-    experiment: str = option(EXPERIMENT, "MLflow experiment")
-    agents: bool = option(True, "log a child run and an adapter per agent; false: network metrics only")
-    plots: bool = option(True, "draw plots at the end of the run")
-    trace: bool = option(
-        False, "store the updates of evaluated rounds on each agent and report their smoothness"
-    )
 
 
 class Recipe(Options):
@@ -122,6 +107,11 @@ class Recipe(Options):
     def places(self) -> int:
         """Maximum number of concurrent participants, including late joiners."""
         return self.agents + self.guests.most
+
+    @property
+    def has_answers(self) -> bool:
+        """Whether scores are accuracies. They are rescaled rewards if every skill has the metric `reward`."""
+        return sum(rows.metric == "reward" for rows in self.tasks.rows) < len(self.tasks.skills)
 
     @property
     def gossips(self) -> bool:

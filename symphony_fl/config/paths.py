@@ -11,6 +11,7 @@ from typing import Any
 
 import yaml
 
+_REWARD_MODEL = "model:"
 _HUB_NAME = re.compile(r"\w[\w.-]*/\w[\w.-]*")
 _DATA_FILE = re.compile(
     r"\.(csv|tsv|txt|xls[xm]?|jsonl?|ndjson|parquet|arrow|gz|bz2|xz|zst|zip|md|html?|pdf)$", re.I
@@ -30,8 +31,19 @@ def resolve_data_path(source: str, folder: Path) -> str:
     return os.path.abspath(path)
 
 
+def parse_reward_model(entry: str) -> tuple[str, str] | None:
+    """Return the name and label of `model:NAME[:LABEL]`, or None for any other reward."""
+    name, _, label = entry.removeprefix(_REWARD_MODEL).partition(":")
+    return (name, label) if entry.startswith(_REWARD_MODEL) else None
+
+
 def resolve_reward_path(entry: str, folder: Path) -> str:
-    """Return `file.py:function` with an absolute file."""
+    """Return `file.py:function` with an absolute file, or `model:NAME[:LABEL]` with an absolute folder."""
+    if (model := parse_reward_model(entry)) is not None:
+        name, label = model
+        if name.startswith(".") or (name and os.path.isdir(folder / name)):
+            name = os.path.abspath(folder / name)
+        return f"{_REWARD_MODEL}{name}:{label}".removesuffix("" if label else ":")
     file, _, function = entry.rpartition(":")
     if not file.endswith(".py") or file.startswith("~"):
         return entry

@@ -35,7 +35,9 @@ class RowsOptions(Options):
         "", "test data, evaluated whole and never trained on; empty: a tenth of the rows is held out"
     )
     test_split: str = option("test", "split of `test`, if it is a folder or hub dataset")
-    metric: Literal["exact", "match", "numeric", "f1", "contains", "math", "python", "reward"] = option(
+    metric: Literal[
+        "exact", "match", "numeric", "f1", "contains", "math", "python", "json", "tool_calls", "set", "reward"
+    ] = option(
         "exact",
         "comparison of a completion with the answer; match ignores case, punctuation and articles; reward uses "
         "`rewards` and needs no answers",
@@ -61,7 +63,9 @@ class RowsOptions(Options):
     partition_by: str = option("", "column of a dirichlet or column partition; empty: the answer")
     concentration: float = option(0.5, "alpha of a dirichlet partition; lower is more skewed", above=0)
     rewards: list[str] = option(
-        [], "TRL reward functions, as file.py:function; they replace the metric as the training reward"
+        [],
+        "TRL reward functions as file.py:function, or sequence classifiers as model:NAME[:LABEL]; they replace the "
+        "metric as the training reward",
     )
     reward_weights: list[float] = option([], "weight of each reward function; empty: 1 each")
     reward_range: list[float] = option(

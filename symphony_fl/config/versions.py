@@ -29,6 +29,7 @@ from symphony_fl.config.limits import LimitOptions
 from symphony_fl.config.option import Options
 from symphony_fl.config.rows import RowsOptions
 from symphony_fl.config.strategy import FedAvgOptions
+from symphony_fl.config.tracking import TrackingOptions
 from symphony_fl.storage.versions import VERSIONS
 
 VERSION = VERSIONS["recipe.json"]
@@ -62,8 +63,9 @@ ADDED: dict[type[Options], dict[str, Any]] = {
     FedAvgOptions: {"dtype": "float32"},
     SelfPlayOptions: {"bootstrap_round": 0},
     CellsOptions: {"agreement": 0.5},
-    LimitOptions: {"threads": 0, "memory": "auto"},
-    TaskOptions: {"tests": []},
+    LimitOptions: {"threads": 0, "memory": "auto", "minutes": 0.0},
+    TrackingOptions: {"completions": 0},
+    TaskOptions: {"tests": [], "validation": 0, "validate_every": 1, "patience": 0, "order": "random"},
     RowsOptions: {
         "files": [],
         "config": "",

@@ -11,7 +11,7 @@ from pathlib import Path
 from pydantic import TypeAdapter
 
 from symphony_fl.config.bindings import Bindings
-from symphony_fl.config.paths import resolve_data_path, resolve_reward_path
+from symphony_fl.config.paths import parse_reward_model, resolve_data_path, resolve_reward_path
 from symphony_fl.storage.folders import read_file, write_atomically
 from symphony_fl.storage.private import EdgeError
 
@@ -28,12 +28,18 @@ def parse_bindings(data: Sequence[str], test: Sequence[str], rewards: Sequence[s
     """
     functions: dict[str, list[str]] = {}
     for name, entry in _split_entries("--reward", rewards, "FILE.py:FUNCTION"):
-        file, _, function = resolve_reward_path(entry, Path.cwd()).rpartition(":")
-        if not file.endswith(".py") or not function.isidentifier():
-            raise EdgeError(f"--reward {name}={entry}: must be NAME=FILE.py:FUNCTION")
-        if not os.path.isfile(file):
+        resolved = resolve_reward_path(entry, Path.cwd())
+        file, _, function = resolved.rpartition(":")
+        if (model := parse_reward_model(resolved)) is not None and model[0]:
+            if os.path.isabs(model[0]) and not os.path.isdir(model[0]):
+                raise EdgeError(f"--reward {name}={entry}: no such folder")
+        elif not file.endswith(".py") or not function.isidentifier():
+            raise EdgeError(
+                f"--reward {name}={entry}: must be NAME=FILE.py:FUNCTION or NAME=model:MODEL[:LABEL]"
+            )
+        elif not os.path.isfile(file):
             raise EdgeError(f"--reward {name}={entry}: no such file")
-        functions.setdefault(name, []).append(f"{file}:{function}")
+        functions.setdefault(name, []).append(resolved)
     return Bindings(_parse_paths("--data", data), _parse_paths("--test", test), functions)
 
 

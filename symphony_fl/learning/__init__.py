@@ -12,6 +12,7 @@ feedback/    what people and judges say of answers, and learning from it
 judges/      what an answer is worth where no verifier knows (no torch)
 generation.py  what those who only ask a model need of it (no torch); policy_generation.py: an agent's policy
 report.py    what a local learner says about a round
+degeneration.py  signs of reward hacking in completions (no torch)
 saved_adapter.py  adapters on disk, as peft saves them (no torch)
 step_hook.py  a device's hook between steps (no torch)
 skipped.py   steps that cannot be learnt from (no torch)

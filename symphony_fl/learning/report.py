@@ -83,6 +83,11 @@ class LearnReport:
         return average_scores((attempt.task.skill, attempt.reward) for attempt in self.attempts)
 
 
+def find_truncated(completions: Sequence[Sequence[int]], limit: int, end_ids: Sequence[int]) -> list[bool]:
+    """Return for each completion whether it has `limit` tokens and ends in none of `end_ids`."""
+    return [len(ids) >= limit and ids[-1] not in end_ids for ids in completions]
+
+
 def average_scores(scores: Iterable[tuple[str, float]]) -> dict[str, tuple[float, int]]:
     """Return the mean and the count of the scores under each name, sorted by name."""
     by_name: dict[str, list[float]] = defaultdict(list)
@@ -151,6 +156,14 @@ class Meter:
             self.rewards[skill] += group
         self.add("zero_advantage", float((advantages_NG == 0).all(dim=1).sum()), len(advantages_NG))
         self.tokens += tokens
+
+    def measure_lengths(
+        self, tasks: Sequence[Task], completions: Sequence[Sequence[int]], limit: int, end_ids: Sequence[int]
+    ) -> None:
+        """Record the mean length of a step's completions of a user's rows, and the share cut off at `limit`."""
+        if any(task.example is not None for task in tasks):
+            self.add("sampled/length", sum(map(len, completions)), len(completions))
+            self.add("sampled/truncated", sum(find_truncated(completions, limit, end_ids)), len(completions))
 
     def attempted(
         self, tasks: Sequence[Task], texts: Sequence[str], rewards_NG: torch.Tensor, policy: bytes

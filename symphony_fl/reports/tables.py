@@ -61,6 +61,7 @@ class Table:
         return render("table.html", {"table": self})
 
 
+_STOPS = {"plateau": "  (stopped on a validation plateau)", "time": "  (stopped at limits.minutes)"}
 _PARTS = {
     "self-play": "{valid:.0%} of the proposals valid, {duplicate:.0%} of these duplicates; {distinct:,.0f} distinct "
     "tasks, mean difficulty {difficulty:.1f}  (last round)",
@@ -85,18 +86,14 @@ def summary(result: Mapping[str, Any]) -> list[tuple[str, str]]:
     """Return a run's result as labelled lines."""
     return [
         ("status", result["status"]),
-        ("accuracy before", _number(result["accuracy_before"], ".3f")),
-        (
-            "accuracy after",
-            f"{_number(result['accuracy_after'], '.3f')}  (all skills, mean of {_evaluated(result)} agents)",
-        ),
-        ("lowest agent", _number(result["accuracy_min_agent"], ".3f")),
+        *_describe_accuracy(result),
         *_describe_held_out(result),
         ("bytes sent", f"{result['bytes_sent_per_agent']:,.0f} per agent"),
         ("bytes received", f"{result['bytes_received_per_agent']:,.0f} per agent"),
         *((part, _PARTS[part].format(**figures)) for part, figures in result.get("parts", {}).items()),
         ("rejected", ", ".join(f"{name} {count}" for name, count in result["refused"].items()) or "none"),
-        ("rounds", str(result["rounds"])),
+        ("rounds", f"{result['rounds']}{_STOPS.get(result.get('stopped_by', ''), '')}"),
+        *_describe_best(result),
         *_describe_autonomy(result),
         ("seconds", f"{result['seconds']:.0f}"),
         ("run", ways([result])),
@@ -104,6 +101,26 @@ def summary(result: Mapping[str, Any]) -> list[tuple[str, str]]:
         *([("plots", f"{result['folder']}/plots")] if Path(result["folder"], "plots").is_dir() else []),
         tracked_at(result),
     ]
+
+
+def _describe_accuracy(result: Mapping[str, Any]) -> list[tuple[str, str]]:
+    if not result.get("has_answers", True):
+        return []
+    after = f"{_number(result['accuracy_after'], '.3f')}  (all skills, mean of {_evaluated(result)} agents)"
+    fields = ", ".join(f"{name} {score:.3f}" for name, score in result.get("fields", {}).items())
+    return [
+        ("accuracy before", _number(result["accuracy_before"], ".3f")),
+        ("accuracy after", after),
+        *([("by field", fields)] if fields else []),
+        ("lowest agent", _number(result["accuracy_min_agent"], ".3f")),
+    ]
+
+
+def _describe_best(result: Mapping[str, Any]) -> list[tuple[str, str]]:
+    if not (rounds := result.get("best_rounds")):
+        return []
+    note = "training did not improve validation" if rounds == [0] else "evaluated above, and exported"
+    return [("best adapter", f"round {', '.join(map(str, rounds))}  ({note})")]
 
 
 def _describe_autonomy(result: Mapping[str, Any]) -> list[tuple[str, str]]:
@@ -131,6 +148,10 @@ def _describe_held_out(result: Mapping[str, Any]) -> list[tuple[str, str]]:
     if "reward_after" in result:
         before, after = (_number(result[key], ".3f") for key in ("reward_before", "reward_after"))
         lines.append(("held-out reward", f"{before} before, {after} after"))
+    if "reward_after" in result and {"length", "distinct"} <= set(result.get("completions", ())):
+        lines.append(
+            ("completions", "{length:.1f} tokens, {distinct:.0%} distinct".format(**result["completions"]))
+        )
     if counts := [sum(skills.values()) for skills in result.get("held_out", {}).values()]:
         span = " to ".join(f"{count:,}" for count in sorted({min(counts), max(counts)}))
         lines.append(("held-out rows", f"{span} per agent"))

@@ -19,6 +19,7 @@ from typing import Any
 from filelock import FileLock, Timeout
 
 SQLITE = "sqlite:///"  # what the address of such a store begins with
+EVALUATIONS = "evaluations"  # in a simulation's directory: results that its agents share while it runs
 ORIGIN = "origin.json"  # in a run's folder: who started it, by which command, at which commit, on what
 
 

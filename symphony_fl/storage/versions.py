@@ -23,6 +23,7 @@ VERSIONS = {
     "tracking.json": 1,  # also covers the entries in tracking.jsonl
     "autonomous.json": 1,
     "proposals.json": 1,
+    "completions.json": 1,
     "peers.json": 1,
     "identity.json": 1,
     "founding.json": 1,

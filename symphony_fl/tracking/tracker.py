@@ -11,6 +11,11 @@ Metric names (the paper, section 6.4, in the field's words):
                                                     trains on (tasks.unseen), over harder tasks (tasks.harder);
                                                     accuracy_unseen/<skill>, accuracy_harder/<skill>,
                                                     accuracy_level/<difficulty> of each
+    accuracy_field/<field>                          held-out score of each field of structured answers
+    validation/{score,reward,loss,best_round,rows}  on the validation rows (`clients/agents/validation.py`)
+    completions/<statistic>, validation/<statistic> of greedy completions of rows: length, truncated, distinct,
+                                                    constant, repetitive, copied (`learning/degeneration.py`)
+    sampled/{length,truncated}                      of the round's training completions of rows
     smoothness                                      cosine of the round's local update with the one before
                                                     (tracking.trace)
     accuracy/min                                    parent run: the lowest agent's mean (child runs: the skill "min")
@@ -186,6 +191,12 @@ class Tracker:
         inside = path.is_relative_to(self._folder)
         name = str(path.relative_to(self._folder) if inside else path.resolve())
         self._spool.append({"do": "artifact", "run": PARENT, "file": name, "folder": folder})
+
+    def table(self, path: Path) -> None:
+        """Log a JSON file with `columns` and `data` as the parent run's table, as `mlflow.log_table` does."""
+        self.artifact(path)
+        tables = json.dumps([{"path": path.name, "type": "table"}])
+        self._spool.append({"do": "tags", "run": PARENT, "tags": {"mlflow.loggedArtifacts": tables}})
 
     def adapter(self, agent: int, folder: Path, round: int, about: Mapping[str, str]) -> None:
         """An agent's adapter, as a model that its child run produced.

@@ -38,6 +38,8 @@ def train(
     reward: Reward | Sequence[Reward] = (),
     reward_weights: Sequence[float] = (),
     rounds: int | None = None,
+    epochs: float | None = None,
+    minutes: float | None = None,
     seed: int | None = None,
     in_process: bool = False,
     folder: str | Path | None = None,
@@ -58,7 +60,9 @@ def train(
     partition : "iid" (default), "dirichlet[:ALPHA[:COLUMN]]", "column:NAME" or "none".
     prompt, answer, template, metric : options of `tasks.rows`; inferred by default.
     documents : read `data` as unlabelled text even if it holds a table; `prompt` names the text column.
-    reward, reward_weights : TRL reward functions, as callables or "file.py:function", and their weights.
+    reward, reward_weights : TRL reward functions, as callables, "file.py:function" or "model:NAME[:LABEL]", and their
+        weights.
+    epochs, minutes : passes over the rows, and a time limit. By default one pass, capped at an estimated 20 minutes.
     rounds, seed, in_process, folder, progress : as for `run`.
 
     Raises
@@ -90,7 +94,10 @@ def train(
     sources = list(map(_save_data, data if isinstance(data, list | tuple) else [data]))
     shorthands = {key: value for key, value in (("rounds", rounds), ("seed", seed)) if value is not None}
     changes = [*_texts(overrides), *_texts(shorthands)]
-    recipe = plan_training(TrainRequest(sources, str(model), agents, partition, rows, changes), report)
+    request = TrainRequest(
+        sources, str(model), agents, partition, rows, changes, epochs=epochs, minutes=minutes
+    )
+    recipe = plan_training(request, report)
     directory = directory or new_run_folder(recipe)
     report(f"recipe saved to {save_recipe(recipe, directory)}")
     return run(recipe, in_process=in_process, folder=directory, progress=progress)

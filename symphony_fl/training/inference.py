@@ -9,6 +9,7 @@ from typing import Any
 import numpy as np
 
 from symphony_fl.build.preflight import sample_indices
+from symphony_fl.config.paths import parse_reward_model
 from symphony_fl.config.rows import MAX_LABELS, RowsOptions
 from symphony_fl.data.examples import Example, Examples, load_examples
 from symphony_fl.data.templates import escape
@@ -21,6 +22,7 @@ MAX_LABEL_LENGTH = 64
 MAX_LISTED_LABELS = 20  # a longer list costs more compute than the inputs
 SPAN_TOKENS = 24
 OPEN_ENDED_TOKENS = 128  # where no answer shows the length of a completion
+REASONING_TOKENS = 256  # with a reward function
 
 
 @dataclass(frozen=True)
@@ -91,7 +93,13 @@ def infer_row_options(
     labels = given.get("labels", profile.labels if metric in ("exact", "match") or are_class_ids else [])
     if labels and given.get("levels") != "none":
         options["labels"] = labels
-    if answers and metric not in ("python", "reward"):
+    if rewards := given.get(
+        "rewards"
+    ):  # the answers are references, and do not show the length of a completion
+        only_models = all(parse_reward_model(entry) for entry in rewards)
+        options["max_new_tokens"] = OPEN_ENDED_TOKENS if only_models else REASONING_TOKENS
+        options["multiline"] = True
+    elif answers and metric not in ("python", "reward"):
         texts = [answer if chat else f" {answer}" for answer in labels or answers]
         lengths = list(map(len, tokenizer(texts, add_special_tokens=False)["input_ids"]))
         # A few outliers must not set the cost of every sample.

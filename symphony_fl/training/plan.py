@@ -12,8 +12,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from symphony_fl.build.checks import check_recipe
-from symphony_fl.build.components import build_row_skill
+from symphony_fl.build.components import build_row_skill, list_validation_tasks
 from symphony_fl.build.learners import task_form
+from symphony_fl.build.validation_checks import STOPPABLE_STRATEGIES
 from symphony_fl.config.learning import GRPOOptions
 from symphony_fl.config.option import ComponentOptions, Options
 from symphony_fl.config.options import Recipe
@@ -23,9 +24,11 @@ from symphony_fl.config.rows import RowsOptions
 from symphony_fl.data.documents import has_prose_files, holds_documents
 from symphony_fl.data.tables import DataError
 from symphony_fl.launch.feasible import check_needs_no_devices
+from symphony_fl.launch.progress import counted
 from symphony_fl.learning.skills import SKILLS, Task
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.storage.folders import closed_run_folder, write_atomically
+from symphony_fl.training.length import MIN_ROUNDS, choose_length, describe_length
 
 if TYPE_CHECKING:
     from symphony_fl.learning.model.text_model import TextModel
@@ -34,9 +37,12 @@ if TYPE_CHECKING:
 Report = Callable[[str], None]
 RECIPE_FILE = "recipe.yaml"
 AGENTS = 4
-ROUNDS = 14
+ROUNDS = MIN_ROUNDS
 DOCUMENT_ROUNDS = 5
 HELD_OUT = 200
+VALIDATION_ROWS = 64
+PATIENCE = 3
+STORED_COMPLETIONS = 20
 MAX_EPIDEMIC_AGENTS = 8
 SHORT_ANSWER_TOKENS = 32
 THINKING_TOKENS = 512
@@ -52,6 +58,7 @@ class TrainRequest:
     data : one source, or one file per agent.
     rows : options of `tasks.rows` that the user set; empty values are unset.
     on_devices : `data` is only a sample to infer settings from; each device names its own data.
+    epochs, minutes : passes over the rows, and a limit on the time; by default one pass within a cap.
     """
 
     data: Sequence[str]
@@ -61,6 +68,8 @@ class TrainRequest:
     rows: Mapping[str, Any] = field(default_factory=dict)
     overrides: Sequence[str] = ()
     on_devices: bool = False
+    epochs: float | None = None
+    minutes: float | None = None
 
 
 def plan_training(request: TrainRequest, report: Report) -> Recipe:
@@ -71,6 +80,7 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
     RecipeError, ModelError
         The arguments, the data or the model cannot be used.
     """
+    _check_length(request)
     given = _collect_row_options(request)
     overrides = [item for item in request.overrides if not item.startswith(_ROW_KEY)]
     values = _build_defaults(request, given)
@@ -109,15 +119,17 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
         system, options = profile.system, infer_row_options(profile, chosen, model.tokenizer, chat=chat)
     if "learner.max_new_tokens" in keys:
         options["max_new_tokens"] = min(options["max_new_tokens"], draft.learner.max_new_tokens)
+    elif rows.rewards and "max_new_tokens" not in given and model.context:  # leave room for the prompt
+        options["max_new_tokens"] = min(options["max_new_tokens"], model.context // 4)
     values["tasks"] |= {"prompt": "chat" if chat else "few_shot", "system": system, "rows": [options]}
     uneven = request.on_devices or bool(rows.files) or rows.partition in ("dirichlet", "column")
     values["learner"] = _choose_learner(draft, options, uneven, keys)
     _adapt_defaults(values, draft, keys)
     if rows.documents:
         _adapt_document_defaults(values, draft)
-    recipe = check_recipe(_load(values, overrides))
+    recipe, length = _size_run(request, values, overrides, model)
     example = build_row_skill(recipe, recipe.tasks.rows[0]).get_task(0)
-    for line in _describe(recipe, profile, model, example):
+    for line in _describe(recipe, profile, model, example, length):
         report(line)
     if request.on_devices:
         report(
@@ -161,6 +173,51 @@ def parse_partition(text: str) -> dict[str, str]:
     raise LocalRecipeError(
         f"partition {text!r}: must be iid, none, dirichlet[:ALPHA[:COLUMN]] or column:NAME"
     )
+
+
+def _check_length(request: TrainRequest) -> None:
+    for name, value in (("epochs", request.epochs), ("minutes", request.minutes)):
+        if value is not None and not 0 < value <= 1e6:
+            raise LocalRecipeError(f"--{name} {value:g}: must be above 0 and at most 1,000,000")
+    keys = {item.partition("=")[0] for item in request.overrides}
+    if request.epochs and (other := keys & {"rounds", "strategy.open_ended"}):
+        raise LocalRecipeError(f"--epochs and {min(other)} both set the length of the run; give one of them")
+    if request.epochs and request.on_devices:
+        raise LocalRecipeError("--epochs: the devices' row counts are private; give rounds=N or --minutes")
+    if request.minutes and (other := keys & {"limits.minutes", "strategy.seconds"}):
+        raise LocalRecipeError(f"--minutes and {min(other)} both limit the time; give one of them")
+
+
+def _size_run(
+    request: TrainRequest, values: dict[str, Any], overrides: Sequence[str], model: TextModel
+) -> tuple[Recipe, list[str]]:
+    """Set the rounds and the intervals in `values`, and return the checked recipe with lines about its length."""
+    from symphony_fl.training.duration import estimate_durations
+
+    draft = check_recipe(_load(values, overrides))
+    durations = estimate_durations(draft, model, on_devices=request.on_devices)
+    has_rounds = any(item.startswith("rounds=") for item in overrides)
+    # A sample does not show the size of the devices' data, and an epoch of cloze questions has no meaning of its own.
+    is_fixed = has_rounds or (not request.epochs and (request.on_devices or draft.tasks.rows[0].documents))
+    length = choose_length(
+        draft,
+        durations,
+        rounds=draft.rounds if is_fixed else None,
+        epochs=request.epochs,
+        minutes=request.minutes,
+    )
+    values["rounds"] = values["tasks"]["evaluate_every"] = draft.rounds if has_rounds else length.rounds
+    if draft.tasks.validation:
+        values["tasks"]["validate_every"] = length.validate_every
+    if request.minutes and draft.strategy.name in STOPPABLE_STRATEGIES:
+        values["limits"] = {"minutes": request.minutes}
+    elif request.minutes and draft.autonomous:
+        values["strategy"] = {"name": draft.strategy.name, "seconds": 60.0 * request.minutes}
+    elif request.minutes and has_rounds:
+        raise LocalRecipeError(f"--minutes: strategy {draft.strategy.name!r} cannot stop early; omit rounds")
+    recipe = check_recipe(_load(values, overrides))
+    lines = [describe_length(recipe, durations, is_sample=request.on_devices)]
+    return recipe, [*lines, length.note] if length.note and not recipe.open_ended else lines
 
 
 def _collect_row_options(request: TrainRequest) -> dict[str, Any]:
@@ -304,17 +361,35 @@ def _choose_learner(draft: Recipe, rows: Mapping[str, Any], uneven: bool, keys: 
 def _adapt_defaults(values: dict[str, Any], draft: Recipe, keys: set[str]) -> None:
     """Set the defaults that depend on the user's choices, and drop those that the choices rule out."""
     rows = values["tasks"]["rows"][0]
-    values["tasks"]["evaluate_every"] = draft.rounds
     if not rows.get("test"):
         values["tasks"]["held_out"] = HELD_OUT
     adapts = draft.memory.name != "none" and draft.curriculum.name == "learnability"
     own_loop = adapts and isinstance(draft.learner, GRPOOptions)
+    values["tracking"] = {"completions": STORED_COMPLETIONS}
+    chosen = {key.partition(".")[0] for key in keys}
+    is_supervised = bool(values["learner"].get("supervised") or getattr(draft.learner, "supervised", 0))
+    is_steered = chosen & {
+        "curriculum",
+        "selfplay",
+        "reward",
+        "memory",
+    }  # these choose the prompts themselves
+    if not rows.get("documents") and draft.strategy.name != "centralized":
+        values["tasks"]["validation"] = VALIDATION_ROWS
+        is_validated = "tasks.validation" not in keys or draft.tasks.validation
+        if is_validated and draft.strategy.name in STOPPABLE_STRATEGIES:
+            values["tasks"]["patience"] = PATIENCE
+        if (is_supervised or not is_steered) and (
+            "tasks.order" not in keys or draft.tasks.order == "shuffled"
+        ):
+            values["tasks"]["order"] = "shuffled"
+            if not is_supervised:
+                adapts = own_loop = False
     usable = dict.fromkeys(draft.strategy.unread, False) | {
         "curriculum": adapts,
         "selfplay": own_loop and bool(rows.get("labels") or rows.get("documents")) and _has_targets(rows),
         "reward": own_loop and draft.gossips,
     }
-    chosen = {key.partition(".")[0] for key in keys}
     for section, is_usable in usable.items():
         if not is_usable and section not in chosen:
             values.pop(section, None)
@@ -350,7 +425,9 @@ def _dump_changes(value: Any) -> Any:
     return changes
 
 
-def _describe(recipe: Recipe, profile: DataProfile | None, model: TextModel, example: Task) -> list[str]:
+def _describe(
+    recipe: Recipe, profile: DataProfile | None, model: TextModel, example: Task, length: Sequence[str]
+) -> list[str]:
     rows, learner = recipe.tasks.rows[0], recipe.learner
     if profile is None:
         settings = {"documents": f"passages of up to {rows.passage_words} words, or one sentence"}
@@ -370,7 +447,13 @@ def _describe(recipe: Recipe, profile: DataProfile | None, model: TextModel, exa
         "exchange": _describe_exchange(recipe),
         "self-play": "off" if recipe.selfplay.name == "none" else "on",
     }
+    if validation := len(list_validation_tasks(recipe)):
+        stop = f"; stop after {recipe.tasks.patience} without improvement" if recipe.tasks.patience else ""
+        every = counted(recipe.tasks.validate_every, "round").removeprefix("1 ")
+        settings["validation"] = f"{counted(validation, 'row')} every {every}{stop}"
+    settings["length"] = length[0]
     lines = [f"{name:<10} {value}" for name, value in settings.items()]
+    lines += [f"note: {note}" for note in length[1:]]
     lines += ["example prompt:", _quote(task_form(recipe).prompt(model, example).text)]
     return [*lines, "example answer:", _quote(example.answer)] if example.answer else lines
 

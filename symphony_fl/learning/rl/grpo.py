@@ -135,12 +135,15 @@ class GRPO:
             rollout = self.gradient.answers(tasks, self.settings.samples, int(seeds[0]))
         with meter.clock("score"):
             global_step = (round - 1) * steps + step
-            rewards_NG, scores_NG = score_groups(
-                tasks, rollout.texts, rollout.list_completion_ids(), global_step
-            )
+            ids = rollout.list_completion_ids()
+            rewards_NG, scores_NG = score_groups(tasks, rollout.texts, ids, global_step)
             advantages_NG = advantages(tasks, rewards_NG, self.settings.scale_rewards, self.baseline)
         tokens = int(rollout.completion_mask.sum())
         meter.sampled([task.skill for task in tasks], rewards_NG, advantages_NG, tokens)
+        base = self.gradient.policy.base
+        meter.measure_lengths(
+            tasks, ids, self.settings.max_new_tokens, (base.tokenizer.eos_token_id, *base.end_ids)
+        )
         meter.attempted(tasks, rollout.texts, scores_NG, policy)
         scored = Scored(rollout, policy, advantages_NG.reshape(-1), self.settings.samples)
         losses = None

@@ -29,6 +29,7 @@ from symphony_fl.learning.model.tokenizer import Tokenizer, left_padded
 from symphony_fl.learning.prompts.context import prompt_tokens, readable
 from symphony_fl.learning.prompts.prompt import Prompt, as_prompt, task_prompt
 from symphony_fl.learning.prompts.stop_strings import StopStrings, completion_texts
+from symphony_fl.learning.report import find_truncated
 from symphony_fl.learning.rl.inverse_cdf import draw_tokens
 from symphony_fl.learning.rl.micro_batches import Tokens, distinct_rows, prepare_plan, split_rows
 from symphony_fl.learning.rl.rewards import score_completions
@@ -171,12 +172,14 @@ def encode_prompts(
 
 @dataclass(frozen=True)
 class GreedyAnswer:
-    """A greedy completion with its reward, its score in [0, 1] and the model's confidence."""
+    """A greedy completion with its reward, its score in [0, 1], the model's confidence and its length in tokens."""
 
     text: str
     reward: float
     score: float
     confidence: float
+    tokens: int = 0
+    truncated: bool = False
 
 
 def answer_greedily(
@@ -217,10 +220,17 @@ def answer_greedily(
             logger.warning("generation failed for %d tasks: %s", len(batch), error)
             skips[error.name] += len(batch)
             continue
-        rewards, scores = score_completions(
-            [tasks[i] for i in batch], rollout.texts, rollout.list_completion_ids()
+        ids = rollout.list_completion_ids()
+        rewards, scores = score_completions([tasks[i] for i in batch], rollout.texts, ids)
+        answers = map(
+            GreedyAnswer,
+            rollout.texts,
+            rewards.tolist(),
+            scores.tolist(),
+            rollout.confidences(),
+            map(len, ids),
+            find_truncated(ids, max_new_tokens, (tokenizer.eos_token_id, *end_ids)),
         )
-        answers = map(GreedyAnswer, rollout.texts, rewards.tolist(), scores.tolist(), rollout.confidences())
         yield from zip(batch, answers, strict=True)
 
 

@@ -13,12 +13,15 @@ from functools import cached_property, partial
 
 import torch
 
+from symphony_fl.learning.model.adapters import Policy
+from symphony_fl.learning.model.base_model import Base
 from symphony_fl.learning.model.tokenizer import Tokenizer
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.prompts.stop_strings import ending
 from symphony_fl.learning.prompts.task_form import find_reply_end
 from symphony_fl.learning.report import Meter
-from symphony_fl.learning.rl.batches import encoded
+from symphony_fl.learning.rl.batches import TextRows, encoded
+from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 from symphony_fl.learning.rl.label_skew import Offsets, compute_offsets
 from symphony_fl.learning.rl.micro_batches import split_rows
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
@@ -63,12 +66,7 @@ class Supervision:
         """Yield losses that sum to the weighted mean cross-entropy per answer token."""
         base, settings = gradient.policy.base, gradient.settings
         prompts = [settings.form.prompt(base, task) for task in tasks]
-        pairs = [
-            (prompt, format_target(base.tokenizer, prompt, task.answer))
-            for prompt, task in zip(prompts, tasks, strict=True)
-        ]
-        rows = encoded(base.tokenizer, pairs, base.device, end_ids=find_reply_end(base, settings.form))
-        rows.completion_mask[:, settings.max_new_tokens :] = 0
+        rows = _encode_targets(base, settings, tasks, prompts)
         by_skill = {task.skill: prompt for task, prompt in zip(tasks, prompts, strict=True)}
         offsets = {
             name: self._compute_offsets(base.tokenizer, name, prompt) for name, prompt in by_skill.items()
@@ -83,6 +81,27 @@ class Supervision:
             loss = -(logprobs * part.completion_mask).sum()
             meter.add("supervised/loss", float(loss.detach()), int(part.completion_mask.sum()))
             yield self.weight * loss / total
+
+
+def measure_loss(policy: Policy, settings: GRPOSettings, tasks: Sequence[Task]) -> tuple[float, int]:
+    """Return the summed cross-entropy of the tasks' answers, and their number of tokens."""
+    prompts = [settings.form.prompt(policy.base, task) for task in tasks]
+    rows, forward = _encode_targets(policy.base, settings, tasks, prompts), policy.forward(train=False)
+    with torch.no_grad():
+        loss = -sum(float(part.logprobs(forward).sum()) for part in rows.split(forward, "score"))
+    return loss, int(rows.completion_mask.sum())
+
+
+def _encode_targets(
+    base: Base, settings: GRPOSettings, tasks: Sequence[Task], prompts: Sequence[Prompt]
+) -> TextRows:
+    pairs = [
+        (prompt, format_target(base.tokenizer, prompt, task.answer))
+        for prompt, task in zip(prompts, tasks, strict=True)
+    ]
+    rows = encoded(base.tokenizer, pairs, base.device, end_ids=find_reply_end(base, settings.form))
+    rows.completion_mask[:, settings.max_new_tokens :] = 0
+    return rows
 
 
 def _score_targets(

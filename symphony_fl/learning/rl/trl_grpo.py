@@ -288,6 +288,8 @@ class TRLGRPO:
         advantages_NG = group_advantages(rewards_NG, self.settings.scale_rewards)
         self._meter.attempted(asked, self._texts, scores_NG, digest(self.policy.get()))
         self._meter.sampled(skills, rewards_NG, advantages_NG, sum(len(ids) for ids in completion_ids))
+        end_ids = (self.policy.base.tokenizer.eos_token_id, *self.policy.base.end_ids)
+        self._meter.measure_lengths(asked, completion_ids, self.settings.max_new_tokens, end_ids)
         return rewards_NG.flatten().tolist()
 
     def _record(self, seconds: float) -> None:

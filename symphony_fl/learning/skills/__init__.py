@@ -12,6 +12,7 @@ text.py           where the answer is in what a model wrote; requested.py: a per
 answers.py        answer extraction and metrics of rows; structured.py: JSON and tool calls
 normalization.py  text as `match` and `f1` compare it; corruptions.py: wrong answers that test a metric
 reward_functions.py   TRL reward functions; reward_source.py: saving a callable as a file
+reward_models.py  sequence classifiers as reward functions
 
 A new family is a file with a tuple of skills, listed in ``_FAMILIES``.
 """

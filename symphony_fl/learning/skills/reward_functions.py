@@ -27,6 +27,7 @@ from typing import Any
 
 from symphony_fl.errors import LocalError
 from symphony_fl.learning.skills.base import SkillError
+from symphony_fl.learning.skills.reward_models import RewardModel
 from symphony_fl.learning.skills.reward_source import SourceError, build_source
 from symphony_fl.storage.folders import made, write_atomically
 
@@ -49,7 +50,7 @@ class RewardFunctions:
 
     Attributes
     ----------
-    entries : ``file.py:function`` each.
+    entries : ``file.py:function`` or ``model:NAME[:LABEL]`` each.
     weights : one per entry; empty means 1 each.
     """
 
@@ -94,10 +95,12 @@ class RewardFunctions:
         batch = {**columns, "prompts": prompts, "completions": replies, "completion_ids": completion_ids}
         hooks = {
             "trainer_state": SimpleNamespace(global_step=step, max_steps=max_steps),
-            "log_metric": lambda name, value: self._log(f"reward_metric/{_clean_name(name)}", [float(value)]),
+            "log_metric": lambda name, value: self._log(
+                f"reward_metric/{clean_metric_name(name)}", [float(value)]
+            ),
             "log_extra": lambda column, values: logger.debug("reward column %s: %s", column, values),
         }
-        names = [_clean_name(entry.rpartition(":")[2]) for entry in self.entries]
+        names = [clean_metric_name(entry.rpartition(":")[2].rpartition("/")[2]) for entry in self.entries]
         terms: list[list[float]] = [[] for _ in replies]
         for index, (entry, function) in enumerate(zip(self.entries, self.load(), strict=True)):
             arguments = {name: list(values) for name, values in batch.items()} | hooks
@@ -148,9 +151,16 @@ def save_reward(function: Callable[..., Any], folder: Path) -> str:
 
 
 def _load_function(entry: str) -> Callable[..., Any]:
+    if entry.startswith("model:"):
+        model = RewardModel(*entry.split(":", 2)[1:])
+        try:
+            model.check()
+        except ValueError as error:
+            raise RewardError(f"reward {entry!r}: {error}") from None
+        return model
     file, _, name = entry.rpartition(":")
     if not file.endswith(".py") or not name.isidentifier():
-        raise RewardError(f"reward {entry!r}: must have the form file.py:function")
+        raise RewardError(f"reward {entry!r}: must have the form file.py:function or model:NAME[:LABEL]")
     path = Path(file).expanduser().resolve()
     if not path.is_file():
         raise RewardError(f"reward {entry!r}: there is no file {path}")
@@ -248,5 +258,6 @@ def _describe_error(error: BaseException, entry: str) -> str:
     return f"{type(error).__name__}: {error}" + (f" (line {lines[-1]})" if lines else "")
 
 
-def _clean_name(name: object) -> str:
+def clean_metric_name(name: object) -> str:
+    """Return a user's name as a part of a metric name."""
     return re.sub(r"[^A-Za-z0-9_-]", "_", str(name))[:64] or "_"

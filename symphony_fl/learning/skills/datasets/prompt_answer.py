@@ -31,7 +31,9 @@ from symphony_fl.learning.skills.datasets.row_sets import (
     RowSet,
     RowSource,
     assign_levels,
+    hash_prompt,
     load_row_set,
+    select_validation_rows,
     split_rows,
 )
 from symphony_fl.learning.skills.questions import ONE_LINE
@@ -51,6 +53,7 @@ class PromptAnswer:
     max_steps : training steps of the run, for reward functions.
     agent : the agent whose file or partition `generate` draws from.
     description, example_requests : public texts by which requests are routed to the skill.
+    validation : number of rows that are set aside for validation, over all `files`.
     """
 
     name: str
@@ -76,6 +79,7 @@ class PromptAnswer:
     agent: int = 0
     description: str = ""
     example_requests: tuple[str, ...] = ()
+    validation: int = 0
 
     @property
     def difficulties(self) -> range:
@@ -117,8 +121,25 @@ class PromptAnswer:
     def own_rows(self) -> np.ndarray:
         """Indices of the rows that this agent trains on."""
         with self._naming_errors(f"{self.path}: "):
-            shares = split_rows(self._rows, self._test, self.partition)
+            shares = split_rows(self._rows, self._test, self.partition, self._validation_hashes)
         return shares[self.agent % len(shares)]
+
+    @cached_property
+    def validation_tasks(self) -> tuple[Task, ...]:
+        """Rows that are neither trained on nor held out. Agents of a simulation all get the same."""
+        if not self.validation:
+            return ()
+        if self.files:
+            share = -(-self.validation // len(self.files))
+            parts = [replace(self, files=(), source=file, validation=share) for file in self.files]
+            return tuple(_interleave([part.validation_tasks for part in parts])[: self.validation])
+        return tuple(
+            map(self.get_task, select_validation_rows(self._rows, self._test, self.validation).tolist())
+        )
+
+    @cached_property
+    def _validation_hashes(self) -> frozenset[int]:
+        return frozenset(hash_prompt(task.prompt) for task in self.validation_tasks)
 
     @cached_property
     def _levels(self) -> np.ndarray:
@@ -153,7 +174,7 @@ class PromptAnswer:
         if self.files:
             parts = [replace(self, files=(), source=file) for file in self.files]
             drawn = [part._draw_reserved(rng, count) for part in parts]  # noqa: SLF001
-            tasks = [task for turn in zip_longest(*drawn) for task in turn if task is not None][:count]
+            tasks = _interleave(drawn)[:count]
         else:
             tasks = self._draw_reserved(rng, count)
         if not tasks:
@@ -172,6 +193,8 @@ class PromptAnswer:
 
     def is_held_out(self, prompt: str) -> bool:
         """Return whether a prompt must never be trained on."""
+        if self.validation and hash_prompt(prompt) in self._validation_hashes:
+            return True
         return is_reserved(prompt) if self._test is None else self._test.find(prompt) is not None
 
     def generate(self, rng: np.random.Generator, difficulty: int | None = None) -> Task:
@@ -255,6 +278,10 @@ class PromptAnswer:
             yield
         except (OSError, DataError) as error:
             raise SkillError(f"rows of {self.name!r}: {where}{error}") from None
+
+
+def _interleave(parts: Sequence[Sequence[Task]]) -> list[Task]:
+    return [task for turn in zip_longest(*parts) for task in turn if task is not None]
 
 
 def stop_of(metric: str) -> tuple[str, ...]:

@@ -63,7 +63,7 @@ class RowSet:
 
     def find(self, prompt: str) -> Example | None:
         """Return the first example with this prompt, or None."""
-        key = np.uint64(int.from_bytes(hashlib.sha256(prompt.encode()).digest()[:8], "big"))
+        key = np.uint64(hash_prompt(prompt))
         index = int(np.searchsorted(self.examples.hashes, key, sorter=self._order))
         example = self.examples[int(self._order[min(index, len(self.examples) - 1)])]
         return example if example.prompt == prompt else None
@@ -75,6 +75,11 @@ class RowSet:
         if not self.examples.answer_column:
             return [""] * len(self.examples)
         return [answer.strip() for answer in self.examples.first_answers()]
+
+
+def hash_prompt(prompt: str) -> int:
+    """Return a prompt's value in `Examples.hashes`."""
+    return int.from_bytes(hashlib.sha256(prompt.encode()).digest()[:8], "big")
 
 
 def load_row_set(source: RowSource, progress: Callable[[str], None] | None = None) -> RowSet:
@@ -103,14 +108,30 @@ def load_row_set(source: RowSource, progress: Callable[[str], None] | None = Non
 
 
 @lru_cache(maxsize=_CACHED)
-def split_rows(rows: RowSet, test: RowSet | None, partition: Partition) -> list[np.ndarray]:
-    """Return the indices of the trainable rows: one array per agent, or a single one without a partition.
+def select_validation_rows(rows: RowSet, test: RowSet | None, count: int) -> np.ndarray:
+    """Return the indices of `count` rows that are not held out, at most a tenth of them. Hashes decide, not seeds."""
+    trainable = _find_trainable(rows, test)
+    order = np.argsort(rows.examples.hashes[trainable], kind="stable")
+    return trainable[order[: min(count, len(trainable) // RESERVED_ONE_IN)]]
 
-    A row is not trainable if its prompt is in `test` or, without test data, in the reserved tenth.
-    """
+
+def _find_trainable(rows: RowSet, test: RowSet | None) -> np.ndarray:
     hashes = rows.examples.hashes
     held_out = hashes % RESERVED_ONE_IN == 0 if test is None else np.isin(hashes, test.examples.hashes)
-    trainable = np.flatnonzero(~held_out)
+    return np.flatnonzero(~held_out)
+
+
+@lru_cache(maxsize=_CACHED)
+def split_rows(
+    rows: RowSet, test: RowSet | None, partition: Partition, excluded: frozenset[int] = frozenset()
+) -> list[np.ndarray]:
+    """Return the indices of the trainable rows: one array per agent, or a single one without a partition.
+
+    A row is not trainable if its prompt is in `test` or, without test data, in the reserved tenth, or if its hash is
+    in `excluded`.
+    """
+    trainable = _find_trainable(rows, test)
+    trainable = trainable[~np.isin(rows.examples.hashes[trainable], np.array(list(excluded), np.uint64))]
     if not len(trainable):
         raise DataError("every row is held out for evaluation; add rows that are not in the test data")
     if partition.method == "none":

@@ -1,0 +1,60 @@
+"""Validation of an agent's adapter on rows that are neither trained on nor reported as the result.
+
+The best adapter has the lowest loss if the run trains on answers, because a loss varies less than an accuracy.
+Otherwise it has the highest reward. Each agent selects its own, so devices need not reveal their rows.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from pathlib import Path
+from statistics import fmean
+
+from clients.agents.greedy_answers import answer_tasks, hash_tasks
+from clients.agents.shared_work import open_shared_folder
+from symphony_fl.build.components import list_validation_tasks
+from symphony_fl.config.options import Recipe
+from symphony_fl.learning.model.adapters import Policy
+from symphony_fl.storage.best_adapter import BestAdapter, read_best_adapter
+from symphony_fl.storage.completions import store_completions
+
+
+def validate_adapter(policy: Policy, recipe: Recipe, round: int, folder: Path) -> dict[str, float]:
+    """Validate the policy's adapter as that of `round`, store it if it is the best, and return the metrics.
+
+    validation/{score,reward,loss}   the metric's mean, the mean reward, and the cross-entropy per answer token
+    validation/{rows,best_round}     the number of rows, and the round of the best adapter so far
+    validation/*                     the statistics of `Answers.describe_completions`
+    """
+    if not (tasks := list_validation_tasks(recipe)):
+        return {}
+    start, is_supervised = time.perf_counter(), bool(getattr(recipe.learner, "supervised", 0))
+    shared = open_shared_folder(folder, round, drop_earlier=not recipe.asynchronous)
+    answers = answer_tasks(
+        policy, recipe, tasks, recipe.learner.max_new_tokens, shared, with_loss=is_supervised
+    )
+    metrics = answers.describe_completions() | {"score": fmean(answers.scores), "rows": float(len(tasks))}
+    if rewards := [answer.reward for answer in answers.by_index.values() if math.isfinite(answer.reward)]:
+        metrics["reward"] = fmean(rewards)
+    if answers.loss is not None:
+        metrics["loss"] = answers.loss
+    criterion = -metrics.get("loss", math.inf) if is_supervised else metrics.get("reward", -math.inf)
+    best, rows = read_best_adapter(folder), hash_tasks(tasks)
+    if best is None or best.rows != rows or criterion >= best.criterion:
+        best = BestAdapter(policy.get(), round, criterion, rows)
+        best.save(folder)
+    metrics["best_round"] = float(best.round)
+    if sample := answers.sample_completions(round, "validation", recipe.tracking.completions):
+        store_completions(folder, sample)
+    named = {f"validation/{name}": value for name, value in metrics.items()}
+    return named | {"seconds/validate": time.perf_counter() - start}
+
+
+def is_due_before(recipe: Recipe, round: int) -> bool:
+    """Return whether training in `round` begins with a validation of the previous round, which no evaluation covers.
+
+    The previous round's updates arrive with this round's message, so this needs no message of its own.
+    """
+    tasks, previous = recipe.tasks, round - 1
+    return bool(tasks.validation and previous % tasks.validate_every == 0 and previous % tasks.evaluate_every)

@@ -1,0 +1,63 @@
+"""Write the data of the jobs in docs/train.md to the working directory.
+
+    python scripts/convert_jobs.py slurp FOLDER        devel.jsonl and test.jsonl of SLURP (Bastianelli et al. 2020)
+    python scripts/convert_jobs.py openings FOLDER     train.csv and test.csv of banking77 (Casanueva et al. 2020)
+
+Both datasets are licensed under CC BY 4.0. `slurp` writes sentences with their intent and slots as JSON. `openings`
+writes requests to continue the first five words of customers' statements, without answers. Test rows are a seeded
+sample, and share no prompt with the training rows.
+"""
+
+from __future__ import annotations
+
+import argparse
+import csv
+import json
+import random
+import re
+from pathlib import Path
+
+Rows = dict[str, dict[str, str]]  # by prompt
+TEST_ROWS = {"slurp": 300, "openings": 200}
+
+
+def read_slurp(file: Path) -> Rows:
+    """Read sentences with their annotation. The values of a repeated slot are joined."""
+    rows = {}
+    for row in map(json.loads, file.read_text(encoding="utf-8").splitlines()):
+        slots: dict[str, str] = {}
+        for name, value in re.findall(r"\[(\w+) : ([^\]]+)\]", row["sentence_annotation"]):
+            slots[name] = f"{slots[name]}, {value}" if name in slots else value
+        answer = {"intent": f"{row['scenario']}_{row['action']}", "slots": slots}
+        rows[row["sentence"]] = {"prompt": row["sentence"], "answer": json.dumps(answer)}
+    return rows
+
+
+def read_openings(file: Path) -> Rows:
+    """Read the unfinished openings of statements in the first person."""
+    with file.open(encoding="utf-8", newline="") as table:
+        texts = [" ".join(row["text"].split()) for row in csv.DictReader(table)]
+    matches = [re.match(r"((?:I|I'm|I've|My)(?: [\w']+){4}) \w", text) for text in texts]
+    return {match[1]: {"prompt": f"Continue this sentence: {match[1]}"} for match in matches if match}
+
+
+def main() -> None:
+    """Convert the dataset named on the command line."""
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("job", choices=list(TEST_ROWS))
+    parser.add_argument("folder", type=Path, metavar="FOLDER")
+    options = parser.parse_args()
+    if options.job == "slurp":
+        train, test = (read_slurp(options.folder / name) for name in ("devel.jsonl", "test.jsonl"))
+    else:
+        train, test = (read_openings(options.folder / name) for name in ("train.csv", "test.csv"))
+    unseen = [row for prompt, row in test.items() if prompt not in train]
+    sample = random.Random(0).sample(unseen, TEST_ROWS[options.job])
+    for name, rows in ((options.job, train.values()), (f"{options.job}_test", sample)):
+        Path(f"{name}.jsonl").write_text("".join(f"{json.dumps(row)}\n" for row in rows), encoding="utf-8")
+
+
+if __name__ == "__main__":
+    main()

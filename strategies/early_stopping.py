@@ -1,0 +1,78 @@
+"""The end of a synchronous run before its last round: on a validation plateau, or at its time limit.
+
+A stop is a `stop` event in the history. A resumed run honours a plateau, unless the operator has changed `rounds`. A
+time limit applies to each start separately.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from logging import INFO
+
+from flwr.common import log
+
+from symphony_fl.metrics.history import Event, History
+from symphony_fl.metrics.validation import count_stale_validations, read_validation_curve
+
+
+class RunStopped(Exception):
+    """The strategy was about to train beyond the round at which the run stopped."""
+
+
+class EarlyStopping:
+    """Decide after each round whether it was the last.
+
+    Attributes
+    ----------
+    last_round : `rounds`, or the round at which the run stopped.
+    """
+
+    def __init__(
+        self,
+        history: History,
+        rounds: int,
+        patience: int = 0,
+        minutes: float = 0.0,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._history, self._rounds, self._patience = history, rounds, patience
+        self._seconds, self._clock = 60 * minutes, clock
+        self._started = self._round_started = clock()
+        self._evaluation_seconds = 0.0
+        plateaus = [event for event in history.events("stop") if "plateau" in event.metrics]
+        self._last_plateau = plateaus[-1].round if plateaus else 0
+        trained = max(history.rounds("train"), default=0)
+        is_final = plateaus and (plateaus[-1].metrics["rounds"], self._last_plateau) == (rounds, trained)
+        self.last_round = self._last_plateau if is_final else rounds
+
+    def begin_round(self, round: int) -> None:
+        """Start a round's clock. Raises RunStopped if the run has ended."""
+        if self.last_round < min(round, self._rounds):
+            raise RunStopped
+        self._round_started = self._clock()
+        if round == 1:  # the last evaluation will take about as long as the first
+            self._evaluation_seconds = self._round_started - self._started
+
+    def finish_training(self, round: int) -> None:
+        """Make `round` the last one if validation has stalled, or if another round would exceed the time limit."""
+        if round >= self.last_round:
+            return
+        now = self._clock()
+        next_end = 2 * now - self._round_started + self._evaluation_seconds - self._started
+        if self._patience and self._count_stale_validations() >= self._patience:
+            self._stop(
+                round, "plateau", f"{self._patience} validations brought no improvement (tasks.patience)"
+            )
+        elif self._seconds and next_end > self._seconds:
+            self._stop(round, "time", f"another round would exceed limits.minutes = {self._seconds / 60:g}")
+
+    def _count_stale_validations(self) -> int:
+        curve = read_validation_curve(self._history)
+        since_plateau = sum(round > self._last_plateau for round in curve)
+        return min(count_stale_validations(list(curve.values())), since_plateau)
+
+    def _stop(self, round: int, cause: str, reason: str) -> None:
+        self.last_round = round
+        self._history.add(Event("stop", round, 0, {cause: 1.0, "rounds": float(self._rounds)}))
+        log(INFO, "symphony: stopping after round %d of %d: %s", round, self._rounds, reason)

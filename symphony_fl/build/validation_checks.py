@@ -1,0 +1,48 @@
+"""Checks of validation, early stopping, the order of rows and stored completions."""
+
+from __future__ import annotations
+
+from symphony_fl.config.options import Recipe
+from symphony_fl.config.recipe import RecipeError
+
+STOPPABLE_STRATEGIES = ("gossip", "isolated", "fedavg")
+
+
+def check_validation(recipe: Recipe) -> None:
+    """Raise RecipeError for a setting that would have no effect."""
+    tasks, strategy = recipe.tasks, recipe.strategy.name
+    only_rows = len(tasks.rows) == len(tasks.skills) and not any(rows.documents for rows in tasks.rows)
+    needs_rows = (
+        only_rows and strategy != "centralized",
+        "needs every skill in tasks.rows, no documents, and a strategy other than centralized",
+    )
+    needs_validation = tasks.validation > 0, "needs tasks.validation above 0"
+    needs_barrier = (
+        strategy in STOPPABLE_STRATEGIES,
+        f"needs one of the strategies {', '.join(STOPPABLE_STRATEGIES)}",
+    )
+    has_free_prompts = bool(getattr(recipe.learner, "supervised", 0)) or (
+        recipe.curriculum.name == "uniform"
+        and recipe.selfplay.name == "none"
+        and not (tasks.turns or getattr(recipe.memory, "replay", 0))
+    )
+    needs_free_prompts = (
+        has_free_prompts,
+        "without supervised rows, needs curriculum=uniform, selfplay=none, no replay and tasks.turns=0",
+    )
+    for key, value, is_set, requirements in (
+        ("tasks.validation", tasks.validation, tasks.validation, [needs_rows]),
+        ("tasks.validate_every", tasks.validate_every, tasks.validate_every > 1, [needs_validation]),
+        ("tasks.patience", tasks.patience, tasks.patience, [needs_validation, needs_barrier]),
+        ("tasks.order", tasks.order, tasks.order == "shuffled", [needs_rows, needs_free_prompts]),
+        ("limits.minutes", recipe.limits.minutes, recipe.limits.minutes, [needs_barrier]),
+        (
+            "tracking.completions",
+            recipe.tracking.completions,
+            recipe.tracking.completions,
+            [(bool(tasks.rows), "needs tasks.rows")],
+        ),
+    ):
+        for is_met, fix in requirements:
+            if is_set and not is_met:
+                raise RecipeError(f"{key} = {value!r}: {fix}")

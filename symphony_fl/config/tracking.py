@@ -1,0 +1,28 @@
+"""Options of experiment tracking."""
+
+from __future__ import annotations
+
+from symphony_fl.config.option import Options, option
+
+EXPERIMENT = "symphony-fl"
+
+
+class TrackingOptions(Options):
+    """Experiment tracking."""
+
+    uri: str = option(
+        "",
+        "MLflow tracking URI; empty: a SQLite file under the Symphony folder. Or tensorboard:FOLDER, wandb:FOLDER",
+    )
+    experiment: str = option(EXPERIMENT, "MLflow experiment")
+    agents: bool = option(True, "log a child run and an adapter per agent; false: network metrics only")
+    plots: bool = option(True, "draw plots at the end of the run")
+    completions: int = option(
+        0,
+        "completions of tasks.rows that each agent stores per evaluation; a simulation also prints and tracks them",
+        low=0,
+        high=1000,
+    )
+    trace: bool = option(
+        False, "store the updates of evaluated rounds on each agent and report their smoothness"
+    )

@@ -1,0 +1,123 @@
+"""An estimate of a run's duration from the model's size and the rows' lengths.
+
+Speeds are nominal and nothing is timed, so the same command gives the same recipe. The CPU's values were fitted to runs
+of SmolLM2-135M on an AMD EPYC; the accelerators' values are not measured.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from os.path import commonprefix
+from statistics import fmean
+from typing import NamedTuple
+
+import numpy as np
+
+from symphony_fl.build.components import build_row_skill, held_out_tasks
+from symphony_fl.build.learners import task_form
+from symphony_fl.build.resources import choose_threads, count_concurrent_agents
+from symphony_fl.config.learning import GroundedOptions, SelfPlayOptions
+from symphony_fl.config.options import Recipe
+from symphony_fl.learning.model.free_memory import count_cores
+from symphony_fl.learning.model.model_check import chosen_device
+from symphony_fl.learning.model.model_metadata import read_model_metadata
+from symphony_fl.learning.model.text_model import TextModel
+
+
+class Speed(NamedTuple):
+    """Floating-point operations and bytes of weights per second, and the least time of a decoding step."""
+
+    flops: float
+    bandwidth: float
+    step_seconds: float
+
+
+SPEEDS = {"cpu": Speed(52e9, 6e9, 0.002), "mps": Speed(1.5e12, 80e9, 0.03), "cuda": Speed(8e12, 300e9, 0.03)}
+TRAINING_COST = 2.3  # of a forward and backward pass through frozen weights, in forward passes
+THREAD_SCALING = 0.7  # exponent: two threads are 1.6 times as fast as one
+START_SECONDS = 70.0  # of Flower, the models and the results
+MESSAGE_SECONDS = 1.0  # of an agent's merge and commit
+DEFAULT_PARAMETERS = 1e9  # if the hub serves no tensor shapes
+SAMPLED_ROWS = 200
+
+
+@dataclass(frozen=True)
+class Durations:
+    """Estimated seconds of the parts of a run. `fixed` covers the start and both evaluations."""
+
+    fixed: float
+    round: float
+    validation: float
+
+    def estimate_total(self, rounds: int, validate_every: int) -> float:
+        """Return the seconds of a whole run."""
+        return self.fixed + rounds * self.round + (1 + -(-rounds // validate_every)) * self.validation
+
+
+def estimate_durations(recipe: Recipe, model: TextModel, *, on_devices: bool = False) -> Durations:
+    """Estimate a checked recipe of `train` on this machine, or on one such machine per agent."""
+    learner, device = recipe.learner, chosen_device(recipe.model.device).partition(":")[0]
+    at_once = recipe.agents if on_devices else count_concurrent_agents(recipe, count_cores())
+    if device == "cpu":
+        threads = choose_threads(recipe, 1 if on_devices else at_once) ** THREAD_SCALING
+        workers = at_once if on_devices else min(at_once, count_cores())
+    else:
+        threads, workers = 1.0, at_once if on_devices else 1
+    speed = SPEEDS.get(device, SPEEDS["cuda"])
+    metadata = read_model_metadata(recipe.model.name, recipe.model.revision)
+    parameters = (metadata and metadata.parameters) or DEFAULT_PARAMETERS
+    token = 2 * parameters / (speed.flops * threads)
+    step = max(speed.step_seconds, 2 * parameters / (speed.bandwidth * threads))
+    prefix, prompt, completion, longest = _measure_lengths(recipe, model)
+
+    def sample(prompts: float, samples: int = 1) -> float:
+        return token * (prefix + prompts * (prompt + samples * completion)) + longest * step
+
+    def train(prompts: float, samples: int = 1) -> float:
+        return (
+            TRAINING_COST * token * (prefix + prompts * (prompt + samples * completion)) if prompts else 0.0
+        )
+
+    def evaluate(rows: int) -> float:
+        shares_adapter = recipe.strategy.name != "isolated" and not recipe.asynchronous
+        copies = 1 if shares_adapter and not on_devices else recipe.agents
+        return copies * 2 * sample(rows / 2) / workers if rows else 0.0
+
+    supervised, group = getattr(learner, "supervised", 0), (learner.prompts, learner.samples)
+    agent = learner.steps * (sample(*group) + learner.inner_epochs * (train(*group) + train(supervised)))
+    fixed = START_SECONDS + 2 * evaluate(len(held_out_tasks(recipe)))
+    if isinstance(play := recipe.selfplay, GroundedOptions):
+        agent += 3 * sample(play.passages * play.group)
+        fixed += play.bootstrap * train(play.bootstrap_batch)
+    elif isinstance(play, SelfPlayOptions):
+        proposals = play.most * learner.prompts
+        agent += sample(proposals, learner.samples) + prompt * (
+            2 * step + 3 * proposals * TRAINING_COST * token
+        )
+    rows = len(build_row_skill(recipe, recipe.tasks.rows[0]).validation_tasks)
+    return Durations(
+        fixed,
+        -(-recipe.agents // workers) * (agent + MESSAGE_SECONDS),
+        evaluate(rows) * (2 if supervised else 1),
+    )
+
+
+def _measure_lengths(recipe: Recipe, model: TextModel) -> tuple[float, float, float, float]:
+    """Return the tokens of the prompts' common prefix, of the rest, of a completion, and of a batch's longest."""
+    skill, form, limit = (
+        build_row_skill(recipe, recipe.tasks.rows[0]),
+        task_form(recipe),
+        recipe.learner.max_new_tokens,
+    )
+    rows = skill.own_rows[:: -(-len(skill.own_rows) // SAMPLED_ROWS)]
+    tasks = [skill.get_task(int(row)) for row in rows]
+    prompts = model.tokenizer([form.prompt(model, task).text for task in tasks], split_special_tokens=False)
+    prefix = len(commonprefix(prompts["input_ids"]))
+    rest = fmean(map(len, prompts["input_ids"])) - prefix
+    if not getattr(recipe.learner, "supervised", 0):  # the model decides the length
+        return prefix, rest, limit / 2, limit
+    answers = model.tokenizer([task.answer for task in tasks], add_special_tokens=False)["input_ids"]
+    lengths = np.minimum([len(ids) + 1 for ids in answers], limit)
+    if recipe.tasks.thinking:  # the limit covers the reasoning
+        lengths = np.maximum(lengths, limit / 2)
+    return prefix, rest, float(lengths.mean()), float(np.percentile(lengths, 90))

@@ -1,0 +1,97 @@
+"""The number of rounds of a `train` run, from its data and its time limit."""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_right
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from symphony_fl.build.components import build_row_skill
+from symphony_fl.config.options import Recipe
+from symphony_fl.launch.progress import counted, duration
+
+if TYPE_CHECKING:
+    from symphony_fl.training.duration import Durations
+
+DEFAULT_MINUTES = 20.0
+MIN_ROUNDS = 14  # of a default run; one epoch of a small file is too few steps
+MIN_CAPPED_ROUNDS = 2  # the default cap never goes below this
+VALIDATION_SHARE = 0.15  # of the training time, at most
+MIN_VALIDATIONS = 4  # after the start, if there are that many rounds
+MAX_VALIDATIONS = 50
+
+
+@dataclass(frozen=True)
+class RunLength:
+    """The rounds of a run, their validation interval, and a note about the limit that set them."""
+
+    rounds: int
+    validate_every: int
+    note: str = ""
+
+
+def choose_length(
+    recipe: Recipe, durations: Durations, *, rounds: int | None, epochs: float | None, minutes: float | None
+) -> RunLength:
+    """Return `rounds` if given, or else the rounds of `epochs` that fit in `minutes`.
+
+    With neither rounds nor epochs, the aim is one epoch, and the time is capped even if `minutes` is None.
+    """
+    per_epoch = max(_count_rows(recipe)) / max(1, _count_draws(recipe))
+    wanted, note = rounds or math.ceil((epochs or 1) * per_epoch), ""
+    is_default = rounds is None and epochs is None
+    if is_default and wanted < MIN_ROUNDS:
+        wanted, note = (
+            MIN_ROUNDS,
+            f"one epoch is too short, so the run has {MIN_ROUNDS} rounds; --epochs sets another length",
+        )
+    cap = minutes or (DEFAULT_MINUTES if is_default else math.inf)
+
+    def estimate(count: int) -> float:
+        return durations.estimate_total(count, _choose_interval(count, durations))
+
+    fitting = bisect_right(range(1, wanted + 1), 60 * cap, key=estimate)
+    chosen = min(wanted, max(fitting, 1 if minutes else MIN_CAPPED_ROUNDS))
+    if chosen < wanted:
+        limit = f"--minutes {minutes:g}" if minutes else f"the default cap of {cap:g} minutes"
+        fix = "raise --minutes" if minutes else "set --minutes or --epochs for a longer run"
+        note = f"{limit} applies: {counted(wanted, 'round')} would take about {duration(estimate(wanted))}; {fix}"
+    return RunLength(chosen, _choose_interval(chosen, durations), note)
+
+
+def describe_length(recipe: Recipe, durations: Durations, *, is_sample: bool = False) -> str:
+    """Return the rounds, the share of the training rows that they use, and the estimated time."""
+    if recipe.open_ended:
+        return f"open-ended, about {duration(durations.round)} per round"
+    sizes, draws = _count_rows(recipe), recipe.rounds * _count_draws(recipe)
+    total = duration(durations.estimate_total(recipe.rounds, recipe.tasks.validate_every))
+    if is_sample:
+        return f"{counted(recipe.rounds, 'round')} on {draws:,} rows per device, an estimated {total} on this hardware"
+    if recipe.tasks.order == "shuffled":
+        seen, qualifier = sum(min(size, draws) for size in sizes), ""
+    else:  # with replacement
+        seen, qualifier = round(sum(size * -math.expm1(-draws / size) for size in sizes)), "about "
+    share = f"{seen / sum(sizes):.0%}" if seen >= sum(sizes) / 10 else f"{seen / sum(sizes):.1%}"
+    epochs = f", {draws * len(sizes) / sum(sizes):.1f} epochs" if draws >= min(sizes) else ""
+    return (
+        f"{counted(recipe.rounds, 'round')} on {qualifier}{share} of the training rows ({seen:,} of {sum(sizes):,}"
+        f"{epochs}), an estimated {total}"
+    )
+
+
+def _count_rows(recipe: Recipe) -> list[int]:
+    """Return the number of training rows of each agent."""
+    rows = recipe.tasks.rows[0]
+    return [len(build_row_skill(recipe, rows, agent).own_rows) for agent in range(recipe.agents)]
+
+
+def _count_draws(recipe: Recipe) -> int:
+    """Return the rows that an agent's epoch advances by in a round: its supervised rows, or else its prompts."""
+    learner = recipe.learner
+    return learner.steps * (getattr(learner, "supervised", 0) or learner.prompts)
+
+
+def _choose_interval(rounds: int, durations: Durations) -> int:
+    affordable = math.ceil(durations.validation / (VALIDATION_SHARE * durations.round))
+    return max(1, min(affordable, rounds // MIN_VALIDATIONS), rounds // MAX_VALIDATIONS)
