@@ -1,18 +1,18 @@
-"""People and programs reach the network over HTTP (appendix A, role gateways). The only room with a web framework.
+"""HTTP access to the network (appendix A, role gateways). The only subpackage that uses a web framework.
 
-app.py          the service: its routes, its errors, its life
-server.py       `symphony gateway`; listening.py: its port
-access.py       who may do what: bearer tokens bound to a did:key; roles.py: its roles, from the ledger
-desk.py         requests are taken, clarified, answered, and survive a restart; store.py: where they are kept
-trail.py        a request is followed while it is answered
-views.py        what travels as JSON
-problems.py     errors as problem details (RFC 9457); log_lines.py: the log
+app.py          the FastAPI application and its components
+server.py       `symphony gateway`; listening.py: its socket
+access.py       bearer tokens bound to a did:key; roles.py: roles from the ledger
+desk.py         the request manager, which survives restarts; store.py: its database
+trail.py        live progress of a request
+views.py        JSON schemas of requests and answers
+problems.py     errors as problem details (RFC 9457); log_lines.py: log sanitizing
+context.py      route dependencies: the gateway's components and the authenticated caller
 
-context.py      what every route needs: the gateway's parts, and who is calling
 
 migrations/     Alembic revisions of the database
-limits/         how much one caller can take up
-routes/         what is offered: for people, for judges, for programs that speak OpenAI's or Google's protocols
-console/        the same for people, in a browser
-judging.py      what people say of answers becomes feedback
+limits/         per-caller resource limits
+routes/         the APIs: requests, ratings, OpenAI chat completions and Agent2Agent
+console/        the browser interface
+judging.py      turns ratings of answers into feedback records
 """

@@ -1,11 +1,12 @@
-"""Who may do what: OAuth 2 bearer tokens, each bound to a did:key and to the roles it has in the ledger.
+"""Authorization by OAuth 2 bearer tokens, each bound to a did:key and its roles in the ledger.
 
-An agent proves that it holds its key by a signed assertion (RFC 7523) and gets a token for an hour. The owner of the
-gateway's folder can issue one directly. Roles are those of section 5.2; the gateway's own agent grants them, and whom
-it made `core` (`symphony grant`). A role that is taken back ends at once: every request looks it up.
+An agent proves possession of its key with a signed assertion (RFC 7523) and receives a token valid for an
+hour. The owner of the gateway's folder can issue one directly. The roles are those of section 5.2, granted by
+the gateway's own agent or by a `core` member (`symphony grant`). Every request looks them up, so revocation
+is immediate.
 
-Access tokens, assertions and sign-in links are all signed by did:keys. Each says which of them it is (`typ`) and is
-taken for nothing else. No token renews itself.
+Access tokens, assertions and sign-in links are all signed by did:keys. Each declares its type (`typ`) and is
+accepted only as that type. A token cannot be used to renew itself.
 """
 
 from __future__ import annotations
@@ -33,66 +34,66 @@ ALGORITHMS = ["Ed25519"]  # RFC 9864
 TOKEN: Final = "at+jwt"  # RFC 9068
 LINK: Final = "sign-in+jwt"
 ASSERTION: Final = "JWT"
-SECONDS = 3600  # that a token holds
-ASSERTION_SECONDS = 300  # that an assertion holds at most
-LINK_SECONDS = 600  # that a sign-in link holds
-MOST_USED = 10_000  # assertions and links remembered at a time, against replay
+SECONDS = 3600  # lifetime of a token
+ASSERTION_SECONDS = 300  # maximum lifetime of an assertion
+LINK_SECONDS = 600  # lifetime of a sign-in link
+MOST_USED = 10_000  # size of the replay cache of assertions and links
 MAX_TOKEN = 4096  # characters
 
 Roles = Callable[[str], Collection[str]]
-"""did:key -> its roles; none for a stranger."""
+"""Maps a did:key to its roles; empty for an unknown one."""
 
 
 class AccessDenied(Exception):
-    """A token or an assertion that is not accepted; the message says why."""
+    """A token or an assertion was rejected. The message gives the reason."""
 
 
 @dataclass(frozen=True)
 class Caller:
-    """Who sent a request. roles: those of its token that it still has."""
+    """An authenticated caller. `roles` are those of its token that have not been revoked."""
 
     did: str
     roles: frozenset[str]
 
 
 class Access:
-    """Issues tokens and checks them.
+    """Issues and verifies tokens.
 
     Parameters
     ----------
-    private_key : of the gateway's agent, 32 raw bytes. Its did:key names the network that a token is for.
-    roles : of agents, as of now.
+    private_key : the gateway agent's key, 32 raw bytes. Its did:key is the audience of the tokens.
+    roles : looks up an agent's current roles.
     """
 
     def __init__(self, private_key: bytes, roles: Roles) -> None:
         self.did = did_from_public_key(public_key_of(private_key))
         self._key = signing_key(private_key)
         self._roles = roles
-        self._used: dict[str, float] = {}  # assertion or link -> when it expires, oldest first
-        self._using = threading.Lock()
+        self._used: dict[str, float] = {}  # signature -> expiry time, oldest first
+        self._used_lock = threading.Lock()
 
     def issue(self, did: str, roles: Sequence[str], seconds: float = SECONDS) -> str:
-        """A token for that agent."""
-        return self._issued(TOKEN, did, roles, seconds)
+        """Issue an access token for an agent."""
+        return self._sign_token(TOKEN, did, roles, seconds)
 
     def link(self) -> str:
-        """What signs a browser in once, as the gateway's own agent."""
-        return self._issued(LINK, self.did, sorted(self._roles(self.did)), LINK_SECONDS)
+        """Create a single-use link token that signs a browser in as the gateway's own agent."""
+        return self._sign_token(LINK, self.did, sorted(self._roles(self.did)), LINK_SECONDS)
 
     def open_link(self, link: str, seconds: float) -> str:
-        """A token for who has the link.
+        """Redeem a sign-in link for an access token.
 
         Raises
         ------
         AccessDenied
-            It is forged, expired or was used before.
+            The link is forged, expired or already used.
         """
         now = time.time()
-        claims, expires = _opened(link, LINK, self._key, now)
+        claims, expires = _verify_token(link, LINK, self._key, now)
         self._use_once(link.rpartition(".")[2], expires, now)
         return self.issue(self.did, str(claims["scope"]).split(), seconds)
 
-    def _issued(self, kind: str, did: str, roles: Sequence[str], seconds: float) -> str:
+    def _sign_token(self, kind: str, did: str, roles: Sequence[str], seconds: float) -> str:
         now = time.time()
         claims = {
             "iss": self.did,
@@ -105,7 +106,7 @@ class Access:
         return jwt.encode({"alg": ALGORITHMS[0], "typ": kind}, claims, self._key, algorithms=ALGORITHMS)
 
     def exchange(self, assertion: str, scope: str) -> tuple[str, list[str]]:
-        """(a token, its roles) for who holds the key of a did:key. scope: roles asked for, "" for all it has.
+        """Exchange a signed assertion for (token, roles). `scope` lists the requested roles; "" requests all.
 
         Raises
         ------
@@ -113,35 +114,36 @@ class Access:
             The assertion is forged, replayed, too old or for another network, or the agent lacks a role.
         """
         now = time.time()
-        did = _subject(assertion)
-        held = set(self._roles(did))
-        wanted = scope.split() or sorted(held)
-        if not wanted or not held.issuperset(wanted):  # first: strangers must not fill what is remembered
+        did = _read_subject(assertion)
+        granted = set(self._roles(did))
+        requested = scope.split() or sorted(granted)
+        # Check roles first, so that unknown callers cannot fill the replay cache.
+        if not requested or not granted.issuperset(requested):
             raise AccessDenied(f"{did} has no role {scope or 'in this network'}")
-        claims, expires = _opened(assertion, ASSERTION, _public_key(did), now)
+        claims, expires = _verify_token(assertion, ASSERTION, _import_public_key(did), now)
         if claims.get("aud") != self.did or claims.get("iss") != did:
             raise AccessDenied(f"assertion: must be issued by {did} for {self.did}")
         if expires > now + ASSERTION_SECONDS:
             raise AccessDenied(f"assertion: must expire within {ASSERTION_SECONDS} seconds")
         self._use_once(assertion.rpartition(".")[2], expires, now)
-        return self.issue(did, wanted), wanted
+        return self.issue(did, requested), requested
 
     def check(self, token: str) -> Caller:
-        """Who sent this token.
+        """Verify an access token and return its caller.
 
         Raises
         ------
         AccessDenied
-            It is forged, expired or of another network.
+            The token is forged, expired or issued for another network.
         """
-        claims, _ = _opened(token, TOKEN, self._key, time.time())
+        claims, _ = _verify_token(token, TOKEN, self._key, time.time())
         did = claims.get("sub")
         if claims.get("aud") != self.did or not isinstance(did, str):
             raise AccessDenied("token: was issued for another network")
         return Caller(did, frozenset(str(claims.get("scope", "")).split()) & set(self._roles(did)))
 
     def _use_once(self, signature: str, until: float, now: float) -> None:
-        with self._using:
+        with self._used_lock:
             while self._used and (oldest := next(iter(self._used))) and self._used[oldest] < now:
                 del self._used[oldest]
             if signature in self._used:
@@ -151,59 +153,59 @@ class Access:
             self._used[signature] = until
 
 
-def _subject(assertion: str) -> str:
-    """The did:key that an assertion says it is of; nothing is checked yet."""
+def _read_subject(assertion: str) -> str:
+    """Return an assertion's subject without verifying the signature."""
     if len(assertion) > MAX_TOKEN:
         raise AccessDenied("assertion: too long")
     try:
-        did = json.loads(_bytes(assertion.split(".")[1]))["sub"]
+        did = json.loads(_decode_base64(assertion.split(".")[1]))["sub"]
     except (IndexError, KeyError, TypeError, ValueError):
         raise AccessDenied("assertion: must be a JSON web token with a subject") from None
     return str(did)
 
 
-def _public_key(did: str) -> OKPKey:
+def _import_public_key(did: str) -> OKPKey:
     try:
         public = public_key_from_did(did)
     except IdentityError as error:
         raise AccessDenied(f"assertion: its subject must be a did:key ({error})") from None
-    return OKPKey.import_key({"kty": "OKP", "crv": "Ed25519", "x": _base64(public)})
+    return OKPKey.import_key({"kty": "OKP", "crv": "Ed25519", "x": _encode_base64(public)})
 
 
-def _base64(data: bytes) -> str:
+def _encode_base64(data: bytes) -> str:
     return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
 
 
-def _bytes(text: str) -> bytes:
+def _decode_base64(text: str) -> bytes:
     return base64.urlsafe_b64decode(text + "=" * (-len(text) % 4))
 
 
 def signing_key(private_key: bytes) -> OKPKey:
-    """An agent's key as JOSE has it."""
+    """Convert an agent's private key to a JOSE key."""
     public = public_key_of(private_key)
     return OKPKey.import_key(
-        {"kty": "OKP", "crv": "Ed25519", "x": _base64(public), "d": _base64(private_key)}
+        {"kty": "OKP", "crv": "Ed25519", "x": _encode_base64(public), "d": _encode_base64(private_key)}
     )
 
 
 def assertion_of(private_key: bytes, network: str) -> str:
-    """What an agent sends to get a token. network: did:key of the gateway."""
+    """Create the client assertion that an agent exchanges for a token. `network` is the gateway's did:key."""
     did = did_from_public_key(public_key_of(private_key))
     claims = {"iss": did, "sub": did, "aud": network, "exp": int(time.time()) + ASSERTION_SECONDS // 2}
     return jwt.encode({"alg": ALGORITHMS[0]}, claims, signing_key(private_key), algorithms=ALGORITHMS)
 
 
-def _opened(token: str, kind: str, key: OKPKey, now: float) -> tuple[dict[str, object], int]:
-    """(the claims of a token of this kind behind a signature that holds, when they expire)."""
+def _verify_token(token: str, kind: str, key: OKPKey, now: float) -> tuple[dict[str, object], int]:
+    """Verify a token's signature, type and expiry. Return its claims and expiry time."""
     if len(token) > MAX_TOKEN:
         raise AccessDenied("token: too long")
     try:
-        found = jwt.decode(token, key, algorithms=ALGORITHMS)
+        decoded = jwt.decode(token, key, algorithms=ALGORITHMS)
     except (JoseError, ValueError):
         raise AccessDenied("token: was not issued by this network, or was altered") from None
-    if found.header.get("typ", ASSERTION) != kind:
+    if decoded.header.get("typ", ASSERTION) != kind:
         raise AccessDenied("token: was issued for another purpose")
-    claims = found.claims
+    claims = decoded.claims
     expires = claims.get("exp")
     if type(expires) is not int or expires < now:
         raise AccessDenied("token: has expired")

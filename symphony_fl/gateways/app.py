@@ -1,4 +1,4 @@
-"""The web service of a gateway, and what it is made of."""
+"""The gateway's FastAPI application and the construction of its components."""
 
 from __future__ import annotations
 
@@ -56,15 +56,16 @@ def parts_of(
     quote_documents: bool = False,
     on_device: bool = False,
 ) -> Parts:
-    """The parts of a gateway to the agents of a run, which may still be under way.
+    """Build the components of a gateway to a run's agents. The run can still be in progress.
 
     Parameters
     ----------
-    store_url : SQLAlchemy's, of the database for requests; by default a SQLite file in the run's folder.
+    store_url : SQLAlchemy URL of the request database; by default a SQLite file in the run's folder.
     reader, planner : see `interpreter_of`.
-    panel : agents compare answers that no program can check (`serving/panel.py`, which may refuse).
+    panel : let agents compare answers that no program can check (`serving/panel.py`, which validates this).
     quote_documents : see `LocalNetwork`.
-    on_device : `folder` is a running device's, and the other devices answer. Excludes the two options above.
+    on_device : `folder` belongs to a running device, and the other devices answer. Excludes the two options
+        above.
     """
     network: LocalNetwork | DeviceNetwork
     if on_device:
@@ -98,15 +99,15 @@ def parts_of(
 
 
 def create_app(parts: Parts, url: str) -> FastAPI:
-    """The service; OpenAPI's description is at /openapi.json.
+    """Create the web application. Its OpenAPI description is at /openapi.json.
 
     Parameters
     ----------
-    url : at which others reach it, without a slash at the end.
+    url : the gateway's public URL, without a trailing slash.
     """
 
     @asynccontextmanager
-    async def life(app: FastAPI) -> AsyncIterator[None]:
+    async def lifespan(app: FastAPI) -> AsyncIterator[None]:
         await parts.desk.start()
         yield
         await parts.desk.stop()
@@ -116,12 +117,12 @@ def create_app(parts: Parts, url: str) -> FastAPI:
         title="Symphony-FL gateway",
         version=__version__,
         summary="Send requests to a network of agents, and rate the answers to train the agents.",
-        lifespan=life,
-        docs_url=None,  # they would run scripts of another host on the console's site
+        lifespan=lifespan,
+        docs_url=None,  # the docs pages would run third-party scripts on the console's origin
         redoc_url=None,
     )
     app.state.parts = parts
-    app.add_middleware(BodyLimit, sender=partial(_sender, parts.access))
+    app.add_middleware(BodyLimit, sender=partial(_identify_sender, parts.access))
     problems.install(app)
     for router in (network.router, requesters.router, judges.scores, judges.comparisons, chat.router):
         app.include_router(router, responses=REFUSALS)
@@ -132,8 +133,8 @@ def create_app(parts: Parts, url: str) -> FastAPI:
     return app
 
 
-def _sender(access: Access, connection: HTTPConnection) -> str | None:
-    """did:key of who sends a request, by its header or the console's cookie."""
+def _identify_sender(access: Access, connection: HTTPConnection) -> str | None:
+    """Return the did:key authenticated by a request's header or console cookie, or None if it has no role."""
     token = connection.headers.get("authorization", "").removeprefix("Bearer ")
     try:
         caller = access.check(token or connection.cookies.get(session.COOKIE, ""))

@@ -1,4 +1,4 @@
-"""What every route needs: the parts of the gateway, and who is calling."""
+"""Route dependencies: the gateway's components and the authenticated caller."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ RATE, BURST, MOST_CALLERS = 50.0, 200.0, 4096  # requests per second of one agen
 
 @dataclass(frozen=True)
 class Parts:
-    """The gateway without its web server.
+    """The gateway's components, independent of the web server.
 
-    private_key: of its agent, 32 raw bytes. clock: seconds, by which the rate of callers is counted.
+    `private_key` is its agent's key, 32 raw bytes. `clock` returns seconds for rate limiting.
     """
 
     access: Access
@@ -41,25 +41,25 @@ class Parts:
     clock: Callable[[], float] = time.monotonic
 
 
-def _parts(request: Request) -> Parts:
-    found = request.app.state.parts
-    assert isinstance(found, Parts)
-    return found
+def _get_parts(request: Request) -> Parts:
+    parts = request.app.state.parts
+    assert isinstance(parts, Parts)
+    return parts
 
 
-Gateway = Annotated[Parts, Depends(_parts)]
+Gateway = Annotated[Parts, Depends(_get_parts)]
 _bearer = HTTPBearer(auto_error=False, description="A token from POST /oauth/token or `symphony token`.")
 
 
 def identified(
     gateway: Gateway, credentials: Annotated[HTTPAuthorizationCredentials | None, Security(_bearer)]
 ) -> Caller:
-    """Who is calling, at a rate that is allowed.
+    """Authenticate the caller and apply the rate limit.
 
     Raises
     ------
     Refused
-        401 without a token that holds, 429 too often.
+        401 without a valid token, 429 above the rate limit.
     """
     if credentials is None:
         raise Refused(HTTPStatus.UNAUTHORIZED, "a bearer token is required; create one with `symphony token`")
@@ -72,14 +72,14 @@ def identified(
 
 
 def within_rate(gateway: Parts, caller: Caller) -> None:
-    """Raises Refused, 429, where an agent calls too often, by whatever way."""
+    """Reject (429) a caller that exceeds its rate limit, which all routes share."""
     if not gateway.limit.take(caller.did, gateway.clock()):
         raise Refused(
             HTTPStatus.TOO_MANY_REQUESTS, f"rate limit exceeded: more than {RATE:g} requests per second", 1
         )
 
 
-def _with_role(*roles: str) -> Callable[[Caller], Caller]:
+def _require_role(*roles: str) -> Callable[[Caller], Caller]:
     def check(caller: Annotated[Caller, Depends(identified)]) -> Caller:
         if caller.roles.isdisjoint(roles):
             raise Refused(HTTPStatus.FORBIDDEN, f"{caller.did}: needs the role {' or '.join(roles)}")
@@ -88,8 +88,8 @@ def _with_role(*roles: str) -> Callable[[Caller], Caller]:
     return check
 
 
-Member = Annotated[Caller, Depends(_with_role("core", "compute", "requester", "reward", "partner"))]
-Core = Annotated[Caller, Depends(_with_role("core"))]
-Requester = Annotated[Caller, Depends(_with_role("requester"))]
-RewardProvider = Annotated[Caller, Depends(_with_role("reward"))]
-Expert = Annotated[Caller, Depends(_with_role("partner"))]
+Member = Annotated[Caller, Depends(_require_role("core", "compute", "requester", "reward", "partner"))]
+Core = Annotated[Caller, Depends(_require_role("core"))]
+Requester = Annotated[Caller, Depends(_require_role("requester"))]
+RewardProvider = Annotated[Caller, Depends(_require_role("reward"))]
+Expert = Annotated[Caller, Depends(_require_role("partner"))]

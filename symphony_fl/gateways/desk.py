@@ -1,7 +1,7 @@
-"""Requests are taken, clarified, answered, and survive a restart.
+"""The request manager: accepts, clarifies and answers requests, and resumes them after a restart.
 
-A request is on disk before its author is told that it was taken. What was being answered when the process died is
-answered again.
+A request is persisted before it is acknowledged. Requests that were in progress at a crash are answered
+again.
 """
 
 from __future__ import annotations
@@ -43,11 +43,11 @@ from symphony_fl.requests.task_graph import TaskGraph
 from symphony_fl.serving.device_network import DeviceNetwork
 from symphony_fl.serving.local_network import LocalNetwork
 
-MOST_OPEN, MOST_OPEN_EACH = 256, 64  # requests that are being answered: of all authors, of one
-AT_ONCE, AT_ONCE_EACH = 16, 8  # of these, really; agents answer them in batches
-READING = 4  # requests that are parsed at a time
-LOOK = 0.2  # seconds between two looks at a request that is followed
-RETRY = 5.0  # seconds until an answer that could not be kept is written again
+MOST_OPEN, MOST_OPEN_EACH = 256, 64  # open requests: in total, and per author
+AT_ONCE, AT_ONCE_EACH = 16, 8  # of these, running concurrently; agents answer them in batches
+READING = 4  # requests parsed concurrently
+LOOK = 0.2  # seconds between polls of a followed request
+RETRY = 5.0  # seconds before retrying a failed write of an answer
 
 T = TypeVar("T")
 
@@ -55,19 +55,19 @@ logger = logging.getLogger(__name__)
 
 
 class Desk:
-    """Takes requests and has them answered; lives in one event loop.
+    """Accepts requests and schedules their answers, on one event loop.
 
     Parameters
     ----------
-    orchestrator : answers them.
-    store : keeps them.
-    answered : is told of each request that was answered.
-    judged : is told of it, too, once its author has the answer; may take its time.
-    agents : who answer. Authors who gave them more than they took have their turn first.
+    orchestrator : answers the requests.
+    store : persists them.
+    answered : called with each completed request.
+    judged : called with it in the background once the answer is stored; may be slow.
+    agents : the answering network. Authors that contributed more than they consumed are served first.
 
     Attributes
     ----------
-    metrics : for Prometheus.
+    metrics : the Prometheus registry.
     """
 
     def __init__(
@@ -78,8 +78,8 @@ class Desk:
         judged: Callable[[Entry], None],
         agents: LocalNetwork | DeviceNetwork,
     ) -> None:
-        self._answered = answered
-        self._judged = judged
+        self._on_answered = answered
+        self._on_stored = judged
         self._judging: set[asyncio.Task[None]] = set()
         self.agents = agents
         self.orchestrator = orchestrator
@@ -88,32 +88,32 @@ class Desk:
         self._seconds = Histogram(
             "symphony_answer_seconds", "Request duration, in seconds", ["state"], registry=self.metrics
         )
-        open_now = Gauge("symphony_open_requests", "Requests in progress", registry=self.metrics)
-        open_now.set_function(lambda: len(self._answering))
-        worked = Gauge(
+        open_requests = Gauge("symphony_open_requests", "Requests in progress", registry=self.metrics)
+        open_requests.set_function(lambda: len(self._answering))
+        model_seconds = Gauge(
             "symphony_model_seconds", "Model time spent on answers, in seconds", registry=self.metrics
         )
-        worked.set_function(lambda: agents.seconds_worked)
+        model_seconds.set_function(lambda: agents.seconds_worked)
         self._open: dict[str, asyncio.Task[Entry]] = {}
-        self._trails: dict[str, Trail] = {}  # of requests that are being answered
-        self._reading = Turns(READING, 1, MOST_OPEN, MOST_OPEN_EACH, self._precedence)
-        self._answering = Turns(AT_ONCE, AT_ONCE_EACH, MOST_OPEN, MOST_OPEN_EACH, self._precedence)
+        self._trails: dict[str, Trail] = {}  # progress of the running requests
+        self._parsing = Turns(READING, 1, MOST_OPEN, MOST_OPEN_EACH, self._get_precedence)
+        self._answering = Turns(AT_ONCE, AT_ONCE_EACH, MOST_OPEN, MOST_OPEN_EACH, self._get_precedence)
 
     async def start(self) -> None:
-        """Go on with what a killed process left."""
+        """Resume the requests that an earlier process left unfinished."""
         for entry in await run_in_threadpool(self.store.in_state, WORKING):
             self._answering.resume(entry.author)
-            self._begin(entry)
+            self._start_answering(entry)
 
     async def stop(self) -> None:
-        """Drop what is being answered; the next start takes it up."""
+        """Cancel the requests in progress. The next `start` resumes them."""
         tasks = [*self._open.values(), *self._judging]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
     def own(self, author: str, request_id: str) -> Entry:
-        """A request of that author. Others' are as unknown to it as those that never were: Refused."""
+        """Return an author's request. Unknown requests and those of other authors both fail with 404."""
         entry = self.store.get(request_id)
         if entry is None or entry.author != author:
             raise Refused(HTTPStatus.NOT_FOUND, f"request {request_id[:80]!r} not found")
@@ -122,21 +122,21 @@ class Desk:
     async def take(
         self, author: str, request: Request, said: Sequence[str] = (), follow: Follow | None = None
     ) -> Entry:
-        """Store a request and start on it.
+        """Store a request and start answering it.
 
         Parameters
         ----------
-        said : answers to clarifying questions that were asked elsewhere.
+        said : replies to clarifying questions that were asked elsewhere.
         follow : receives the events of its steps, on any thread.
 
         Raises
         ------
         Refused
-            Too many are open, or the request names an unknown agent.
+            Too many requests are open, or the request names an unknown agent.
         RequestError
-            An answer is too long.
+            A reply is too long.
         """
-        if any(len(one) > MAX_TEXT for one in said):
+        if any(len(reply) > MAX_TEXT for reply in said):
             raise RequestError(f"answers to questions: must be at most {MAX_TEXT} characters each")
         if request.agent:
             request = replace(request, agent=self._find_agent(request.agent))
@@ -144,11 +144,11 @@ class Desk:
         graph = None
         with self._answering.admitted(author):
             try:
-                entry, graph = await self.read(author, partial(self._understood, entry))
-            except RequestError as error:  # the author sees why, and it stays among the requests
+                entry, graph = await self.read(author, partial(self._parse_request, entry))
+            except RequestError as error:  # store it, so that the author can see the reason
                 entry = replace(entry, state=REJECTED, outcome={"answer": str(error)})
             await run_in_threadpool(self.store.add, entry)
-        self._begin(entry, graph, follow)
+        self._start_answering(entry, graph, follow)
         return entry
 
     def _find_agent(self, name: str) -> str:
@@ -158,102 +158,106 @@ class Desk:
             raise Refused(HTTPStatus.NOT_FOUND, str(error)) from None
 
     async def say(self, entry: Entry, answer: str) -> Entry:
-        """Take the answer to the question that is open.
+        """Accept the reply to a request's open clarifying question.
 
         Raises
         ------
         Refused
-            There is none, the answer is none of its choices, or too many requests are open.
+            No question is open, the reply is not one of its choices, or too many requests are open.
         """
         if entry.state != UNCLEAR:
             raise Refused(
                 HTTPStatus.CONFLICT,
                 f"request {entry.id} is {entry.state} and has no clarifying question to answer",
             )
-        told = replace(entry, said=(*entry.said, answer))
+        updated = replace(entry, said=(*entry.said, answer))
         with self._answering.admitted(entry.author):
             try:
-                told, graph = await self.read(entry.author, partial(self._understood, told))
+                updated, graph = await self.read(entry.author, partial(self._parse_request, updated))
             except RequestError as error:
                 raise Refused(HTTPStatus.CONFLICT, str(error)) from None
-            if not await run_in_threadpool(self.store.reply, entry, told):
+            if not await run_in_threadpool(self.store.reply, entry, updated):
                 raise Refused(HTTPStatus.CONFLICT, f"request {entry.id}: its question was already answered")
-        self._begin(told, graph)
-        return told
+        self._start_answering(updated, graph)
+        return updated
 
     async def read(self, author: str, reading: Callable[[], T]) -> T:
-        """Have a thread make sense of what someone wrote: one text of each author at a time, long ones take a while.
+        """Run a parsing function in a thread, one at a time per author, because long texts are slow.
 
         Raises
         ------
         Refused
-            Too many wait.
+            Too many texts are waiting.
         """
-        with self._reading.admitted(author):
-            async with self._reading.turn(author):
-                found = await run_in_threadpool(reading)
-        self._reading.leave(author)
-        return found
+        with self._parsing.admitted(author):
+            async with self._parsing.turn(author):
+                result = await run_in_threadpool(reading)
+        self._parsing.leave(author)
+        return result
 
     async def finished(self, entry: Entry) -> Entry:
-        """The request when it has been answered, or must be clarified."""
+        """Wait until a request has ended or needs clarification, and return it."""
         task = self._open.get(entry.id)
         return entry if task is None else await asyncio.shield(task)
 
     def seen(self, entry: Entry) -> Entry:
-        """The request as it is now, with its steps as far as they are."""
+        """Return a request with the current progress of its steps."""
         trail = self._trails.get(entry.id)
         if entry.state != WORKING or trail is None:
             return entry
         return replace(entry, outcome={"steps": [step.model_dump() for step in trail.steps]})
 
     async def followed(self, entry: Entry) -> AsyncIterator[Entry]:
-        """The request as it is now, whenever something has happened to it, and at its end."""
+        """Yield a request's current state, then every change until it ends."""
         task = self._open.get(entry.id)
         if task is None:  # it may have ended since it was read
-            now = await run_in_threadpool(self.store.get, entry.id)
-            yield now or entry
+            current = await run_in_threadpool(self.store.get, entry.id)
+            yield current or entry
             return
-        shown, ended = self.seen(entry), False
-        yield shown
+        previous, ended = self.seen(entry), False
+        yield previous
         while not ended:
             await asyncio.wait([task], timeout=LOOK)
             ended = task.done()
-            now = task.result() if ended else self.seen(entry)
-            if now != shown:
-                yield now
-            shown = now
+            current = task.result() if ended else self.seen(entry)
+            if current != previous:
+                yield current
+            previous = current
 
     @property
     def at_work(self) -> set[str]:
-        """did:keys of agents that are answering now."""
+        """The did:keys of the agents that are answering now."""
         return {agent for trail in list(self._trails.values()) for agent in trail.asked}
 
-    def _understood(self, entry: Entry) -> tuple[Entry, TaskGraph | None]:
-        """With the question that it needs; or ready to be answered, and its steps."""
-        found = self.orchestrator.understand(entry.request, entry.said)
-        if isinstance(found, ClarifyingQuestion):
-            return replace(entry, state=UNCLEAR, outcome=question_outcome(found)), None
-        return replace(entry, state=WORKING, outcome={}), found
+    def _parse_request(self, entry: Entry) -> tuple[Entry, TaskGraph | None]:
+        """Parse a request. Return it with its clarifying question, or ready to be answered and with its task graph."""
+        parsed = self.orchestrator.understand(entry.request, entry.said)
+        if isinstance(parsed, ClarifyingQuestion):
+            return replace(entry, state=UNCLEAR, outcome=question_outcome(parsed)), None
+        return replace(entry, state=WORKING, outcome={}), parsed
 
-    def _begin(self, entry: Entry, graph: TaskGraph | None = None, follow: Follow | None = None) -> None:
-        """graph: its steps; None where they are not known any more."""
+    def _start_answering(
+        self, entry: Entry, graph: TaskGraph | None = None, follow: Follow | None = None
+    ) -> None:
+        """Start answering a ready request, or release its slot. Without `graph`, the request is parsed again."""
         if entry.state == WORKING:
-            self._open[entry.id] = asyncio.create_task(self._answer(entry, graph, follow))
+            self._open[entry.id] = asyncio.create_task(self._process_request(entry, graph, follow))
         else:
             self._answering.leave(entry.author)
 
-    async def _answer(self, entry: Entry, graph: TaskGraph | None, follow: Follow | None) -> Entry:
+    async def _process_request(self, entry: Entry, graph: TaskGraph | None, follow: Follow | None) -> Entry:
         try:
             async with self._answering.turn(entry.author):
                 began = time.perf_counter()
-                ended = await self._solved(entry, graph, follow)
+                ended = await self._solve(entry, graph, follow)
                 if ended.state == COMPLETED:
-                    await run_in_threadpool(self._teach, self._answered, ended)
-                    await run_in_threadpool(self._teach, self._settle, ended)
-                await self._keep(ended)
+                    await run_in_threadpool(self._run_callback, self._on_answered, ended)
+                    await run_in_threadpool(self._run_callback, self._charge_author, ended)
+                await self._persist(ended)
                 if ended.state == COMPLETED:
-                    judging = asyncio.create_task(run_in_threadpool(self._teach, self._judged, ended))
+                    judging = asyncio.create_task(
+                        run_in_threadpool(self._run_callback, self._on_stored, ended)
+                    )
                     self._judging.add(judging)
                     judging.add_done_callback(self._judging.discard)
                 self._seconds.labels(ended.state).observe(time.perf_counter() - began)
@@ -262,8 +266,8 @@ class Desk:
             del self._open[entry.id]
             self._answering.leave(entry.author)
 
-    async def _keep(self, entry: Entry) -> None:
-        """Its author waits for as long as the database cannot be written; killed meanwhile, it is answered again."""
+    async def _persist(self, entry: Entry) -> None:
+        """Persist a request, retrying until the database is writable. After a crash it is answered again."""
         while True:
             try:
                 return await run_in_threadpool(self.store.update, entry)
@@ -271,32 +275,32 @@ class Desk:
                 logger.exception("request %s: failed to save the answer; retrying", entry.id)
                 await asyncio.sleep(RETRY)
 
-    def _settle(self, entry: Entry) -> None:
+    def _charge_author(self, entry: Entry) -> None:
         self.agents.worked(entry.author, asked_for(entry))
 
-    def _precedence(self, author: str) -> float:
+    def _get_precedence(self, author: str) -> float:
         return self.agents.account(author).precedence
 
-    def _teach(self, how: Callable[[Entry], None], entry: Entry) -> None:
-        """An answer is one even where nothing can be learnt from it, as on a full disk."""
+    def _run_callback(self, callback: Callable[[Entry], None], entry: Entry) -> None:
+        """Run a post-answer callback. A failure, such as a full disk, is logged and does not affect the answer."""
         try:
-            how(entry)
+            callback(entry)
         except Exception:
             logger.exception("request %s: failed to record feedback from its answers", entry.id)
 
-    async def _solved(self, entry: Entry, graph: TaskGraph | None, follow: Follow | None) -> Entry:
-        """A failure of ours ends this request, not the gateway; its author gets a reference to the log."""
+    async def _solve(self, entry: Entry, graph: TaskGraph | None, follow: Follow | None) -> Entry:
+        """Answer a request. An internal error fails only this request, with a reference to the log."""
         try:
             if graph is None:
-                entry, graph = await run_in_threadpool(self._understood, entry)
-                if graph is None:  # the network's skills have changed since it was taken
+                entry, graph = await run_in_threadpool(self._parse_request, entry)
+                if graph is None:  # the network's skills changed since the request was accepted
                     return entry
             trail = self._trails[entry.id] = Trail(graph)
 
-            def record(number: int, event: Event) -> None:
-                trail(number, event)
+            def record(step_index: int, event: Event) -> None:
+                trail(step_index, event)
                 if follow is not None:
-                    follow(number, event)
+                    follow(step_index, event)
 
             response = await self.orchestrator.answer(entry.request, graph, record)
             if isinstance(self.agents, DeviceNetwork):

@@ -1,7 +1,7 @@
-"""What people say of answers becomes feedback of the agents that gave them, and tells the router whom to ask.
+"""Turns ratings of answers into feedback for the answering agents and rewards for the router.
 
-Only requests whose authors consented are shown to others. Each judges an answer once, and comparisons are blind: who
-answered is not shown, and which answer stands first differs from person to person.
+Only requests whose authors consented are shown to raters. Each rater rates an answer once. Comparisons are
+blind: the agents are hidden, and the order of the answers varies by rater.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ logger = logging.getLogger(__name__)
 
 @dataclass(frozen=True)
 class Pair:
-    """Two different answers to one question. id: names the pair; first, second: as this person sees them."""
+    """Two different answers to one question, in the order shown to one rater."""
 
     id: str
     entry: Entry
@@ -50,13 +50,13 @@ class Pair:
 
 
 class Judging:
-    """Brings answers to judges, and their judgements to the agents.
+    """Serves answers to raters and delivers their feedback to the agents.
 
     Parameters
     ----------
-    homes : did:key of an agent -> its home, where its feedback is kept.
-    did : of the gateway, which gives what was verified.
-    panels : makes agents judges of others' answers; without it only people compare.
+    homes : each agent's state directory, which holds its feedback store, by did:key.
+    did : the gateway's did:key, the author of automatically verified rewards.
+    panels : builds panels of agents that judge answers; without it only users compare.
     send : sends (agent, award, records) to a device, or raises EdgeError. `homes` then hold copies.
     """
 
@@ -75,10 +75,10 @@ class Judging:
         self._store = store
         self._network = network
         self._homes = homes
-        self._judging = threading.Lock()
+        self._rating_lock = threading.Lock()
 
     def take_up(self, entry: Entry) -> None:
-        """If its author agreed, judges see the answers to a request, and what was verified teaches who gave them."""
+        """If the author consented, offer a request's answers for rating and store verified rewards as feedback."""
         if not entry.request.consent:
             return
         steps = view_of(entry).steps
@@ -87,49 +87,48 @@ class Judging:
             for answer in step.answers:
                 if answer.reward is not None:
                     content = Reward(prompt_of(entry.request, step), answer.text, answer.reward)
-                    self._teach(answer, self._did, "judge", step.skill, [content])
+                    self._store_feedback(answer, self._did, "judge", step.skill, [content])
 
     def have_compared(self, entry: Entry) -> None:
-        """If its author agreed, agents compare the elected answer with another one where no program could check them.
+        """If the author consented, have a panel compare each unverifiable elected answer with an alternative.
 
-        Takes as long as several answers.
+        This takes as long as several answers.
         """
         if self._panels is None or not entry.request.consent:
             return
         for step in view_of(entry).steps:
-            unknown = [one for one in step.answers if one.reward is None and one.text.strip()]
-            elected = next((one for one in unknown if one.id == step.elected), None)
-            other = next((one for one in unknown if elected and one.text != elected.text), None)
+            unverified = [answer for answer in step.answers if answer.reward is None and answer.text.strip()]
+            elected = next((answer for answer in unverified if answer.id == step.elected), None)
+            other = next((answer for answer in unverified if elected and answer.text != elected.text), None)
             if elected is None or other is None:
                 continue
-            panel = self._panels(
-                step.skill, {one.agent for one in step.answers}
-            )  # may examine its agents first
+            # This may screen the panel's agents first.
+            panel = self._panels(step.skill, {answer.agent for answer in step.answers})
             if panel is None:
                 continue
-            (said,) = panel.compare([Compared(prompt_of(entry.request, step), elected.text, other.text)])
-            if said.preferred != "tie":
-                better, worse = (elected, other) if said.preferred == "A" else (other, elected)
-                self._prefer(self._did, "judge", entry.request, step, better, worse, "")
+            (verdict,) = panel.compare([Compared(prompt_of(entry.request, step), elected.text, other.text)])
+            if verdict.preferred != "tie":
+                better, worse = (elected, other) if verdict.preferred == "A" else (other, elected)
+                self._store_preference(self._did, "judge", entry.request, step, better, worse, "")
 
     def next_answer(self, judge: str) -> tuple[Entry, StepView, AnswerView] | None:
-        """The newest answer that this person has not judged."""
+        """Return the newest answer that this rater has not scored."""
         entry = self._store.to_score(judge)
         if entry is None:
             return None
-        shown = [(entry, step, answer) for step in view_of(entry).steps for answer in step.answers]
-        judged = self._store.judged_by(judge, [answer.id for _, _, answer in shown])
-        return next((one for one in shown if one[2].id not in judged), None)
+        candidates = [(entry, step, answer) for step in view_of(entry).steps for answer in step.answers]
+        judged = self._store.judged_by(judge, [answer.id for _, _, answer in candidates])
+        return next((candidate for candidate in candidates if candidate[2].id not in judged), None)
 
     def next_pair(self, judge: str) -> Pair | None:
-        """The newest two different answers to one question that this person has not compared."""
+        """Return the newest pair of different answers that this rater has not compared."""
         skipped = 0
         while entries := self._store.to_compare(skipped):
-            pairs = list(_pairs(entries, judge))
+            pairs = list(_iter_pairs(entries, judge))
             judged = self._store.judged_by(judge, [pair.id for pair in pairs])
-            found = next((pair for pair in pairs if pair.id not in judged), None)
-            if found is not None:
-                return found
+            unrated = next((pair for pair in pairs if pair.id not in judged), None)
+            if unrated is not None:
+                return unrated
             skipped += len(entries)
         return None
 
@@ -144,72 +143,74 @@ class Judging:
         hallucination: bool = False,
         correction: str = "",
     ) -> None:
-        """An answer's worth, 0 to 1, what is wrong with it, and the right one.
+        """Store an answer's reward (0 to 1), with optional errors and a correction.
 
         Raises
         ------
         Refused
-            The request has no such answer, or this person has judged it.
+            The request has no such answer, or this rater has already scored it.
         """
-        step, answer = _find(entry, answer_id)
+        step, answer = _find_answer(entry, answer_id)
         prompt = prompt_of(entry.request, step)
         contents: list[Content] = [Reward(prompt, answer.text, reward)]
         if errors or hallucination:
             contents.append(Annotation(prompt, answer.text, errors, hallucination))
         if correction:
             contents.append(Demonstration(prompt, correction))
-        with self._once(answer.id, judge):
-            self._teach(answer, judge, role, step.skill, contents)
+        with self._rate_once(answer.id, judge):
+            self._store_feedback(answer, judge, role, step.skill, contents)
         if answer.reward is None:
-            self._reward(answer, reward)
+            self._reward_router(answer, reward)
 
     def prefer(self, judge: str, role: str, pair: Pair, first: bool, rationale: str) -> None:
-        """One of two answers is better. Both agents learn it.
+        """Store a preference with both answering agents.
 
         Raises
         ------
         Refused
-            This person has compared them.
+            This rater has already compared the pair.
         """
         better, worse = (pair.first, pair.second) if first else (pair.second, pair.first)
-        with self._once(pair.id, judge):
-            self._prefer(judge, role, pair.entry.request, pair.step, better, worse, rationale)
+        with self._rate_once(pair.id, judge):
+            self._store_preference(judge, role, pair.entry.request, pair.step, better, worse, rationale)
 
     def pair(self, judge: str, pair_id: str) -> Pair:
-        """The pair with that id, as this person sees it. Raises Refused where there is none."""
+        """Return a pair by id, ordered for this rater. Fail with 404 if it does not exist."""
         entry = self._store.with_answer(pair_id.partition("-")[0])
-        pairs = _pairs([] if entry is None else [entry], judge)
-        found = next((pair for pair in pairs if pair.id == pair_id), None)
-        if found is None:
+        pairs = _iter_pairs([] if entry is None else [entry], judge)
+        match = next((pair for pair in pairs if pair.id == pair_id), None)
+        if match is None:
             raise Refused(HTTPStatus.NOT_FOUND, f"pair {pair_id[:80]!r} not found")
-        return found
+        return match
 
     def answer(self, answer_id: str) -> Entry:
-        """The request that this answer belongs to. Raises Refused where there is none."""
-        found = self._store.with_answer(answer_id)
-        if found is None:
+        """Return the request that an answer belongs to. Fail with 404 if it is not available for rating."""
+        entry = self._store.with_answer(answer_id)
+        if entry is None:
             raise Refused(
                 HTTPStatus.NOT_FOUND,
                 f"answer {answer_id[:80]!r} was not found or is not available for rating",
             )
-        return found
+        return entry
 
     @contextmanager
-    def _once(self, subject: str, judge: str) -> Iterator[None]:
-        """For what teaches the agents. Killed on the way, it is done again: the same judgement is kept once.
+    def _rate_once(self, subject: str, judge: str) -> Iterator[None]:
+        """Run a block that stores feedback, then mark the subject as rated.
+
+        After a crash the rating can be repeated, and the feedback store deduplicates it.
 
         Raises
         ------
         Refused
-            This person has judged it.
+            This rater has already rated the subject.
         """
-        with self._judging:
+        with self._rating_lock:
             if self._store.judged_by(judge, [subject]):
                 raise Refused(HTTPStatus.CONFLICT, f"{subject}: already rated by {judge}")
             yield
             self._store.judge(subject, judge, time.time())
 
-    def _prefer(
+    def _store_preference(
         self,
         judge: str,
         role: str,
@@ -221,12 +222,14 @@ class Judging:
     ) -> None:
         content = Preference(prompt_of(request, step), better.text, worse.text, rationale)
         for answer in (better, worse):
-            self._teach(answer, judge, role, step.skill, [content])
+            self._store_feedback(answer, judge, role, step.skill, [content])
 
-    def _teach(self, answer: AnswerView, judge: str, role: str, domain: str, contents: list[Content]) -> None:
+    def _store_feedback(
+        self, answer: AnswerView, judge: str, role: str, domain: str, contents: list[Content]
+    ) -> None:
         """Store feedback with the agent that answered. Raters are not asked whether it may be exported."""
-        given = Provenance(judge, role, int(time.time()), domain)
-        records, home = [Record(content, given) for content in contents], self._homes[answer.agent]
+        provenance = Provenance(judge, role, int(time.time()), domain)
+        records, home = [Record(content, provenance) for content in contents], self._homes[answer.agent]
         if self._send is not None:
             try:
                 self._send(answer.agent, bytes.fromhex(answer.id), records)
@@ -241,8 +244,8 @@ class Judging:
         with closing(FeedbackStore(home / FILE)) as store:
             store.add(records)
 
-    def _reward(self, answer: AnswerView, value: float) -> None:
-        """The router learns it, if it still knows the award: it forgets them at a restart."""
+    def _reward_router(self, answer: AnswerView, value: float) -> None:
+        """Report a reward to the router, unless it has lost the award in a restart."""
         award = bytes.fromhex(answer.id)
         try:
             self._network.reward(Answer(answer.text, answer.agent, answer.confidence, award=award), value)
@@ -251,12 +254,12 @@ class Judging:
 
 
 def asked_of(request: Request, step: StepView) -> str:
-    """The question of a step, with the document and the constraints of its request."""
+    """Return a step's question, with its request's document and constraints."""
     return Question(step.skill, step.question, request.constraints, request.document).words()
 
 
 def prompt_of(request: Request, step: StepView) -> str:
-    """What the agent was asked, as it trains on it."""
+    """Return the prompt that the agent answered, in the form it trains on."""
     asked = asked_of(request, step)
     task = requested_task(get_skill(step.skill), asked)
     history = () if request.chat is None or computes_answer(step.skill) else request.chat.history
@@ -264,12 +267,12 @@ def prompt_of(request: Request, step: StepView) -> str:
     return encode_conversation([{"role": role, "content": text} for role, text in turns])
 
 
-def _steps(entries: Iterable[Entry]) -> Iterator[tuple[Entry, StepView]]:
+def _iter_steps(entries: Iterable[Entry]) -> Iterator[tuple[Entry, StepView]]:
     return ((entry, step) for entry in entries for step in view_of(entry).steps)
 
 
-def _pairs(entries: Iterable[Entry], judge: str) -> Iterator[Pair]:
-    for entry, step in _steps(entries):
+def _iter_pairs(entries: Iterable[Entry], judge: str) -> Iterator[Pair]:
+    for entry, step in _iter_steps(entries):
         for one, other in combinations(step.answers, 2):
             if one.text != other.text:
                 name = f"{one.id}-{other.id}"
@@ -277,7 +280,7 @@ def _pairs(entries: Iterable[Entry], judge: str) -> Iterator[Pair]:
                 yield Pair(name, entry, step, *((other, one) if swapped else (one, other)))
 
 
-def _find(entry: Entry, answer_id: str) -> tuple[StepView, AnswerView]:
+def _find_answer(entry: Entry, answer_id: str) -> tuple[StepView, AnswerView]:
     for step in view_of(entry).steps:
         for answer in step.answers:
             if answer.id == answer_id:

@@ -1,4 +1,4 @@
-"""The port of a gateway, taken before anything heavy is loaded."""
+"""The gateway's socket, bound before any slow imports."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ LOOPBACK = ("127.0.0.1", "::1", "localhost")
 
 
 def listen(host: str, port: int, certificate: Path | None, key: Path | None) -> socket.socket:
-    """A socket bound there; port 0 for any. `certificate` and `key` are PEM files for TLS, both or none.
+    """Bind a socket; port 0 picks a free one. `certificate` and `key` are PEM files for TLS, both or neither.
 
     Raises
     ------
     EdgeError
-        The port is in use, a file is missing, or passwords would travel in the clear: an address that others reach
-        needs TLS.
+        The port is in use, a file is missing, or a non-loopback address lacks TLS, which would expose
+        credentials.
     """
     if (certificate is None) != (key is None):
         raise EdgeError("--certificate, --private-key: must be given together")

@@ -1,11 +1,11 @@
-"""What is logged of requests stays on lines of its own, and stays little, whatever callers send."""
+"""Log sanitizing and rate limiting, so that callers can neither forge log lines nor flood the log."""
 
 from __future__ import annotations
 
 import logging
 
-MOST, SECONDS = 10, 60.0  # records of one kind in so long
-MOST_KINDS = 1000  # told apart
+MOST, SECONDS = 10, 60.0  # records per kind and time window
+MOST_KINDS = 1000  # kinds tracked at once
 
 
 class OwnLines(logging.Formatter):
@@ -13,15 +13,15 @@ class OwnLines(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         first, *rest = super().format(record).splitlines() or [""]
-        return _shown("\n    ".join([first, *rest]))
+        return _replace_unprintable("\n    ".join([first, *rest]))
 
 
 class Seldom(logging.Filter):
-    """Passes a few records of one kind at a time: strangers cannot fill the disk with refusals of their requests."""
+    """Rate-limits records of each kind, so that rejected requests cannot fill the disk."""
 
     def __init__(self) -> None:
         super().__init__()
-        self._passed: dict[tuple[str, str], tuple[float, int]] = {}  # kind -> (since when, how many)
+        self._passed: dict[tuple[str, str], tuple[float, int]] = {}  # kind -> (window start, count)
 
     def filter(self, record: logging.LogRecord) -> bool:
         kind = record.name, str(record.msg)
@@ -34,16 +34,15 @@ class Seldom(logging.Filter):
         return count < MOST
 
 
-def _shown(text: str) -> str:
-    return "".join(one if one.isprintable() or one == "\n" else "?" for one in text)
+def _replace_unprintable(text: str) -> str:
+    return "".join(char if char.isprintable() or char == "\n" else "?" for char in text)
 
 
 def install() -> None:
-    """For all that this process logs; replaces uvicorn's own configuration."""
+    """Configure logging for the whole process, replacing uvicorn's configuration."""
     handler = logging.StreamHandler()
     handler.addFilter(Seldom())
     handler.setFormatter(OwnLines("%(asctime)s %(levelname)s %(name)s: %(message)s"))
     logging.basicConfig(handlers=[handler], level=logging.WARNING, force=True)
-    logging.getLogger("a2a.server.routes").setLevel(
-        logging.CRITICAL
-    )  # callers' faults, each with a traceback
+    # This logger would print a traceback for every client error.
+    logging.getLogger("a2a.server.routes").setLevel(logging.CRITICAL)

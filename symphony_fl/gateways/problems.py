@@ -1,4 +1,4 @@
-"""Every error is a problem detail (RFC 9457): what is wrong with the request, in one sentence."""
+"""Error responses as problem details (RFC 9457), each with a one-sentence cause."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def build_problem(status: HTTPStatus, detail: str) -> Problem:
 
 
 class Refused(Exception):
-    """A request that is answered by a problem. retry_after: seconds after which it may succeed."""
+    """A rejected request, answered with a problem detail. `retry_after` is the suggested delay in seconds."""
 
     def __init__(self, status: HTTPStatus, detail: str, retry_after: int | None = None) -> None:
         super().__init__(detail)
@@ -54,55 +54,54 @@ class Refused(Exception):
 
 
 def documented(*statuses: HTTPStatus) -> dict[int | str, dict[str, object]]:
-    """These problems as OpenAPI's `responses`."""
+    """Describe these error statuses as OpenAPI `responses`."""
     schema = Problem.model_json_schema()
-    schema["properties"]["error"] = schema.pop("$defs")[
-        "ClientError"
-    ]  # local references do not resolve there
+    # Inline the definition, because local references do not resolve in the OpenAPI document.
+    schema["properties"]["error"] = schema.pop("$defs")["ClientError"]
     content = {MEDIA_TYPE: {"schema": schema}}
     return {int(status): {"description": status.phrase, "content": content} for status in statuses}
 
 
 def install(app: FastAPI) -> None:
-    """Have the app answer by problems, its own errors and the framework's."""
+    """Register handlers that turn the app's and the framework's errors into problem details."""
 
     @app.exception_handler(Refused)
     async def refused(request: Request, error: Refused) -> JSONResponse:
-        return _problem(error.status, str(error), error.retry_after)
+        return _build_response(error.status, str(error), error.retry_after)
 
     @app.exception_handler(RequestError)
     async def unusable(request: Request, error: RequestError) -> JSONResponse:
-        return _problem(HTTPStatus.UNPROCESSABLE_ENTITY, str(error))
+        return _build_response(HTTPStatus.UNPROCESSABLE_ENTITY, str(error))
 
     @app.exception_handler(RequestValidationError)
     async def invalid(request: Request, error: RequestValidationError) -> JSONResponse:
         first = error.errors()[0]
         where = ".".join(str(part) for part in first["loc"][1:]) or str(first["loc"][0])
-        return _problem(HTTPStatus.UNPROCESSABLE_ENTITY, f"{where}: {first['msg']}")
+        return _build_response(HTTPStatus.UNPROCESSABLE_ENTITY, f"{where}: {first['msg']}")
 
     @app.exception_handler(HTTPException)
     async def known(request: Request, error: HTTPException) -> JSONResponse:
         headers = dict(error.headers or {})
         if error.status_code == HTTPStatus.METHOD_NOT_ALLOWED:
-            headers["Allow"] = ", ".join(_methods(app, request.url.path))
-        return _problem(HTTPStatus(error.status_code), str(error.detail), headers=headers)
+            headers["Allow"] = ", ".join(_list_allowed_methods(app, request.url.path))
+        return _build_response(HTTPStatus(error.status_code), str(error.detail), headers=headers)
 
 
-def _problem(
+def _build_response(
     status: HTTPStatus, detail: str, retry_after: int | None = None, headers: Mapping[str, str] | None = None
 ) -> JSONResponse:
     problem = build_problem(status, detail)
-    sent = dict(headers or {})
+    response_headers = dict(headers or {})
     if retry_after is not None:
-        sent["Retry-After"] = str(retry_after)
+        response_headers["Retry-After"] = str(retry_after)
     if status is HTTPStatus.UNAUTHORIZED:
-        sent["WWW-Authenticate"] = "Bearer"
-    return JSONResponse(problem.model_dump(), int(status), sent, MEDIA_TYPE)
+        response_headers["WWW-Authenticate"] = "Bearer"
+    return JSONResponse(problem.model_dump(), int(status), response_headers, MEDIA_TYPE)
 
 
-def _methods(app: FastAPI, path: str) -> list[str]:
-    """All that a path allows; the framework names those of its first route only."""
+def _list_allowed_methods(app: FastAPI, path: str) -> list[str]:
+    """Return all methods that a path allows. The framework lists only those of its first route."""
     paths = app.openapi()["paths"]
-    fitting = [form for form in paths if compile_path(form)[0].match(path)]
-    nearest = min(fitting, key=lambda form: form.count("{"), default=None)
+    matching = [template for template in paths if compile_path(template)[0].match(path)]
+    nearest = min(matching, key=lambda template: template.count("{"), default=None)
     return [] if nearest is None else sorted(method.upper() for method in paths[nearest])

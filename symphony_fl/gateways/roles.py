@@ -1,4 +1,4 @@
-"""Who has which role: what the gateway's agent granted in its own ledger (`symphony grant`)."""
+"""Role assignments, read from the ledger of the gateway's agent (`symphony grant`)."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ from symphony_fl.society.ledger.copies import LEDGER_FILE
 from symphony_fl.society.ledger.records import ROLES, RoleRecord, decode, encode
 from symphony_fl.society.ledger.store import Ledger
 
-FRESH = 1.0  # seconds for which roles are not read again
+FRESH = 1.0  # seconds for which roles are cached
 
 
 class LedgerRoles:
-    """Roles by did:key, as of the last second.
+    """Looks up roles by did:key, with a one-second cache.
 
     Parameters
     ----------
-    home : of the gateway's agent, which has all of them.
+    home : the state directory of the gateway's agent, which itself has all roles.
     """
 
     def __init__(self, home: Path) -> None:
@@ -33,36 +33,36 @@ class LedgerRoles:
         self._roles: dict[str, set[str]] = {}
 
     def __call__(self, did: str) -> Collection[str]:
-        """The roles of that agent; none for a stranger."""
+        """Return an agent's roles; none if it is unknown."""
         if did == self._key.did:
             return ROLES
         with self._lock:
             if time.monotonic() >= self._read_at + FRESH:
-                self._roles = self._read()
+                self._roles = self._read_roles()
                 self._read_at = time.monotonic()
             return frozenset(self._roles.get(did, ()))
 
     def grant(self, did: str, role: str, granted: bool) -> None:
-        """Put a grant on record, or its end.
+        """Record a grant or a revocation in the ledger.
 
         Raises
         ------
         ValueError
-            It is no did:key, or no role.
+            The did:key or the role is invalid.
         """
         record = encode(RoleRecord(did, role, granted))
-        with self._lock, closing(self._ledger()) as ledger:
+        with self._lock, closing(self._open_ledger()) as ledger:
             ledger.append([record])
             self._read_at = -FRESH
 
-    def _read(self) -> dict[str, set[str]]:
+    def _read_roles(self) -> dict[str, set[str]]:
         roles: dict[str, set[str]] = defaultdict(set)
-        with closing(self._ledger()) as ledger:
+        with closing(self._open_ledger()) as ledger:
             for record in map(decode, ledger.records(ledger.log)):
                 if isinstance(record, RoleRecord):
                     change = roles[record.subject].add if record.granted else roles[record.subject].discard
                     change(record.role)
         return roles
 
-    def _ledger(self) -> Ledger:
+    def _open_ledger(self) -> Ledger:
         return Ledger(self._home / LEDGER_FILE, self._key.private_key, self._key.rotations)

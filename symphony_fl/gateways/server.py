@@ -1,4 +1,4 @@
-"""`symphony gateway`: the service on a port."""
+"""`symphony gateway`: serves the application with uvicorn."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from symphony_fl.gateways.limits.connections import MAX_HEAD, PromptProtocol, mo
 from symphony_fl.requests.readers import ReaderName
 from symphony_fl.serving.device_network import LiveRun
 
-IDLE = 20  # seconds that a connection is kept for its next request: longer than clients reuse one
-GRACE = 5  # seconds for open connections when it is stopped
+IDLE = 20  # keep-alive timeout in seconds; longer than that of clients
+GRACE = 5  # seconds that open connections get at shutdown
 
 
 def serve(
@@ -33,14 +33,14 @@ def serve(
     quote_documents: bool = False,
     on_device: bool = False,
 ) -> None:
-    """Serve the agents of the run in this folder until the process is told to stop.
+    """Serve the agents of the run in `folder` until the process is stopped.
 
     Parameters
     ----------
     listening : a bound socket (`listening.py`).
-    url : at which others reach it; "" for the socket's address.
+    url : the public URL; "" for the socket's address.
     database, reader, panel, planner, quote_documents, on_device : see `parts_of`.
-    certificate, key : PEM files for TLS; both or none.
+    certificate, key : PEM files for TLS; both or neither.
     """
     scheme = "http" if certificate is None else "https"
     host, port = listening.getsockname()[:2]
@@ -58,7 +58,7 @@ def serve(
         print("note     devices store corrections, but train on them only in a run with")
         print("         feedback=lessons feedback.demonstrations=sft")
     app = create_app(parts, address)
-    listening.listen()  # who comes before the server has started waits
+    listening.listen()  # early connections queue until the server starts
     print(f"gateway  {address}")
     print(f"sign in  {address}/login?link={parts.access.link()}")
     print(f"         the link works once and expires in {LINK_SECONDS // 60} minutes", flush=True)
@@ -67,7 +67,7 @@ def serve(
 
 
 def configured(app: FastAPI, certificate: Path | None = None, key: Path | None = None) -> uvicorn.Config:
-    """The web server of a gateway."""
+    """Build the uvicorn configuration of a gateway."""
     return uvicorn.Config(
         app,
         http=PromptProtocol,

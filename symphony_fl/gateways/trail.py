@@ -1,4 +1,4 @@
-"""A request is followed while it is answered: what was asked, who bid, who was chosen, who answered."""
+"""Live progress of a request: the question, bids, chosen agents and answers of each step."""
 
 from __future__ import annotations
 
@@ -11,42 +11,42 @@ from symphony_fl.society.actions import Awarded
 
 
 class Trail:
-    """`execution.Follow` of one request.
+    """An `execution.Follow` callback that tracks one request.
 
     Attributes
     ----------
-    steps : as they are by now. Other threads tell of them, so each is replaced and never changed.
+    steps : the current step views. Other threads report events, so each view is replaced and never mutated.
     """
 
     def __init__(self, graph: TaskGraph) -> None:
         self.steps = [StepView(skill=step.skill, needs=sorted(step.needs)) for step in graph.steps]
 
     def __call__(self, number: int, event: Event) -> None:
-        """Something happened to that step."""
+        """Apply an event to the step with this index."""
         step = self.steps[number]
-        self.steps[number] = step.model_copy(update=_change(step, event))
+        self.steps[number] = step.model_copy(update=_compute_update(step, event))
 
     @property
     def asked(self) -> set[str]:
-        """did:keys of agents that are at work on it."""
+        """The did:keys of the agents that are working on the request."""
         return {bid.agent for step in self.steps if not step.answers for bid in step.bids if bid.chosen}
 
 
-def _change(step: StepView, event: Event) -> dict[str, Any]:
+def _compute_update(step: StepView, event: Event) -> dict[str, Any]:
     if isinstance(event, Solved):
         return solved_fields(event, {})
     if isinstance(event, Draft):
         return {}
     if not isinstance(event, Awarded):
         return {"question": event.question}
-    before = [bid for bid in step.bids if bid.chosen]  # of agents that did not answer in time
+    before = [bid for bid in step.bids if bid.chosen]  # earlier winners that timed out
     bids = [
         BidView(
             agent=bid.provider,
             promises=bid.terms.confidence,
             asks=bid.terms.cost,
-            chosen=place < event.chosen,
+            chosen=rank < event.chosen,
         )
-        for place, bid in enumerate(event.bids)
+        for rank, bid in enumerate(event.bids)
     ]
     return {"bids": before + bids}

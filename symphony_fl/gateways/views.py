@@ -1,4 +1,4 @@
-"""What travels as JSON between requesters and the gateway."""
+"""JSON schemas of the messages between requesters and the gateway."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ class Asked(BaseModel):
     agent: str = Field("", max_length=64, description="Number or did:key of the only agent that may answer.")
 
     def to_request(self) -> Request:
-        """As the orchestrator takes it."""
+        """Convert to the orchestrator's `Request`."""
         return Request(**self.model_dump(exclude={"constraints"}), constraints=tuple(self.constraints))
 
 
@@ -132,47 +132,47 @@ class RequestView(BaseModel):
 
 
 def question_outcome(question: ClarifyingQuestion) -> dict[str, Any]:
-    """What is kept of an unclear request."""
+    """Build the stored outcome of a request that needs clarification."""
     view = QuestionView(ambiguity=question.ambiguity, text=question.text, choices=list(question.choices))
     return {"question": view.model_dump()}
 
 
 def answered_outcome(response: Response, steps: Sequence[StepView], learnt: str) -> dict[str, Any]:
-    """What is kept of one that was solved, or was not.
+    """Build the stored outcome of a completed or failed request.
 
-    steps : as they were followed (`trail.py`). learnt: how far the agents were, if they still learn.
+    `steps` come from `trail.py`. `learnt` is the training progress, if the agents are still training.
     """
-    shown = []
+    views = []
     for step, outcome in zip(steps, response.outcomes, strict=True):
         if isinstance(outcome, Solved):
-            shown.append(step.model_copy(update=solved_fields(outcome, response.rewards)))
+            views.append(step.model_copy(update=solved_fields(outcome, response.rewards)))
         else:
-            shown.append(step.model_copy(update={"error": str(outcome)}))
-    return {"steps": [step.model_dump() for step in shown], "answer": response.text, "learnt": learnt}
+            views.append(step.model_copy(update={"error": str(outcome)}))
+    return {"steps": [step.model_dump() for step in views], "answer": response.text, "learnt": learnt}
 
 
 def solved_fields(solved: Solved, rewards: Mapping[bytes, float]) -> dict[str, Any]:
-    """Of a step that was answered. rewards: of answers that were verified, by award."""
+    """Return the `StepView` fields of a solved step. `rewards` maps awards to verified rewards."""
     answers = [
         AnswerView(
-            id=one.award.hex(),
-            text=one.text,
-            agent=one.agent,
-            adapter=one.adapter.hex(),
-            confidence=one.confidence,
-            reward=rewards.get(one.award),
-            source=one.source,
-            completions=list(one.completions) if one.prompt_tokens else [],
-            prompt_tokens=one.prompt_tokens,
+            id=answer.award.hex(),
+            text=answer.text,
+            agent=answer.agent,
+            adapter=answer.adapter.hex(),
+            confidence=answer.confidence,
+            reward=rewards.get(answer.award),
+            source=answer.source,
+            completions=list(answer.completions) if answer.prompt_tokens else [],
+            prompt_tokens=answer.prompt_tokens,
         )
-        for one in solved.answers
+        for answer in solved.answers
     ]
     elected = solved.elected.award.hex()
     return {"question": solved.question, "answers": answers, "elected": elected, "share": solved.share}
 
 
 def asked_for(entry: Entry) -> float:
-    """What the answers to a request had asked together, in units of the recipe."""
+    """Return the total price of a request's answers, in the recipe's unit."""
     return sum(
         bid.asks
         for step in view_of(entry).steps
@@ -182,7 +182,7 @@ def asked_for(entry: Entry) -> float:
 
 
 def view_of(entry: Entry) -> RequestView:
-    """As its author sees it."""
+    """Convert a stored request to its author's view."""
     return RequestView(
         id=entry.id, state=entry.state, created=entry.created, text=entry.request.text, **entry.outcome
     )

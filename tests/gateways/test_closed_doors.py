@@ -1,4 +1,4 @@
-"""Every endpoint refuses every token that is not for it. OpenAPI and the console say which there are."""
+"""Every endpoint and console page rejects tokens without its role. Routes are discovered from the app."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def _bad_tokens(parts: Parts) -> dict[str, str]:
     }
 
 
-def test_every_endpoint_refuses_tokens_that_are_not_for_it(client: TestClient, parts: Parts) -> None:
+def test_every_endpoint_rejects_tokens_without_its_role(client: TestClient, parts: Parts) -> None:
     endpoints = _endpoints(client.app)
     assert len(endpoints) > 12
     for method, path, allowed in endpoints:
@@ -94,7 +94,7 @@ def test_every_endpoint_refuses_tokens_that_are_not_for_it(client: TestClient, p
             assert refused == (role not in allowed), (method, path, role)
 
 
-def test_every_page_does_too(client: TestClient, parts: Parts) -> None:
+def test_every_page_rejects_tokens_without_its_role(client: TestClient, parts: Parts) -> None:
     pages = _pages()
     assert len(pages) > 8
     for page in pages:
@@ -109,7 +109,7 @@ def test_every_page_does_too(client: TestClient, parts: Parts) -> None:
             assert refused == (role not in allowed), (method, page.path, role)
 
 
-def test_no_door_leads_to_what_others_asked(client: TestClient, parts: Parts) -> None:
+def test_no_route_exposes_the_requests_of_other_authors(client: TestClient, parts: Parts) -> None:
     """Somebody with all roles, but not the author's key, tries every endpoint and page with the ids of its request."""
     did, secret = did_from_public_key(public_key_of(generate_private_key())), "gacdj"
     for role in ROLES:

@@ -16,7 +16,7 @@ from symphony_fl.learning.feedback.store import FILE, FeedbackStore
 EXPERTS, EACH = 4, 2  # each sends its verdict twice, as by a double click
 
 
-def test_nothing_is_lost_and_nothing_counts_twice(parts: Parts) -> None:
+def test_concurrent_preferences_are_each_stored_once(parts: Parts) -> None:
     answered(parts, 7, ("cba", "abc"))
     experts = [did_from_public_key(public_key_of(generate_private_key())) for _ in range(EXPERTS)]
     together = Barrier(EXPERTS * EACH)

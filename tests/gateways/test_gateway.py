@@ -58,7 +58,7 @@ def _answered(client: TestClient, headers: dict[str, str], **asked: object) -> d
     return found
 
 
-def test_a_request_is_clarified_answered_and_known_to_its_author_alone(
+def test_a_request_is_clarified_answered_and_visible_only_to_its_author(
     client: TestClient, parts: Parts
 ) -> None:
     headers = _as(parts, "requester")
@@ -77,7 +77,7 @@ def test_a_request_is_clarified_answered_and_known_to_its_author_alone(
     assert client.get("/v1/requests", headers=_as(parts, "requester", did=other)).json() == []
 
 
-def test_what_no_agent_can_do_is_rejected_with_the_reason(client: TestClient, parts: Parts) -> None:
+def test_an_unsupported_request_is_rejected_with_the_reason(client: TestClient, parts: Parts) -> None:
     found = _answered(client, _as(parts, "requester"), text="book a table for two")
     assert found["state"] == "rejected" and "no agent in this network has a matching skill" in found["answer"]
 
@@ -92,7 +92,7 @@ def test_operators_see_how_long_models_have_worked(client: TestClient, parts: Pa
     assert worked() > before
 
 
-def test_a_token_is_for_who_holds_the_key_and_has_the_role(client: TestClient, parts: Parts) -> None:
+def test_a_token_requires_the_key_and_the_role(client: TestClient, parts: Parts) -> None:
     key, did = _member(parts, "requester")
     form = {"grant_type": "client_credentials", "client_assertion_type": ASSERTION}
     assertion = assertion_of(key, parts.access.did)
@@ -116,7 +116,7 @@ def test_a_token_is_for_who_holds_the_key_and_has_the_role(client: TestClient, p
 @pytest.mark.parametrize(
     "path", ["/v1/requests", "/v1/answers/next", "/v1/comparisons/next", "/v1/agents", "/v1/models"]
 )
-def test_every_door_is_closed(path: str, client: TestClient, parts: Parts, run: Path) -> None:
+def test_routes_require_token_and_role(path: str, client: TestClient, parts: Parts, run: Path) -> None:
     assert client.get(path).status_code == 401
     assert client.get(path, headers={"Authorization": "Bearer abc"}).status_code == 401
     expired = parts.access.issue(parts.access.did, ["requester", "reward", "partner"], seconds=-1)
@@ -124,7 +124,7 @@ def test_every_door_is_closed(path: str, client: TestClient, parts: Parts, run: 
     assert client.get(path, headers=_as(parts)).status_code == 403
 
 
-def test_judgements_become_feedback_of_who_answered(client: TestClient, parts: Parts, run: Path) -> None:
+def test_ratings_become_feedback_for_the_answering_agent(client: TestClient, parts: Parts, run: Path) -> None:
     secret = _answered(client, _as(parts, "requester"), text="reverse cab")
     asked = _answered(client, _as(parts, "requester"), text="reverse abc", answers=2, consent=True)
     _, judge = _member(parts, "reward", "partner")
@@ -149,7 +149,7 @@ def test_judgements_become_feedback_of_who_answered(client: TestClient, parts: P
 
 
 def test_judges_and_agents_get_the_document_that_an_answer_is_about(client: TestClient, parts: Parts) -> None:
-    """Else an agent would learn to say the same of every document."""
+    """Otherwise an agent would learn the same answer for every document."""
     agent = parts.run.agents[0]
     one = AnswerView(id="1" * 32, text="Orwell", agent=agent.did, adapter="", confidence=0.5, reward=None)
     step = StepView(skill="nq", question="Who wrote it?", answers=[one], elected=one.id)
@@ -169,7 +169,7 @@ def test_judges_and_agents_get_the_document_that_an_answer_is_about(client: Test
 
 
 def test_a_judge_gets_to_the_oldest_answers(parts: Parts) -> None:
-    """There was nothing to score any more after the newest hundred."""
+    """Scoring continues beyond the newest hundred requests."""
     for number in range(60):
         answered(parts, number, ("cba", "abc"))
     seen = []
@@ -182,7 +182,7 @@ def test_a_judge_gets_to_the_oldest_answers(parts: Parts) -> None:
 def test_an_answer_waits_for_the_database(
     client: TestClient, parts: Parts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Where it could not be written once, its request was "working" until the gateway was started again."""
+    """A failed write is retried, so the request does not stay "working" until a restart."""
     update, failures = (
         parts.store.update,
         iter([OperationalError("UPDATE", {}, Exception("disk is full"))] * 2),
@@ -202,7 +202,7 @@ def test_an_answer_waits_for_the_database(
 def test_a_pair_behind_many_requests_without_one_is_compared(
     parts: Parts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Only the newest hundred requests were looked at."""
+    """Pairs are searched beyond the newest hundred requests."""
     monkeypatch.setattr("symphony_fl.gateways.store.MOST_LISTED", 2)
     pair = answered(parts, 0, ("cba", "abc"))
     for number in range(1, 6):
@@ -213,10 +213,8 @@ def test_a_pair_behind_many_requests_without_one_is_compared(
     assert parts.judging.next_pair("judge") is None
 
 
-def test_the_share_of_answered_requests_is_of_all_of_them(
-    parts: Parts, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """It was of the newest thousand of either kind: of many requests it tended to a half."""
+def test_the_completion_rate_counts_all_requests(parts: Parts, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The rate is not limited to the newest thousand requests of each state."""
     monkeypatch.setattr(impact, "MOST_COUNTED", 1)
     for number in range(4):
         entry = answered(parts, number, ("cba", "abc"))
@@ -225,7 +223,7 @@ def test_the_share_of_answered_requests_is_of_all_of_them(
     assert (found.completed, found.ended) == (3, 4)
 
 
-def test_what_was_taken_before_a_kill_is_answered_after_it(run: Path, database: str) -> None:
+def test_accepted_requests_are_answered_after_a_kill(run: Path, database: str) -> None:
     before = parts_of(run, database)
     headers = _as(before, "requester")
     app = create_app(before, "http://testserver")
@@ -240,7 +238,7 @@ def test_what_was_taken_before_a_kill_is_answered_after_it(run: Path, database: 
         assert client.get(f"/v1/requests/{taken['id']}", headers=headers).json()["state"] == "completed"
 
 
-def test_openais_client_asks_is_asked_back_and_streams(served: str, parts: Parts) -> None:
+def test_the_openai_client_asks_clarifies_and_streams(served: str, parts: Parts) -> None:
     openai = pytest.importorskip("openai")
     client = openai.OpenAI(
         base_url=f"{served}/v1", api_key=parts.access.issue(parts.access.did, ["requester"])
@@ -260,7 +258,7 @@ def test_openais_client_asks_is_asked_back_and_streams(served: str, parts: Parts
     assert again.choices[0].message.content == whole, "what stands before the request is no part of it"
 
 
-def test_agent2agents_client_asks_and_is_asked_back(served: str, parts: Parts) -> None:
+def test_the_a2a_client_asks_and_clarifies(served: str, parts: Parts) -> None:
     from a2a.client import A2ACardResolver, ClientConfig, create_client
     from a2a.helpers.proto_helpers import new_text_message
     from a2a.types import Message, Role, SendMessageRequest, TaskState
@@ -294,7 +292,7 @@ def test_agent2agents_client_asks_and_is_asked_back(served: str, parts: Parts) -
         ("mysql+pymysql://u:secret@localhost", "pip install pymysql"),
     ],
 )
-def test_a_database_that_cannot_be_used_is_one_line(url: str, told: str) -> None:
+def test_an_unusable_database_gives_a_one_line_error(url: str, told: str) -> None:
     with pytest.raises(EdgeError, match=f"(?i)^--database: .*{told}") as refused:
         RequestStore(url)
     assert "secret" not in str(refused.value) and "\n" not in str(refused.value)

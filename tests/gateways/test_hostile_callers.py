@@ -1,4 +1,4 @@
-"""What strangers, members and other sites may try against a gateway. One test per way in that was open once."""
+"""Attacks on a gateway by unauthenticated clients, members and other sites. One test per attack."""
 
 from __future__ import annotations
 
@@ -48,8 +48,8 @@ def _as(parts: Parts, *roles: str) -> dict[str, str]:
     return {"Authorization": f"Bearer {parts.access.issue(parts.access.did, roles)}"}
 
 
-def test_an_access_token_is_no_assertion(client: TestClient, parts: Parts) -> None:
-    """In its last minutes a requester's token of the gateway's own agent bought one with all roles."""
+def test_an_access_token_is_not_accepted_as_an_assertion(client: TestClient, parts: Parts) -> None:
+    """Otherwise a requester token of the gateway's own agent could be exchanged for one with all roles."""
     token = parts.access.issue(parts.access.did, ["requester"], 200)
     answer = client.post("/oauth/token", data=ASSERTION | {"client_assertion": token})
     assert answer.status_code == 401 and "another purpose" in answer.json()["detail"]
@@ -57,7 +57,7 @@ def test_an_access_token_is_no_assertion(client: TestClient, parts: Parts) -> No
         parts.access.check(parts.access.link())
 
 
-def test_strangers_do_not_fill_what_is_remembered_of_assertions(
+def test_unknown_callers_cannot_fill_the_replay_cache(
     client: TestClient, parts: Parts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(access, "MOST_USED", 1)
@@ -82,14 +82,14 @@ def test_a_sign_in_link_works_once_and_no_session_renews_itself(client: TestClie
 def test_no_other_site_signs_a_visitor_in(
     client: TestClient, parts: Parts, elsewhere: dict[str, str]
 ) -> None:
-    """As its own account, where it would read what the visitor asks."""
+    """Login CSRF would let the attacker read the visitor's requests."""
     token = parts.access.issue(parts.access.did, ["requester"])
     assert client.post("/login", data={"token": token}, headers=elsewhere).status_code == 403
     link = {"link": parts.access.link()}
     assert client.get("/login", params=link, headers=elsewhere).status_code == 403
 
 
-def test_the_console_is_held_to_the_rate_of_the_rest(parts: Parts) -> None:
+def test_the_console_shares_the_api_rate_limit(parts: Parts) -> None:
     clock = StoppedClock()
     with TestClient(create_app(replace(parts, clock=clock), "http://testserver")) as client:
         client.cookies["symphony"] = parts.access.issue(parts.access.did, ["requester"])
@@ -99,7 +99,7 @@ def test_the_console_is_held_to_the_rate_of_the_rest(parts: Parts) -> None:
         assert client.get("/requests/0").status_code == 404
 
 
-def test_strangers_send_little_and_members_few_large_bodies(client: TestClient, parts: Parts) -> None:
+def test_body_size_limits_depend_on_authentication(client: TestClient, parts: Parts) -> None:
     for path in ("/v1/requests", "/oauth/token", "/login", "/ask"):
         kind = "application/json" if path == "/v1/requests" else "application/x-www-form-urlencoded"
         answer = client.post(path, content=b"a" * (SMALL + 1), headers={"Content-Type": kind})
@@ -113,7 +113,7 @@ def test_strangers_send_little_and_members_few_large_bodies(client: TestClient, 
     assert client.post("/v1/requests", content=b" " * (MOST + 1), headers=headers).status_code == 413
 
 
-def test_bodies_that_never_end_are_few(served: str, parts: Parts) -> None:
+def test_unfinished_bodies_are_limited_in_number(served: str, parts: Parts) -> None:
     host, port = served.removeprefix("http://").split(":")
     head = "POST /v1/requests HTTP/1.1\r\nHost: x\r\nContent-Length: 99999\r\nAuthorization: {}\r\n\r\n"
     began = head.format(_as(parts, "requester")["Authorization"]).encode() + b" " * (SMALL + 1)
@@ -145,7 +145,7 @@ def test_connections_without_a_request_are_closed(served: str, monkeypatch: pyte
         assert [prompt.get("/healthz").status_code for _ in range(3)] == [200] * 3
 
 
-def test_one_author_leaves_room_and_turns_to_the_others() -> None:
+def test_one_author_cannot_take_all_slots_or_turns() -> None:
     async def crowd() -> list[str]:
         turns = Turns(2, 1, 5, 3, lambda author: 0.0)
         order: list[str] = []
@@ -175,8 +175,8 @@ def test_one_author_leaves_room_and_turns_to_the_others() -> None:
     assert asyncio.run(crowd())[:2] == ["greedy", "other"]
 
 
-def test_who_is_refused_comes_back_when_there_is_room() -> None:
-    """A thousand who came back every second kept the gateway busy with refusing them."""
+def test_retry_after_estimates_when_a_slot_is_free() -> None:
+    """Clients that retried every second would keep the gateway busy with rejections."""
 
     async def waits() -> list[int | None]:
         turns, found = Turns(2, 2, 100, 100, lambda author: 0.0), []
@@ -193,8 +193,8 @@ def test_who_is_refused_comes_back_when_there_is_room() -> None:
     assert asyncio.run(waits()) == [5, 60, 60]
 
 
-def test_many_requests_at_once_take_no_more_than_their_room(parts: Parts) -> None:
-    """The room was counted before a request was understood, and taken up after it."""
+def test_concurrent_requests_cannot_exceed_the_capacity(parts: Parts) -> None:
+    """A slot is reserved before the request is parsed."""
 
     async def crowd() -> list[Any]:
         await parts.desk.start()
@@ -208,7 +208,7 @@ def test_many_requests_at_once_take_no_more_than_their_room(parts: Parts) -> Non
 
 
 def test_a_question_is_answered_once(parts: Parts) -> None:
-    """Two replies at a time began the request twice, and its room was never given back."""
+    """Concurrent replies must not start the request twice or leak its slot."""
 
     async def twice() -> list[Any]:
         asked = await parts.desk.take("one", Request("reverse it"))
@@ -224,7 +224,7 @@ def test_a_question_is_answered_once(parts: Parts) -> None:
 def test_a_conversation_costs_no_more_than_a_few_requests(
     client: TestClient, parts: Parts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A hundred questions that looked like ours took 23 seconds of processor time."""
+    """A long history of fake clarifying questions must not be parsed in full."""
     read: list[str] = []
     clauses = parts.desk.orchestrator.interpreter.clauses
     monkeypatch.setattr(
@@ -277,16 +277,17 @@ def test_strangers_do_not_fill_the_log() -> None:
     assert seldom.filter(other)
 
 
-def test_judging_reads_no_more_for_an_unknown_answer(
+def test_an_unknown_answer_id_causes_no_table_scan(
     client: TestClient, parts: Parts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It went through all requests that there ever were."""
     headers = _as(parts, "requester", "reward", "partner")
     asked = client.post("/v1/requests", json={"text": "reverse abc", "consent": True}, headers=headers).json()
     client.get(f"/v1/requests/{asked['id']}/events", headers=headers)
     read: list[object] = []
-    original: Callable[..., Any] = parts.store._all
-    monkeypatch.setattr(parts.store, "_all", lambda query: read.extend(found := original(query)) or found)
+    original: Callable[..., Any] = parts.store._fetch_entries
+    monkeypatch.setattr(
+        parts.store, "_fetch_entries", lambda query: read.extend(found := original(query)) or found
+    )
     unknown = "0" * 32
     assert client.post(f"/v1/answers/{unknown}/score", json={"reward": 1}, headers=headers).status_code == 404
     verdict = {"preferred": "first"}
@@ -296,10 +297,10 @@ def test_judging_reads_no_more_for_an_unknown_answer(
     assert read == []
 
 
-def test_a_judgement_is_kept_once_though_the_gateway_died_on_the_way(
+def test_a_rating_is_stored_once_despite_a_crash(
     client: TestClient, parts: Parts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It was put on record before the agent had it: a kill in between lost it, and no one could give it again."""
+    """The agent stores the feedback before the gateway marks it as rated, so it can be resent after a crash."""
     headers = _as(parts, "requester", "reward")
     asked = client.post(
         "/v1/requests", json={"text": "reverse cabd", "consent": True}, headers=headers

@@ -1,4 +1,4 @@
-"""A real gateway under a crowd: it refuses those for whom it has no room, and forgets nothing when it is killed."""
+"""A real gateway under load rejects requests beyond its capacity, and loses nothing when it is killed."""
 
 from __future__ import annotations
 

@@ -22,19 +22,19 @@ from symphony_fl.serving import panel
 from symphony_fl.serving.panel import Panels
 
 
-def test_a_panel_that_never_sits_is_refused(parts: Parts) -> None:
+def test_a_panel_that_can_never_convene_is_rejected(parts: Parts) -> None:
     with pytest.raises(RecipeError, match="--panel: the run has 2 agents, but a panel needs at least 5"):
         Panels(parts.desk.agents)
 
 
-def test_a_panel_where_programs_check_everything_is_refused(tmp_path: Path) -> None:
+def test_a_panel_where_programs_check_everything_is_rejected(tmp_path: Path) -> None:
     answering_run(tmp_path / "run", [{"reverse": 0.5}] * 5)
     with pytest.raises(RecipeError, match="--panel: every skill of this run has a verifier"):
         parts_of(tmp_path / "run", panel=True)
 
 
 @pytest.mark.slow
-def test_agents_that_did_not_answer_compare_and_who_answered_learns_it(
+def test_other_agents_compare_answers_and_the_answering_agents_get_the_feedback(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     smollm2_or_skip()

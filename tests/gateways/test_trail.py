@@ -17,7 +17,7 @@ from symphony_fl.requests.request import Request
 from symphony_fl.requests.task_graph import TaskGraph
 
 
-def test_who_bid_and_who_was_chosen_is_seen_before_the_answer(parts: Parts) -> None:
+def test_bids_and_winners_are_visible_before_the_answer(parts: Parts) -> None:
     both, sorter = [agent.did for agent in parts.run.agents]
     request = Request("sort dbca, then reverse it")
     graph = parts.desk.orchestrator.understand(request)
@@ -50,14 +50,14 @@ def _states(trail: Trail) -> str:
     return " ".join(node.state for node in graph_of(trail.steps).nodes)
 
 
-def test_a_step_stands_to_the_right_of_all_that_it_needs() -> None:
+def test_a_step_is_drawn_right_of_its_dependencies() -> None:
     needs = [[], [], [0, 1], [], [2]]
     graph = graph_of([StepView(skill="sort", needs=one) for one in needs])
     assert [(node.x // 170, node.y // 46) for node in graph.nodes] == [(0, 0), (0, 1), (1, 0), (0, 2), (2, 0)]
     assert len(graph.lines) == 3 and all(x1 < x2 for x1, _, x2, _ in graph.lines)
 
 
-def test_what_several_agents_are_worth_beside_one(parts: Parts) -> None:
+def test_collaboration_compares_elected_and_single_answers(parts: Parts) -> None:
     """Section 6.4, by hand: two steps that both answered, of which the elected answer was right and a wrong one."""
     for number, rewards in enumerate([(1.0, 0.0), (0.0, 0.0)], 1):
         entry = answered(parts, number, ("cba", "abc"))
@@ -70,7 +70,7 @@ def test_what_several_agents_are_worth_beside_one(parts: Parts) -> None:
     )
 
 
-def test_who_follows_a_request_always_sees_its_end(parts: Parts) -> None:
+def test_a_follower_always_sees_the_final_state(parts: Parts) -> None:
     """Also where it ended after it was read, and where the reader is slower than the agents."""
 
     async def follow(slow: bool) -> list[str]:

@@ -1,7 +1,7 @@
-"""The gateway for people, in a browser: pages that the server writes, with htmx for what changes on them.
+"""The browser console: server-rendered pages, updated with htmx.
 
-session.py   who is looking: the token in a cookie that only this site gets
-pages.py     ask and follow; judging.py: score and compare; network.py: agents, and what judgements changed
-impact.py    the figures of that; graph.py: the steps of a request as a picture
+session.py   authentication by a same-site cookie
+pages.py     submitting and following requests; judging.py: scoring and comparing; network.py: agents
+impact.py    metrics on the effect of feedback; graph.py: layout of a request's task graph
 templates/   the pages; style.css, keys.js
 """

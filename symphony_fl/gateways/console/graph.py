@@ -1,4 +1,4 @@
-"""The subtasks of a request as a picture: what comes before what, and how far each is."""
+"""Layout of a request's task graph, with the dependencies and state of each step."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from itertools import count
 
 from symphony_fl.gateways.views import StepView
 
-WIDTH, HEIGHT = 130, 34  # of a node, in pixels
-COLUMN, ROW = 170, 46  # from one node to the next
+WIDTH, HEIGHT = 130, 34  # node size in pixels
+COLUMN, ROW = 170, 46  # node spacing in pixels
 
 
 @dataclass(frozen=True)
 class Node:
-    """One step. state: waits, asked, solved or failed. x, y: of its upper left corner."""
+    """One step. `state` is waits, asked, solved or failed; `x` and `y` locate its upper left corner."""
 
     number: int
     skill: str
@@ -25,7 +25,7 @@ class Node:
 
 @dataclass(frozen=True)
 class Graph:
-    """What is drawn. lines: from one step to the next, (x1, y1, x2, y2)."""
+    """A laid-out task graph. `lines` are its edges as (x1, y1, x2, y2)."""
 
     nodes: tuple[Node, ...]
     lines: tuple[tuple[int, int, int, int], ...]
@@ -34,20 +34,20 @@ class Graph:
 
     @property
     def text(self) -> str:
-        """For who does not see it."""
+        """A text alternative for screen readers."""
         return "; ".join(f"step {node.number}, {node.skill}: {node.state}" for node in self.nodes)
 
 
 def graph_of(steps: Sequence[StepView]) -> Graph:
-    """A column for each depth: a step stands to the right of all that it needs."""
+    """Lay out steps in one column per depth, each to the right of its dependencies."""
     columns: list[int] = []
     rows: dict[int, count[int]] = {}
     nodes: list[Node] = []
-    for number, step in enumerate(steps, 1):
+    for step_number, step in enumerate(steps, 1):
         column = 1 + max((columns[needed] for needed in step.needs), default=-1)
         columns.append(column)
         row = next(rows.setdefault(column, count()))
-        nodes.append(Node(number, step.skill, _state(step), column * COLUMN, row * ROW))
+        nodes.append(Node(step_number, step.skill, _get_step_state(step), column * COLUMN, row * ROW))
     lines = [
         (nodes[needed].x + WIDTH, nodes[needed].y + HEIGHT // 2, node.x, node.y + HEIGHT // 2)
         for node, step in zip(nodes, steps, strict=True)
@@ -58,7 +58,7 @@ def graph_of(steps: Sequence[StepView]) -> Graph:
     return Graph(tuple(nodes), tuple(lines), width, height)
 
 
-def _state(step: StepView) -> str:
+def _get_step_state(step: StepView) -> str:
     if step.error:
         return "failed"
     if step.answers:

@@ -1,4 +1,4 @@
-"""What became of requests and judgements, skill by skill (section 5.4.3, 4)."""
+"""Per-skill metrics of requests and feedback (section 5.4.3, 4)."""
 
 from __future__ import annotations
 
@@ -17,15 +17,14 @@ from symphony_fl.serving.measured import before_and_now
 
 @dataclass(frozen=True)
 class SkillImpact:
-    """One skill.
+    """Answer quality and feedback counts for one skill.
 
     Attributes
     ----------
-    answers : to requests, whose worth is known.
-    earlier, later : mean worth, 0 to 1, of the older and the newer half of them; None where there are fewer than two.
-    judgements, own : records of feedback that its agents hold, and how many of them this person gave.
-    before, now : share of held-out tasks that the agents solved at the first and the last evaluation of their run; None
-        where there were not two.
+    answers : number of answers with a known reward.
+    earlier, later : mean reward (0 to 1) of the older and the newer half; None with fewer than two answers.
+    judgements, own : feedback records stored by the agents, and how many of them this user gave.
+    before, now : held-out accuracy at the run's first and last evaluation; None with fewer than two.
     """
 
     skill: str
@@ -40,14 +39,14 @@ class SkillImpact:
 
 @dataclass(frozen=True)
 class Collaboration:
-    """Interaction success of section 6.4: reward, completion, and what several agents are worth beside one.
+    """Interaction success (section 6.4): reward, completion, and the gain of several agents over one.
 
     Attributes
     ----------
-    ended, completed : requests that agents took up, and those of them that were answered in every step.
-    reward : mean worth of the answers that counted, where it is known.
-    several : steps that more than one agent answered, and whose answers' worth is known.
-    elected, alone : mean worth of the elected answer there, and of any single one.
+    ended, completed : requests that agents worked on, and those with an answer for every step.
+    reward : mean known reward of the elected answers.
+    several : number of steps with more than one rewarded answer.
+    elected, alone : on those steps, the mean reward of the elected answer and of a single answer.
     """
 
     ended: int
@@ -58,68 +57,68 @@ class Collaboration:
     alone: float | None
 
 
-MOST_COUNTED = 1000  # requests, the newest
+MOST_COUNTED = 1000  # only this many newest requests are counted
 
 
 def collaboration(parts: Parts) -> Collaboration:
-    """Of all requests so far."""
+    """Compute the interaction success of the requests so far."""
     counts = parts.store.counts()
     completed, failed = counts.get(COMPLETED, 0), counts.get(FAILED, 0)
     counted, elected, alone = [], [], []
     for entry in parts.store.newest(COMPLETED, MOST_COUNTED):
         for step in view_of(entry).steps:
-            worth = {one.id: one.reward for one in step.answers if one.reward is not None}
-            if step.elected in worth:
-                counted.append(worth[step.elected])
-            if step.elected in worth and len(worth) > 1:
-                elected.append(worth[step.elected])
-                alone.append(fmean(worth.values()))
+            rewards = {answer.id: answer.reward for answer in step.answers if answer.reward is not None}
+            if step.elected in rewards:
+                counted.append(rewards[step.elected])
+            if step.elected in rewards and len(rewards) > 1:
+                elected.append(rewards[step.elected])
+                alone.append(fmean(rewards.values()))
     return Collaboration(
         completed + failed, completed, _mean(counted), len(elected), _mean(elected), _mean(alone)
     )
 
 
 def impact(parts: Parts, did: str) -> list[SkillImpact]:
-    """Every skill of the network, for this person."""
-    worth: dict[str, list[float]] = defaultdict(list)
+    """Compute the metrics of every skill. `did` identifies the viewing user."""
+    rewards: dict[str, list[float]] = defaultdict(list)
     for entry in parts.store.newest(COMPLETED, MOST_COUNTED):
         for step in view_of(entry).steps:
-            worth[step.skill] += [one.reward for one in step.answers if one.reward is not None]
-    given, own = _judgements(parts, did)
-    learnt = before_and_now(parts.run.folder)
+            rewards[step.skill] += [answer.reward for answer in step.answers if answer.reward is not None]
+    total, by_user = _count_feedback(parts, did)
+    accuracies = before_and_now(parts.run.folder)
     return [
         SkillImpact(
             skill,
-            len(worth[skill]),
-            *_halves(worth[skill]),
-            given[skill],
-            own[skill],
-            *learnt.get(skill, (None, None)),
+            len(rewards[skill]),
+            *_average_halves(rewards[skill]),
+            total[skill],
+            by_user[skill],
+            *accuracies.get(skill, (None, None)),
         )
         for skill in parts.run.skills
     ]
 
 
 def answered(parts: Parts) -> Counter[str]:
-    """Answers that counted, by agent."""
-    found: Counter[str] = Counter()
+    """Count the elected answers per agent."""
+    counts: Counter[str] = Counter()
     for entry in parts.store.newest(COMPLETED, MOST_COUNTED):
         for step in view_of(entry).steps:
-            found.update(one.agent for one in step.answers if one.id == step.elected)
-    return found
+            counts.update(answer.agent for answer in step.answers if answer.id == step.elected)
+    return counts
 
 
-def _mean(worth: list[float]) -> float | None:
-    return fmean(worth) if worth else None
+def _mean(rewards: list[float]) -> float | None:
+    return fmean(rewards) if rewards else None
 
 
-def _halves(worth: list[float]) -> tuple[float | None, float | None]:
-    middle = len(worth) // 2
-    return (fmean(worth[:middle]), fmean(worth[middle:])) if middle else (None, None)
+def _average_halves(rewards: list[float]) -> tuple[float | None, float | None]:
+    middle = len(rewards) // 2
+    return (fmean(rewards[:middle]), fmean(rewards[middle:])) if middle else (None, None)
 
 
-def _judgements(parts: Parts, did: str) -> tuple[Counter[str], Counter[str]]:
-    """Records by skill, of all and of this person. A comparison is held by both agents and counts once."""
+def _count_feedback(parts: Parts, did: str) -> tuple[Counter[str], Counter[str]]:
+    """Count feedback records per skill, in total and by `did`. A preference stored by two agents counts once."""
     seen: dict[bytes, tuple[str, str]] = {}
     for agent in parts.run.agents:
         if (agent.home / FILE).is_file():

@@ -1,4 +1,4 @@
-"""Score answers, compare them: one after the other, by mouse or keys."""
+"""Console pages for scoring and comparing answers, by mouse or keyboard."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ RATIONALES = (
     "Both are wrong; it is closer.",
     "The other one makes a false claim.",
 )
-"""Templates for why an answer is better."""
+"""Suggested rationales for a preference."""
 RUBRIC = ((0.0, "wrong"), (0.25, "mostly wrong"), (0.5, "half right"), (0.75, "nearly right"), (1.0, "right"))
 
 
 @router.get("/score")
 def score_page(request: Request, caller: RewardProvider, gateway: Gateway) -> HTMLResponse:
-    """An answer to score."""
-    return _next_answer(request, caller, gateway, "score.html")
+    """Show the next answer to score."""
+    return _render_next_answer(request, caller, gateway, "score.html")
 
 
 @router.post("/score")
@@ -44,20 +44,20 @@ def score(
     error: Annotated[str, Form(max_length=MAX_TEXT)] = "",
     hallucination: Annotated[bool, Form()] = False,
 ) -> HTMLResponse:
-    """Keep a score, and show the next answer."""
+    """Store a score and show the next answer."""
     errors = (error.strip(),) if error.strip() else ()
     entry = gateway.judging.answer(answer)
-    note = _kept(
+    note = _save_rating(
         lambda: gateway.judging.score(
             caller.did, "reward_provider", entry, answer, reward, errors, hallucination
         )
     )
-    return _next_answer(request, caller, gateway, "score_card.html", note)
+    return _render_next_answer(request, caller, gateway, "score_card.html", note)
 
 
 @router.get("/compare")
 def compare_page(request: Request, caller: Expert, gateway: Gateway) -> HTMLResponse:
-    """Two answers to compare."""
+    """Show the next pair to compare."""
     return page(
         request,
         "compare.html",
@@ -77,26 +77,28 @@ def compare(
     preferred: Annotated[Literal["first", "second"], Form()],
     rationale: Annotated[str, Form(max_length=MAX_TEXT)] = "",
 ) -> HTMLResponse:
-    """Keep a verdict, and show the next pair."""
-    found = gateway.judging.pair(caller.did, pair)
+    """Store a preference and show the next pair."""
+    rated_pair = gateway.judging.pair(caller.did, pair)
     first = preferred == "first"
-    note = _kept(lambda: gateway.judging.prefer(caller.did, "expert", found, first, rationale.strip()))
-    following = gateway.judging.next_pair(caller.did)
-    return page(request, "compare_card.html", caller, pair=following, note=note, rationales=RATIONALES)
+    note = _save_rating(
+        lambda: gateway.judging.prefer(caller.did, "expert", rated_pair, first, rationale.strip())
+    )
+    next_pair = gateway.judging.next_pair(caller.did)
+    return page(request, "compare_card.html", caller, pair=next_pair, note=note, rationales=RATIONALES)
 
 
-def _next_answer(
+def _render_next_answer(
     request: Request, caller: Caller, gateway: Parts, template: str, note: str = ""
 ) -> HTMLResponse:
-    found = gateway.judging.next_answer(caller.did)
-    entry, step, answer = found or (None, None, None)
+    candidate = gateway.judging.next_answer(caller.did)
+    entry, step, answer = candidate or (None, None, None)
     return page(request, template, caller, entry=entry, step=step, answer=answer, rubric=RUBRIC, note=note)
 
 
-def _kept(keep: Callable[[], None]) -> str:
-    """What to say of a judgement; a second one of the same person, sent by a double click, changes nothing."""
+def _save_rating(save: Callable[[], None]) -> str:
+    """Save a rating and return a note for the user. A duplicate, as from a double click, changes nothing."""
     try:
-        keep()
+        save()
     except Refused as error:
         if error.status is not HTTPStatus.CONFLICT:
             raise

@@ -1,4 +1,4 @@
-"""Who is in the network, and what people's judgements did."""
+"""Console pages that show the network's agents and the effect of feedback."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from symphony_fl.serving.measured import bytes_sent
 
 router = APIRouter(include_in_schema=False, dependencies=[Depends(own_site)])
 
-SIZE, RADIUS = 360, 130  # of the map, in pixels
+SIZE, RADIUS = 360, 130  # map dimensions in pixels
 
 
 @router.get("/network")
 def network_page(request: Request, caller: Visitor, gateway: Gateway) -> HTMLResponse:
-    """Agents, whom they exchange updates with, and how well each does what."""
+    """Show the agents, their topology and their accuracy per skill."""
     gateway.run.renew()
     return page(
         request,
@@ -32,23 +32,23 @@ def network_page(request: Request, caller: Visitor, gateway: Gateway) -> HTMLRes
         progress=gateway.run.progress,
         unit=gateway.run.recipe.offers,
         accounts={agent.did: gateway.desk.agents.account(agent.did) for agent in gateway.run.agents},
-        **_map(gateway),
+        **_build_map_context(gateway),
     )
 
 
 @router.get("/network/map")
 def network_map(request: Request, caller: Visitor, gateway: Gateway) -> HTMLResponse:
-    """The map as it is now: agents that are at work on requests are connected with its middle."""
-    return page(request, "map.html", caller, **_map(gateway))
+    """Render the live map, which links busy agents to its centre."""
+    return page(request, "map.html", caller, **_build_map_context(gateway))
 
 
-def _map(gateway: Parts) -> dict[str, Any]:
+def _build_map_context(gateway: Parts) -> dict[str, Any]:
     agents = gateway.run.agents
-    places = [_place(number, len(agents)) for number in range(len(agents))]
-    lines = [(*places[one], *places[other]) for one, other in gateway.run.edges]
+    positions = [_compute_position(index, len(agents)) for index in range(len(agents))]
+    lines = [(*positions[one], *positions[other]) for one, other in gateway.run.edges]
     return {
         "agents": agents,
-        "places": places,
+        "places": positions,
         "lines": lines,
         "size": SIZE,
         "at_work": gateway.desk.at_work,
@@ -57,12 +57,12 @@ def _map(gateway: Parts) -> dict[str, Any]:
 
 @router.get("/impact")
 def impact_page(request: Request, caller: Visitor, gateway: Gateway) -> HTMLResponse:
-    """What became of requests and judgements, skill by skill."""
+    """Show the per-skill metrics of requests and feedback."""
     rows = impact(gateway, caller.did)
     return page(request, "impact.html", caller, rows=rows, together=collaboration(gateway))
 
 
-def _place(number: int, agents: int) -> tuple[float, float]:
-    """On a circle, the first one on top."""
-    angle = 2 * math.pi * number / agents
+def _compute_position(index: int, agents: int) -> tuple[float, float]:
+    """Return an agent's position on a circle, with the first at the top."""
+    angle = 2 * math.pi * index / agents
     return SIZE / 2 + RADIUS * math.sin(angle), SIZE / 2 - RADIUS * math.cos(angle)

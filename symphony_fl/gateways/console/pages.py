@@ -1,4 +1,4 @@
-"""Sign in, ask, follow the answer, say what it was worth."""
+"""Console pages for signing in, submitting and following requests, and rating their answers."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ router = APIRouter(include_in_schema=False, dependencies=[Depends(own_site)])
 
 @router.get("/static/{name}")
 def static(name: str) -> FileResponse:
-    """Style and scripts."""
+    """Serve a style sheet or script."""
     if name not in STATIC:
         raise Refused(HTTPStatus.NOT_FOUND, f"file {name[:40]!r} not found")
     return FileResponse(STATIC[name], headers={"Cache-Control": "max-age=3600"})
@@ -43,52 +43,52 @@ def static(name: str) -> FileResponse:
 def login_page(
     request: Request, gateway: Gateway, link: Annotated[str, Query(max_length=4096)] = ""
 ) -> Response:
-    """Where one signs in; at once by the address that `symphony gateway` prints."""
+    """Show the sign-in form, or sign in directly with the link that `symphony gateway` prints."""
     if not link:
         return page(request, "login.html", None)
     try:
-        return _signed_in(request, gateway, gateway.access.open_link(link, DAY))
+        return _sign_in(request, gateway, gateway.access.open_link(link, DAY))
     except AccessDenied as error:
         return page(request, "login.html", None, HTTPStatus.UNAUTHORIZED, error=str(error))
 
 
 @router.post("/login")
 def login(request: Request, gateway: Gateway, token: Annotated[str, Form(max_length=4096)]) -> Response:
-    """Sign in by a token."""
-    return _signed_in(request, gateway, token)
+    """Sign in with an access token."""
+    return _sign_in(request, gateway, token)
 
 
-def _signed_in(request: Request, gateway: Parts, token: str) -> Response:
-    """The token in a cookie, which ends when it does."""
+def _sign_in(request: Request, gateway: Parts, token: str) -> Response:
+    """Verify a token, store it in the session cookie, and redirect to the first permitted page."""
     try:
         caller = gateway.access.check(token.strip())
     except AccessDenied as error:
         return page(request, "login.html", None, HTTPStatus.UNAUTHORIZED, error=str(error))
     (_, first), *_ = menu_of(caller)
-    answer = RedirectResponse(first, HTTPStatus.SEE_OTHER)
+    response = RedirectResponse(first, HTTPStatus.SEE_OTHER)
     secure = request.url.scheme == "https"
-    answer.set_cookie(COOKIE, token.strip(), httponly=True, samesite="strict", secure=secure)
-    return answer
+    response.set_cookie(COOKIE, token.strip(), httponly=True, samesite="strict", secure=secure)
+    return response
 
 
 @router.post("/logout")
 def logout() -> Response:
-    """Forget the token."""
-    answer = RedirectResponse("/login", HTTPStatus.SEE_OTHER)
-    answer.delete_cookie(COOKIE)
-    return answer
+    """Delete the session cookie."""
+    response = RedirectResponse("/login", HTTPStatus.SEE_OTHER)
+    response.delete_cookie(COOKIE)
+    return response
 
 
 @router.get("/")
 def ask_page(request: Request, caller: Requester, gateway: Gateway) -> HTMLResponse:
-    """A question, and the ones before."""
-    mine = [view_of(gateway.desk.seen(entry)) for entry in gateway.store.of(caller.did, SHOWN)]
+    """Show the request form and the caller's recent requests."""
+    recent = [view_of(gateway.desk.seen(entry)) for entry in gateway.store.of(caller.did, SHOWN)]
     cards = cards_of(gateway.run.skills)
     return page(
         request,
         "ask.html",
         caller,
-        requests=mine,
+        requests=recent,
         cards=cards,
         example=next((card.examples[0] for card in cards if card.examples), ""),
         most=MAX_ANSWERS,
@@ -102,7 +102,7 @@ def ask_page(request: Request, caller: Requester, gateway: Gateway) -> HTMLRespo
 
 @router.get("/progress")
 def progress(request: Request, caller: Requester, gateway: Gateway) -> HTMLResponse:
-    """How far the agents have learnt; nothing once they are through."""
+    """Render the agents' training progress, which is empty once training has finished."""
     gateway.run.renew()
     return page(request, "progress.html", caller, progress=gateway.run.progress)
 
@@ -117,7 +117,7 @@ async def ask(
     consent: Annotated[bool, Form()] = False,
     skill: Annotated[str, Form(max_length=64)] = "",
 ) -> HTMLResponse:
-    """Take a request; its card follows the answer."""
+    """Submit a request and render its self-updating card."""
     asked = Asked(_normalize_lines(text), answers=answers, seconds=MAX_SECONDS, consent=consent, skill=skill)
     entry = await gateway.desk.take(caller.did, asked)
     return page(request, "request.html", caller, request_view=view_of(entry))
@@ -125,7 +125,7 @@ async def ask(
 
 @router.get("/requests/{request_id}")
 def follow(request: Request, request_id: str, caller: Requester, gateway: Gateway) -> HTMLResponse:
-    """The card of a request as it is now."""
+    """Render the current state of a request's card."""
     entry = gateway.desk.seen(gateway.desk.own(caller.did, request_id))
     return page(request, "request.html", caller, request_view=view_of(entry))
 
@@ -138,7 +138,7 @@ async def reply(
     gateway: Gateway,
     answer: Annotated[str, Form(max_length=MAX_TEXT)],
 ) -> HTMLResponse:
-    """The answer to the clarifying question."""
+    """Answer the clarifying question."""
     entry = await run_in_threadpool(gateway.desk.own, caller.did, request_id)
     return page(request, "request.html", caller, request_view=view_of(await gateway.desk.say(entry, answer)))
 
@@ -153,7 +153,7 @@ def worth(
     reward: Annotated[float, Form(ge=0, le=1)] = 0.0,
     correction: Annotated[str, Form(max_length=MAX_TEXT)] = "",
 ) -> HTMLResponse:
-    """What an answer was worth, or what it should have been."""
+    """Store the requester's rating or correction of an answer."""
     entry = gateway.desk.own(caller.did, request_id)
     gateway.judging.score(
         caller.did, "requester", entry, answer, reward, correction=_normalize_lines(correction).strip()

@@ -1,8 +1,8 @@
-"""Who is looking: a bearer token in a cookie.
+"""Console sessions: a bearer token in a cookie.
 
-The cookie is sent with requests from this site only (SameSite=Strict) and hidden from scripts (HttpOnly). Where a
-browser says that a form or a sign-in link came from elsewhere (Origin, Sec-Fetch-Site), it is refused: another port of
-this machine counts as the same site, and no one may be signed in as someone else.
+The cookie is sent only with same-site requests (SameSite=Strict) and is hidden from scripts (HttpOnly). Forms
+and sign-in links are also rejected if the browser reports another origin (Origin, Sec-Fetch-Site), because
+another port of this machine counts as the same site, and to prevent login CSRF.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ PAGES = (
     ("Network", "/network", ""),
     ("Impact", "/impact", ""),
 )
-"""Title, path and the role that it needs."""
+"""Each page's title, path and required role."""
 
 _templates = Jinja2Templates(Path(__file__).parent / "templates")
 
@@ -42,11 +42,11 @@ SAFE = {
     "Referrer-Policy": "same-origin",
     "Cache-Control": "no-store",
 }
-"""Headers of every page: only this site's own files run or load, whatever a text contains."""
+"""Security headers of every page. Only this site's files can load or run, whatever a displayed text contains."""
 
 
 class SignedOut(Exception):
-    """The visitor has no token, or one that no longer holds."""
+    """The visitor has no valid token."""
 
 
 class NotForYou(Exception):
@@ -60,17 +60,17 @@ class NotForYou(Exception):
 
 
 def own_site(request: Request) -> None:
-    """Raises Refused where another site sent what changes something."""
+    """Reject (403) a cross-origin request that changes state or signs in."""
     if request.method == "GET" and "link" not in request.query_params:
         return
     origin, host = request.headers.get("origin"), request.headers.get("host")
-    site = request.headers.get("sec-fetch-site")  # older browsers send the origin alone
-    own = (
+    site = request.headers.get("sec-fetch-site")  # older browsers send only the origin
+    same_origin = (
         origin is None or origin.rpartition("/")[2] == host
         if site is None
         else site in ("none", "same-origin")
     )
-    if not own:
+    if not same_origin:
         raise Refused(
             HTTPStatus.FORBIDDEN,
             f"cross-site requests from {(origin or 'another site')[:80]} are not allowed",
@@ -78,7 +78,11 @@ def own_site(request: Request) -> None:
 
 
 def visitor(request: Request, gateway: Gateway) -> Caller:
-    """Who is looking. Raises SignedOut, NotForYou without any role, and Refused too often."""
+    """Authenticate the visitor by cookie.
+
+    Raises `SignedOut` without a valid token, `NotForYou` without any role, and `Refused` above the rate
+    limit.
+    """
     try:
         caller = gateway.access.check(request.cookies.get(COOKIE, ""))
     except AccessDenied:
@@ -93,7 +97,7 @@ Visitor = Annotated[Caller, Depends(visitor)]
 
 
 def with_role(role: str, caller: Visitor) -> Caller:
-    """Who is looking, if it has the role."""
+    """Return the visitor, or raise `NotForYou` if it lacks the role."""
     if role not in caller.roles:
         raise NotForYou(role, caller)
     return caller
@@ -107,7 +111,7 @@ Expert = Annotated[Caller, Depends(partial(with_role, "partner"))]
 def page(
     request: Request, template: str, caller: Caller | None, status: int = 200, /, **shown: Any
 ) -> HTMLResponse:
-    """A page, or the part of one that htmx asked for."""
+    """Render a page or an htmx fragment."""
     menu = menu_of(caller) if caller else []
     numbers = {agent.did: agent.number for agent in request.app.state.parts.run.agents}
     common = {"menu": menu, "caller": caller, "numbers": numbers, "graph_of": graph_of, "asked_of": asked_of}
@@ -115,16 +119,16 @@ def page(
 
 
 def menu_of(caller: Caller) -> list[tuple[str, str]]:
-    """(title, path) of the pages that this visitor may see."""
+    """Return (title, path) of the pages that this visitor may see."""
     return [(title, path) for title, path, role in PAGES if not role or role in caller.roles]
 
 
 def install(app: FastAPI) -> None:
-    """What becomes of visitors who may not see a page."""
+    """Register the handlers for signed-out and unauthorized visitors."""
 
     @app.exception_handler(SignedOut)
     async def signed_out(request: Request, error: SignedOut) -> Response:
-        if "hx-request" in request.headers:  # htmx would put the page into the one that is open
+        if "hx-request" in request.headers:  # htmx would embed the login page in the open one
             return Response(status_code=HTTPStatus.NO_CONTENT, headers={"HX-Redirect": "/login"})
         return RedirectResponse("/login", HTTPStatus.SEE_OTHER)
 

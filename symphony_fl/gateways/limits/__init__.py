@@ -1,6 +1,6 @@
-"""How much of a gateway one caller can take up.
+"""Limits on the resources that one caller can use.
 
-connections.py  how many there are, and how long each may take to bring a request
-bodies.py       how much is read of one, and for how long
-turns.py        whose request is answered next
+connections.py  the number of connections, and the timeout for request headers
+bodies.py       size and time limits for request bodies
+turns.py        fair scheduling of requests
 """

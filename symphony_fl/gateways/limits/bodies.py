@@ -1,4 +1,4 @@
-"""How much of a request's body is read, and for how long: the routes check tokens only when all of it has come."""
+"""Size and time limits for request bodies, needed because routes check tokens only after reading the whole body."""
 
 from __future__ import annotations
 
@@ -11,62 +11,62 @@ from starlette.exceptions import HTTPException
 from starlette.requests import HTTPConnection
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-SMALL = 16 << 10  # bytes that anyone may send
-MOST = 4 << 20  # bytes of a member's request
-LARGE_AT_ONCE, OF_ONE = 32, 4  # requests above `SMALL`: of all members, of one
+SMALL = 16 << 10  # maximum bytes without authentication
+MOST = 4 << 20  # maximum bytes for a member
+LARGE_AT_ONCE, OF_ONE = 32, 4  # concurrent bodies above `SMALL`: in total, and per member
 SECONDS = 30.0  # for a whole body
 
 
 class BodyLimit:
-    """Wraps an app. What is too large is answered by 413, what is too slow by 408, too much at a time by 429.
+    """ASGI middleware that answers 413 to oversized bodies, 408 to slow ones and 429 to too many large ones.
 
     Parameters
     ----------
-    sender : did:key of who sends a request, None for a stranger.
+    sender : returns the did:key of a request's sender, or None if it is unauthenticated.
     """
 
     def __init__(self, app: ASGIApp, sender: Callable[[HTTPConnection], str | None]) -> None:
         self._app = app
         self._sender = sender
-        self._large: Counter[str] = Counter()  # member -> its requests above `SMALL`
+        self._large: Counter[str] = Counter()  # bodies above `SMALL` in progress, per member
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http":
             await self._app(scope, receive, send)
             return
-        taken, whole, sender = 0, False, ""
-        until = asyncio.get_running_loop().time() + SECONDS
+        received, complete, sender = 0, False, ""
+        deadline = asyncio.get_running_loop().time() + SECONDS
 
-        async def bounded() -> Message:
-            nonlocal taken, whole, sender
-            if whole:
-                return await receive()  # until the caller is gone
+        async def receive_bounded() -> Message:
+            nonlocal received, complete, sender
+            if complete:
+                return await receive()  # waits for the client to disconnect
             try:
-                async with asyncio.timeout_at(until):
+                async with asyncio.timeout_at(deadline):
                     message = await receive()
             except TimeoutError:
                 raise HTTPException(
                     HTTPStatus.REQUEST_TIMEOUT, f"the request body did not arrive within {SECONDS:g} seconds"
                 ) from None
-            taken += len(message.get("body", b""))
-            whole = not message.get("more_body", False)
-            if taken > SMALL and not sender:
+            received += len(message.get("body", b""))
+            complete = not message.get("more_body", False)
+            if received > SMALL and not sender:
                 sender = self._admit(scope)
-            if taken > MOST:
+            if received > MOST:
                 raise HTTPException(
                     HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"the request body exceeds the limit of {MOST} bytes"
                 )
             return message
 
         try:
-            await self._app(scope, bounded, send)
+            await self._app(scope, receive_bounded, send)
         finally:
             if sender:
                 self._large[sender] -= 1
-                self._large += Counter()  # without those that have none
+                self._large += Counter()  # drops zero counts
 
     def _admit(self, scope: Scope) -> str:
-        """The member that sends a large body."""
+        """Authenticate the sender of a large body, reserve a slot, and return its did:key."""
         sender = self._sender(HTTPConnection(scope))
         if sender is None:
             raise HTTPException(

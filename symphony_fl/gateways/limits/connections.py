@@ -1,6 +1,6 @@
-"""How many connections there are, and how long each may take to bring a request: strangers could hold all of them.
+"""A connection limit and a header timeout, so that unauthenticated clients cannot occupy all connections.
 
-Of uvicorn's two HTTP implementations this is the one that bounds a request's head.
+Uses h11, the one of uvicorn's two HTTP implementations that limits the size of request headers.
 """
 
 from __future__ import annotations
@@ -11,43 +11,43 @@ from typing import Any
 
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
-HEAD_SECONDS = 15.0  # for the head of a request, from connecting or from its first byte on
+HEAD_SECONDS = 15.0  # for a request's headers, from the connection or from the first byte
 MAX_HEAD = 16 << 10  # bytes
 OPEN_FILES = 8192
 
 
 class PromptProtocol(H11Protocol):
-    """HTTP/1.1; a connection whose request's head is late is closed."""
+    """An HTTP/1.1 protocol that closes a connection whose request headers time out."""
 
-    _late: asyncio.TimerHandle | None = None
+    _head_timer: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: Any) -> None:
         super().connection_made(transport)
-        self._expect_head()
+        self._start_head_timer()
 
     def data_received(self, data: bytes) -> None:
         before = self.cycle
-        if self._late is None and (before is None or before.response_complete):
-            self._expect_head()
+        if self._head_timer is None and (before is None or before.response_complete):
+            self._start_head_timer()
         super().data_received(data)
         if self.cycle is not before:
-            self._forget()
+            self._cancel_head_timer()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self._forget()
+        self._cancel_head_timer()
         super().connection_lost(exc)
 
-    def _expect_head(self) -> None:
-        self._late = self.loop.call_later(HEAD_SECONDS, self.transport.close)
+    def _start_head_timer(self) -> None:
+        self._head_timer = self.loop.call_later(HEAD_SECONDS, self.transport.close)
 
-    def _forget(self) -> None:
-        if self._late is not None:
-            self._late.cancel()
-            self._late = None
+    def _cancel_head_timer(self) -> None:
+        if self._head_timer is not None:
+            self._head_timer.cancel()
+            self._head_timer = None
 
 
 def most_connections() -> int:
-    """Connections at a time: half of the files that this process may open, whose limit is raised first."""
+    """Raise the open-file limit and return half of it as the connection limit."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     files = OPEN_FILES if hard == resource.RLIM_INFINITY else min(OPEN_FILES, hard)
     if soft < files:

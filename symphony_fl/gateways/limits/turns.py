@@ -1,4 +1,4 @@
-"""Requests take turns. No author can take all the room, or keep the others waiting behind its own."""
+"""Fair admission and scheduling of requests. No author can take all capacity or starve the others."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ from weakref import WeakValueDictionary
 from symphony_fl.gateways.problems import Refused
 from symphony_fl.society.offers.line import Line
 
-MOST_WAIT = 60  # seconds after which who was refused may try again
+MOST_WAIT = 60  # maximum Retry-After, in seconds
 
 
 class Turns:
-    """Room for some requests, a few of which have their turn at a time; lives in one event loop.
+    """A bounded queue of requests, a few of which run concurrently, on one event loop.
 
     Parameters
     ----------
-    at_once, at_once_each : that have their turn, of all authors and of one.
-    most, most_each : that have it or wait for it.
-    precedence : of an author: who has more goes first (`society/offers/line.py`).
+    at_once, at_once_each : maximum running requests, in total and per author.
+    most, most_each : maximum running and waiting requests, in total and per author.
+    precedence : returns an author's priority; higher goes first (`society/offers/line.py`).
     """
 
     def __init__(
@@ -33,56 +33,55 @@ class Turns:
         self._slots = _Slots(at_once)
         self._precedence = precedence
         self._at_once = at_once
-        self._seconds = 0.1  # that a turn takes, on average
+        self._seconds = 0.1  # moving average of a request's run time
         self._at_once_each = at_once_each
-        self._own: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
+        self._author_semaphores: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
         self._most, self._most_each = most, most_each
-        self._inside: Counter[str] = Counter()
+        self._admitted: Counter[str] = Counter()
 
     def __len__(self) -> int:
-        """Requests that have their turn or wait for it."""
-        return self._inside.total()
+        """Return the number of running and waiting requests."""
+        return self._admitted.total()
 
     def resume(self, author: str) -> None:
-        """Take up room for what was admitted before a restart."""
-        self._inside[author] += 1
+        """Reserve a slot, ignoring the limits, for a request admitted before a restart."""
+        self._admitted[author] += 1
 
     @contextmanager
     def admitted(self, author: str) -> Iterator[None]:
-        """Take up room until `leave`, or until the block fails. Raises Refused, 429, where there is none."""
-        self._enter(author)
+        """Reserve a slot until `leave` is called or the block fails. Fail with 429 if none is free."""
+        self._reserve_slot(author)
         try:
             yield
         except BaseException:
             self.leave(author)
             raise
 
-    def _enter(self, author: str) -> None:
-        if self._inside[author] >= self._most_each:
-            told = f"you already have {self._most_each} requests in progress"
+    def _reserve_slot(self, author: str) -> None:
+        if self._admitted[author] >= self._most_each:
+            reason = f"you already have {self._most_each} requests in progress"
         elif len(self) >= self._most:
-            told = f"the gateway already has {self._most} requests in progress"
+            reason = f"the gateway already has {self._most} requests in progress"
         else:
-            self._inside[author] += 1
+            self._admitted[author] += 1
             return
-        raise Refused(HTTPStatus.TOO_MANY_REQUESTS, told, self._wait())
+        raise Refused(HTTPStatus.TOO_MANY_REQUESTS, reason, self._estimate_wait())
 
-    def _wait(self) -> int:
-        """Seconds until those inside had their turn. All who are refused come back then: sooner, they would only keep
-        the gateway busy with refusing them."""
+    def _estimate_wait(self) -> int:
+        """Estimate the seconds until the queue drains. Earlier retries would only be rejected again."""
         return min(MOST_WAIT, math.ceil(self._seconds * len(self) / self._at_once))
 
     def leave(self, author: str) -> None:
-        """Make room."""
-        self._inside[author] -= 1
-        if not self._inside[author]:
-            del self._inside[author]
+        """Release an author's slot."""
+        self._admitted[author] -= 1
+        if not self._admitted[author]:
+            del self._admitted[author]
 
     @asynccontextmanager
     async def turn(self, author: str) -> AsyncIterator[None]:
-        """Wait for a turn, and have it."""
-        own = self._own.setdefault(author, asyncio.Semaphore(self._at_once_each))
-        async with own:
+        """Wait until the author's request may run, and hold its turn for the block."""
+        semaphore = self._author_semaphores.setdefault(author, asyncio.Semaphore(self._at_once_each))
+        async with semaphore:
             await self._slots.take(self._precedence(author))
             try:
                 began = time.monotonic()
@@ -93,7 +92,7 @@ class Turns:
 
 
 class _Slots:
-    """A semaphore whose waiters are not served in their order."""
+    """A semaphore that serves its waiters by priority."""
 
     def __init__(self, free: int) -> None:
         self._free = free
@@ -110,14 +109,14 @@ class _Slots:
         except asyncio.CancelledError:
             if turn.cancelled():
                 self._line.drop(turn)
-            else:  # it had come at the same moment
+            else:  # the slot was granted at the same moment
                 self.give()
             raise
 
     def give(self) -> None:
         while self._line:
             turn = self._line.take()
-            if not turn.cancelled():  # whose task has not got to know of it yet
+            if not turn.cancelled():  # a cancelled task may not have left the queue yet
                 turn.set_result(None)
                 return
         self._free += 1

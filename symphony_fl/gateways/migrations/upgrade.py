@@ -19,17 +19,18 @@ def upgrade_database(engine: Engine) -> None:
     """Apply the pending revisions in one transaction. Raises EdgeError if a newer release wrote the database."""
     config = Config()
     config.set_main_option("script_location", str(Path(__file__).parent).replace("%", "%%"))
-    known = [script.revision for script in ScriptDirectory.from_config(config).walk_revisions()]
+    revisions = [script.revision for script in ScriptDirectory.from_config(config).walk_revisions()]
     with engine.begin() as connection:
         if engine.dialect.name == "sqlite":  # its driver would commit each schema change separately
             connection.exec_driver_sql("BEGIN IMMEDIATE")
         current = MigrationContext.configure(
             connection, opts={"version_table": VERSION_TABLE}
         ).get_current_revision()
-        if current is not None and current not in known:
+        if current is not None and current not in revisions:
             raise EdgeError(
-                f"--database: has revision {current!r}, but this release reads up to {known[0]!r}; upgrade symphony-fl"
+                f"--database: has revision {current!r}, but this release reads up to {revisions[0]!r}; "
+                "upgrade symphony-fl"
             )
-        if current != known[0]:
+        if current != revisions[0]:
             config.attributes["connection"] = connection
             command.upgrade(config, "head")

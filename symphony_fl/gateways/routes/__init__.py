@@ -1,8 +1,8 @@
-"""What the gateway offers.
+"""The gateway's HTTP APIs.
 
-requesters.py   ask, clarify, follow
-judges.py       score answers, compare them
-network.py      how to get in, who is there, who has which role
-chat.py         OpenAI's chat completions, and a2a.py the Agent2Agent protocol, for programs that speak them already
+requesters.py   submitting, clarifying and following requests
+judges.py       scoring and comparing answers
+network.py      tokens, health, agents and roles
+chat.py         OpenAI's chat completions; a2a.py: the Agent2Agent protocol
 chat_schema.py  the chat API's requests; chat_response.py: its responses and streams
 """

@@ -1,4 +1,4 @@
-"""The Agent2Agent protocol 1.0, so that other agents can ask this network and be asked back.
+"""The Agent2Agent protocol 1.0, through which other agents send requests and receive clarifying questions.
 
 The agent card is signed by the gateway's did:key. A task that needs clarifying is `input-required`; the next message
 of its author answers the question.
@@ -48,12 +48,12 @@ from symphony_fl.requests.request import RequestError
 from symphony_fl.requests.skill_cards import cards_of
 
 PATH = "/a2a"
-MOST_TASKS, MOST_TASKS_EACH = 4096, 64  # kept: of all callers, of one
+MOST_TASKS, MOST_TASKS_EACH = 4096, 64  # stored tasks: in total, and per caller
 MAX_MESSAGE = 32 << 10  # bytes; a request has 4,000 characters
 
 
 class _Caller(User):
-    """A did:key; its tasks are its own."""
+    """A caller identified by its did:key, which owns its tasks."""
 
     def __init__(self, did: str) -> None:
         self._did = did
@@ -67,52 +67,56 @@ class _Caller(User):
         return self._did
 
 
-class _Tasks(InMemoryTaskStore):
-    """The newest tasks, of no caller more than its share. What they are of is in the store of requests."""
+class _BoundedTaskStore(InMemoryTaskStore):
+    """Retains the newest tasks, with a per-caller limit. Their requests remain in the request store."""
 
     def __init__(self) -> None:
         super().__init__()
-        self._kept: dict[str, ServerCallContext] = {}
+        self._contexts: dict[str, ServerCallContext] = {}
 
     async def save(self, task: Task, context: ServerCallContext) -> None:
         await super().save(task, context)
-        if task.id in self._kept:
+        if task.id in self._contexts:
             return
-        self._kept[task.id] = context
-        own = [one for one, kept in self._kept.items() if kept.user.user_name == context.user.user_name]
-        oldest = own[0] if len(own) > MOST_TASKS_EACH else next(iter(self._kept))
-        if len(own) > MOST_TASKS_EACH or len(self._kept) > MOST_TASKS:
-            await self.delete(oldest, self._kept.pop(oldest))
+        self._contexts[task.id] = context
+        caller_tasks = [
+            task_id
+            for task_id, stored in self._contexts.items()
+            if stored.user.user_name == context.user.user_name
+        ]
+        oldest = caller_tasks[0] if len(caller_tasks) > MOST_TASKS_EACH else next(iter(self._contexts))
+        if len(caller_tasks) > MOST_TASKS_EACH or len(self._contexts) > MOST_TASKS:
+            await self.delete(oldest, self._contexts.pop(oldest))
 
 
-class _Callers(ServerCallContextBuilder):
-    """The caller that the route has identified."""
+class _CallContextBuilder(ServerCallContextBuilder):
+    """Builds the call context from the caller that the route authenticated."""
 
     def build(self, request: Request) -> ServerCallContext:
-        read = {name: value for name, value in request.headers.items() if name.startswith("a2a-")}
-        return ServerCallContext(state={"headers": read}, user=_Caller(request.state.did))
+        headers = {name: value for name, value in request.headers.items() if name.startswith("a2a-")}
+        return ServerCallContext(state={"headers": headers}, user=_Caller(request.state.did))
 
 
 class NetworkExecutor(AgentExecutor):
-    """Has tasks answered by the desk."""
+    """Executes A2A tasks through the request manager."""
 
     def __init__(self, parts: Parts) -> None:
         self._parts = parts
 
     async def execute(self, context: RequestContext, event_queue: EventQueue) -> None:
-        """Answer a task, or ask back; all that its author has said so far counts."""
+        """Answer a task or ask a clarifying question, using all of its author's messages so far."""
         assert context.message is not None
         task = context.current_task
         if task is None:
             task = new_task_from_user_message(context.message)
             await event_queue.enqueue_event(task)
         updater = TaskUpdater(event_queue, task.id, task.context_id)
-        said = [get_message_text(message) for message in task.history if message.role == Role.ROLE_USER]
+        texts = [get_message_text(message) for message in task.history if message.role == Role.ROLE_USER]
         if context.message.message_id not in {message.message_id for message in task.history}:
-            said.append(get_message_text(context.message))
+            texts.append(get_message_text(context.message))
         desk = self._parts.desk
         try:
-            entry = await desk.take(context.call_context.user.user_name, Asked(said[0]), said[1:])
+            entry = await desk.take(context.call_context.user.user_name, Asked(texts[0]), texts[1:])
         except (Refused, RequestError) as error:
             await updater.reject(new_text_message(str(error)))
             return
@@ -132,13 +136,13 @@ class NetworkExecutor(AgentExecutor):
         await updater.complete()
 
     async def cancel(self, context: RequestContext, event_queue: EventQueue) -> None:
-        """Answers take no longer than their request's seconds; what comes of this one is dropped."""
+        """Mark a task as cancelled. Its request runs until it ends or times out, and the result is dropped."""
         assert context.task_id is not None and context.context_id is not None
         await TaskUpdater(event_queue, context.task_id, context.context_id).cancel()
 
 
 def agent_card(parts: Parts, url: str) -> AgentCard:
-    """What other agents read first, signed."""
+    """Build the signed agent card."""
     card = AgentCard(
         name="Symphony-FL network",
         description="Agents that learn from each other and from feedback on their answers.",
@@ -150,8 +154,13 @@ def agent_card(parts: Parts, url: str) -> AgentCard:
         default_input_modes=["text/plain"],
         default_output_modes=["text/plain"],
         skills=[
-            AgentSkill(id=one.skill, name=one.skill, description=one.summary, tags=[one.skill])
-            for one in cards_of(parts.run.skills)
+            AgentSkill(
+                id=skill_card.skill,
+                name=skill_card.skill,
+                description=skill_card.summary,
+                tags=[skill_card.skill],
+            )
+            for skill_card in cards_of(parts.run.skills)
         ],
         security_schemes={
             "bearer": SecurityScheme(http_auth_security_scheme=HTTPAuthSecurityScheme(scheme="bearer"))
@@ -163,15 +172,15 @@ def agent_card(parts: Parts, url: str) -> AgentCard:
 
 
 def install(app: FastAPI, parts: Parts, url: str) -> None:
-    """Have the app speak A2A at `PATH`; its card is at /.well-known/agent-card.json."""
+    """Serve A2A at `PATH`, and the agent card at /.well-known/agent-card.json."""
     card = agent_card(parts, url)
-    handler = DefaultRequestHandler(NetworkExecutor(parts), _Tasks(), card)
-    (route,) = create_jsonrpc_routes(handler, PATH, _Callers())
+    handler = DefaultRequestHandler(NetworkExecutor(parts), _BoundedTaskStore(), card)
+    (route,) = create_jsonrpc_routes(handler, PATH, _CallContextBuilder())
     router = APIRouter(tags=["Agent2Agent"])
 
     @router.post(PATH, include_in_schema=False)
     async def call(request: Request, caller: Requester) -> Response:
-        """JSON-RPC 2.0, as the protocol has it."""
+        """Handle a JSON-RPC 2.0 call."""
         if len(await request.body()) > MAX_MESSAGE:
             raise Refused(
                 HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"the message exceeds the limit of {MAX_MESSAGE} bytes"

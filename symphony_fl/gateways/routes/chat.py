@@ -1,7 +1,7 @@
-"""OpenAI's chat completions, so that programs which speak them already can ask this network.
+"""OpenAI's chat completions API, so that existing clients can query this network.
 
-A clarifying question is an ordinary answer; the next message of the user answers it. Nothing is kept between calls:
-the messages say what was asked back.
+A clarifying question is returned as an ordinary answer, and the next user message replies to it. The API is
+stateless: earlier questions are recovered from the messages.
 """
 
 from __future__ import annotations
@@ -68,12 +68,16 @@ async def complete(
         name, target = MODEL, ("", "")
     skill, agent = target
     desk, drafts = gateway.desk, Drafts()
-    start, said = await desk.read(caller.did, partial(_find_request, chat.messages, skill, desk.orchestrator))
-    history = chat.messages[:start] + [one for one in chat.messages[start:] if one.role not in TURNS]
+    start, replies = await desk.read(
+        caller.did, partial(_find_request, chat.messages, skill, desk.orchestrator)
+    )
+    history = chat.messages[:start] + [
+        message for message in chat.messages[start:] if message.role not in TURNS
+    ]
     is_unused = all(map(computes_answer, [skill] if skill else gateway.run.skills))
     options = chat.build_chat([] if is_unused else history)
     request = Request(chat.messages[start].text, seconds=MAX_SECONDS, skill=skill, agent=agent, chat=options)
-    entry = await desk.take(caller.did, request, said, drafts)
+    entry = await desk.take(caller.did, request, replies, drafts)
     head = {"id": f"chatcmpl-{entry.id}", "created": int(entry.created), "model": name}
     head |= {"warnings": warnings} if warnings else {}
     if not chat.stream:
@@ -104,25 +108,27 @@ def _find_request(
 
     It is the first user message that only clarifying questions followed. `READ_BACK` bounds the search.
     """
-    indices = [index for index, one in enumerate(messages) if one.role in TURNS][-2 * MAX_QUESTIONS - 1 :]
+    indices = [index for index, message in enumerate(messages) if message.role in TURNS][
+        -2 * MAX_QUESTIONS - 1 :
+    ]
     while len(indices) > 1 and sum(len(messages[index].text) for index in indices) > READ_BACK:
         del indices[0]
     texts = [messages[index].text for index in indices]
     for start, index in enumerate(indices[:-1]):
-        said = texts[start + 2 :: 2]
+        replies = texts[start + 2 :: 2]
         if messages[index].role == "user" and (
-            _list_questions(texts[start], skill, said, orchestrator) == texts[start + 1 :: 2]
+            _list_questions(texts[start], skill, replies, orchestrator) == texts[start + 1 :: 2]
         ):
-            return index, said
+            return index, replies
     return indices[-1], []
 
 
 def _list_questions(
-    text: str, skill: str, said: Sequence[str], orchestrator: Orchestrator
+    text: str, skill: str, replies: Sequence[str], orchestrator: Orchestrator
 ) -> list[str] | None:
-    """Return the clarifying questions about a request, if `said` answers them."""
+    """Return the clarifying questions about a request, if `replies` answers them."""
     try:
-        asked = orchestrator.asked_back(Request(text, skill=skill), said)
+        asked = orchestrator.asked_back(Request(text, skill=skill), replies)
     except RequestError:
         return None
-    return [format_question(one.text, one.choices) for one in asked]
+    return [format_question(message.text, message.choices) for message in asked]

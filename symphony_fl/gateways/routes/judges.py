@@ -62,10 +62,10 @@ REFUSALS = documented(HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT)
 @scores.get("/next", responses=NOTHING, response_model=AnswerToJudge)
 def next_answer(caller: RewardProvider, gateway: Gateway) -> AnswerToJudge | Response:
     """Get the next answer that the caller has not scored."""
-    found = gateway.judging.next_answer(caller.did)
-    if found is None:
+    candidate = gateway.judging.next_answer(caller.did)
+    if candidate is None:
         return Response(status_code=HTTPStatus.NO_CONTENT)
-    entry, step, answer = found
+    entry, step, answer = candidate
     asked = asked_of(entry.request, step)
     return AnswerToJudge(id=answer.id, request=entry.request.text, question=asked, answer=answer.text)
 

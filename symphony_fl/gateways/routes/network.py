@@ -1,4 +1,4 @@
-"""What the network says of itself: how to get in, who is there, what they can do (appendix A; section 5.2 (1), (2))."""
+"""Routes for tokens, health, agents, skills and roles (appendix A; section 5.2 (1), (2))."""
 
 from __future__ import annotations
 

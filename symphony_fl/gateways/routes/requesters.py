@@ -1,4 +1,4 @@
-"""Task requesters (section 5.2 (3)): ask, clarify, follow, say what an answer was worth."""
+"""Routes for task requesters (section 5.2 (3)): submit, clarify, follow and rate requests."""
 
 from __future__ import annotations
 
@@ -49,12 +49,12 @@ def mine(caller: Requester, gateway: Gateway, page: Annotated[Page, Query()]) ->
     return [view_of(entry) for entry in gateway.store.of(caller.did, page.most)]
 
 
-def _own(request_id: str, caller: Requester, gateway: Gateway) -> Entry:
-    """A request of the caller."""
+def _get_own_request(request_id: str, caller: Requester, gateway: Gateway) -> Entry:
+    """Return the caller's request with this id."""
     return gateway.desk.own(caller.did, request_id)
 
 
-Own = Annotated[Entry, Depends(_own)]
+Own = Annotated[Entry, Depends(_get_own_request)]
 
 
 @router.get("/{request_id}", summary="Get request", responses=documented(HTTPStatus.NOT_FOUND))
