@@ -1,19 +1,19 @@
-"""Agents on real devices (section 5.4.1): what runs beside Flower's programs, and how it is kept running.
+"""Agents on real devices (section 5.4.1): the processes around Flower's programs, and their supervision.
 
 device.py         `symphony up`: checks, SuperNode, executor, agent process
 bindings.py       the data and reward functions that a device's owner names
 control.py        the owner's pause, CPU share and self-play settings
-network.py        `symphony network`: the SuperLink and what runs its ServerApps
-fleet_proxy.py    all of a network that others see; wire.py: one connection of it; admitted.py: who asks
-invitations.py    a short text by which a fresh device joins
-supervisor.py     programs started, watched, and started again when they die or hang
-node_log.py       what a SuperNode's log says to the device's owner
-addresses.py      addresses that people name, checked before anything starts
-keys.py           the device's identity and its key towards the SuperLink; a network's certificates
-society.py        a device's user asks the other devices
-frames.py         how the ClientApp, the agent process and health checks talk
+network.py        `symphony network`: the SuperLink and its ServerApp executor
+fleet_proxy.py    the network's public port; wire.py: one connection; admitted.py: node authentication
+invitations.py    tokens with which new devices join
+supervisor.py     starts programs, and restarts those that die or hang
+node_log.py       connection state and exit causes from a SuperNode's log
+addresses.py      validation of user-supplied addresses
+keys.py           the device's identity and node key; a network's certificates
+society.py        requests from a device's user to the other devices
+frames.py         the socket protocol of the ClientApp, the agent process and health checks
 stop_order.py     the signed order that ends an autonomous run
-status.py         `symphony status`; refused_runs.py: runs that were refused, counted
+status.py         `symphony status`; refused_runs.py: counters of rejected runs
 
-Flower is used as programs here, never imported.
+Flower is run in subprocesses here and never imported.
 """

@@ -1,4 +1,4 @@
-"""Addresses that people name: checked before any program is started with them."""
+"""Validation of user-supplied addresses, before any program is started with them."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ _LABEL = re.compile(r"[A-Za-z0-9_]([A-Za-z0-9_-]{0,61}[A-Za-z0-9_])?")
 
 
 def check_address(option: str, value: str, *, number: bool = False, lowest: int = 1) -> None:
-    """Refuse what is not HOST:PORT, an address of IPv6 in brackets; with `number`, also a host that is a name.
+    """Check that a value is HOST:PORT, with IPv6 in brackets. With `number`, the host must be an IP address.
 
-    `lowest` is 0 where port 0 stands for any.
+    Pass `lowest=0` if port 0 may request any free port.
 
     Raises
     ------
     EdgeError
-        It names the option, the value and what is allowed.
+        The value is invalid. The message names the option, the value and the expected format.
     """
     host, colon, port = value.rpartition(":")
     wanted = "IP:PORT" if number else "HOST:PORT"
@@ -35,20 +35,19 @@ def check_address(option: str, value: str, *, number: bool = False, lowest: int 
 
 
 def check_free(host: str, port: int) -> None:
-    """Refuse a port of this machine on which nothing can listen now.
+    """Check that a local port can be bound now.
 
     Raises
     ------
     EdgeError
-        Another program has it, the host is no address of this machine, or it takes rights that we lack.
+        The port is in use, the host is not a local address, or binding needs more privileges.
     """
     if not 1 <= port <= HIGHEST_PORT:
         raise EdgeError(f"--port {port}: must be from 1 to {HIGHEST_PORT}")
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     with socket.socket(family) as probe:
-        probe.setsockopt(
-            socket.SOL_SOCKET, socket.SO_REUSEADDR, 1
-        )  # as servers do: a port that was just left is free
+        # Like a server, treat a port in TIME_WAIT as free.
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
             probe.bind((host.strip("[]"), port))
         except OSError as error:

@@ -66,13 +66,13 @@ def update_control(
     """Store the given settings atomically, keep the others, and return all. Raises EdgeError."""
     if cpu_share is not None and not MIN_CPU_SHARE <= cpu_share <= 1:
         raise EdgeError(f"--cpu-share {cpu_share:g}: must be from {MIN_CPU_SHARE} to 1, such as 0.5 for half")
-    given = {
+    requested = {
         "paused": paused,
         "cpu_share": cpu_share,
         "self_play": self_play,
         "quote_documents": quote_documents,
     }
-    changes = {name: value for name, value in given.items() if value is not None}
+    changes = {name: value for name, value in requested.items() if value is not None}
     if not changes:
         return read_control(device)
     busy = EdgeError(f"{device}: another command is changing the settings; try again")

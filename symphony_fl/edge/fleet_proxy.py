@@ -2,11 +2,11 @@
 
     python -m symphony_fl.edge.fleet_proxy --listen HOST:PORT --superlink HOST:PORT ...
 
-Flower serves nodes, operators, ServerApps and its documentation at one port, and reads every request to its end before
-it checks the sender. So the SuperLink listens on loopback only, and this program listens on the operator's port. It
-forwards the requests listed below after checking who signed them (`admitted.py`), as a stream, with every size bounded
-(`wire.py`). Any other request is refused, counted, and logged by name. Who was invited may ask to be admitted
-(`invitations.py`).
+Flower serves nodes, operators, ServerApps and its documentation on one port, and reads each request in full
+before it authenticates the sender. The SuperLink therefore listens only on loopback, and this proxy on the
+operator's port. It verifies the signature of each request listed below (`admitted.py`) and streams it on,
+with all sizes bounded (`wire.py`). Any other request is rejected, counted, and logged by name. Invited
+devices can request admission (`invitations.py`).
 """
 
 from __future__ import annotations
@@ -46,10 +46,10 @@ REQUESTS = (
 )
 PATHS = frozenset((FLEET + name).encode() for name in REQUESTS)
 JOINING = (AUTHORITY_PATH.encode(), JOIN_PATH.encode())
-MAX_BODY = 8 << 20  # bytes of a request; Flower cuts arrays into objects of 5 MiB
-FIRST_SECONDS = 10.0  # for a handshake and a first request's head
-IDLE_SECONDS = 30.0  # until the next request's head is there
-REQUESTS_EACH, REQUESTS_ALL = 16, 128  # under way at once: of one key, of all
+MAX_BODY = 8 << 20  # maximum bytes per request; Flower splits arrays into objects of 5 MiB
+FIRST_SECONDS = 10.0  # timeout for the TLS handshake and the first request's headers
+IDLE_SECONDS = 30.0  # timeout for the next request's headers
+REQUESTS_EACH, REQUESTS_ALL = 16, 128  # concurrent requests: per key, and in total
 OPEN_FILES = 8192
 HOP_BY_HOP = {b"connection", b"keep-alive", b"transfer-encoding", b"upgrade", b"server", b"date"}
 TIMES = httpx.Timeout(connect=5.0, read=120.0, write=30.0, pool=10.0)
@@ -57,15 +57,15 @@ LIMITS = httpx.Limits(max_connections=REQUESTS_ALL, max_keepalive_connections=32
 
 
 class FleetProxy:
-    """Serves connections.
+    """An authenticating reverse proxy for the SuperLink's Fleet API.
 
     Parameters
     ----------
-    superlink : a client whose base is the SuperLink's address
-    token : the proxy's credential at the SuperLink
-    admitted : the devices whose requests are forwarded
-    invitations : by which others are admitted
-    say : called with a message for each refusal to report
+    superlink : a client whose base URL is the SuperLink's address.
+    token : the proxy's credential at the SuperLink.
+    admitted : the devices whose requests are forwarded.
+    invitations : admits new devices.
+    say : called with a message for each reported rejection.
     """
 
     def __init__(
@@ -81,48 +81,50 @@ class FleetProxy:
         self.invitations = invitations
         self.crowd = Crowd()
         self.tally = ProposalStats(say)
-        self._own = [(FLEET_HEADER, token.encode()), (b"accept-encoding", b"identity")]
-        self._under_way: Counter[bytes] = Counter()
+        self._proxy_headers = [(FLEET_HEADER, token.encode()), (b"accept-encoding", b"identity")]
+        self._in_flight: Counter[bytes] = Counter()
 
     async def listen(self, listener: socket.socket, context: ssl.SSLContext) -> None:
-        """Take connections, for ever."""
+        """Accept and serve connections until cancelled."""
         loop = asyncio.get_running_loop()
         tasks: set[asyncio.Task[None]] = set()
         while True:
             try:
-                taken, peer = await loop.sock_accept(listener)
-            except OSError as error:  # no file is left to open, for now
+                client_socket, peer = await loop.sock_accept(listener)
+            except OSError as error:  # temporarily out of file descriptors
                 self.tally.count("not_accepted", "anybody", str(error))
                 await asyncio.sleep(0.1)
                 continue
             address = group(str(peer[0]))
             if not self.crowd.enter(address):
                 self.tally.count("too_many_connections", address)
-                taken.close()
+                client_socket.close()
                 continue
-            task = loop.create_task(self._connection(taken, address, context))
+            task = loop.create_task(self._serve_connection(client_socket, address, context))
             tasks.add(task)
             task.add_done_callback(tasks.discard)
 
-    async def _connection(self, taken: socket.socket, address: str, context: ssl.SSLContext) -> None:
+    async def _serve_connection(
+        self, client_socket: socket.socket, address: str, context: ssl.SSLContext
+    ) -> None:
         key: bytes | None = None
         wire: Wire | None = None
         orderly = False
         try:
             async with asyncio.timeout(FIRST_SECONDS):
-                wire = await _handshake(taken, context)
+                wire = await _handshake(client_socket, context)
                 request = await wire.head()
             if request.target in JOINING:
-                await self._join(wire, request)
+                await self._handle_join(wire, request)
                 orderly = True
                 return
             while True:
-                signer = self._check(request)
+                signer = self._authenticate(request)
                 if key is None and self.crowd.know(address, signer):
                     key = signer
                 if signer != key:
                     raise Refused("too_many_connections_of_a_key", 503)
-                await self._hand_on(wire, request, signer)
+                await self._forward(wire, request, signer)
                 orderly = True
                 if not wire.next():
                     return
@@ -130,43 +132,43 @@ class FleetProxy:
                     request = await wire.head()
                 orderly = False
         except Refused as refusal:
-            orderly = False  # who is refused is not waited for
+            orderly = False  # abort instead of waiting for a rejected peer
             self.tally.count(refusal.name, address, refusal.what)
             if wire is not None:
                 await wire.refuse(refusal)
         except TimeoutError:
-            if key is None:  # a device that has nothing to say does no wrong
+            if key is None:  # an idle authenticated device is not an error
                 self.tally.count("head_too_slow", address)
-        except (Gone, OSError):  # of which ssl.SSLError is one
+        except (Gone, OSError):  # includes ssl.SSLError
             pass
         finally:
             self.crowd.leave(address, key)
             if wire is not None and orderly:
                 wire.writer.close()
-            elif wire is not None:  # a handshake that fails closes its socket itself
+            elif wire is not None:  # a failed handshake closes its own socket
                 wire.writer.transport.abort()
 
-    async def _join(self, wire: Wire, request: h11.Request) -> None:
-        """Show a stranger the network's certificate, or admit the key of one who was invited. Raises Refused."""
-        told = b""
+    async def _handle_join(self, wire: Wire, request: h11.Request) -> None:
+        """Serve the network's certificate, or admit an invited key. Reject any other request."""
+        response_body = b""
         if (request.method, request.target) == (b"GET", AUTHORITY_PATH.encode()):
-            told = self.invitations.authority
+            response_body = self.invitations.authority
         elif (request.method, request.target) == (b"POST", JOIN_PATH.encode()):
             async with asyncio.timeout(FIRST_SECONDS):
-                body = b"".join([piece async for piece in wire.body(MAX_JOIN)])
+                body = b"".join([chunk async for chunk in wire.body(MAX_JOIN)])
             try:
                 self.invitations.accept(body)
             except NotInvited as error:
                 raise Refused(str(error), 403) from None
         else:
             raise Refused("not_on_the_list", 404, f"{request.method.decode()} {request.target.decode()}")
-        headers = [("content-length", str(len(told))), ("connection", "close")]
+        headers = [("content-length", str(len(response_body))), ("connection", "close")]
         await wire.send(h11.Response(status_code=200, headers=headers))
-        await wire.send(h11.Data(data=told))
+        await wire.send(h11.Data(data=response_body))
         await wire.send(h11.EndOfMessage())
 
-    def _check(self, request: h11.Request) -> bytes:
-        """The admitted key a request is signed by. Raises Refused."""
+    def _authenticate(self, request: h11.Request) -> bytes:
+        """Validate a request's path, signature and declared size, and return the signer's key."""
         if request.method != b"POST" or request.target not in PATHS:
             raise Refused("not_on_the_list", 404, f"{request.method.decode()} {request.target.decode()}")
         try:
@@ -178,20 +180,20 @@ class FleetProxy:
                 raise Refused("body_too_large", 413)
         return signer
 
-    async def _hand_on(self, wire: Wire, request: h11.Request, key: bytes) -> None:
-        """Stream a request to the SuperLink, and its answer back. Raises Refused as long as no answer has begun."""
-        if self._under_way[key] >= REQUESTS_EACH or self._under_way.total() >= REQUESTS_ALL:
+    async def _forward(self, wire: Wire, request: h11.Request, key: bytes) -> None:
+        """Stream a request to the SuperLink and the response back. A rejection is sent only if no response began."""
+        if self._in_flight[key] >= REQUESTS_EACH or self._in_flight.total() >= REQUESTS_ALL:
             raise Refused("too_many_requests", 503)
-        self._under_way[key] += 1
+        self._in_flight[key] += 1
         content = wire.body(MAX_BODY)
         try:
             async with self.superlink.stream(
-                "POST", request.target.decode(), headers=self._headers(request), content=content
-            ) as answer:
-                headers = [item for item in answer.headers.raw if item[0].lower() not in HOP_BY_HOP]
-                await wire.send(h11.Response(status_code=answer.status_code, headers=headers))
-                async for piece in answer.aiter_raw(PIECE):
-                    await wire.send(h11.Data(data=piece))
+                "POST", request.target.decode(), headers=self._build_headers(request), content=content
+            ) as response:
+                headers = [item for item in response.headers.raw if item[0].lower() not in HOP_BY_HOP]
+                await wire.send(h11.Response(status_code=response.status_code, headers=headers))
+                async for chunk in response.aiter_raw(PIECE):
+                    await wire.send(h11.Data(data=chunk))
                 await wire.send(h11.EndOfMessage())
         except (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout):
             raise Refused("superlink_away", 503) from None
@@ -201,28 +203,28 @@ class FleetProxy:
             raise Refused("superlink_broke_off", 502) from None
         finally:
             await content.aclose()
-            self._under_way[key] -= 1
-            self._under_way += Counter()  # forgets whom nothing is left of
+            self._in_flight[key] -= 1
+            self._in_flight += Counter()  # drops zero counts
 
-    def _headers(self, request: h11.Request) -> list[tuple[bytes, bytes]]:
-        """Flower's own, and what says how the body is to be read."""
-        wanted = [
+    def _build_headers(self, request: h11.Request) -> list[tuple[bytes, bytes]]:
+        """Build the upstream headers: Flower's, those that describe the body, and the proxy's own."""
+        forwarded = [
             (name, value)
             for name, value in request.headers
             if name in (b"content-type", b"accept") or name.startswith(b"flwr-")
         ]
         chunked = any(name == b"transfer-encoding" for name, _ in request.headers)
         length = [item for item in request.headers if item[0] == b"content-length" and not chunked]
-        return [*wanted, *length, *self._own]
+        return [*forwarded, *length, *self._proxy_headers]
 
 
-async def _handshake(taken: socket.socket, context: ssl.SSLContext) -> Wire:
+async def _handshake(client_socket: socket.socket, context: ssl.SSLContext) -> Wire:
     loop = asyncio.get_running_loop()
     reader = asyncio.StreamReader(limit=PIECE, loop=loop)
     protocol = asyncio.StreamReaderProtocol(reader, loop=loop)
     transport, _ = await loop.connect_accepted_socket(
         lambda: protocol,
-        taken,
+        client_socket,
         ssl=context,
         ssl_handshake_timeout=FIRST_SECONDS,
         ssl_shutdown_timeout=STALL_SECONDS,
@@ -231,7 +233,7 @@ async def _handshake(taken: socket.socket, context: ssl.SSLContext) -> Wire:
 
 
 async def serve(options: argparse.Namespace) -> None:
-    """Until SIGTERM or Ctrl-C."""
+    """Run the proxy until SIGTERM or Ctrl-C."""
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     context.load_cert_chain(options.certificate, options.key)
     host, _, port = options.listen.rpartition(":")
@@ -248,17 +250,19 @@ async def serve(options: argparse.Namespace) -> None:
             trust_env=False,
         ) as superlink:
             invitations = Invitations(options.nodes.parent, options.authority.read_bytes())
-            proxy = FleetProxy(superlink, token, Admitted(options.nodes), invitations, _say)
+            proxy = FleetProxy(superlink, token, Admitted(options.nodes), invitations, _print_line)
             task = asyncio.ensure_future(proxy.listen(listener, context))
-            for sign in (signal.SIGTERM, signal.SIGINT):
-                asyncio.get_running_loop().add_signal_handler(sign, task.cancel)
-            _say(f"forwarding requests of admitted devices from {options.listen} to {options.superlink}")
+            for signum in (signal.SIGTERM, signal.SIGINT):
+                asyncio.get_running_loop().add_signal_handler(signum, task.cancel)
+            _print_line(
+                f"forwarding requests of admitted devices from {options.listen} to {options.superlink}"
+            )
             with suppress(asyncio.CancelledError):
                 await task
 
 
 def main() -> int:
-    """Entry point."""
+    """Parse the command line, run the proxy, and return the exit status."""
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0] if __doc__ else None)
     parser.add_argument("--listen", metavar="HOST:PORT", required=True)
     parser.add_argument(
@@ -291,18 +295,18 @@ def main() -> int:
         "--nodes", metavar="DIR", type=Path, required=True, help="Directory of admitted public keys."
     )
     options = parser.parse_args()
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    files = OPEN_FILES if most == resource.RLIM_INFINITY else min(OPEN_FILES, most)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (files, most))
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    files = OPEN_FILES if hard_limit == resource.RLIM_INFINITY else min(OPEN_FILES, hard_limit)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files, hard_limit))
     try:
         asyncio.run(serve(options))
-    except (EdgeError, OSError) as error:  # ssl.SSLError is an OSError
+    except (EdgeError, OSError) as error:  # includes ssl.SSLError
         print(f"Error: {error}", file=sys.stderr)
         return 1
     return 0
 
 
-def _say(line: str) -> None:
+def _print_line(line: str) -> None:
     print(line, flush=True)
 
 

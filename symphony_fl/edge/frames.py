@@ -1,10 +1,10 @@
-"""Frames over a Unix socket: how the ClientApp and the agent process beside it talk.
+"""The framed protocol between the ClientApp and the agent process, over a Unix socket.
 
     frame = "SFL1" | u8 length of the word | word (ASCII) | u64 length of the body, big-endian | body
 
-A request's word is the kind of message or "health", a reply's is "ok" or "error". Bodies are protobuf or UTF-8 text,
-never pickle. Both ends check that the other runs as the same user; the folder that holds the socket must be private.
-"SFL1" names the version: any other is refused, so that a device is updated as a whole.
+A request's word is the message kind or "health"; a reply's is "ok" or "error". Bodies are protobuf or UTF-8
+text, never pickle. Both ends check that the peer runs as the same user, and the socket's folder must be
+private. "SFL1" is the version. Any other is rejected, so a device must be updated as a whole.
 """
 
 from __future__ import annotations
@@ -19,26 +19,26 @@ from pathlib import Path
 MAGIC = b"SFL1"
 OK, ERROR, HEALTH = "ok", "error", "health"
 MAX_WORD = 64  # bytes
-MAX_BODY = 1 << 30  # bytes; a message with an adapter of 100 M entries still fits
-MAX_PATH = 100  # bytes of a socket's path; the systems allow 104 to 108
+MAX_BODY = 1 << 30  # bytes; fits a message with an adapter of 100 M parameters
+MAX_PATH = 100  # bytes of a socket path; systems allow 104 to 108
 _LENGTH = struct.Struct(">Q")
 
 
 class FrameError(ConnectionError):
-    """The bytes received are no frame, or come from a process that may not connect here."""
+    """The received bytes are not a valid frame, or the peer is not allowed to connect."""
 
 
 class Disconnected(FrameError):
-    """The other end went away before a whole frame had come."""
+    """The peer disconnected in the middle of a frame."""
 
 
 def encode_head(word: str, size: int) -> bytes:
-    """The bytes before a body of `size` bytes.
+    """Encode the header of a frame whose body has `size` bytes.
 
     Raises
     ------
     FrameError
-        Word or body are too long, or the word is not ASCII.
+        The word or the body is too long, or the word is not ASCII.
     """
     raw = word.encode("ascii", "replace")
     if not 0 < len(raw) <= MAX_WORD or size > MAX_BODY or raw.decode() != word:
@@ -52,7 +52,7 @@ def encode_head(word: str, size: int) -> bytes:
 def send_frame(connection: socket.socket, word: str, body: bytes) -> None:
     """Write one frame."""
     connection.sendall(encode_head(word, len(body)))
-    if body:  # an empty frame is answered, and the connection closed, as soon as its head is there
+    if body:  # the peer may reply and close as soon as it has the header of an empty frame
         connection.sendall(body)
 
 
@@ -63,40 +63,40 @@ def receive_frame(connection: socket.socket) -> tuple[str, bytes]:
 
 
 def receive_head(connection: socket.socket) -> tuple[str, int]:
-    """Read what comes before a body: (word, bytes of the body).
+    """Read a frame's header and return (word, body size).
 
     Raises
     ------
     FrameError
-        Another version, a length out of bounds, or the connection ended (Disconnected).
+        The version differs, a length is out of bounds, or the connection ended (Disconnected).
     """
-    magic = _exactly(connection, len(MAGIC))
+    magic = _receive_exactly(connection, len(MAGIC))
     if magic != MAGIC:
         raise FrameError(f"frame: starts with {magic!r}, expected {MAGIC!r}")
-    length = _exactly(connection, 1)[0]
+    length = _receive_exactly(connection, 1)[0]
     if not 0 < length <= MAX_WORD:
         raise FrameError(f"frame: command has {length} bytes, must be 1 to {MAX_WORD}")
-    raw = _exactly(connection, length)
+    raw = _receive_exactly(connection, length)
     if not raw.isascii():
         raise FrameError("frame: command is not ASCII")
-    (size,) = _LENGTH.unpack(_exactly(connection, _LENGTH.size))
+    (size,) = _LENGTH.unpack(_receive_exactly(connection, _LENGTH.size))
     if size > MAX_BODY:
         raise FrameError(f"frame: body of {size} bytes exceeds the limit of {MAX_BODY}")
     return raw.decode(), size
 
 
 def receive_body(connection: socket.socket, size: int) -> bytes:
-    """Read the body after a head. Raises Disconnected where the connection ends before."""
-    return _exactly(connection, size)
+    """Read the body that follows a header. Raise Disconnected if the connection ends early."""
+    return _receive_exactly(connection, size)
 
 
 def check_peer(connection: socket.socket) -> None:
-    """Refuse a peer that runs as another user. Linux tells who it is; elsewhere the private folder alone protects.
+    """Reject a peer that runs as another user. Outside Linux, only the private folder protects the socket.
 
     Raises
     ------
     FrameError
-        Another user's process.
+        The peer belongs to another user.
     """
     if sys.platform != "linux":
         return
@@ -107,30 +107,30 @@ def check_peer(connection: socket.socket) -> None:
 
 
 def check_place(path: Path) -> None:
-    """A socket's folder must be ours and closed to all other users.
+    """Check that a socket's folder is owned by this user and closed to all others.
 
     Raises
     ------
     FrameError
-        It is not, or the path is too long for a Unix socket.
+        The folder is not private, or the path is too long for a Unix socket.
     """
     if len(os.fsencode(path)) > MAX_PATH:
         raise FrameError(f"socket {path}: the path has more than {MAX_PATH} bytes; choose a shorter folder")
-    facts = path.parent.stat()
-    mode = stat.S_IMODE(facts.st_mode)
-    if facts.st_uid != os.getuid() or mode & 0o077:
+    folder_stat = path.parent.stat()
+    mode = stat.S_IMODE(folder_stat.st_mode)
+    if folder_stat.st_uid != os.getuid() or mode & 0o077:
         raise FrameError(
-            f"{path.parent}: mode {mode:04o}, owner {facts.st_uid}; must be 0700 and owned by user {os.getuid()}"
+            f"{path.parent}: mode {mode:04o}, owner {folder_stat.st_uid}; must be 0700 and owned by user {os.getuid()}"
         )
 
 
 def connect(path: Path, timeout: float | None) -> socket.socket:
-    """A checked connection to the agent process; `timeout` seconds hold for every later step, None is for ever.
+    """Connect to the agent process and check the peer. `timeout` applies to every later call; None disables it.
 
     Raises
     ------
     FrameError, OSError
-        The folder or the peer is another user's, or no process listens.
+        The folder or the peer belongs to another user, or no process is listening.
     """
     check_place(path)
     connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
@@ -144,12 +144,12 @@ def connect(path: Path, timeout: float | None) -> socket.socket:
     return connection
 
 
-def _exactly(connection: socket.socket, size: int) -> bytes:
-    """`size` bytes; memory grows with what arrives, not with what was announced."""
+def _receive_exactly(connection: socket.socket, size: int) -> bytes:
+    """Read exactly `size` bytes. Memory grows with the received data, not with the announced size."""
     data = bytearray()
     while len(data) < size:
-        piece = connection.recv(min(size - len(data), 1 << 20))
-        if not piece:
+        chunk = connection.recv(min(size - len(data), 1 << 20))
+        if not chunk:
             raise Disconnected(f"frame: the connection ended after {len(data)} of {size} bytes")
-        data += piece
+        data += chunk
     return bytes(data)

@@ -1,10 +1,10 @@
-"""Invitations: one short text with which a fresh device joins a network.
+"""Invitations: short texts with which new devices join a network.
 
     HOST:PORT/NUMBER/TOKEN/AUTHORITY       server.example:9092/0/9vXx.../2fQz...
 
-AUTHORITY is a digest of the certificate that the network's own is signed by. The device fetches that certificate, which
-is no secret, and shows the token to no server that lacks it. The token admits one key, once; the network keeps only its
-digest.
+AUTHORITY is a digest of the CA certificate that signed the network's. The device fetches this public
+certificate, and sends the token only to a server that it certifies. A token admits one key, once; the network
+stores only its digest.
 """
 
 from __future__ import annotations
@@ -28,20 +28,20 @@ from symphony_fl.storage.private import EdgeError, private_folder
 
 AUTHORITY_PATH, JOIN_PATH = "/v1/join/authority", "/v1/join"
 FOLDER, AUTHORITY = "invitations", "network.pem"
-MAX_JOIN = 4096  # bytes of a request to join
-SECONDS = 30.0  # a device waits for the network
+MAX_JOIN = 4096  # maximum bytes of a join request
+SECONDS = 30.0  # the device's timeout for the network
 _TEXT = re.compile(
     r"(?P<superlink>[^/\s]+)/(?P<number>\d{1,6})/(?P<token>[\w-]{22})/(?P<authority>[\w-]{22})"
 )
 
 
 class NotInvited(Exception):
-    """A request to join that the network does not take; the message is the name that it is counted under."""
+    """A join request was rejected. The message is the name of its counter."""
 
 
 @dataclass(frozen=True)
 class Invitation:
-    """What the text says. superlink: host:port; number: of the agent; authority: digest of a certificate."""
+    """A parsed invitation: the SuperLink's host:port, the agent's number, the token and the CA digest."""
 
     superlink: str
     number: int
@@ -53,21 +53,21 @@ class Invitation:
 
 
 def read_invitation(text: str) -> Invitation:
-    """The invitation in a text. Raises EdgeError where there is none."""
-    found = _TEXT.fullmatch(text.strip())
-    if found is None:
+    """Parse an invitation. Raise EdgeError if it is malformed."""
+    match = _TEXT.fullmatch(text.strip())
+    if match is None:
         raise EdgeError("--join: must be HOST:PORT/NUMBER/TOKEN/AUTHORITY, as `symphony invite` prints it")
-    check_address("--join", found["superlink"])
-    return Invitation(found["superlink"], int(found["number"]), found["token"], found["authority"])
+    check_address("--join", match["superlink"])
+    return Invitation(match["superlink"], int(match["number"]), match["token"], match["authority"])
 
 
 def invite(network: Path, superlink: str, number: int, hours: float) -> Invitation:
-    """A new invitation to the network that runs in this folder.
+    """Create an invitation to the network that runs in the folder `network`.
 
     Parameters
     ----------
-    superlink : host:port at which devices reach it.
-    hours : for which it can be used.
+    superlink : the host:port at which devices reach the network.
+    hours : the invitation's lifetime.
     """
     check_address("--server", superlink)
     authority = network / FOLDER / AUTHORITY
@@ -78,21 +78,22 @@ def invite(network: Path, superlink: str, number: int, hours: float) -> Invitati
 
 
 class Invitations:
-    """The network's side: whom to admit.
+    """The network's side of invitations, which admits the keys of invited devices.
 
     Parameters
     ----------
-    network : its folder.
-    authority : its certificate, PEM, which every device may have.
+    network : the network's folder.
+    authority : its public CA certificate, as PEM.
     """
 
     def __init__(self, network: Path, authority: bytes) -> None:
         self.authority = authority
         self._folder, self._nodes = private_folder(network / FOLDER), network / "nodes"
-        write_atomically(self._folder / AUTHORITY, authority)  # for `invite`: it may be the operator's own
+        # `invite` reads this copy, since the CA may be the operator's own.
+        write_atomically(self._folder / AUTHORITY, authority)
 
     def accept(self, body: bytes) -> None:
-        """Admit the key in a request to join. Asking again with the same key changes nothing.
+        """Admit the key in a join request. Repeating the request with the same key has no effect.
 
         Raises
         ------
@@ -121,23 +122,23 @@ class Invitations:
         if time.time() > until:
             raise NotInvited("invitation_expired")
         write_atomically(admitted, key)
-        invitation.unlink()  # last: killed before it, the same key is taken again
+        invitation.unlink()  # last, so that the same key is accepted again after a crash
 
 
 def join(invitation: Invitation, device: Path, public_key: Path) -> Path:
-    """Have the network admit a device's key, unless it has; the authority's certificate.
+    """Register a device's key with the network, unless already done. Return the path of the CA certificate.
 
     Raises
     ------
     EdgeError
-        The network cannot be reached, is another one, or does not take the invitation.
+        The network is unreachable, does not match the invitation, or rejects it.
     """
     authority, joined = device / AUTHORITY, device / "joined"
     if joined.exists() and joined.read_text() == str(invitation):
         return authority
     url = f"https://{invitation.superlink}"
     try:
-        certificate = _fetched(url + AUTHORITY_PATH)
+        certificate = _fetch_unverified(url + AUTHORITY_PATH)
         if _digest(certificate) != invitation.authority:
             raise EdgeError(
                 f"--join: the certificate authority of {invitation.superlink} does not match the invitation"
@@ -145,26 +146,26 @@ def join(invitation: Invitation, device: Path, public_key: Path) -> Path:
         write_atomically(authority, certificate)
         body = {"token": invitation.token, "key": public_key.read_text("ascii")}
         trusted = ssl.create_default_context(cafile=str(authority))
-        answer = httpx.post(url + JOIN_PATH, json=body, verify=trusted, timeout=SECONDS, trust_env=False)
+        response = httpx.post(url + JOIN_PATH, json=body, verify=trusted, timeout=SECONDS, trust_env=False)
     except (httpx.HTTPError, ssl.SSLError) as error:
         raise EdgeError(f"--join: {invitation.superlink} cannot be reached ({error})") from None
-    if answer.status_code != 200:
-        raise EdgeError(f"--join: the network rejected this invitation ({answer.text[:200]})")
+    if response.status_code != 200:
+        raise EdgeError(f"--join: the network rejected this invitation ({response.text[:200]})")
     write_atomically(joined, str(invitation).encode())
     return authority
 
 
-def _fetched(url: str) -> bytes:
-    """What anybody may have said at this address; no more of it than a certificate has."""
-    found = b""
-    with httpx.stream("GET", url, verify=False, timeout=SECONDS, trust_env=False) as answer:
-        for piece in answer.iter_bytes(MAX_FILE):
-            found += piece
-            if len(found) > MAX_FILE:
+def _fetch_unverified(url: str) -> bytes:
+    """Download a certificate without TLS verification, stopping after `MAX_FILE` bytes. The result is untrusted."""
+    content = b""
+    with httpx.stream("GET", url, verify=False, timeout=SECONDS, trust_env=False) as response:
+        for chunk in response.iter_bytes(MAX_FILE):
+            content += chunk
+            if len(content) > MAX_FILE:
                 break
-    return found
+    return content
 
 
 def _digest(data: bytes) -> str:
-    """16 bytes of its SHA-256, as text."""
+    """Return the first 16 bytes of the SHA-256 as URL-safe base64."""
     return urlsafe_b64encode(hashlib.sha256(data).digest()[:16]).rstrip(b"=").decode()

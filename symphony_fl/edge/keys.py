@@ -1,8 +1,8 @@
-"""Keys of a device, and certificates of a network that brings none of its own.
+"""A device's keys, and generated certificates for a network that has none of its own.
 
-A device has two: Ed25519, the agent's identity, which signs its envelopes; and ECDSA on P-384, Flower's choice, by
-which its SuperNode proves to the SuperLink that it was admitted. A network's own certificate authority signs exactly
-one server certificate; devices are given the authority's certificate, which is no secret.
+A device has two keys. The Ed25519 key is the agent's identity and signs its envelopes. The ECDSA P-384 key,
+required by Flower, authenticates its SuperNode to the SuperLink. A network's generated certificate authority
+signs exactly one server certificate, and devices receive the authority's public certificate.
 """
 
 from __future__ import annotations
@@ -32,29 +32,29 @@ from symphony_fl.identity.key_file import KEY_FILE, KeyFileError, check_pins, op
 from symphony_fl.storage.folders import read_file, write_atomically
 from symphony_fl.storage.private import EdgeError, private_file
 
-YEARS = 10 * 365  # days a network's certificates are good for
+YEARS = 10 * 365  # validity of a network's certificates, in days
 CA, CERTIFICATE, KEY = "ca.pem", "server.pem", "server.key"
 
 
 def identity(folder: Path) -> str:
-    """The device's did:key; its key is made at the first call.
+    """Return the device's did:key, creating its key on first use.
 
     Raises
     ------
     KeyFileError
-        The key is open to others, damaged or lost, or the owner's pins are gone.
+        The key is readable by others, corrupt or lost, or the owner's pins are missing.
     """
     check_pins(folder, KeyFileError)
     return open_key_file(folder / KEY_FILE).did
 
 
 def node_key(folder: Path) -> tuple[Path, Path]:
-    """The SuperNode's key pair: (private, public) files in OpenSSH's format, made at the first call.
+    """Return the SuperNode's (private, public) key files in OpenSSH format, creating them on first use.
 
     Raises
     ------
     EdgeError
-        The private key is open to others, damaged, or not that of the public key which lies here.
+        The private key is readable by others, is corrupt, or does not match the public key.
     """
     private, public = folder / "node.key", folder / "node.pub"
     if os.path.lexists(public) and not os.path.lexists(private):
@@ -71,10 +71,10 @@ def node_key(folder: Path) -> tuple[Path, Path]:
         raise EdgeError(f"{private}: corrupt ({error}); restore it from a backup") from None
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise EdgeError(f"{private}: must be an ECDSA key on a NIST curve")
-    words = key.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH)
+    public_bytes = key.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH)
     if not os.path.lexists(public):
-        write_atomically(public, words + b"\n")
-    elif _content(public).split()[:2] != words.split():  # a comment may follow
+        write_atomically(public, public_bytes + b"\n")
+    elif _read_bytes(public).split()[:2] != public_bytes.split():  # a comment may follow
         raise EdgeError(
             f"{public}: does not match the private key {private.name}; restore the pair, or remove this file"
         )
@@ -82,26 +82,26 @@ def node_key(folder: Path) -> tuple[Path, Path]:
 
 
 def certificates(folder: Path, names: Sequence[str]) -> tuple[Path, Path, Path]:
-    """(authority, server certificate, server key) of a network, made together at the first call.
+    """Return a network's (authority, server certificate, server key) files, creating all on first use.
 
     Parameters
     ----------
-    names : host names and addresses, beside this machine's, under which devices reach the server
+    names : additional host names and addresses under which devices reach the server.
 
     Raises
     ------
     EdgeError
-        One of them is missing, damaged or not of the others; the server's key is open to others; or the certificate
-        there does not cover a name.
+        A file is missing, corrupt or does not match the others; the server's key is readable by others; or
+        the existing certificate does not cover a name.
     """
     paths = folder / CA, folder / CERTIFICATE, folder / KEY
-    there = any(os.path.lexists(path) for path in paths)
-    if not there:
-        _make(paths, [*names, "localhost", "127.0.0.1", "::1", socket.gethostname()])
-    known = _server_certificate(*paths)
-    covered = known.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    exists = any(os.path.lexists(path) for path in paths)
+    if not exists:
+        _generate_certificates(paths, [*names, "localhost", "127.0.0.1", "::1", socket.gethostname()])
+    server_certificate = _load_server_certificate(*paths)
+    covered = server_certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     for name in names:
-        if _alternative(name) not in covered:
+        if _to_alternative_name(name) not in covered:
             raise EdgeError(
                 f"--name {name}: not in {paths[1]}; remove {CA}, {CERTIFICATE} and {KEY} from that "
                 "directory to regenerate them"
@@ -109,50 +109,50 @@ def certificates(folder: Path, names: Sequence[str]) -> tuple[Path, Path, Path]:
     return paths
 
 
-def _server_certificate(authority: Path, certificate: Path, key: Path) -> x509.Certificate:
-    """The certificate, once the three files belong together. Raises EdgeError where they do not."""
-    how = f"restore it; or remove {CA}, {CERTIFICATE} and {KEY}, and give every device the new {CA}"
+def _load_server_certificate(authority: Path, certificate: Path, key: Path) -> x509.Certificate:
+    """Load the server certificate. Raise EdgeError unless the three files belong together."""
+    fix = f"restore it; or remove {CA}, {CERTIFICATE} and {KEY}, and give every device the new {CA}"
     for path in (authority, certificate, key):
         if not os.path.lexists(path):
-            raise EdgeError(f"{path}: missing; {CA}, {CERTIFICATE} and {KEY} are needed together; {how}")
+            raise EdgeError(f"{path}: missing; {CA}, {CERTIFICATE} and {KEY} are needed together; {fix}")
     secret = private_file(key, None)
     try:
-        root = x509.load_pem_x509_certificate(_content(authority))
-        known = x509.load_pem_x509_certificate(_content(certificate))
-        known.verify_directly_issued_by(root)
-        ours = load_pem_private_key(secret, None)
+        root = x509.load_pem_x509_certificate(_read_bytes(authority))
+        leaf = x509.load_pem_x509_certificate(_read_bytes(certificate))
+        leaf.verify_directly_issued_by(root)
+        private_key = load_pem_private_key(secret, None)
     except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm) as error:
         raise EdgeError(
-            f"{authority.parent}: {CA}, {CERTIFICATE} or {KEY} is corrupt ({type(error).__name__}); {how}"
+            f"{authority.parent}: {CA}, {CERTIFICATE} or {KEY} is corrupt ({type(error).__name__}); {fix}"
         ) from None
-    if ours.public_key() != known.public_key():
-        raise EdgeError(f"{key}: does not match the certificate {certificate.name}; {how}")
-    return known
+    if private_key.public_key() != leaf.public_key():
+        raise EdgeError(f"{key}: does not match the certificate {certificate.name}; {fix}")
+    return leaf
 
 
-def _content(path: Path) -> bytes:
+def _read_bytes(path: Path) -> bytes:
     try:
         return read_file(path)
     except OSError as error:
         raise EdgeError(f"{path}: cannot be read ({error.strerror})") from None
 
 
-def _make(paths: tuple[Path, Path, Path], names: Sequence[str]) -> None:
+def _generate_certificates(paths: tuple[Path, Path, Path], names: Sequence[str]) -> None:
     authority, server = ec.generate_private_key(ec.SECP256R1()), ec.generate_private_key(ec.SECP256R1())
     issuer = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "Symphony-FL network")])
     root = (
-        _builder(issuer, authority, issuer, authority)
+        _start_certificate(issuer, authority, issuer, authority)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
-        .add_extension(_usage(signs=True), critical=True)
+        .add_extension(_build_key_usage(signs=True), critical=True)
         .sign(authority, hashes.SHA256())
     )
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "Symphony-FL SuperLink")])
-    alternatives = [_alternative(name) for name in dict.fromkeys(names)]
+    alternatives = [_to_alternative_name(name) for name in dict.fromkeys(names)]
     leaf = (
-        _builder(subject, server, issuer, authority)
+        _start_certificate(subject, server, issuer, authority)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(x509.SubjectAlternativeName(alternatives), critical=False)
-        .add_extension(_usage(signs=False), critical=True)
+        .add_extension(_build_key_usage(signs=False), critical=True)
         .sign(authority, hashes.SHA256())
     )
     # The authority's key is discarded, so that no second server can be signed.
@@ -161,13 +161,13 @@ def _make(paths: tuple[Path, Path, Path], names: Sequence[str]) -> None:
     private_file(paths[2], server.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
 
 
-def _builder(
+def _start_certificate(
     subject: x509.Name,
     key: ec.EllipticCurvePrivateKey,
     issuer: x509.Name,
     signing: ec.EllipticCurvePrivateKey,
 ) -> x509.CertificateBuilder:
-    """With what RFC 5280 demands of both certificates. Python 3.13 refuses a chain without the keys' identifiers."""
+    """Start a certificate with the fields that RFC 5280 requires. Python 3.13 rejects chains without key ids."""
     now = datetime.datetime.now(datetime.UTC)
     return (
         x509.CertificateBuilder()
@@ -184,7 +184,7 @@ def _builder(
     )
 
 
-def _usage(*, signs: bool) -> x509.KeyUsage:
+def _build_key_usage(*, signs: bool) -> x509.KeyUsage:
     return x509.KeyUsage(
         digital_signature=not signs,
         content_commitment=False,
@@ -198,7 +198,7 @@ def _usage(*, signs: bool) -> x509.KeyUsage:
     )
 
 
-def _alternative(name: str) -> x509.GeneralName:
+def _to_alternative_name(name: str) -> x509.GeneralName:
     try:
         return x509.IPAddress(ipaddress.ip_address(name))
     except ValueError:

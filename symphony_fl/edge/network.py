@@ -1,17 +1,19 @@
-"""`symphony network`: a SuperLink that devices join, kept running.
+"""`symphony network`: a supervised SuperLink that devices join.
 
     FOLDER/ (0700)   ca.pem                    give this one to the devices
-                     server.pem, server.key    made here, unless --certificate and --key name others
+                     server.pem, server.key    generated, unless --certificate and --key name others
                      nodes/*.pub               public keys of admitted devices: put a device's node.pub here
                      invitations/              digests of tokens that admit one device each (`invitations.py`)
-                     flower.db                 the SuperLink's memory: it may be killed, the run goes on
-                     credential, ...           what operators and the proxy show the SuperLink (`credential.py`)
+                     flower.db                 the SuperLink's state, so that a run survives its restart
+                     credential, ...           SuperLink credentials of operators and the proxy
+                         (`credential.py`)
                      inner/                    the SuperLink's own certificate, for loopback
                      secret, flwr/, logs/      as on a device
 
-Three programs. The SuperLink listens on loopback, behind a guard (`strategies/superlink/guard.py`). The proxy listens
-where the operator said, and hands on what admitted devices may ask for (`fleet_proxy.py`). ServerApps run beside the
-SuperLink, not inside it, started by an executor; so a SuperLink that dies takes no run with it, nor does the proxy.
+There are three programs. The SuperLink listens on loopback, behind a guard (`strategies/superlink/guard.py`).
+The proxy listens on the operator's address and forwards the allowed requests of admitted devices
+(`fleet_proxy.py`). An executor runs ServerApps outside the SuperLink, so a run survives a crash of the
+SuperLink or the proxy.
 """
 
 from __future__ import annotations
@@ -39,19 +41,19 @@ from symphony_fl.storage.private import EdgeError, private_file, private_folder
 
 CONNECTION = "symphony"  # the name of the network in Flower's configuration
 LOCK = "network.lock"
-ADMIT_SECONDS = 2.0  # between two looks into nodes/
+ADMIT_SECONDS = 2.0  # interval between scans of nodes/
 
 
 @dataclass(frozen=True)
 class Network:
-    """A network as its operator describes it.
+    """The operator's settings for a network.
 
     Attributes
     ----------
-    folder : where all of it lies, private
-    host, port : where the proxy listens: all that others see of the network
-    names : further host names and addresses devices use, for the certificate made here
-    certificate, key, authority : PEM files, all or none
+    folder : the network's private directory.
+    host, port : the proxy's address, the only public one.
+    names : additional host names and addresses for the generated certificate.
+    certificate, key, authority : PEM files, all or none.
     """
 
     folder: Path
@@ -64,45 +66,47 @@ class Network:
 
 
 def network(network: Network, say: Callable[[str], None]) -> int:
-    """Run until stopped; the number of the signal that did it.
+    """Run the network until a signal stops it, and return the signal's number.
 
     Raises
     ------
     EdgeError
-        Its folder or keys are not private, it runs already, its port is in use, or this version of Flower is not
-        known.
+        Its folder or keys are not private, it is already running, its port is in use, or the Flower version
+        is unsupported.
     """
     if runs(network.folder):
         raise EdgeError(f"{network.folder}: this network is already running")
     check_free(network.host, network.port)
     folder = private_folder(network.folder)
-    shown = _certificates(network, folder)
-    authority = shown[0]
+    public_certificates = _resolve_certificates(network, folder)
+    authority = public_certificates[0]
     inner = certificates(private_folder(folder / "inner"), [])
     private_file(folder / "secret", os.urandom(32))
     operator, fleet = credentials(folder)
     nodes = folder / "nodes"
-    for made in (nodes, folder / "logs", folder / "flwr"):
-        made.mkdir(exist_ok=True, mode=0o700)
-    surroundings = environment(folder, threads=1)
-    check_flower(["strategies.superlink.guard", "--check"], surroundings)
+    for directory in (nodes, folder / "logs", folder / "flwr"):
+        directory.mkdir(exist_ok=True, mode=0o700)
+    env = environment(folder, threads=1)
+    check_flower(["strategies.superlink.guard", "--check"], env)
     with locked(folder / LOCK, 1.0, EdgeError(f"{folder}: this network is already running")):
         local = f"127.0.0.1:{free_port()}"
-        (folder / "flwr" / "config.toml").write_text(_configuration(local, inner[0]))
+        (folder / "flwr" / "config.toml").write_text(_format_flower_config(local, inner[0]))
         hand_to_flower(operator, folder / "flwr", local)
         say(f"devices join {network.host}:{network.port} with --root-certificates {authority}")
         say(f"invite a device with `symphony invite`, or copy its node.pub into {nodes}")
-        supervisor = Supervisor(surroundings, folder, folder / "logs", say)
-        link = Unit("superlink", lambda: [_superlink(local, folder, inner, operator, fleet)])
-        door = Unit("proxy", lambda: [_proxy(network, local, folder, shown, inner[0], fleet)])
-        apps = Unit("server", lambda: [_executor(local, folder, inner[0])])
-        stopped_by = supervisor.run([link, door, apps], Admission(nodes, surroundings, say).look)
+        supervisor = Supervisor(env, folder, folder / "logs", say)
+        link = Unit("superlink", lambda: [_build_superlink(local, folder, inner, operator, fleet)])
+        proxy = Unit(
+            "proxy", lambda: [_build_proxy(network, local, folder, public_certificates, inner[0], fleet)]
+        )
+        apps = Unit("server", lambda: [_build_executor(local, folder, inner[0])])
+        stopped_by = supervisor.run([link, proxy, apps], Admission(nodes, env, say).look)
     say("stopped")
     return stopped_by
 
 
 def runs(folder: Path) -> bool:
-    """Whether a network runs in `folder`, started on this machine."""
+    """Return whether a network started on this machine is running in `folder`."""
     lock = folder / LOCK
     try:
         if lock.exists():
@@ -114,20 +118,20 @@ def runs(folder: Path) -> bool:
 
 
 def check_runs(folder: Path) -> None:
-    """Refuse a folder in which no network runs, for a run that would wait for its devices. Raises EdgeError."""
+    """Raise EdgeError unless a network is running in `folder`, since a run would wait for its devices in vain."""
     if not runs(folder):
-        there = "is not running" if (folder / CA).exists() else "is not a network directory"
-        raise EdgeError(f"--network {folder}: {there}; start it with: symphony network {folder}")
+        problem = "is not running" if (folder / CA).exists() else "is not a network directory"
+        raise EdgeError(f"--network {folder}: {problem}; start it with: symphony network {folder}")
 
 
 @contextmanager
 def network_superlink(folder: Path) -> Iterator[SuperLink]:
-    """That of the network that runs in `folder` on this machine; it is left running.
+    """Yield the SuperLink of the local network in `folder`, and leave it running.
 
     Raises
     ------
     EdgeError
-        There is none, or its credential is open to others.
+        No network is running, or its credential is readable by others.
     """
     check_runs(folder)
     configuration = folder / "flwr" / "config.toml"
@@ -153,7 +157,7 @@ def _wait_for_superlink(folder: Path, address: str) -> None:
 
 
 class Admission:
-    """Registers the public keys in a folder with the SuperLink, each until it worked once."""
+    """Registers each public key in a folder with the SuperLink, retrying until it succeeds."""
 
     def __init__(self, nodes: Path, surroundings: dict[str, str], say: Callable[[str], None]) -> None:
         self.nodes = nodes
@@ -161,17 +165,17 @@ class Admission:
         self.say = say
         self._done: set[bytes] = set()
         self._unread: set[Path] = set()
-        self._next = 0.0
-        self._asked: tuple[Path, bytes, subprocess.Popen[str]] | None = None
+        self._next_scan = 0.0
+        self._pending: tuple[Path, bytes, subprocess.Popen[str]] | None = None
 
     def look(self) -> None:
-        """One step; never waits. At most one registration is under way."""
-        if self._asked is not None:
-            self._hear()
-        elif time.monotonic() >= self._next:
-            self._next = time.monotonic() + ADMIT_SECONDS
+        """Advance without blocking: poll the pending registration, or start the next one."""
+        if self._pending is not None:
+            self._poll_registration()
+        elif time.monotonic() >= self._next_scan:
+            self._next_scan = time.monotonic() + ADMIT_SECONDS
             for path in sorted(self.nodes.glob("*.pub")):
-                key = self._read(path)
+                key = self._read_key(path)
                 if key is not None and key not in self._done:
                     command = ["flwr", "supernode", "register", str(path), CONNECTION]
                     process = subprocess.Popen(
@@ -182,37 +186,37 @@ class Admission:
                         stderr=subprocess.STDOUT,
                         text=True,
                     )
-                    self._asked = path, key, process
+                    self._pending = path, key, process
                     return
 
-    def _read(self, path: Path) -> bytes | None:
-        """A key; None, said once, of a file that cannot be read."""
+    def _read_key(self, path: Path) -> bytes | None:
+        """Read a key file. Return None if it is unreadable, and report that once."""
         try:
-            found = path.read_bytes().strip()
+            key = path.read_bytes().strip()
         except OSError as error:
             if path not in self._unread:
                 self.say(f"{path.name} cannot be read: {error.strerror}")
             self._unread.add(path)
             return None
         self._unread.discard(path)
-        return found
+        return key
 
-    def _hear(self) -> None:
-        assert self._asked is not None
-        path, key, process = self._asked
+    def _poll_registration(self) -> None:
+        assert self._pending is not None
+        path, key, process = self._pending
         if process.poll() is None:
             return
-        said = process.communicate()[0]
-        self._asked = None
-        if process.returncode == 0 or "already in use" in said:
+        output = process.communicate()[0]
+        self._pending = None
+        if process.returncode == 0 or "already in use" in output:
             self._done.add(key)
             self.say(f"admitted {path.name}")
-        elif "nvalid" in said:
+        elif "nvalid" in output:
             self._done.add(key)
-            self.say(f"{path.name} is not a valid node public key: {' '.join(said.split())[:300]}")
+            self.say(f"{path.name} is not a valid node public key: {' '.join(output.split())[:300]}")
 
 
-def _superlink(
+def _build_superlink(
     local: str, folder: Path, inner: tuple[Path, Path, Path], operator: Path, fleet: Path
 ) -> Program:
     host, _, port = local.rpartition(":")
@@ -222,47 +226,54 @@ def _superlink(
         command += [f"--ssl-{name}", str(path)]
     command += ["--enable-supernode-auth", "--isolation", "process", "--database", str(folder / "flower.db")]
     command += ["--superexec-auth-secret-file", str(folder / "secret")]
-    return Program("superlink", command, _error)
+    return Program("superlink", command, _find_last_error)
 
 
-def _proxy(
-    network: Network, local: str, folder: Path, shown: tuple[Path, Path, Path], inner: Path, fleet: Path
+def _build_proxy(
+    network: Network,
+    local: str,
+    folder: Path,
+    public_certificates: tuple[Path, Path, Path],
+    inner: Path,
+    fleet: Path,
 ) -> Program:
     command = [*PYTHON, "-m", "symphony_fl.edge.fleet_proxy"]
     command += ["--listen", f"{network.host}:{network.port}"]
-    for name, path in zip(("authority", "certificate", "key"), shown, strict=True):
+    for name, path in zip(("authority", "certificate", "key"), public_certificates, strict=True):
         command += [f"--{name}", str(path)]
     command += ["--superlink", local, "--superlink-authority", str(inner)]
     command += ["--credential", str(fleet), "--nodes", str(folder / "nodes")]
-    return Program("proxy", command, _error)
+    return Program("proxy", command, _find_last_error)
 
 
-def _executor(local: str, folder: Path, authority: Path) -> Program:
+def _build_executor(local: str, folder: Path, authority: Path) -> Program:
     command = [*PYTHON, "-m", "strategies.superlink.executor"]
     command += ["--runtime-api-address", local, "--root-certificates", str(authority)]
-    return Program("server", [*command, "--superexec-auth-secret-file", str(folder / "secret")], _error)
+    return Program(
+        "server", [*command, "--superexec-auth-secret-file", str(folder / "secret")], _find_last_error
+    )
 
 
-def _certificates(network: Network, folder: Path) -> tuple[Path, Path, Path]:
-    given = (network.authority, network.certificate, network.key)
-    if not any(given):
+def _resolve_certificates(network: Network, folder: Path) -> tuple[Path, Path, Path]:
+    paths = (network.authority, network.certificate, network.key)
+    if not any(paths):
         return certificates(folder, network.names)
-    authority, certificate, key = given
+    authority, certificate, key = paths
     if authority is None or certificate is None or key is None:
         raise EdgeError("--authority, --certificate and --key: give all three or none")
     private_file(key, None)
     return authority, certificate, key
 
 
-def _configuration(address: str, authority: Path) -> str:
-    """Flower's configuration file. TOML's basic strings are JSON's."""
+def _format_flower_config(address: str, authority: Path) -> str:
+    """Format Flower's configuration file. JSON strings are valid TOML basic strings."""
     return (
         f"[superlink]\ndefault = {json.dumps(CONNECTION)}\n\n[superlink.{CONNECTION}]\n"
         f"address = {json.dumps(address)}\nroot-certificates = {json.dumps(str(authority))}\n"
     )
 
 
-def _error(tail: str) -> str:
-    """What a program said last, if that was an error."""
+def _find_last_error(tail: str) -> str:
+    """Return the last log line that mentions an error, or ""."""
     lines = [line.strip() for line in tail.splitlines() if "Error" in line]
     return lines[-1][-300:] if lines else ""

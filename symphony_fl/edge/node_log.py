@@ -1,4 +1,4 @@
-"""What the log of a SuperNode says to the device's owner: whether it is connected, and why it ended."""
+"""Reads a SuperNode's log to report its connection state and the cause of its exit."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from symphony_fl.edge.supervisor import tail
 LONGEST = 300  # characters
 START = "Starting Flower SuperNode"
 _REASON = re.compile(r"Exit Code: (\d+)\n(.+?)(?:\n\s*\n|\Z)", re.DOTALL)
-_CHATTER = re.compile(r"^(INFO|DEBUG|WARNING)\s*:")
+_ROUTINE_LINE = re.compile(r"^(INFO|DEBUG|WARNING)\s*:")
 NO_CONNECTION = 305  # Flower's exit code
 LOOK_SECONDS = 2.0
 TRIED, CONNECTED = "Connection attempt failed", ("SuperNode ID", "Connection successful after")
 CAUSES = {
-    # A word of Flower's message: why, and when the device will be let in.
+    # Substring of Flower's message -> the cause and its remedy.
     "[code: 2004]": (
         "this node's previous connection was interrupted and is still registered; the node can reconnect "
         "when it expires, within a minute"
@@ -34,25 +34,25 @@ CAUSES = {
 
 
 class Connection:
-    """Tells when a node is connected, and when it tries in vain; Flower's own goes on trying without a word.
+    """Reports when a node connects or fails to, since Flower retries silently.
 
     Parameters
     ----------
-    log : the node's
-    superlink : where it connects to, for people
-    say : takes a line
+    log : the node's log file.
+    superlink : the address to show in messages.
+    say : receives each message.
     """
 
     def __init__(self, log: Path, superlink: str, say: Callable[[str], None]) -> None:
         self._log, self._superlink, self._say = log, superlink, say
-        self._next = 0.0
+        self._next_check = 0.0
         self._connected: bool | None = None
 
     def look(self) -> None:
-        """Called often; reads the end of the log now and then."""
-        if time.monotonic() < self._next or not self._log.exists():
+        """Report a change of the connection state. Reads the log at most every `LOOK_SECONDS`."""
+        if time.monotonic() < self._next_check or not self._log.exists():
             return
-        self._next = time.monotonic() + LOOK_SECONDS
+        self._next_check = time.monotonic() + LOOK_SECONDS
         connected = is_connected(tail(self._log))
         if connected is not None and connected != self._connected:
             self._connected = connected
@@ -64,19 +64,19 @@ class Connection:
 
 
 def is_connected(text: str) -> bool | None:
-    """Whether a node is, by the end of its log; None where that does not say."""
-    said = text.rpartition(START)[2]
-    tried, connected = said.rfind(TRIED), max(map(said.rfind, CONNECTED))
+    """Return whether the end of a node's log shows it as connected, or None if it is inconclusive."""
+    since_start = text.rpartition(START)[2]
+    tried, connected = since_start.rfind(TRIED), max(map(since_start.rfind, CONNECTED))
     return None if tried == connected else connected > tried
 
 
 def why_node_ended(tail: str) -> str:
-    """Flower's SuperNode ends with status 1 whatever happened; its log has an exit code and a message."""
-    said = tail.rpartition(START)[2]
-    found = _REASON.search(said)
-    if found is None:
-        return last_words(said)
-    code, message = int(found[1]), " ".join(found[2].split())
+    """Explain a SuperNode's exit from the code and message in its log. Its process status is always 1."""
+    since_start = tail.rpartition(START)[2]
+    match = _REASON.search(since_start)
+    if match is None:
+        return last_words(since_start)
+    code, message = int(match[1]), " ".join(match[2].split())
     if code == NO_CONNECTION:
         why = next((why for word, why in CAUSES.items() if word in message), message[:LONGEST])
         return f"cannot connect to the SuperLink (Flower's exit code {code}): {why}"
@@ -84,6 +84,8 @@ def why_node_ended(tail: str) -> str:
 
 
 def last_words(tail: str) -> str:
-    """The last line that is no mere chatter."""
-    lines = [line.strip() for line in tail.splitlines() if line.strip() and not _CHATTER.match(line.strip())]
+    """Return the last log line that is not an INFO, DEBUG or WARNING message."""
+    lines = [
+        line.strip() for line in tail.splitlines() if line.strip() and not _ROUTINE_LINE.match(line.strip())
+    ]
     return lines[-1][-LONGEST:] if lines else ""

@@ -1,4 +1,4 @@
-"""Counts of the runs' messages that a device refused, by name of the refusal: a small file that survives processes."""
+"""Persistent counters of the run messages that a device rejected, by reason."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ LOG = getLogger("symphony_fl.edge")
 
 
 def read_refused_runs(device: Path) -> dict[str, int]:
-    """Name -> how many messages were refused under it; empty where none was, or where the file is damaged."""
+    """Return the counts by reason; empty if the file is missing or corrupt."""
     try:
         values = json.loads((device / FILE).read_text(encoding="utf-8"))
     except (OSError, ValueError):
@@ -25,7 +25,7 @@ def read_refused_runs(device: Path) -> dict[str, int]:
 
 
 def count_refused_run(device: Path, name: str) -> None:
-    """Add one. A full disk costs the count, not the refusal."""
+    """Increment a reason's counter. A write error is only logged, so that the rejection still takes effect."""
     counts = read_refused_runs(device)
     counts[name] = min(counts.get(name, 0) + 1, MOST)
     try:

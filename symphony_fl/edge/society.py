@@ -1,11 +1,11 @@
-"""A device's user has the other devices solve tasks, through the agent process.
+"""Requests from a device's user to the other devices, sent through the agent process.
 
     ask, watch = [version, task, seconds, answers, skills, kind, urgency, encoder, vector, agent]
     reward     = [version, answer, value]
     feedback   = [version, agent, award, records as JSON]
     agents     = [version]
 
-The reply to `ask` is [version, answer, ...]: each answer as the agent that gave it signed it. `watch` gets the same
+The reply to `ask` is [version, answer, ...], where each answer is signed by its agent. `watch` gets the same
 reply, after an `event` frame for each award and partial answer.
 """
 
@@ -50,9 +50,9 @@ class DeviceService(Society, Protocol):
 
 
 class DeviceSociety:
-    """`society.interface.Society` of the device that is up in this folder.
+    """The `society.interface.Society` of the device that is running in `folder`.
 
-    All calls raise EdgeError where the device is not up, or says why it cannot.
+    All calls raise EdgeError if the device is not running or reports an error.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -60,11 +60,11 @@ class DeviceSociety:
 
     @property
     def skills(self) -> tuple[str, ...]:
-        """Those of the run that the device takes part in. Raises EdgeError before it takes part in one."""
-        known = (health(self._socket.parent) or {}).get("run_skills")
-        if not isinstance(known, list):
+        """The skills of the device's run. Raises EdgeError before it has joined one."""
+        run_skills = (health(self._socket.parent) or {}).get("run_skills")
+        if not isinstance(run_skills, list):
             raise EdgeError(f"{self._socket.parent}: this device is not running, or has not joined a run")
-        return tuple(map(str, known))
+        return tuple(map(str, run_skills))
 
     def ask(
         self,
@@ -74,14 +74,14 @@ class DeviceSociety:
         answers: int = 1,
         watch: Watch | None = None,
     ) -> tuple[Result, ...]:
-        """See `interface.Society`."""
+        """Request answers from other devices; see `interface.Society`."""
         skills, *wanted = astuple(requirements)
         message = pack([_VERSION, payload, float(seconds), answers, list(skills), *wanted])
         reply = self._call(ASK if watch is None else WATCH, message, seconds, watch)
         return tuple(open_answer(data) for data in unpack(reply, ASK, _VERSION)[1:])
 
     def reward(self, result: Result, value: float) -> None:
-        """See `interface.Society`."""
+        """Report the reward of an answer; see `interface.Society`."""
         self._call(REWARD, pack([_VERSION, result.data, float(value)]), 0.0)
 
     def send_feedback(self, agent: str, award: bytes, records: Sequence[Record]) -> None:
@@ -97,15 +97,15 @@ class DeviceSociety:
         try:
             with connect(self._socket, seconds + SLACK) as connection:
                 send_frame(connection, word, message)
-                said, body = receive_frame(connection)
-                while said == EVENT and watch is not None:
+                reply_word, body = receive_frame(connection)
+                while reply_word == EVENT and watch is not None:
                     watch(_decode_event(body))
-                    said, body = receive_frame(connection)
+                    reply_word, body = receive_frame(connection)
         except OSError as error:
             raise EdgeError(
                 f"{self._socket.parent}: this device is not responding ({error}); start it with: symphony up"
             ) from None
-        if said != OK:
+        if reply_word != OK:
             raise EdgeError(body.decode(errors="replace"))
         return body
 
@@ -118,7 +118,7 @@ def answer_user(
     Raises
     ------
     Refusal, ValueError, KeyError
-        It is malformed, or the society says no.
+        The message is malformed, or the society rejects it.
     """
     _, *fields = unpack(message, word, _VERSION)
     if word == AGENTS:
@@ -138,8 +138,8 @@ def answer_user(
         raise Malformed("ask: the message must contain a task, a deadline, an answer count and requirements")
     payload, seconds, answers, skills, *wanted = fields
     watch = (lambda event: notify(_encode_event(event))) if word == WATCH else None
-    found = society.ask(Requirements(tuple(skills), *wanted), payload, seconds, answers, watch)
-    return pack([_VERSION, *(result.data for result in found)])
+    results = society.ask(Requirements(tuple(skills), *wanted), payload, seconds, answers, watch)
+    return pack([_VERSION, *(result.data for result in results)])
 
 
 def _encode_event(event: Awarded | Progress) -> bytes:

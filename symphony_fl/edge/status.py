@@ -18,7 +18,7 @@ from symphony_fl.launch.reachability import find_server_problem
 from symphony_fl.storage.private import EdgeError
 from symphony_fl.storage.versions import check_file_version, read_result
 
-BEST = 3  # skills shown of an agent
+BEST = 3  # skills shown per agent
 
 
 @dataclass
@@ -52,13 +52,17 @@ def device_status(folder: Path) -> dict[str, Any]:
     Raises
     ------
     EdgeError
-        It does not answer.
+        The agent process does not respond.
     """
-    word = health(folder)
-    if word is None:
+    status = health(folder)
+    if status is None:
         raise EdgeError(f"{folder}: the agent process is not responding; start it with: symphony up")
-    refused = read_refused_runs(folder)
-    return word | {"server": _describe_connection(folder)} | ({"refused_runs": refused} if refused else {})
+    rejections = read_refused_runs(folder)
+    return (
+        status
+        | {"server": _describe_connection(folder)}
+        | ({"refused_runs": rejections} if rejections else {})
+    )
 
 
 def _describe_connection(device: Path) -> str:
@@ -81,12 +85,12 @@ def describe_server(folder: Path, now: float) -> str:
 
 
 def run_status(folder: Path) -> list[AgentStatus]:
-    """Every agent of the run in `folder`, by number; running, stopped or done.
+    """Return the status of every agent of a running, stopped or finished run, in order of agent number.
 
     Raises
     ------
     EdgeError
-        The folder holds no run that has begun.
+        The folder contains no started run.
     """
     check_file_version(folder / "history.jsonl")
     try:
@@ -94,9 +98,10 @@ def run_status(folder: Path) -> list[AgentStatus]:
     except OSError as error:
         raise EdgeError(f"{folder}: no started run found ({error.strerror})") from None
     file = folder / "agents.json"
-    who = json.loads(file.read_text()) if file.exists() else {}
+    roster = json.loads(file.read_text()) if file.exists() else {}
     agents = {
-        int(number): AgentStatus(int(number), facts["did"], facts["version"]) for number, facts in who.items()
+        int(agent_id): AgentStatus(int(agent_id), details["did"], details["version"])
+        for agent_id, details in roster.items()
     }
     events: dict[tuple[str, int, int, int], dict[str, Any]] = {}
     for line in lines:
@@ -104,35 +109,38 @@ def run_status(folder: Path) -> list[AgentStatus]:
             event = json.loads(line)
         except json.JSONDecodeError:
             continue  # the last line, while it is being written
-        events[event["kind"], event["round"], event["agent"], event.get("own", 0)] = (
-            event  # repeated after a resume
-        )
+        # A resumed run repeats events; the last one counts.
+        events[event["kind"], event["round"], event["agent"], event.get("own", 0)] = event
     for event in events.values():
         if event["kind"] == "server":  # stored under agent 0, but not a contact with it
             continue
         if event["agent"] not in agents:
             agents[event["agent"]] = AgentStatus(event["agent"])
-        _book(agents[event["agent"]], event)
+        _apply_event(agents[event["agent"]], event)
     if state := read_autonomous_state(folder):
-        for number, known in state.agents.items():
-            agent = agents.setdefault(number, AgentStatus(number))
-            agent.seen, agent.round = known.contact or agent.seen, known.round
-            agent.phase, agent.backlog, agent.dropped = known.phase, known.backlog, known.dropped
-    return [agents[number] for number in sorted(agents)]
+        for agent_id, agent_state in state.agents.items():
+            agent = agents.setdefault(agent_id, AgentStatus(agent_id))
+            agent.seen, agent.round = agent_state.contact or agent.seen, agent_state.round
+            agent.phase, agent.backlog, agent.dropped = (
+                agent_state.phase,
+                agent_state.backlog,
+                agent_state.dropped,
+            )
+    return [agents[agent_id] for agent_id in sorted(agents)]
 
 
 def newest_run(runs: Path) -> Path:
-    """The run that was last written to.
+    """Return the folder of the most recently updated run.
 
     Raises
     ------
     EdgeError
-        There is none.
+        There are no runs.
     """
-    found = [path.parent for path in runs.glob("*/history.jsonl")]
-    if not found:
+    folders = [path.parent for path in runs.glob("*/history.jsonl")]
+    if not folders:
         raise EdgeError(f"{runs}: contains no runs yet")
-    return max(found, key=lambda folder: (folder / "history.jsonl").stat().st_mtime)
+    return max(folders, key=lambda folder: (folder / "history.jsonl").stat().st_mtime)
 
 
 def device_lines(word: dict[str, Any]) -> str:
@@ -147,7 +155,7 @@ def device_lines(word: dict[str, Any]) -> str:
     if progress := word.get("autonomous"):
         rows += _describe_autonomy(progress)
     width = max(len(name) for name, _ in rows)
-    return "\n".join(f"  {name:<{width}}  {_shown(value)}" for name, value in rows)
+    return "\n".join(f"  {name:<{width}}  {_format_value(value)}" for name, value in rows)
 
 
 def _describe_autonomy(progress: dict[str, Any]) -> list[tuple[str, str]]:
@@ -158,16 +166,16 @@ def _describe_autonomy(progress: dict[str, Any]) -> list[tuple[str, str]]:
         ("server contact", format_age(progress["server_seconds"])),
         ("backlog", f"{counted(progress['backlog'], 'report')} waiting, {progress['dropped']} dropped"),
     ]
-    for number, peer in progress["peers"].items():
+    for peer_id, peer in progress["peers"].items():
         route = peer["route"] if peer["alive"] else "unreachable"
         rows.append(
-            (f"peer {number}", f"{route}, round {peer['round']}, seen {format_age(peer['contact_seconds'])}")
+            (f"peer {peer_id}", f"{route}, round {peer['round']}, seen {format_age(peer['contact_seconds'])}")
         )
     return rows
 
 
 def run_table(agents: Sequence[AgentStatus], now: float) -> str:
-    """One line per agent, for a terminal."""
+    """Format a table with one line per agent, for a terminal."""
     autonomous = any(agent.phase for agent in agents)
     head = (
         "agent",
@@ -205,7 +213,7 @@ def run_table(agents: Sequence[AgentStatus], now: float) -> str:
     )
 
 
-def _book(agent: AgentStatus, event: dict[str, Any]) -> None:
+def _apply_event(agent: AgentStatus, event: dict[str, Any]) -> None:
     metrics: dict[str, float] = event["metrics"]
     agent.refused += sum(int(value) for name, value in metrics.items() if name.startswith("refused/"))
     if event["kind"] == "bytes":
@@ -222,7 +230,7 @@ def _book(agent: AgentStatus, event: dict[str, Any]) -> None:
         }
 
 
-def _shown(value: Any) -> str:
+def _format_value(value: Any) -> str:
     if isinstance(value, bool):
         return "yes" if value else "no"
     if isinstance(value, dict):

@@ -1,4 +1,4 @@
-"""Programs started, watched, and started again when they die or hang.
+"""A process supervisor that starts programs and restarts them when they die or hang.
 
 Programs that belong together form a unit: when one of them ends, the others are stopped and the whole unit restarts.
 The pause before a restart doubles with every failure and is reset after a minute of good health. A program may define a
@@ -21,12 +21,12 @@ from types import FrameType
 
 from symphony_fl.launch.prctl import die_with_parent
 
-TICK = 0.2  # seconds between two looks at the programs
+TICK = 0.2  # seconds between polls of the programs
 STOP_SECONDS = 10.0  # after SIGTERM, before SIGKILL
 FIRST_PAUSE, LONGEST_PAUSE = 1.0, 15.0  # seconds before a restart
 GOOD_HEALTH = 60.0  # seconds after which past failures are forgotten
 COLOURS = re.compile(r"\x1b\[[0-9;]*m")  # Flower's logs are coloured
-MAX_LOG = 8 << 20  # bytes; a longer log is set aside when its program starts
+MAX_LOG = 8 << 20  # bytes; a longer log is rotated
 
 
 @dataclass
@@ -35,10 +35,10 @@ class Program:
 
     Attributes
     ----------
-    name : also that of its log
-    command : program and arguments
-    explain : what to tell people about its end, from the last lines of its log; "" for nothing
-    healthy : called now and then while it runs; None where running is health enough
+    name : also the name of its log file.
+    command : the program and its arguments.
+    explain : derives the cause of an exit from the end of the log; returns "" if unknown.
+    healthy : a periodic health check; None if running is sufficient.
     """
 
     name: str
@@ -49,14 +49,14 @@ class Program:
 
 @dataclass
 class Unit:
-    """Programs that live and die together.
+    """Programs that are started, stopped and restarted together.
 
     Attributes
     ----------
-    name : for people
-    programs : made anew for every start, as ports and secrets may change
-    patience : seconds between two questions after health; three unanswered ones in a row are the end
-    grace : seconds a program may take to come up before it is first asked
+    name : shown in messages.
+    programs : called for every start, because ports and secrets can change.
+    patience : seconds between health checks; three failures in a row kill the program.
+    grace : seconds after the start during which failed checks are ignored, until one succeeds.
     """
 
     name: str
@@ -74,14 +74,14 @@ class Unit:
 
 
 class Supervisor:
-    """Keeps units running until told to stop.
+    """Keeps units running until it receives a stop signal.
 
     Parameters
     ----------
-    environment : of all programs
-    folder : their working folder
-    logs : where each writes its log
-    say : what people are told
+    environment : the environment variables of all programs.
+    folder : their working directory.
+    logs : the directory of their log files.
+    say : receives status messages for the user.
     """
 
     def __init__(
@@ -94,30 +94,32 @@ class Supervisor:
         self._stopped_by = 0
 
     def run(self, units: Sequence[Unit], tick: Callable[[], None] = lambda: None) -> int:
-        """Until SIGTERM or Ctrl-C; then everything is stopped, the last unit first. `tick` is called in between.
+        """Supervise until SIGTERM or Ctrl-C, then stop the units in reverse order. Call `tick` after every poll.
 
         Returns
         -------
         The signal's number.
         """
-        before = {sign: signal.signal(sign, self._stop) for sign in (signal.SIGTERM, signal.SIGINT)}
+        previous_handlers = {
+            signum: signal.signal(signum, self._request_stop) for signum in (signal.SIGTERM, signal.SIGINT)
+        }
         try:
             while not self._stopped_by:
                 for unit in units:
-                    self._look_after(unit)
+                    self._supervise(unit)
                 tick()
                 time.sleep(TICK)
         finally:
             for unit in reversed(units):
                 stop(process for _, process in unit.running)
-            for sign, handler in before.items():
-                signal.signal(sign, handler)
+            for signum, handler in previous_handlers.items():
+                signal.signal(signum, handler)
         return self._stopped_by
 
-    def _stop(self, number: int, frame: FrameType | None) -> None:
-        self._stopped_by = number
+    def _request_stop(self, signum: int, frame: FrameType | None) -> None:
+        self._stopped_by = signum
 
-    def _look_after(self, unit: Unit) -> None:
+    def _supervise(self, unit: Unit) -> None:
         now = time.monotonic()
         if not unit.running:
             if now >= unit.not_before:
@@ -125,29 +127,31 @@ class Supervisor:
             return
         ended = [(program, process) for program, process in unit.running if process.poll() is not None]
         if ended:
-            self._bury(unit, ended[0][0], ended[0][1], now)
+            self._handle_exit(unit, ended[0][0], ended[0][1], now)
             return
         if unit.failures and now - unit.started > GOOD_HEALTH:
             unit.failures = 0
         if now - unit.asked >= unit.patience:
             unit.asked = now
             for program, _ in unit.running:
-                self._shorten(self._log(program))
-            self._ask(unit, now)
+                self._rotate_log(self._get_log_path(program))
+            self._check_health(unit, now)
 
     def _start(self, unit: Unit, now: float) -> None:
         try:
             self._launch(unit)
-        except OSError as error:  # a full disk takes no secret and no log; later it may
+        except OSError as error:  # such as a full disk, which may clear later
             stop(process for _, process in unit.running)
             unit.running.clear()
-            self.say(f"{unit.name} failed to start ({error}); retrying in {self._put_off(unit, now):g} s")
+            self.say(
+                f"{unit.name} failed to start ({error}); retrying in {self._schedule_restart(unit, now):g} s"
+            )
             return
         unit.starts += 1
         unit.started, unit.silent, unit.seen = now, 0, False
 
-    def _put_off(self, unit: Unit, now: float) -> float:
-        """Seconds until the unit is started again: twice as many with every failure."""
+    def _schedule_restart(self, unit: Unit, now: float) -> float:
+        """Schedule the unit's restart with exponential backoff, and return the delay in seconds."""
         pause: float = min(LONGEST_PAUSE, FIRST_PAUSE * 2.0 ** min(unit.failures, 16))
         unit.failures += 1
         unit.not_before = now + pause
@@ -155,7 +159,7 @@ class Supervisor:
 
     def _launch(self, unit: Unit) -> None:
         for program in unit.programs():
-            with self._log(program).open("ab") as output:
+            with self._get_log_path(program).open("ab") as output:
                 process = subprocess.Popen(
                     program.command,
                     env=self.environment,
@@ -164,38 +168,42 @@ class Supervisor:
                     stdout=output,
                     stderr=subprocess.STDOUT,
                     start_new_session=True,
-                    # A SuperNode that is asked to stop is free to come back at once.
+                    # After SIGTERM, a SuperNode can reconnect immediately.
                     preexec_fn=die_with_parent(signal.SIGTERM),
                 )
             unit.running.append((program, process))
 
-    def _log(self, program: Program) -> Path:
+    def _get_log_path(self, program: Program) -> Path:
         return self.logs / f"{program.name}.log"
 
-    def _shorten(self, log: Path) -> None:
-        """Keep what a long log holds as the last one, and go on with an empty one: a program may run for months. It
-        appends, so it writes on where the file now ends."""
+    def _rotate_log(self, log: Path) -> None:
+        """Rotate a long log by copying and truncating it, since a program can run for months.
+
+        The program appends, so it continues at the new end of the file.
+        """
         if not log.exists() or log.stat().st_size <= MAX_LOG:
             return
         try:
             last = log.with_suffix(".log.1")
-            last.unlink(missing_ok=True)  # room for this one, on a disk that is nearly full
+            last.unlink(missing_ok=True)  # free space first, in case the disk is nearly full
             shutil.copyfile(log, last)
         except OSError as error:
             self.say(f"cannot back up {log.name} before truncating it: {error.strerror}")
         os.truncate(log, 0)
 
-    def _bury(self, unit: Unit, program: Program, process: subprocess.Popen[bytes], now: float) -> None:
+    def _handle_exit(
+        self, unit: Unit, program: Program, process: subprocess.Popen[bytes], now: float
+    ) -> None:
         stop(process for _, process in unit.running)
         unit.running.clear()
-        pause = self._put_off(unit, now)
-        killed = process.returncode < 0  # then the log does not know why
+        pause = self._schedule_restart(unit, now)
+        killed = process.returncode < 0  # the log cannot explain a kill by signal
         why = "" if killed else program.explain(tail(self.logs / f"{program.name}.log"))
         self.say(
-            f"{program.name} exited ({_status(process)}){'; ' + why if why else ''}; restarting in {pause:g} s"
+            f"{program.name} exited ({_describe_exit(process)}){'; ' + why if why else ''}; restarting in {pause:g} s"
         )
 
-    def _ask(self, unit: Unit, now: float) -> None:
+    def _check_health(self, unit: Unit, now: float) -> None:
         for program, process in unit.running:
             if program.healthy is None:
                 continue
@@ -211,7 +219,7 @@ class Supervisor:
 
 
 def stop(processes: Iterable[subprocess.Popen[bytes]]) -> None:
-    """Ask all, then insist; each with the whole group it leads."""
+    """Send SIGTERM to each process group, then SIGKILL after at most `STOP_SECONDS`."""
     alive = list(processes)
     for process in alive:
         with suppress(ProcessLookupError):
@@ -220,18 +228,18 @@ def stop(processes: Iterable[subprocess.Popen[bytes]]) -> None:
     for process in alive:
         with suppress(subprocess.TimeoutExpired):
             process.wait(max(0.0, deadline - time.monotonic()))
-        with suppress(ProcessLookupError):  # also what a program that ended left behind in its group
+        with suppress(ProcessLookupError):  # also kills orphans left in the group
             os.killpg(process.pid, signal.SIGKILL)
         process.wait()
 
 
 def tail(log: Path, size: int = 4000) -> str:
-    """The last `size` bytes of a log."""
+    """Return the last `size` bytes of a log as text, without colour codes."""
     with log.open("rb") as file:
         file.seek(max(0, log.stat().st_size - size))
         return COLOURS.sub("", file.read().decode(errors="replace"))
 
 
-def _status(process: subprocess.Popen[bytes]) -> str:
+def _describe_exit(process: subprocess.Popen[bytes]) -> str:
     code = process.returncode
     return f"signal {-code}" if code < 0 else f"status {code}"

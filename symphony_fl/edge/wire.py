@@ -1,7 +1,7 @@
-"""One connection of a server that trusts no peer: HTTP/1.1 by h11, every wait with a timeout, every size with a bound.
+"""HTTP/1.1 server connections (h11) for untrusted peers, with a timeout on every wait and a bound on every size.
 
-It also limits the number of connections. Strangers share a few, and only for as long as a first request takes. Each
-authenticated device has its own number, so that no stranger takes its place.
+The number of connections is limited too. Unauthenticated peers share a small pool, and only until their first
+request. Each authenticated device has its own limit, so unauthenticated peers cannot displace it.
 """
 
 from __future__ import annotations
@@ -15,21 +15,19 @@ from contextlib import suppress
 
 import h11
 
-PIECE = 1 << 16  # bytes read at once
+PIECE = 1 << 16  # bytes per read
 MAX_HEAD = 16 << 10  # bytes of a request's line and headers
-STALL_SECONDS = 30.0  # nothing came, or nothing was taken, for so long
-GRACE_SECONDS, SLOWEST = 30.0, 4096.0  # a body takes at most so long, and a second more per so many bytes
-LINGER_SECONDS, LINGER_BYTES = (
-    1.0,
-    1 << 20,
-)  # a refused request's rest that is read, so that its sender sees why
-STRANGERS, STRANGERS_EACH = 256, 32  # connections that have proved nothing yet: of all, of one address
-KNOWN_EACH = 64  # connections of one admitted key
-SAY_SECONDS = 10.0  # between two lines about refusals of one name
+STALL_SECONDS = 30.0  # timeout for a read or write without progress
+GRACE_SECONDS, SLOWEST = 30.0, 4096.0  # a body's base timeout, and minimum bytes per second
+# Limits for draining a rejected request, so that its sender can read the error.
+LINGER_SECONDS, LINGER_BYTES = 1.0, 1 << 20
+STRANGERS, STRANGERS_EACH = 256, 32  # unauthenticated connections: in total, and per address
+KNOWN_EACH = 64  # connections per admitted key
+SAY_SECONDS = 10.0  # minimum interval between log lines for one reason
 
 
 class Refused(Exception):
-    """A request that is answered by a refusal. `name` is what it is counted as, `what` something of it to tell of."""
+    """A rejected request. `name` is its counter's name, and `what` an optional detail for the log."""
 
     def __init__(self, name: str, status: int, what: str = "") -> None:
         super().__init__(name)
@@ -39,7 +37,7 @@ class Refused(Exception):
 
 
 class Gone(Exception):
-    """The other end has closed the connection."""
+    """The peer has closed the connection."""
 
 
 class Wire:
@@ -51,27 +49,27 @@ class Wire:
         self.state = h11.Connection(h11.SERVER, max_incomplete_event_size=MAX_HEAD)
 
     async def head(self) -> h11.Request:
-        """The next request's line and headers. How long that may take is the caller's business.
+        """Read the next request's line and headers. The caller must enforce a timeout.
 
         Raises
         ------
         Gone
-            There is none.
+            The peer closed the connection.
         Refused
-            What came is no HTTP/1.1, or too long.
+            The data is not HTTP/1.1, or is too long.
         """
-        event = await self._event()
+        event = await self._next_event()
         if not isinstance(event, h11.Request):
             raise Gone
         return event
 
     async def body(self, most: int) -> AsyncGenerator[bytes, None]:
-        """The request's body, as it comes.
+        """Yield the request's body as it arrives.
 
         Raises
         ------
         Refused
-            More than `most` bytes, or too slow.
+            The body exceeds `most` bytes or arrives too slowly.
         """
         if self.state.they_are_waiting_for_100_continue:
             await self.send(h11.InformationalResponse(status_code=100, headers=[]))
@@ -79,7 +77,7 @@ class Wire:
         while True:
             try:
                 async with asyncio.timeout(STALL_SECONDS):
-                    event = await self._event()
+                    event = await self._next_event()
             except TimeoutError:
                 raise Refused("body_stalled", 408) from None
             if isinstance(event, h11.EndOfMessage):
@@ -94,7 +92,7 @@ class Wire:
             yield bytes(event.data)
 
     async def send(self, event: h11.Event) -> None:
-        """One part of an answer. Raises Gone if the other end does not take it."""
+        """Send one part of a response. Raise Gone if the peer does not accept it in time."""
         data = self.state.send(event)
         if not data:
             return
@@ -106,9 +104,9 @@ class Wire:
             raise Gone from None
 
     async def refuse(self, refusal: Refused) -> None:
-        """Answer by a refusal, after which the connection is to be broken off."""
+        """Send an error response and drain briefly. The caller must then abort the connection."""
         if self.state.our_state not in (h11.IDLE, h11.SEND_RESPONSE):
-            return  # another answer has begun
+            return  # a response has already started
         body = b'{"detail":"' + refusal.name.encode() + b'"}'
         headers = [("content-type", "application/json"), ("content-length", str(len(body)))]
         with suppress(h11.LocalProtocolError, Gone):
@@ -124,13 +122,13 @@ class Wire:
                     count += len(data)
 
     def next(self) -> bool:
-        """Get ready for another request; False if there can be none on this connection."""
+        """Prepare for another request. Return False if the connection cannot be reused."""
         if self.state.our_state is not h11.DONE or self.state.their_state is not h11.DONE:
             return False
         self.state.start_next_cycle()
         return True
 
-    async def _event(self) -> object:
+    async def _next_event(self) -> object:
         try:
             while True:
                 event = self.state.next_event()
@@ -144,44 +142,44 @@ class Wire:
 
 
 class Crowd:
-    """How many connections there are, and of whom."""
+    """Connection counts and limits, per address before authentication and per key after it."""
 
     def __init__(self) -> None:
-        self._strangers: Counter[str] = Counter()
-        self._known: Counter[bytes] = Counter()
+        self._unauthenticated: Counter[str] = Counter()
+        self._authenticated: Counter[bytes] = Counter()
 
     def enter(self, address: str) -> bool:
-        """Count a stranger's connection; False if there are too many."""
-        if self._strangers.total() >= STRANGERS or self._strangers[address] >= STRANGERS_EACH:
+        """Count an unauthenticated connection. Return False if there are too many."""
+        if self._unauthenticated.total() >= STRANGERS or self._unauthenticated[address] >= STRANGERS_EACH:
             return False
-        self._strangers[address] += 1
+        self._unauthenticated[address] += 1
         return True
 
     def know(self, address: str, key: bytes) -> bool:
-        """A stranger's connection is that of an admitted key from now on; False if it has too many."""
-        if self._known[key] >= KNOWN_EACH:
+        """Reassign a connection from its address to an admitted key. Return False if the key has too many."""
+        if self._authenticated[key] >= KNOWN_EACH:
             return False
         self.leave(address, None)
-        self._known[key] += 1
+        self._authenticated[key] += 1
         return True
 
     @property
     def empty(self) -> bool:
         """Whether no peer is connected."""
-        return not self._strangers and not self._known
+        return not self._unauthenticated and not self._authenticated
 
     def leave(self, address: str, key: bytes | None) -> None:
-        """A connection is closed."""
+        """Release a closed connection's slot."""
         if key is None:
-            self._strangers[address] -= 1
-            self._strangers += Counter()  # forgets whom nothing is left of
+            self._unauthenticated[address] -= 1
+            self._unauthenticated += Counter()  # drops zero counts
         else:
-            self._known[key] -= 1
-            self._known += Counter()
+            self._authenticated[key] -= 1
+            self._authenticated += Counter()
 
 
 class ProposalStats:
-    """Refusals by name, each told of at once, then at most every ten seconds."""
+    """Counts rejections by reason, and logs each reason at most every ten seconds."""
 
     def __init__(self, say: Callable[[str], None]) -> None:
         self.counts: Counter[str] = Counter()
@@ -189,7 +187,7 @@ class ProposalStats:
         self._next: dict[str, float] = {}
 
     def count(self, name: str, address: str, what: str = "") -> None:
-        """One more; `what` may be anything that a stranger sent."""
+        """Count a rejection and log it if due. The detail is untrusted, so it is truncated and escaped."""
         self.counts[name] += 1
         now = time.monotonic()
         if now >= self._next.get(name, 0.0):
@@ -199,13 +197,13 @@ class ProposalStats:
 
 
 def group(address: str) -> str:
-    """What connections of one peer are counted under: its address, or its network of IPv6, which is one customer's."""
+    """Return the key for a peer's connection count: its IPv4 address, or its IPv6 /64, which is one customer's."""
     try:
-        found = ipaddress.ip_address(address.partition("%")[0])
+        ip = ipaddress.ip_address(address.partition("%")[0])
     except ValueError:
         return address
-    if isinstance(found, ipaddress.IPv4Address):
-        return str(found)
-    if found.ipv4_mapped:
-        return str(found.ipv4_mapped)
-    return str(ipaddress.ip_network((found, 64), strict=False))
+    if isinstance(ip, ipaddress.IPv4Address):
+        return str(ip)
+    if ip.ipv4_mapped:
+        return str(ip.ipv4_mapped)
+    return str(ipaddress.ip_network((ip, 64), strict=False))

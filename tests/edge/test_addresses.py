@@ -1,4 +1,4 @@
-"""Addresses that people name."""
+"""Validation of user-supplied addresses."""
 
 from __future__ import annotations
 
@@ -31,19 +31,19 @@ def test_an_address_has_a_host_and_a_port(value: str) -> None:
         ("a b:1", "is not a valid host"),
     ],
 )
-def test_what_is_none_is_refused(value: str, why: str) -> None:
+def test_a_malformed_address_is_rejected(value: str, why: str) -> None:
     with pytest.raises(EdgeError, match=why) as refused:
         check_address("--superlink", value)
     assert str(refused.value).startswith(f"--superlink {value}: must be HOST:PORT")
 
 
-def test_where_a_socket_is_bound_a_name_is_no_address() -> None:
+def test_a_bind_address_must_be_an_ip_address() -> None:
     check_address("--direct", "0.0.0.0:0", number=True, lowest=0)
     with pytest.raises(EdgeError, match="'localhost' is not a valid IP address"):
         check_address("--direct", "localhost:1", number=True)
 
 
-def test_a_port_in_use_is_refused() -> None:
+def test_a_port_in_use_is_rejected() -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         with pytest.raises(EdgeError, match=f"--port {port}: Address already in use"):

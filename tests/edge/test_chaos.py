@@ -1,4 +1,4 @@
-"""Three minutes of faults of all kinds on a loopback network; and that its books would tell of a double count."""
+"""Three minutes of mixed faults on a loopback network, and checks that its accounting detects a double count."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def test_three_minutes_of_chaos(tmp_path: Path) -> None:
 
 @pytest.fixture(scope="module")
 def watch(tmp_path_factory: pytest.TempPathFactory) -> Watch:
-    """Two agents that hand each other their mail, for some rounds; the last round's is delivered."""
+    """Run two agents that exchange messages directly; the last round's messages are delivered."""
     folder = tmp_path_factory.mktemp("books")
     recipe = load_recipe(
         "given_tasks", ("agents=2", f"rounds={ROUNDS}", "learner.steps=1", "learner.prompts=2")
@@ -44,7 +44,7 @@ def watch(tmp_path_factory: pytest.TempPathFactory) -> Watch:
     return watch
 
 
-def test_the_books_of_an_undisturbed_run_balance(watch: Watch) -> None:
+def test_the_accounting_of_an_undisturbed_run_balances(watch: Watch) -> None:
     books = balance(watch)
     assert sorted(watch.envelopes) == [(agent, round) for agent in (0, 1) for round in (1, 2, 3)]
     assert all(book.exact for book in books.values())
@@ -53,7 +53,7 @@ def test_the_books_of_an_undisturbed_run_balance(watch: Watch) -> None:
 
 
 @pytest.mark.parametrize("harm", ["twice", "forgotten", "changed"])
-def test_the_books_tell_of_an_update_counted_twice_of_one_forgotten_and_of_one_made_anew(
+def test_the_accounting_detects_duplicate_lost_and_regenerated_updates(
     watch: Watch, tmp_path: Path, harm: str
 ) -> None:
     homes = {number: tmp_path / str(number) for number in (0, 1)}

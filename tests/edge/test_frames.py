@@ -1,4 +1,4 @@
-"""Frames: what was sent comes out, and nothing else does harm."""
+"""Frames round-trip, and malformed input is harmless."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ WORDS = st.text(st.characters(min_codepoint=33, max_codepoint=126), min_size=1, 
 
 
 def _received(data: bytes) -> tuple[str, bytes]:
-    """What `receive_frame` makes of these bytes and the end of the connection."""
+    """Return the result of `receive_frame` on these bytes followed by EOF."""
     ours, theirs = socket.socketpair()
     with ours, theirs:
         writer = threading.Thread(target=lambda: (ours.sendall(data), ours.shutdown(socket.SHUT_WR)))
@@ -40,7 +40,7 @@ def _received(data: bytes) -> tuple[str, bytes]:
 
 @settings(max_examples=50, deadline=None)
 @given(word=WORDS, body=st.binary(max_size=5000))
-def test_what_was_sent_comes_out(word: str, body: bytes) -> None:
+def test_frames_round_trip(word: str, body: bytes) -> None:
     ours, theirs = socket.socketpair()
     with ours, theirs:
         send_frame(ours, word, body)
@@ -49,7 +49,9 @@ def test_what_was_sent_comes_out(word: str, body: bytes) -> None:
 
 @settings(max_examples=200, deadline=None)
 @given(word=WORDS, body=st.binary(max_size=50), cut=st.integers(0, 60), junk=st.binary(max_size=20))
-def test_a_damaged_frame_is_refused_or_read_as_a_frame(word: str, body: bytes, cut: int, junk: bytes) -> None:
+def test_a_corrupt_frame_is_rejected_or_parsed_as_a_frame(
+    word: str, body: bytes, cut: int, junk: bytes
+) -> None:
     whole = encode_head(word, len(body)) + body
     damaged = whole[:cut] + junk + whole[cut + len(junk) :]
     try:
@@ -61,12 +63,12 @@ def test_a_damaged_frame_is_refused_or_read_as_a_frame(word: str, body: bytes, c
 
 
 @pytest.mark.parametrize("end", range(len(encode_head("train", 3)) + 3))
-def test_a_connection_that_ends_early_is_told_apart(end: int) -> None:
+def test_an_early_disconnect_has_its_own_error(end: int) -> None:
     with pytest.raises(Disconnected):
         _received((encode_head("train", 3) + b"abc")[:end])
 
 
-def test_what_is_out_of_bounds_is_refused_before_it_is_read() -> None:
+def test_oversized_frames_are_rejected_before_reading() -> None:
     with pytest.raises(FrameError, match="exceeds the limit"):
         _received(MAGIC + b"\x05train" + (MAX_BODY + 1).to_bytes(8, "big"))
     with pytest.raises(FrameError, match="starts with"):

@@ -1,4 +1,4 @@
-"""A fresh device joins by one text, over real TLS; no other device does, and no other server is told the token."""
+"""Joining by invitation over real TLS: a token admits one device and is sent only to the right server."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ async def _refused(invitation: Invitation, *device: Path) -> str:
     return str(error.value)
 
 
-def test_one_text_admits_one_device(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_one_invitation_admits_one_device(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(admitted, "LOOK_SECONDS", 0.0)
 
     async def scenario() -> None:
@@ -81,7 +81,7 @@ def test_the_token_is_shown_to_the_right_network_only(
         b'{"token": "../nodes/a", "key": "ssh-rsa AAAA"}',
     ],
 )
-def test_what_is_no_invitation_is_refused(body: bytes, tmp_path: Path) -> None:
+def test_invalid_join_requests_are_rejected(body: bytes, tmp_path: Path) -> None:
     async def scenario() -> None:
         async with world(tmp_path) as made, made.client() as client:
             assert (await client.post(JOIN_PATH, content=body)).status_code == 403
@@ -95,6 +95,6 @@ def test_what_is_no_invitation_is_refused(body: bytes, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "text", ["", "server:9092", "server/0/a/b", "server:99999/0/" + "a" * 22 + "/" + "b" * 22]
 )
-def test_a_text_that_is_none_says_what_one_is(text: str) -> None:
+def test_a_malformed_invitation_error_shows_the_format(text: str) -> None:
     with pytest.raises(EdgeError, match="^--join"):
         read_invitation(text)

@@ -37,7 +37,7 @@ def test_a_device_keeps_its_keys(folder: Path) -> None:
     assert load_ssh_public_key(public.read_bytes()) == key.public_key()
 
 
-def test_what_others_can_read_is_refused(folder: Path) -> None:
+def test_keys_readable_by_others_are_rejected(folder: Path) -> None:
     identity(folder), node_key(folder)
     for name, error in (("key", KeyFileError), ("node.key", EdgeError)):
         (folder / name).chmod(0o640)
@@ -84,7 +84,7 @@ def test_the_certificate_made_here_holds_for_its_names_only(folder: Path, name: 
                 context.wrap_socket(raw, server_hostname=name)
 
 
-def test_certificates_last_and_a_name_they_lack_is_refused(folder: Path) -> None:
+def test_certificates_last_and_a_name_they_lack_is_rejected(folder: Path) -> None:
     first = [path.read_bytes() for path in certificates(folder, ["server.example"])]
     assert [path.read_bytes() for path in certificates(folder, ["server.example"])] == first
     with pytest.raises(EdgeError, match="--name other.example: not in"):

@@ -1,6 +1,6 @@
 """Real devices on loopback: TLS, node authentication, and `kill -9` of every part of it during a run.
 
-The same run is computed here, without Flower: what the devices end up with must be that, to the bit.
+The same run is computed here without Flower, and the devices' adapters must match it bit for bit.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ def loopback(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Behind]:
 
 
 def _calm(folder: Path) -> dict[str, str]:
-    """Agent -> digest of its adapter at the end, of two agents that hand each other their mail."""
+    """Return each agent's final adapter digest, for two agents that exchange messages directly."""
     recipe = load_recipe("smoke", OVERRIDES)
     both = pair.play(recipe, folder)
     return {str(n): unpack_details(both.evaluate(n))["adapter"] for n in (0, 1)}
@@ -57,7 +57,7 @@ def _round(run: Path) -> int:
     return min(rounds.values())
 
 
-def test_agent_proxy_and_superlink_killed_over_a_run_which_ends_as_if_nothing_had_been(
+def test_killing_agent_proxy_and_superlink_does_not_change_the_result(
     loopback: Loopback, tmp_path: Path
 ) -> None:
     run, result = tmp_path / "first", tmp_path / "result.json"
@@ -78,7 +78,7 @@ def test_agent_proxy_and_superlink_killed_over_a_run_which_ends_as_if_nothing_ha
     assert "superlink exited (signal 9)" in said and "proxy exited (signal 9)" in said
 
 
-def test_a_killed_supernode_is_back_with_what_its_agent_had_done(loopback: Loopback, tmp_path: Path) -> None:
+def test_a_killed_supernode_resumes_with_its_agents_state(loopback: Loopback, tmp_path: Path) -> None:
     run, result = tmp_path / "second", tmp_path / "result.json"
     rounds = ("agents=2", "rounds=30", "tasks.evaluate_every=30", "learner.steps=0")
     where = ("--run-dir", str(run), "--json", str(result), "--network", str(loopback.network))
@@ -94,8 +94,8 @@ def test_a_killed_supernode_is_back_with_what_its_agent_had_done(loopback: Loopb
         assert state is not None and state.round == 30
 
 
-def test_a_supernode_whose_connection_ends_in_a_tls_handshake_goes_on(loopback: Behind) -> None:
-    """Flower's own takes that for a wrong certificate and gives up; it is then refused for a minute."""
+def test_a_supernode_survives_a_broken_tls_handshake(loopback: Behind) -> None:
+    """Unpatched, Flower treats this as a wrong certificate and exits, and is then rejected for a minute."""
     said, log = loopback.folder / "d1.txt", loopback.device(1) / "logs" / "node.log"
     back, starts = "Connection successful after", "SuperNode ID"
     before, successes = log.read_text().count(starts), log.read_text().count(back)
@@ -108,7 +108,7 @@ def test_a_supernode_whose_connection_ends_in_a_tls_handshake_goes_on(loopback: 
     assert log.read_text().count(starts) == before and "given up" not in said.read_text()
 
 
-def test_what_is_secret_is_private(loopback: Loopback) -> None:
+def test_secrets_have_private_permissions(loopback: Loopback) -> None:
     device, network = loopback.device(0), loopback.network
     secrets = [device / name for name in ("key", "node.key", "secret", "agent.sock")]
     secrets += [network / name for name in ("server.key", "secret", "credential", "fleet-credential")]

@@ -1,4 +1,4 @@
-"""Real devices on loopback that hand each other their mail, and real devices out of step: TLS, node authentication."""
+"""Real devices on loopback with direct messages or asynchronous rounds, over TLS with node authentication."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def _end(loopback: Loopback, result: Path) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("encryption", ["none", "edge"])
-def test_no_parameter_goes_through_the_superlink_and_the_numbers_are_the_same(
+def test_direct_exchange_bypasses_the_superlink_with_equal_results(
     loopback: Loopback, tmp_path: Path, encryption: str
 ) -> None:
     mailed, direct = (
@@ -81,7 +81,7 @@ def _own(run: Path, agent: int) -> int:
 
 
 @pytest.mark.parametrize("transport", ["superlink", "iroh"])
-def test_out_of_step_one_killed_one_away_for_a_minute_and_all_are_there_at_the_end(
+def test_an_asynchronous_run_survives_a_kill_and_a_minute_of_absence(
     loopback: Loopback, tmp_path: Path, transport: str
 ) -> None:
     run, rounds = tmp_path / f"async-{transport}", 24

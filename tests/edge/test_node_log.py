@@ -1,4 +1,4 @@
-"""What a device's owner is told of a program that ended, from logs that Flower 1.42 really wrote."""
+"""Explanations of a program's exit, from real logs of Flower 1.42."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def test_a_node_says_why_it_ended(code: int, message: str, told: str) -> None:
     assert told in why_node_ended(LOG.format(code=code, message=message))
 
 
-def test_chatter_is_no_reason() -> None:
+def test_routine_log_lines_are_not_reported_as_the_cause() -> None:
     assert last_words("ValueError: no\nINFO:     Finished server process [2555]\n\n") == "ValueError: no"
     assert last_words("INFO :  Starting\n") == ""
     assert why_node_ended("Starting Flower SuperNode\nERROR :     Path does not exist.\n") == (
@@ -49,7 +49,7 @@ def test_chatter_is_no_reason() -> None:
     )
 
 
-def test_who_waits_is_told_once_of_every_change(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_connection_change_is_reported_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("symphony_fl.edge.node_log.LOOK_SECONDS", 0.0)
     log, told = tmp_path / "node.log", list[str]()
     connection = Connection(log, "server:9092", told.append)

@@ -1,4 +1,4 @@
-"""Real processes under the supervisor: what dies or hangs is started again, and everything stops when told."""
+"""The supervisor restarts real processes that die or hang, and stops all of them on a signal."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def _supervise(folder: Path, units: list[Unit], plot: Callable[[], None]) -> list[str]:
-    """Run until `plot`, in its own thread, is through; then SIGTERM. What was said."""
+    """Run until `plot` finishes in its own thread, then send SIGTERM. Return the reported lines."""
     said: list[str] = []
     failures: list[BaseException] = []
 
@@ -114,7 +114,7 @@ def test_a_program_still_coming_up_is_not_taken_for_hanging(tmp_path: Path) -> N
     assert unit.starts == 1
 
 
-def test_who_ignores_sigterm_is_killed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_program_that_ignores_sigterm_is_killed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(supervisor, "STOP_SECONDS", 0.2)
     unit = Unit("stubborn", lambda: [Program("s", STUBBORN)])
     log = tmp_path / "s.log"
@@ -123,7 +123,7 @@ def test_who_ignores_sigterm_is_killed(tmp_path: Path, monkeypatch: pytest.Monke
 
 
 @pytest.mark.skipif(not Path("/dev/full").exists(), reason="no /dev/full here")
-def test_what_cannot_be_started_is_tried_again(tmp_path: Path) -> None:
+def test_a_failed_start_is_retried(tmp_path: Path) -> None:
     places = ["/dev/full", "/dev/full", os.devnull]
 
     def programs() -> list[Program]:
@@ -155,9 +155,9 @@ def test_a_log_that_grows_is_cut_while_its_program_runs(
     assert _supervise(tmp_path, [unit], plot) == [] and unit.starts == 1
 
 
-def test_who_fails_for_days_is_still_started_again(tmp_path: Path) -> None:
+def test_restarts_continue_after_days_of_failures(tmp_path: Path) -> None:
     unit = Unit("a", lambda: [])
     keeper = Supervisor(os.environ, tmp_path, tmp_path, print)
     for _ in range(3000):
-        pause = keeper._put_off(unit, 0.0)
+        pause = keeper._schedule_restart(unit, 0.0)
     assert pause == supervisor.LONGEST_PAUSE
