@@ -1,8 +1,9 @@
-"""Several answers to one question become one: votes weighted by confidence.
+"""Confidence-weighted voting among several answers to one question.
 
-As "Symphony: A Decentralized Multi-Agent Framework for Scalable Collective Intelligence" (arXiv 2508.20019) aggregates
-chains of thought. Answers that are the same text but for case and space are one. A confidence is its agent's own word:
-it is bounded, so that two agents of middling confidence outweigh one that claims to be certain.
+Follows the aggregation of chains of thought in "Symphony: A Decentralized Multi-Agent Framework for Scalable
+Collective Intelligence" (arXiv 2508.20019). Answers that differ only in case and whitespace count as equal.
+Confidences are self-reported and therefore clipped, so that two moderately confident agents outweigh one that
+claims certainty.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 LEAST, MOST = 0.25, 0.75
-"""Bounds of a vote: no agent's word counts more than three times another's."""
+"""Bounds of a vote's weight: no vote counts more than three times another."""
 
 
 @dataclass(frozen=True)
@@ -46,7 +47,7 @@ class Answer:
 
 
 def elected(answers: Sequence[Answer]) -> tuple[Answer, float]:
-    """(the answer with most votes, its share of them); of those who gave it, the agent that was most confident.
+    """Return the winning answer and its share of the votes. Among equal answers, take the most confident one.
 
     Raises
     ------
@@ -57,12 +58,12 @@ def elected(answers: Sequence[Answer]) -> tuple[Answer, float]:
         raise ValueError("no answers to choose from")
     votes: dict[str, float] = {}
     for answer in answers:
-        key = _normal(answer.text)
+        key = _normalize_text(answer.text)
         votes[key] = votes.get(key, 0.0) + min(max(answer.confidence, LEAST), MOST)
     best = max(votes, key=lambda key: votes[key])
-    given = [answer for answer in answers if _normal(answer.text) == best]
-    return max(given, key=lambda answer: answer.confidence), votes[best] / sum(votes.values())
+    winners = [answer for answer in answers if _normalize_text(answer.text) == best]
+    return max(winners, key=lambda answer: answer.confidence), votes[best] / sum(votes.values())
 
 
-def _normal(text: str) -> str:
+def _normalize_text(text: str) -> str:
     return " ".join(text.lower().split())

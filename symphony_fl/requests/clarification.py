@@ -1,14 +1,14 @@
-"""Whether a request can be acted on, and which question to ask if not (section 5.3.1, 2).
+"""Detection of unclear requests, and the choice of a clarifying question (section 5.3.1, 2).
 
-AT-CoT (Tang, Soulier and Guigue, "Clarifying Ambiguities: On the Role of Ambiguity Types in Prompting Methods for
-Clarification Generation", arXiv 2504.12113): first the type of the ambiguity, then a question that fits the type.
-Their types and what they mean here:
+AT-CoT (Tang, Soulier and Guigue, "Clarifying Ambiguities: On the Role of Ambiguity Types in Prompting Methods
+for Clarification Generation", arXiv 2504.12113): first determine the type of ambiguity, then ask a question
+that fits it. The types are used as follows:
 
-    semantic    several skills are meant about equally    a choice between them
-    specify     what to apply the skill to is missing      an open question for it
-    generalise  the request is narrower than any skill     what the skill does take
+    semantic    several skills match about equally        offer a choice between them
+    specify     the skill's argument is missing           ask an open question for it
+    generalise  the skill does not accept the argument    name the skill and ask for another
 
-One question at a time, about the first clause that needs one.
+One question is asked at a time, about the first clause that needs one.
 """
 
 from __future__ import annotations
@@ -29,10 +29,10 @@ class ClarifyingQuestion:
 
     Attributes
     ----------
-    ambiguity : its type.
-    clause : number of the clause that it is about.
-    text : the question itself.
-    choices : to choose from; empty for a free answer.
+    ambiguity : the type of ambiguity.
+    clause : index of the unclear clause.
+    text : the question.
+    choices : the options; empty for a free-text reply.
     """
 
     ambiguity: Ambiguity
@@ -42,33 +42,33 @@ class ClarifyingQuestion:
 
 
 def question_about(clauses: Sequence[Clause]) -> ClarifyingQuestion | None:
-    """The first thing that has to be clarified; None where all can be acted on."""
-    for number, clause in enumerate(clauses):
+    """Return the question about the first unclear clause, or None if all are clear."""
+    for index, clause in enumerate(clauses):
         if not clause.cards:
             continue
         choices = tuple(dict.fromkeys(card.summary for card in clause.cards))
         if len(choices) > 1:
-            return ClarifyingQuestion("semantic", number, f"{clause.text!r}: what is meant?", choices)
+            return ClarifyingQuestion("semantic", index, f"{clause.text!r}: what is meant?", choices)
         if clause.question:
             continue
         summary = clause.card.summary
         if len(clause.values) < clause.card.forms[0].count("{"):
-            return ClarifyingQuestion("specify", number, f"To {summary}: what should I use?")
-        refused = " and ".join(str(value) for value in clause.values if isinstance(value, str))
-        said = f"I can {summary}, but not with {refused!r}. What should I use instead?"
-        return ClarifyingQuestion("generalise", number, said)
+            return ClarifyingQuestion("specify", index, f"To {summary}: what should I use?")
+        rejected = " and ".join(str(value) for value in clause.values if isinstance(value, str))
+        text = f"I can {summary}, but not with {rejected!r}. What should I use instead?"
+        return ClarifyingQuestion("generalise", index, text)
     return None
 
 
 def clarified(
     clauses: Sequence[Clause], question: ClarifyingQuestion, answer: str, interpreter: Interpreter
 ) -> list[Clause]:
-    """The clauses with the requester's answer taken into account.
+    """Apply the requester's reply to the unclear clause, and return all clauses.
 
     Raises
     ------
     RequestError
-        The answer is none of the choices.
+        The reply is not one of the choices.
     """
     clause = clauses[question.clause]
     if question.choices:
@@ -78,6 +78,6 @@ def clarified(
         clear = replace(clause, cards=chosen)
     else:
         values = interpreter.values(clause.card.takes, answer)
-        told = clause.values if question.ambiguity == "specify" and len(values) == 1 else ()
-        clear = replace(clause, values=(*told, *values))
+        earlier = clause.values if question.ambiguity == "specify" and len(values) == 1 else ()
+        clear = replace(clause, values=(*earlier, *values))
     return [*clauses[: question.clause], clear, *clauses[question.clause + 1 :]]

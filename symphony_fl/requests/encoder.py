@@ -2,7 +2,7 @@
 
 Devlin et al., "BERT: Pre-training of Deep Bidirectional Transformers for Language Understanding" (NAACL 2019).
 
-Shapes: B texts, T tokens, D entries of a state.
+Shapes: B texts, T tokens, D hidden size.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ MAX_TOKENS = 256  # the model's `max_seq_length`
 
 
 class Encoder:
-    """Reads texts.
+    """A BERT encoder with optional low-rank updates.
 
     Parameters
     ----------
-    weights : by the names that they have in the model's file.
-    changes : matrices of low rank, `NAME.a` [R, inputs] and `NAME.b` [outputs, R]; `b @ a` is added to what the layer
-        of that name has.
+    weights : tensors under their names in the model's file.
+    changes : low-rank factors `NAME.a` [R, inputs] and `NAME.b` [outputs, R]; `b @ a` is added to the weight
+        of layer NAME.
     """
 
     def __init__(self, weights: Mapping[str, Tensor], changes: Mapping[str, Tensor]) -> None:
@@ -44,35 +44,39 @@ class Encoder:
         )
 
     def __call__(self, tokens: Tensor) -> list[Tensor]:
-        """The states before the first layer and after each one, [B, T, D]; tokens: int [B, T], without padding."""
+        """Return the hidden states [B, T, D] before the first layer and after each, for unpadded token ids [B, T]."""
         weights = self._weights
-        places = torch.arange(tokens.shape[1])
-        read = embedding(tokens, weights["embeddings.word_embeddings.weight"])
-        read = read + embedding(places, weights["embeddings.position_embeddings.weight"])
+        positions = torch.arange(tokens.shape[1])
+        embedded = embedding(tokens, weights["embeddings.word_embeddings.weight"])
+        embedded = embedded + embedding(positions, weights["embeddings.position_embeddings.weight"])
         states = [
-            self._normal("embeddings.LayerNorm", read + weights["embeddings.token_type_embeddings.weight"][0])
+            self._apply_layer_norm(
+                "embeddings.LayerNorm", embedded + weights["embeddings.token_type_embeddings.weight"][0]
+            )
         ]
-        for number in range(self._layers):
-            states.append(self._layer(f"encoder.layer.{number}", states[-1]))
+        for index in range(self._layers):
+            states.append(self._apply_layer(f"encoder.layer.{index}", states[-1]))
         return states
 
-    def _layer(self, name: str, states: Tensor) -> Tensor:
+    def _apply_layer(self, name: str, states: Tensor) -> Tensor:
         query, key, value = (
-            self._linear(f"{name}.attention.self.{part}", states)
+            self._apply_linear(f"{name}.attention.self.{part}", states)
             .view(*states.shape[:2], HEADS, -1)
             .transpose(1, 2)
             for part in ("query", "key", "value")
         )
-        seen = scaled_dot_product_attention(query, key, value).transpose(1, 2).flatten(2)
-        seen = self._linear(f"{name}.attention.output.dense", seen)
-        states = self._normal(f"{name}.attention.output.LayerNorm", states + seen)
-        inner = gelu(self._linear(f"{name}.intermediate.dense", states))
-        return self._normal(f"{name}.output.LayerNorm", states + self._linear(f"{name}.output.dense", inner))
+        attended = scaled_dot_product_attention(query, key, value).transpose(1, 2).flatten(2)
+        attended = self._apply_linear(f"{name}.attention.output.dense", attended)
+        states = self._apply_layer_norm(f"{name}.attention.output.LayerNorm", states + attended)
+        inner = gelu(self._apply_linear(f"{name}.intermediate.dense", states))
+        return self._apply_layer_norm(
+            f"{name}.output.LayerNorm", states + self._apply_linear(f"{name}.output.dense", inner)
+        )
 
-    def _linear(self, name: str, states: Tensor) -> Tensor:
+    def _apply_linear(self, name: str, states: Tensor) -> Tensor:
         return linear(states, self._weights[f"{name}.weight"], self._weights[f"{name}.bias"])
 
-    def _normal(self, name: str, states: Tensor) -> Tensor:
+    def _apply_layer_norm(self, name: str, states: Tensor) -> Tensor:
         weight, bias = self._weights[f"{name}.weight"], self._weights[f"{name}.bias"]
         return layer_norm(states, weight.shape, weight, bias, EPSILON)
 

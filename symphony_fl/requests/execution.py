@@ -1,7 +1,7 @@
-"""Solves the steps of a request, those that do not wait for each other at the same time.
+"""Execution of a request's task graph, with independent steps running concurrently.
 
-Every step asks the network for answers and elects one. Finding agents, replacing those that do not answer, and the
-deadline are the network's part (`society/beacons/`).
+Every step asks the network for answers and elects one. The network finds agents, replaces unresponsive ones
+and enforces the deadline (`society/beacons/`).
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ TOO_LONG = "the prompt exceeds the model's context; shorten the request or its h
 
 
 class Network(Protocol):
-    """Who solves tasks."""
+    """The agents that answer questions."""
 
     async def ask(
         self, question: Question, seconds: float, answers: int, watch: Watch | None = None, agent: str = ""
     ) -> Sequence[Answer]:
-        """Up to ``answers`` answers to a question, each of another agent, within ``seconds``; perhaps none.
+        """Return up to ``answers`` answers from different agents within ``seconds``; possibly none.
 
         ``watch`` receives awards and progress, on any thread. ``agent`` is the only did:key that may answer, if set.
         Raises StepFailed if the question is too long.
@@ -36,12 +36,12 @@ class Network(Protocol):
         ...
 
     def reward(self, answer: Answer, value: float) -> None:
-        """What an answer was worth, 0 to 1, once: so the network learns whom to ask."""
+        """Report an answer's reward (0 to 1), at most once, to train the router."""
         ...
 
 
 class StepFailed(Exception):
-    """No agent offered to answer a step, none did in time, or it waits for one that was not answered."""
+    """No agent bid on a step or answered it in time, or a step that it depends on failed."""
 
 
 @dataclass(frozen=True)
@@ -50,9 +50,9 @@ class Solved:
 
     Attributes
     ----------
-    question : as it was asked, with the answers of earlier steps in it.
-    answers : all that came.
-    elected : the one that counts; share: of the votes, that it had.
+    question : the question as asked, with the answers of earlier steps filled in.
+    answers : all answers received.
+    elected, share : the winning answer and its share of the votes.
     """
 
     step: Step
@@ -72,7 +72,7 @@ class Draft:
 Event = Question | Awarded | Draft | Solved
 """A step's events, in order: its question, an award, partial text, and its answer."""
 Follow = Callable[[int, Event], None]
-"""Is told what happens to each step, by its number; on any thread."""
+"""A callback that receives each step's index and events, on any thread."""
 
 
 class Executor:
@@ -80,65 +80,79 @@ class Executor:
 
     def __init__(self, network: Network, follow: Follow | None = None) -> None:
         self.network = network
-        self._follow = follow or _unseen
+        self._follow = follow or _ignore_event
 
     async def run(self, graph: TaskGraph, request: Request) -> list[Solved | StepFailed]:
-        """What became of every step, in their order."""
-        until = asyncio.get_running_loop().time() + request.seconds
-        begun: list[asyncio.Task[Solved]] = []
-        for number, step in enumerate(graph.steps):
-            own = replace(request, chat=_select_chat(request, graph, number))
-            begun.append(asyncio.create_task(self._solve(number, step, list(begun), own, until)))
-        ended = await asyncio.gather(*begun, return_exceptions=True)
-        for outcome in ended:
+        """Run all steps and return their outcomes in order."""
+        deadline = asyncio.get_running_loop().time() + request.seconds
+        tasks: list[asyncio.Task[Solved]] = []
+        for index, step in enumerate(graph.steps):
+            step_request = replace(request, chat=_select_chat(request, graph, index))
+            tasks.append(
+                asyncio.create_task(self._solve_step(index, step, list(tasks), step_request, deadline))
+            )
+        outcomes = await asyncio.gather(*tasks, return_exceptions=True)
+        for outcome in outcomes:
             if isinstance(outcome, BaseException) and not isinstance(outcome, StepFailed):
                 raise outcome
-        return [outcome for outcome in ended if isinstance(outcome, Solved | StepFailed)]
+        return [outcome for outcome in outcomes if isinstance(outcome, Solved | StepFailed)]
 
-    async def _solve(
-        self, number: int, step: Step, earlier: Sequence[asyncio.Task[Solved]], request: Request, until: float
+    async def _solve_step(
+        self,
+        index: int,
+        step: Step,
+        earlier: Sequence[asyncio.Task[Solved]],
+        request: Request,
+        deadline: float,
     ) -> Solved:
         answers = {needed: (await earlier[needed]).elected.text for needed in sorted(step.needs)}
         question = step.filled(answers)
-        left = until - asyncio.get_running_loop().time()
+        remaining = deadline - asyncio.get_running_loop().time()
         asked = Question(step.skill, question, request.constraints, request.document, request.chat)
-        self._follow(number, asked)
+        self._follow(index, asked)
         awards: list[Awarded] = []
 
         def watch(event: Awarded | Progress) -> None:
             if isinstance(event, Awarded):
                 awards.append(event)
-                self._follow(number, event)
+                self._follow(index, event)
                 return
             with suppress(Refusal):  # a draft is optional
-                self._follow(number, Draft(tuple(one.text for one in read_reply(event.payload).completions)))
+                self._follow(
+                    index,
+                    Draft(tuple(completion.text for completion in read_reply(event.payload).completions)),
+                )
 
-        where = f"step {number + 1}, {step.skill} of {question[:80]!r}"
-        named = {"agent": request.agent} if request.agent else {}  # networks written for 0.2 lack it
+        where = f"step {index + 1}, {step.skill} of {question[:80]!r}"
+        agent_argument = {"agent": request.agent} if request.agent else {}  # networks written for 0.2 lack it
         try:
-            found = await self.network.ask(asked, left, request.answers, watch, **named) if left > 0 else ()
+            received = (
+                await self.network.ask(asked, remaining, request.answers, watch, **agent_argument)
+                if remaining > 0
+                else ()
+            )
         except StepFailed as error:
             raise StepFailed(f"{where}: {error}") from None
-        if not found:
-            why = "no agent answered in time" if awards or left <= 0 else "no agent offered to answer"
+        if not received:
+            why = "no agent answered in time" if awards or remaining <= 0 else "no agent offered to answer"
             raise StepFailed(f"{where}: {why}")
-        best, share = elected(found)
-        solved = Solved(step, question, tuple(found), best, share)
-        self._follow(number, solved)
+        best, share = elected(received)
+        solved = Solved(step, question, tuple(received), best, share)
+        self._follow(index, solved)
         return solved
 
 
-def _select_chat(request: Request, graph: TaskGraph, number: int) -> Chat | None:
+def _select_chat(request: Request, graph: TaskGraph, index: int) -> Chat | None:
     """Return a step's chat options. Decoding options apply only to the steps whose answers the user gets."""
     chat = request.chat
     if chat is None:
         return None
-    history = () if computes_answer(graph.steps[number].skill) else chat.history
-    if number not in graph.results:
+    history = () if computes_answer(graph.steps[index].skill) else chat.history
+    if index not in graph.results:
         return Chat(history)
     is_sole = len(graph.results) == request.answers == 1
     return replace(chat, history=history, stream=chat.stream and is_sole)
 
 
-def _unseen(number: int, event: Event) -> None:
-    """For who waits for the end."""
+def _ignore_event(index: int, event: Event) -> None:
+    """Discard an event; the default `Follow`."""

@@ -1,4 +1,4 @@
-"""What an interpreter makes of a request: clauses, which become a graph of subtasks."""
+"""The interpreter protocol: a request is parsed into clauses, which become a graph of subtasks."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from symphony_fl.requests.task_graph import Part, Step, TaskGraph
 
 @dataclass(frozen=True)
 class Clause:
-    """A step in the making.
+    """A parsed part of a request, which becomes a step once it is clear.
 
     Attributes
     ----------
-    text : what asks for it.
-    cards : of its skill; several where each of them may be meant, none where no skill does it.
-    values : what it is applied to, a number for the answer of that clause.
+    text : the words of the request that it comes from.
+    cards : the candidate skills; several if it is ambiguous, none if no skill matches.
+    values : its arguments. An integer refers to the answer of the clause with that index.
     """
 
     text: str
@@ -28,50 +28,50 @@ class Clause:
 
     @property
     def card(self) -> SkillCard:
-        """The first whose skill takes the values; else the first."""
+        """The first card whose skill accepts the values, or else the first card."""
         return next((card for card in self.cards if question_of(card, self.values)), self.cards[0])
 
     @property
     def question(self) -> tuple[Part, ...]:
-        """What the skill is asked; empty where it does not take the values, or one is missing."""
+        """The question for the skill; empty if a value is missing or not accepted."""
         return question_of(self.card, self.values)
 
 
 class Interpreter(Protocol):
-    """Understands requests."""
+    """Parses requests into clauses."""
 
     @property
     def name(self) -> str:
-        """What it goes by: "phrases", "model" or "text"."""
+        """The interpreter's name: "phrases", "model" or "text"."""
         ...
 
     def clauses(self, text: str) -> list[Clause]:
-        """In the order in which they are to be done; at the end those that no skill does.
+        """Parse a request into clauses in execution order, followed by those that match no skill.
 
         Raises
         ------
         RequestError
-            The text asks for nothing that the network offers, or for something that other networks do.
+            The text matches none of the network's skills, or asks for a skill that this network lacks.
         """
         ...
 
     def values(self, takes: Takes, text: str) -> tuple[str, ...]:
-        """What an answer to the question "what should I use?" names."""
+        """Extract the values from a reply to a question about missing arguments."""
         ...
 
 
 def graph_of(clauses: Sequence[Clause]) -> TaskGraph:
-    """One step per clause that a skill does.
+    """Build a task graph with one step for each clause that has a skill.
 
     Raises
     ------
     RequestError
-        A clause without a question, or too many of them.
+        A clause has no question, or there are too many clauses.
     """
     steps = tuple(Step(clause.card.skill, clause.question) for clause in clauses if clause.cards)
     return TaskGraph(steps, tuple(clause.text for clause in clauses if not clause.cards))
 
 
 def not_offered(said: str) -> RequestError:
-    """Says that nobody does this."""
+    """Return the error for a request that matches no skill."""
     return RequestError(f"{said[:200]!r}: no agent in this network has a matching skill")

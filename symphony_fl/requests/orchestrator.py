@@ -1,10 +1,10 @@
-"""The life of one request (figure 4): understood, clarified where it must be, solved, judged.
+"""The life cycle of a request (figure 4): parse, clarify if necessary, solve, verify.
 
     understood = orchestrator.understand(request)             a task graph, or a question to the requester
-    understood = orchestrator.understand(request, ["reverse"])   with what the requester said to it
+    understood = orchestrator.understand(request, ["reverse"])   with the requester's reply
     response = await orchestrator.answer(request, graph)
 
-Nothing is kept between these calls: who holds the request and what was said can go on with it after a restart.
+The calls are stateless, so a stored request and its replies suffice to resume after a restart.
 """
 
 from __future__ import annotations
@@ -23,18 +23,18 @@ from symphony_fl.requests.routing import SkillRouter
 from symphony_fl.requests.task_graph import Step, TaskGraph
 from symphony_fl.storage.text import half_pair
 
-MAX_QUESTIONS = 8  # to the requester about one request
+MAX_QUESTIONS = 8  # clarifying questions per request
 PLAN_SHARE = 2 / 3  # of the deadline; the rest is reserved for answering the whole request
 
 
 @dataclass(frozen=True)
 class Response:
-    """What came of a request.
+    """The result of a request.
 
     Attributes
     ----------
-    graph : its subtasks; outcomes: what became of each.
-    rewards : of every answer that could be verified, by award: 1.0 right, 0.0 wrong.
+    graph, outcomes : its subtasks and the outcome of each.
+    rewards : the reward of every verifiable answer, by award: 1.0 if correct, 0.0 if wrong.
     """
 
     graph: TaskGraph
@@ -43,10 +43,12 @@ class Response:
 
     @property
     def text(self) -> str:
-        """The answers of the last steps, a line each; what was not answered, or not done at all, says why."""
-        outcomes = (self.outcomes[number] for number in self.graph.results)
-        lines = [one.elected.text if isinstance(one, Solved) else str(one) for one in outcomes]
-        lines += [f"Not done: {said[:200]!r}. No agent has a matching skill." for said in self.graph.undone]
+        """The answers of the final steps, one per line, with an explanation for each failed or unsupported part."""
+        outcomes = (self.outcomes[index] for index in self.graph.results)
+        lines = [
+            outcome.elected.text if isinstance(outcome, Solved) else str(outcome) for outcome in outcomes
+        ]
+        lines += [f"Not done: {part[:200]!r}. No agent has a matching skill." for part in self.graph.undone]
         return "\n".join(lines)
 
     @property
@@ -56,12 +58,12 @@ class Response:
 
 
 class Orchestrator:
-    """Brings requests to the network.
+    """Parses requests and has the network answer them.
 
     Parameters
     ----------
-    interpreter : understands requests.
-    network : solves their steps, and learns what answers were worth.
+    interpreter : parses requests.
+    network : solves their steps and receives the rewards of the answers.
     """
 
     def __init__(self, interpreter: Interpreter, network: Network) -> None:
@@ -74,22 +76,22 @@ class Orchestrator:
         return self.interpreter.skills if isinstance(self.interpreter, SkillRouter) else ()
 
     def understand(self, request: Request, said: Sequence[str] = ()) -> TaskGraph | ClarifyingQuestion:
-        """The subtasks of a request, or what has to be asked first.
+        """Return a request's task graph, or the next clarifying question.
 
         Parameters
         ----------
-        said : the requester's answers to the questions so far, in their order.
+        said : the requester's replies to the questions so far, in order.
 
         Raises
         ------
         RequestError
-            No agent has a matching skill, `request.skill` is unknown, an answer is none of the choices, or there are
-            more answers than questions.
+            No agent has a matching skill, `request.skill` is unknown, a reply is not one of the choices, or
+            there are more replies than questions.
         """
         return understand(self.interpreter, request, said)
 
     def asked_back(self, request: Request, said: Sequence[str]) -> list[ClarifyingQuestion]:
-        """The questions that the requester gave these answers to. Raises RequestError as `understand` does."""
+        """Reconstruct the clarifying questions that these replies answered. Raise RequestError like `understand`."""
         asked, clauses = _replay_dialogue(self.interpreter, request, said)
         if len(asked) < len(said):
             question = _plan_request(self.interpreter, request, graph_of(clauses), said, len(asked), ask=True)
@@ -99,13 +101,16 @@ class Orchestrator:
         return asked
 
     async def answer(self, request: Request, graph: TaskGraph, follow: Follow | None = None) -> Response:
-        """Have the subtasks solved. What can be verified is, and the router learns from it."""
+        """Solve the subtasks, verify the answers where possible, and report their rewards to the router."""
         outcomes = await self._run_graph(request, graph, follow)
         rewards = {
-            award: value for one in outcomes if isinstance(one, Solved) for award, value in _verified(one)
+            award: value
+            for outcome in outcomes
+            if isinstance(outcome, Solved)
+            for award, value in _verify_answers(outcome)
         }
-        for one in outcomes:
-            for answer in one.answers if isinstance(one, Solved) else ():
+        for outcome in outcomes:
+            for answer in outcome.answers if isinstance(outcome, Solved) else ():
                 if answer.award in rewards:
                     self.network.reward(answer, rewards[answer.award])
         return Response(graph, tuple(outcomes), rewards)
@@ -129,8 +134,8 @@ class Orchestrator:
         return outcomes
 
 
-def _verified(solved: Solved) -> list[tuple[bytes, float]]:
-    """(award, reward) of every answer to a step whose skill computes the right one; else none."""
+def _verify_answers(solved: Solved) -> list[tuple[bytes, float]]:
+    """Return (award, reward) for each answer to a step, or nothing if its skill cannot compute the solution."""
     skill = get_skill(solved.step.skill)
     task = requested_task(skill, solved.question)
     if task is None or not task.answer:
@@ -141,18 +146,18 @@ def _verified(solved: Solved) -> list[tuple[bytes, float]]:
 def understand(
     interpreter: Interpreter, request: Request, said: Sequence[str] = ()
 ) -> TaskGraph | ClarifyingQuestion:
-    """See `Orchestrator.understand`."""
+    """Return a request's task graph or the next clarifying question; see `Orchestrator.understand`."""
     asked, clauses = _replay_dialogue(interpreter, request, said)
     return question_about(clauses) or _plan_request(interpreter, request, graph_of(clauses), said, len(asked))
 
 
 def _replay_dialogue(
-    interpreter: Interpreter, request: Request, said: Sequence[str]
+    interpreter: Interpreter, request: Request, answers: Sequence[str]
 ) -> tuple[list[ClarifyingQuestion], list[Clause]]:
     """Return the interpreter's questions that were answered, and the resulting clauses. Answers may be left over."""
-    if len(said) > MAX_QUESTIONS:
-        raise RequestError(f"{len(said)} answers to clarifying questions: must be at most {MAX_QUESTIONS}")
-    if any(map(half_pair, said)):
+    if len(answers) > MAX_QUESTIONS:
+        raise RequestError(f"{len(answers)} answers to clarifying questions: must be at most {MAX_QUESTIONS}")
+    if any(map(half_pair, answers)):
         raise RequestError("answer: contains an unpaired surrogate, which cannot be encoded as UTF-8")
     router = interpreter if isinstance(interpreter, SkillRouter) else None
     asked = []
@@ -160,12 +165,12 @@ def _replay_dialogue(
         if router is None:
             raise RequestError(f"skill = {request.skill[:64]!r}: needs an interpreter from interpreter_of")
         clauses = router.read_as(request.skill, request.text)
-    elif router is not None and said and (choice := router.apply_choice(request.text, said[0])):
+    elif router is not None and answers and (choice := router.apply_choice(request.text, answers[0])):
         asked, clauses = [choice[0]], choice[1]
     else:
         clauses = interpreter.clauses(request.text)
-    while len(asked) < len(said) and (question := question_about(clauses)) is not None:
-        clauses = clarified(clauses, question, said[len(asked)], interpreter)
+    while len(asked) < len(answers) and (question := question_about(clauses)) is not None:
+        clauses = clarified(clauses, question, answers[len(asked)], interpreter)
         asked.append(question)
     return asked, clauses
 
@@ -174,7 +179,7 @@ def _plan_request(
     interpreter: Interpreter,
     request: Request,
     graph: TaskGraph,
-    said: Sequence[str],
+    answers: Sequence[str],
     used: int,
     *,
     ask: bool = False,
@@ -186,7 +191,7 @@ def _plan_request(
     """
     router = interpreter if isinstance(interpreter, SkillRouter) and not request.skill else None
     planner = None if router is None else router.get_planner(graph)
-    replies = said[used:]
+    replies = answers[used:]
     if len(replies) > (planner is not None):
         raise _reject_answer(replies[-1])
     if router is None or planner is None:

@@ -1,12 +1,13 @@
-"""What travels between who asks and who answers: a question to a skill, and its answer.
+"""The wire format of a question to a skill and of its answer.
 
     question = [1, skill, question, constraints, document], and for a chat request its options as JSON
     answer   = [1, text, confidence]
     reply    = [1, [[text, tokens, truncated], ...], confidence, prompt tokens, source]
 
-An agent sends the longer `reply` only to a chat request or with a source, so agents of release 0.2 read the rest.
-Canonical msgpack, inside the signed award and answer of `society/beacons/contract.py`. The prompt does not travel: who
-answers makes it from the question by its own code, so a stranger's words stand only where a question stands.
+An agent sends the longer `reply` only to a chat request or with a source, so agents of release 0.2 can read
+the rest. The encoding is canonical msgpack, inside the signed award and answer of
+`society/beacons/contract.py`. No prompt is sent: the answering agent builds it with its own code, so
+untrusted text appears only in the question's slot.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ _VERSION = 1
 
 @dataclass(frozen=True)
 class Question:
-    """A question in a skill's own form, with what the requester sent along."""
+    """A question in a skill's own form, with the requester's constraints, document and chat options."""
 
     skill: str
     question: str
@@ -46,8 +47,7 @@ class Question:
     chat: Chat | None = None
 
     def words(self, guidance: Mapping[str, str] | None = None) -> str:
-        """The question with what belongs to it: constraints in the requester's words, and as data, between marks, what
-        experts say of such questions and a document."""
+        """Return the full text: experts' guidance and the document as quoted data, constraints, question."""
         data = dict(guidance or {}) | ({"document": self.document} if self.document else {})
         asked = (*self.constraints, self.question)
         marked = quoted(data, asked) if data else ""
@@ -76,7 +76,7 @@ class Reply:
 
 
 def read_question(data: bytes) -> Question:
-    """The question in a payload.
+    """Decode and validate a question.
 
     Raises
     ------
@@ -91,10 +91,10 @@ def read_question(data: bytes) -> Question:
         (skill, 64),
         (question, MAX_TEXT),
         (document, MAX_DOCUMENT),
-        *((one, MAX_TEXT) for one in constraints),
+        *((constraint, MAX_TEXT) for constraint in constraints),
     ]
     if len(constraints) > MAX_CONSTRAINTS or any(
-        type(text) is not str or len(text) > most for text, most in texts
+        type(text) is not str or len(text) > limit for text, limit in texts
     ):
         raise refusals.Malformed("question: a field is not a string, or is too long")
     try:
@@ -105,7 +105,7 @@ def read_question(data: bytes) -> Question:
 
 
 def read_reply(data: bytes) -> Reply:
-    """Decode an answer of either form. Raises Refusal as `read_question` does."""
+    """Decode an answer of either form. Errors are those of `read_question`."""
     _, *fields = unpack(data, "answer", _VERSION)
     if [type(field) for field in fields] == [str, float]:
         fields = [[[fields[0], 0, False]], fields[1], 0, ""]
@@ -123,7 +123,7 @@ def read_reply(data: bytes) -> Reply:
 
 
 def read_answer(data: bytes) -> tuple[str, float]:
-    """(text, confidence in [0, 1]) of a payload. Raises Refusal as `read_question` does."""
+    """Decode an answer as (text, confidence in [0, 1]). Errors are those of `read_question`."""
     reply = read_reply(data)
     if not reply.completions:
         raise refusals.Malformed("answer: has no text")

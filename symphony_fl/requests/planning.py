@@ -127,7 +127,7 @@ class Planner:
         for index, step in enumerate(plan.steps):
             if not step.strip() or not step.isprintable():
                 raise PlanError(f"step {index + 1} is blank or has control characters")
-            if any(not 1 <= int(number) <= index for number in _REFERENCE.findall(step)):
+            if any(not 1 <= int(reference) <= index for reference in _REFERENCE.findall(step)):
                 raise PlanError(f"step {index + 1} refers to a step that does not precede it")
         if plan.steps and len(text) + sum(map(len, plan.steps)) > MAX_TEXT // 2:
             raise PlanError("the request is too long to add the answers of its steps")

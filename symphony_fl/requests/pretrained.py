@@ -15,5 +15,5 @@ FILES = ("tokenizer.json", "model.safetensors")
 
 
 def encoder_folder() -> Path:
-    """The folder with its weights and tokenizer; what is missing there is downloaded. Raises NotDownloaded."""
+    """Return the folder of the encoder's weights and tokenizer, downloading missing files. Raises NotDownloaded."""
     return hub_folder(REPOSITORY, REVISION, FILES)

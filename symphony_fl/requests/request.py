@@ -1,4 +1,4 @@
-"""What a person asks for (section 5.3), and how much of it is taken."""
+"""A user's request (section 5.3) and its limits."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ ROLES = ("system", "user", "assistant")
 
 
 class RequestError(ValueError):
-    """A request that cannot be taken; the message names the field, its value and what is allowed."""
+    """A request is invalid. The message names the field, its value and the allowed values."""
 
 
 @dataclass(frozen=True)
@@ -81,11 +81,11 @@ class Chat:
         """Rebuild the options from untrusted JSON or MessagePack values. Raises RequestError."""
         try:
             history = tuple((role, text) for role, text in values["history"])
-            known = {field.name: values[field.name] for field in fields(cls)}
-            known |= {"history": history, "stop": tuple(values["stop"])}
+            options = {field.name: values[field.name] for field in fields(cls)}
+            options |= {"history": history, "stop": tuple(values["stop"])}
         except (TypeError, ValueError, KeyError):
             raise RequestError("chat: an option is missing or malformed") from None
-        return cls(**known)
+        return cls(**options)
 
 
 def _is_text(value: object, shortest: int, longest: int) -> bool:
@@ -94,16 +94,16 @@ def _is_text(value: object, shortest: int, longest: int) -> bool:
 
 @dataclass(frozen=True)
 class Request:
-    """A request in plain words, with structured input where there is some (section 5.2 (3)).
+    """A natural-language request with optional structured input (section 5.2 (3)).
 
     Attributes
     ----------
-    text : what is asked.
+    text : the request itself.
     document : data that the request is about. It is never read as an instruction.
-    constraints : sentences that an answer has to respect; put before agents as the requester's words.
-    answers : candidate answers wanted for every subtask, each of another agent.
-    seconds : until an answer is of use.
-    consent : the request and its answers may be trained on.
+    constraints : sentences that an answer must respect; shown to agents as the requester's words.
+    answers : candidate answers per subtask, each from a different agent.
+    seconds : the deadline.
+    consent : whether the request and its answers may be trained on.
     skill, agent : the skill and the did:key of the agent that must answer; empty to route the request.
     chat : the earlier conversation and decoding options, for requests of a chat client.
 
@@ -145,5 +145,5 @@ class Request:
                 )
         if not 1 <= self.answers <= MAX_ANSWERS:
             raise RequestError(f"answers = {self.answers}: must be 1 to {MAX_ANSWERS}")
-        if not 0 < self.seconds <= MAX_SECONDS:  # NaN, too
+        if not 0 < self.seconds <= MAX_SECONDS:  # also rejects NaN
             raise RequestError(f"seconds = {self.seconds}: must be above 0 and at most {MAX_SECONDS:g}")

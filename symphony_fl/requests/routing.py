@@ -155,7 +155,7 @@ class SkillRouter:
 
 
 def collect_examples(whole: Sequence[SkillCard], parsed: Sequence[SkillCard]) -> dict[str, list[str]]:
-    """Return the classifier's training texts by class; none if there is no choice that it could make."""
+    """Return the classifier's training texts by class; empty if it would have nothing to decide."""
     if len(whole) + bool(parsed) < 2:
         return {}
     examples = {card.skill: _list_texts(card) for card in whole if card.is_described}

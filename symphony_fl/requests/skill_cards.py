@@ -1,4 +1,4 @@
-"""Skills as people know them: what turns "flip abcd" into a task.
+"""Skill cards: user-facing descriptions of skills, used to turn a request such as "flip abcd" into a task.
 
 Request parsers register the cards of their skills. Any other skill takes the whole request, and may describe itself
 with the attributes `description` and `example_requests`.
@@ -19,22 +19,22 @@ from symphony_fl.requests import example_requests
 from symphony_fl.requests.task_graph import Part
 
 Takes = Literal["word", "digits", "numbers", "text"]
-"""One word of letters; digits, together or one by one; two numbers; the request's own words."""
+"""A skill's argument type: a word of letters; digits, joined or separate; two numbers; or the request's text."""
 
 
 @dataclass(frozen=True)
 class SkillCard:
-    """One skill as people know it.
+    """A user-facing description of one skill.
 
     Attributes
     ----------
     skill : its name.
     summary : completes the sentence "I can ...".
-    takes : what it is applied to.
-    forms : how its question is written; `{0}`, `{1}` are what it is applied to, in any order that the skill accepts.
+    takes : its argument type.
+    forms : templates of its question; `{0}` and `{1}` are the arguments, in any order that the skill accepts.
     meaning : its label in a trained request parser, if any.
-    phrases : else ways to ask for it; `{}` stands for what it is applied to.
-    examples : requests for it, from which routing is learned.
+    phrases : ways to ask for it if it has no such label; `{}` stands for an argument.
+    examples : example requests, which train the router.
     """
 
     skill: str
@@ -121,10 +121,10 @@ CARDS: tuple[SkillCard, ...] = (
 
 
 def cards_of(skills: Iterable[str]) -> tuple[SkillCard, ...]:
-    """The cards of these skills, in their order."""
+    """Return the cards of these skills, in order."""
     registered = (card for parser, _ in registry.items("request_parsers").values() for card in parser.cards)
-    known = {card.skill: card for card in (*CARDS, *registered)}
-    return tuple(known.get(skill) or _build_default_card(skill) for skill in skills)
+    by_skill = {card.skill: card for card in (*CARDS, *registered)}
+    return tuple(by_skill.get(skill) or _build_default_card(skill) for skill in skills)
 
 
 def is_open_ended(card: SkillCard) -> bool:
@@ -133,33 +133,33 @@ def is_open_ended(card: SkillCard) -> bool:
 
 
 def question_of(card: SkillCard, values: Sequence[Part]) -> tuple[Part, ...]:
-    """The first question in one of the card's forms that its skill takes; empty where there is none.
+    """Return the first question in one of the card's forms that its skill accepts, or () if there is none.
 
-    Numbers in words of the request may be in any order ("take 3 from 42"). One that is taken from an answer, or from
-    which an answer is taken, stays where it is.
+    Literal values can be in any order ("take 3 from 42"). In a subtraction that involves an earlier step's
+    answer, the order is fixed.
     """
     skill = get_skill(card.skill)
-    told = all(isinstance(value, str) for value in values)
+    all_literal = all(isinstance(value, str) for value in values)
     for form in card.forms:
         if len(values) != form.count("{"):
             continue
-        for order in permutations(values) if told or "-" not in form else (values,):
-            question = _filled(form, order)
-            if len(values) == 1 and not told:
+        for order in permutations(values) if all_literal or "-" not in form else (values,):
+            question = _fill_form(form, order)
+            if len(values) == 1 and not all_literal:
                 return question
-            likely = _filled(
+            probe = _fill_form(
                 form, [value if isinstance(value, str) else "91"[n] for n, value in enumerate(order)]
             )
-            if requested_task(skill, "".join(map(str, likely))):
+            if requested_task(skill, "".join(map(str, probe))):
                 return question
     return ()
 
 
-def _filled(form: str, values: Sequence[Part]) -> tuple[Part, ...]:
-    """("3", "+", "4") of "{0}+{1}" and ("3", "4"), neighbouring texts joined."""
+def _fill_form(form: str, values: Sequence[Part]) -> tuple[Part, ...]:
+    """Fill a form's placeholders with values, joining adjacent strings."""
     parts: list[Part] = []
-    for piece in re.split(r"(\{\d\})", form):
-        part = values[int(piece[1])] if piece.startswith("{") else piece
+    for segment in re.split(r"(\{\d\})", form):
+        part = values[int(segment[1])] if segment.startswith("{") else segment
         if isinstance(part, str) and parts and isinstance(parts[-1], str):
             parts[-1] += part
         elif part != "":

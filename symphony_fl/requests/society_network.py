@@ -1,4 +1,4 @@
-"""Steps of a request are solved by the society: beacons, bids, awards."""
+"""An `execution.Network` that has steps solved through the society's beacons, bids and awards."""
 
 from __future__ import annotations
 
@@ -17,40 +17,40 @@ from symphony_fl.society.beacons.contract import PAYLOAD_LIMIT, Result
 from symphony_fl.society.interface import Society
 from symphony_fl.society.requirements import Requirements
 
-MOST_UNREWARDED = 10_000  # answers that may still be rewarded
-MAX_CONCURRENT = 32  # questions under way; each occupies a thread
+MOST_UNREWARDED = 10_000  # answers retained while they await a reward
+MAX_CONCURRENT = 32  # questions in flight; each occupies a thread
 
 
 class SocietyNetwork:
-    """One agent's way to have questions answered.
+    """Sends one agent's questions to the society.
 
     Parameters
     ----------
-    society : asked on a thread of its own, one question at a time per thread.
+    society : called on worker threads, one question per thread.
     """
 
     def __init__(self, society: Society) -> None:
         self.society = society
-        self._results: dict[bytes, Result] = {}  # by award, until rewarded; the newest
+        self._results: dict[bytes, Result] = {}  # the newest unrewarded results, by award
         self._threads = ThreadPoolExecutor(MAX_CONCURRENT, thread_name_prefix="ask")
 
     async def ask(
         self, question: Question, seconds: float, answers: int, watch: Watch | None = None, agent: str = ""
     ) -> Sequence[Answer]:
-        """See `execution.Network`. An answer that cannot be read is worth nothing to its agent.
+        """Collect answers as in `execution.Network`. An unreadable answer gets a reward of 0.
 
-        What the skill does not take, such as a sum of numbers that are too large, is not asked: agents see a question
-        only after they were chosen, and each would hand it back.
+        A question that the skill does not accept, such as a sum of too large numbers, is not sent: agents see
+        a question only after the award, and each would decline it.
         """
         if requested_task(get_skill(question.skill), question.words()) is None:
             return ()
-        wanted, payload = Requirements((question.skill,), agent=agent), question.to_bytes()
+        requirements, payload = Requirements((question.skill,), agent=agent), question.to_bytes()
         if len(payload) > PAYLOAD_LIMIT:
             raise StepFailed(f"the request has {len(payload)} bytes; the limit is {PAYLOAD_LIMIT}")
         results = await asyncio.get_running_loop().run_in_executor(
-            self._threads, self.society.ask, wanted, payload, seconds, answers, watch
+            self._threads, self.society.ask, requirements, payload, seconds, answers, watch
         )
-        read, too_long = [], False
+        received, too_long = [], False
         for result in results:
             try:
                 reply = read_reply(result.payload)
@@ -65,17 +65,17 @@ class SocietyNetwork:
                 del self._results[next(iter(self._results))]
             author = result.provider, reply.confidence, result.adapter, result.award
             details = reply.completions, reply.prompt_tokens, reply.source
-            read.append(Answer(reply.completions[0].text, *author, *details))
-        if too_long and not read:
+            received.append(Answer(reply.completions[0].text, *author, *details))
+        if too_long and not received:
             raise StepFailed(TOO_LONG)
-        return read
+        return received
 
     def reward(self, answer: Answer, value: float) -> None:
-        """What an answer was worth, 0 to 1, once.
+        """Report an answer's reward (0 to 1), at most once.
 
         Raises
         ------
         KeyError
-            It was rewarded before, or long ago.
+            The answer was already rewarded, or has been evicted.
         """
         self.society.reward(self._results.pop(answer.award), value)

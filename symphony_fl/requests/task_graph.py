@@ -1,7 +1,7 @@
-"""The subtasks of a request and what they wait for (section 5.4.2: "task decomposition into subtask DAG").
+"""A request's subtasks and their dependencies (section 5.4.2: "task decomposition into subtask DAG").
 
-A question refers to answers of earlier steps by their numbers, so a graph has no cycle by construction, and no text
-that somebody wrote can add a reference.
+A question refers to the answers of earlier steps by integer index, so a graph is acyclic by construction, and
+user text cannot add a reference.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from symphony_fl.requests.request import RequestError
 MAX_STEPS = 16
 
 Part = str | int
-"""Of a question: its own words, or the number of the step whose answer stands there."""
+"""A part of a question: literal text, or the index of the step whose answer is inserted."""
 
 
 @dataclass(frozen=True)
@@ -26,23 +26,23 @@ class Step:
 
     @property
     def needs(self) -> frozenset[int]:
-        """Numbers of the steps whose answers it is made of."""
+        """The indices of the steps that this one depends on."""
         return frozenset(part for part in self.question if isinstance(part, int))
 
     def filled(self, answers: Mapping[int, str]) -> str:
-        """The question with the answers in it."""
+        """Return the question with the earlier steps' answers filled in."""
         return "".join(answers[part] if isinstance(part, int) else part for part in self.question)
 
 
 @dataclass(frozen=True)
 class TaskGraph:
-    """The steps of a request in an order in which they can be done; the last ones answer it.
+    """A request's steps in topological order.
 
     Attributes
     ----------
     steps : the subtasks.
-    undone : parts of the request that no skill does, in its own words; the answer names them.
-    fallback : replaces the last step if that is not answered; the whole request behind a plan.
+    undone : quoted parts of the request that match no skill; the answer lists them.
+    fallback : replaces the last step if that fails; the whole request, if the graph comes from a plan.
 
     Raises
     ------
@@ -57,17 +57,17 @@ class TaskGraph:
     def __post_init__(self) -> None:
         if not 1 <= len(self.steps) <= MAX_STEPS:
             raise RequestError(f"{len(self.steps)} subtasks: must be 1 to {MAX_STEPS}")
-        for number, step in enumerate(self.steps):
+        for index, step in enumerate(self.steps):
             if not step.question:
-                raise RequestError(f"subtask {number}, {step.skill}: has no question")
-            if any(not 0 <= needed < number for needed in step.needs):
+                raise RequestError(f"subtask {index}, {step.skill}: has no question")
+            if any(not 0 <= needed < index for needed in step.needs):
                 raise RequestError(
-                    f"subtask {number}, {step.skill}: depends on {sorted(step.needs)}, "
+                    f"subtask {index}, {step.skill}: depends on {sorted(step.needs)}, "
                     "but may only depend on earlier subtasks"
                 )
 
     @property
     def results(self) -> tuple[int, ...]:
-        """The steps that no other one needs: their answers are the request's."""
-        needed = {number for step in self.steps for number in step.needs}
-        return tuple(number for number in range(len(self.steps)) if number not in needed)
+        """The indices of the steps without dependents, whose answers form the response."""
+        needed = {index for step in self.steps for index in step.needs}
+        return tuple(index for index in range(len(self.steps)) if index not in needed)

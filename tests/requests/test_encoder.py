@@ -1,4 +1,4 @@
-"""The plain forward pass of the encoder, beside that of transformers."""
+"""The encoder's plain forward pass against that of transformers."""
 
 from __future__ import annotations
 

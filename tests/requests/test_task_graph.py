@@ -1,4 +1,4 @@
-"""Task graphs: what is refused, and that steps run as soon as what they need is there."""
+"""Validation of task graphs, and execution of each step as soon as its dependencies are solved."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ TWO_AND_ONE = TaskGraph(
 
 
 class Solver:
-    """Answers at once with the question in capitals; remembers who was asked while whom was waited for."""
+    """Answers immediately with the question in capitals, and records which questions overlapped."""
 
     def __init__(self, silent: frozenset[str] = frozenset()) -> None:
         self.silent = silent
@@ -57,7 +57,7 @@ def _run(graph: TaskGraph, network: Solver) -> list[Solved | StepFailed]:
     return found
 
 
-def test_answers_stand_in_the_questions_of_later_steps() -> None:
+def test_answers_are_filled_into_the_questions_of_later_steps() -> None:
     network = Solver()
     found = _run(TWO_AND_ONE, network)
     assert [one.elected.text for one in found if isinstance(one, Solved)] == [
@@ -94,7 +94,7 @@ def test_a_step_without_an_answer_fails_those_that_need_it_and_no_others() -> No
         ((Step("sort", (-1,)),), r"depends on \[-1\]"),
     ],
 )
-def test_graphs_that_cannot_run_are_refused(steps: tuple[Step, ...], named: str) -> None:
+def test_graphs_that_cannot_run_are_rejected(steps: tuple[Step, ...], named: str) -> None:
     with pytest.raises(RequestError, match=named):
         TaskGraph(steps)
 
