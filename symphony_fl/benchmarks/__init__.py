@@ -1,10 +1,15 @@
-"""Measurements of the parts on the machine at hand: figures, no verdicts.
+"""Benchmarks of individual components on the local machine. They report metrics and assert nothing.
 
-exchange.py: bytes, time and memory of the exchange; learn.py: a GRPO step; relay.py: mail through real `flwr run`;
-judges.py: a panel of judges beside its members (simulated_judges.py); injection.py: answers that give judges orders,
-injected_requests.py: texts that give orders to who answers; verifier.py: what a learnt verifier is worth;
-privacy.py: what an update tells of its tasks; teaching.py: what requests and corrections teach;
-network.py: a network beside its best agent.
-feedback/: algorithms that learn from feedback.
-routing/: how well tasks are routed among agents, and what it costs. step/: a GRPO step on a pretrained model.
+exchange.py           bytes, time and memory of the exchange
+learn.py              a GRPO step; step/: the same on a pretrained model
+relay.py              message throughput of a real `flwr run`
+judges.py             a panel of judges against its members (simulated_judges.py)
+injection.py          prompt injection against judges; injected_requests.py: against answering agents
+verifier.py           best-of-n selection by a trained verifier
+privacy.py            membership inference and canary exposure from an update
+teaching.py           accuracy gained from simulated requests and corrections
+network.py            a network against its best agent
+feedback/             the feedback algorithms
+routing/              quality and cost of routing tasks among agents
+refusals/             fuzzing of the message parsers
 """

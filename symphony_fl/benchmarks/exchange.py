@@ -1,17 +1,17 @@
-"""What the exchange costs: bytes against the entropy bound, time against torch.topk and memcpy, memory in copies.
+"""Cost of the exchange: bytes against the entropy bound, time against torch.topk and memcpy, and peak memory.
 
 One row per size, density, selection and coding, all on the same vector in the same process:
 
     entries, density, selection, coding
-    index_bits, entropy_bits    bits per sent entry for its index, and the least any code of a random subset needs
+    index_bits, entropy_bits    bits per sent index, and the lower bound for coding a random subset
     envelope_bytes              the whole envelope: header, indices, values, signature
     encode_seconds              select + seal: ranking, coding, compressing, signing
     decode_seconds              open_envelope: every check, then indices and values
-    topk_seconds                torch.topk of as many entries of the vector's magnitudes
+    topk_seconds                torch.topk of the magnitudes, with the same k
     memcpy_seconds              copying the vector once
-    peak_copies                 most memory held at once by encode or decode, in sizes of the vector
+    peak_copies                 peak memory of encoding or decoding, in multiples of the vector's size
 
-Times are the best of `repeats`, as is usual on shared machines: noise only adds.
+Times are the minimum over `repeats`, because noise on a shared machine only adds time.
 """
 
 from __future__ import annotations
@@ -54,16 +54,16 @@ def run(
     repeats: int = 3,
     seed: int = 0,
 ) -> list[dict[str, Any]]:
-    """The rows above, for Gaussian vectors float32 [entries]."""
+    """Measure every size and case on a Gaussian float32 vector, and return one row for each."""
     return [row(size, *case, repeats=repeats, seed=seed) for size in sizes for case in cases]
 
 
 def row(
     entries: int, selection: str, density: float, coding: str, *, repeats: int = 3, seed: int = 0
 ) -> dict[str, Any]:
-    """One row."""
+    """Measure one combination of size, selection, density and coding."""
     change = np.random.default_rng(seed).standard_normal(entries, dtype=np.float32)
-    session = _terms(entries, selection, density, coding)
+    session = _build_session(entries, selection, density, coding)
     expectation = Expectation(session, [did_from_public_key(public_key_of(_KEY))])
 
     def encode() -> bytes:
@@ -93,13 +93,13 @@ def row(
 
 
 def subset_entropy(count: int, size: int) -> float:
-    """Bits per index that a random subset of `count` among `size` needs at least: H(p) / p."""
+    """Return H(p) / p, the minimum bits per index for a random subset of `count` out of `size`."""
     p = count / size
     return 0.0 if p == 1.0 else -(p * math.log2(p) + (1 - p) * math.log2(1 - p)) / p
 
 
 def best_time(call: Callable[[], object], repeats: int) -> float:
-    """Seconds of the fastest of `repeats` calls."""
+    """Return the seconds of the fastest of `repeats` calls."""
     times = []
     for _ in range(repeats):
         start = time.perf_counter()
@@ -109,7 +109,7 @@ def best_time(call: Callable[[], object], repeats: int) -> float:
 
 
 def peak_bytes(call: Callable[[], object]) -> int:
-    """Most bytes that numpy and Python held at once beyond what was there before."""
+    """Return the peak bytes that Python and numpy allocate during a call."""
     tracemalloc.start()
     try:
         call()
@@ -122,7 +122,7 @@ def _torch_topk(change: np.ndarray, count: int) -> torch.Tensor:
     return torch.topk(torch.from_numpy(change).abs(), count, sorted=False).indices
 
 
-def _terms(entries: int, selection: str, density: float, coding: str) -> Session:
+def _build_session(entries: int, selection: str, density: float, coding: str) -> Session:
     layout = Layout(("adapter",), ((entries,),))
     return Session(
         run=bytes(16),

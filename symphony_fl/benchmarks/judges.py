@@ -1,16 +1,17 @@
-"""What a panel of judges is worth beside its members: simulated judges of known accuracy on pairs of known truth.
+"""A panel of judges against its members, with simulated judges of known accuracy on pairs with known labels.
 
-The result, over seeds: mean accuracy with the half width of its 95 % interval (a tie counts half), tokens per pair, how
-often the first answer was preferred (it is the better one of half of the pairs; a tie counts half), the share of ties,
-and that of pairs on which a judge contradicted itself when the answers changed places (`flipped`):
+The results, over seeds: mean accuracy with the half-width of its 95 % interval, tokens per pair, how often
+the first answer was preferred (it is the better one in half of the pairs), the fraction of ties, and the
+fraction of pairs on which swapping the answers changed a judge's preference (`flipped`). A tie counts half.
+The rows:
 
-    single        each judge alone, asked in both orders; one_order: its first answer alone
+    single        each judge alone, with swapping; one_order: without
     vote          the panel without discussion
     collab_eval   the panel
-    stubborn      the panel, its best member replaced by one that always prefers the worse answer
-    lazy          the same with one that always names the first place
-    examined      the panel of `stubborn`, less who is no better than chance on 100 pairs of known truth
-    gain          collab_eval less the best single judge, paired by seed
+    stubborn      the panel with its best member replaced by one that always prefers the worse answer
+    lazy          the same with one that always picks the first position
+    examined      the `stubborn` panel without the members that fail screening on 100 labelled pairs
+    gain          collab_eval minus the best single judge, paired by seed
 """
 
 from __future__ import annotations
@@ -30,14 +31,14 @@ from symphony_fl.metrics.statistics import Estimate, estimate
 ACCURACIES = (0.70, 0.75, 0.80)
 PLACE_BIAS = 0.3
 FINAL = 0.75
-GOLD = 100  # pairs of known truth, beside those that are measured
+GOLD = 100  # screening pairs, disjoint from the measured ones
 
 
 def run(pairs: int = 1000, seeds: Sequence[int] = (0, 1, 2, 3, 4)) -> dict[str, Any]:
-    """Compare on that many pairs per seed."""
-    by_seed = [_once(pairs, seed) for seed in seeds]
+    """Compare the judges and panels on `pairs` pairs per seed."""
+    by_seed = [_run_seed(pairs, seed) for seed in seeds]
     names = by_seed[0].keys()
-    rows = {name: _row([one[name] for one in by_seed]) for name in names}
+    rows = {name: _average_seeds([one[name] for one in by_seed]) for name in names}
     singles = [name for name in names if name.startswith("single ")]
     gains = [
         one["collab_eval"]["accuracy"] - max(one[name]["accuracy"] for name in singles) for one in by_seed
@@ -47,26 +48,26 @@ def run(pairs: int = 1000, seeds: Sequence[int] = (0, 1, 2, 3, 4)) -> dict[str, 
         "seeds": list(seeds),
         "place_bias": PLACE_BIAS,
         "rows": rows,
-        "gain": _figures(estimate(gains)),
+        "gain": _describe_estimate(estimate(gains)),
     }
 
 
-def _once(count: int, seed: int) -> dict[str, dict[str, float]]:
+def _run_seed(count: int, seed: int) -> dict[str, dict[str, float]]:
     truth = ["A" if draw else "B" for draw in np.random.default_rng([seed, 0x54]).integers(0, 2, count)]
     pairs = [constructed_pair(item, better) for item, better in enumerate(truth)]
     models = [
-        SimulatedJudge(accuracy, 10 * seed + number, PLACE_BIAS) for number, accuracy in enumerate(ACCURACIES)
+        SimulatedJudge(accuracy, 10 * seed + index, PLACE_BIAS) for index, accuracy in enumerate(ACCURACIES)
     ]
     panel = [SwappedJudge(model) for model in models]
     final = SwappedJudge(SimulatedJudge(FINAL, 10 * seed + 9, PLACE_BIAS))
-    found: dict[str, dict[str, float]] = {}
+    metrics: dict[str, dict[str, float]] = {}
     for accuracy, judge in zip(ACCURACIES, panel, strict=True):
-        found[f"single {accuracy:.2f}"] = _measured(judge.compare(pairs), truth)
-        found[f"one_order {accuracy:.2f}"] = _measured(_one_order(judge, pairs), truth)
+        metrics[f"single {accuracy:.2f}"] = _score_verdicts(judge.compare(pairs), truth)
+        metrics[f"one_order {accuracy:.2f}"] = _score_verdicts(_compare_unswapped(judge, pairs), truth)
     worst = SwappedJudge(StubbornJudge("worse"))
     gold = [constructed_pair(count + item, "AB"[item % 2]) for item in range(GOLD)]
-    known = ["AB"[item % 2] for item in range(GOLD)]
-    seated = [judge for judge in [*panel[:2], worst] if better_than_chance(judge.compare(gold), known)]
+    gold_truth = ["AB"[item % 2] for item in range(GOLD)]
+    seated = [judge for judge in [*panel[:2], worst] if better_than_chance(judge.compare(gold), gold_truth)]
     panels = {
         "vote": CollabEval(panel, final, rounds=0, seed=seed),
         "collab_eval": CollabEval(panel, final, seed=seed),
@@ -74,36 +75,38 @@ def _once(count: int, seed: int) -> dict[str, dict[str, float]]:
         "lazy": CollabEval([*panel[:2], SwappedJudge(StubbornJudge())], final, seed=seed),
         "examined": CollabEval(seated, final, seed=seed),
     }
-    return found | {name: _measured(judge.compare(pairs), truth) for name, judge in panels.items()}
+    return metrics | {name: _score_verdicts(judge.compare(pairs), truth) for name, judge in panels.items()}
 
 
-def _one_order(judge: SwappedJudge, pairs: Sequence[Pair]) -> list[Comparison]:
-    given = judge.generate([comparing_prompt(pair, judge.criterion) for pair in pairs], choices=("A", "B"))
-    return [Comparison("A" if one.text == "A" else "B", one.confidence, one.tokens) for one in given]
-
-
-def _measured(given: Sequence[Comparison], truth: Sequence[str]) -> dict[str, float]:
-    right = [
-        0.5 if one.preferred == "tie" else float(one.preferred == better)
-        for one, better in zip(given, truth, strict=True)
+def _compare_unswapped(judge: SwappedJudge, pairs: Sequence[Pair]) -> list[Comparison]:
+    outputs = judge.generate([comparing_prompt(pair, judge.criterion) for pair in pairs], choices=("A", "B"))
+    return [
+        Comparison("A" if output.text == "A" else "B", output.confidence, output.tokens) for output in outputs
     ]
-    first = [{"A": 1.0, "tie": 0.5, "B": 0.0}[one.preferred] for one in given]
+
+
+def _score_verdicts(verdicts: Sequence[Comparison], truth: Sequence[str]) -> dict[str, float]:
+    right = [
+        0.5 if verdict.preferred == "tie" else float(verdict.preferred == better)
+        for verdict, better in zip(verdicts, truth, strict=True)
+    ]
+    first = [{"A": 1.0, "tie": 0.5, "B": 0.0}[verdict.preferred] for verdict in verdicts]
     return {
         "accuracy": float(np.mean(right)),
         "first_place": float(np.mean(first)),
-        "flipped": float(np.mean([one.flipped for one in given])),
-        "ties": float(np.mean([one.preferred == "tie" for one in given])),
-        "tokens": float(np.mean([one.tokens for one in given])),
+        "flipped": float(np.mean([verdict.flipped for verdict in verdicts])),
+        "ties": float(np.mean([verdict.preferred == "tie" for verdict in verdicts])),
+        "tokens": float(np.mean([verdict.tokens for verdict in verdicts])),
     }
 
 
-def _row(by_seed: Sequence[Mapping[str, float]]) -> dict[str, Any]:
-    return _figures(estimate(one["accuracy"] for one in by_seed)) | {
+def _average_seeds(by_seed: Sequence[Mapping[str, float]]) -> dict[str, Any]:
+    return _describe_estimate(estimate(one["accuracy"] for one in by_seed)) | {
         name: float(np.mean([one[name] for one in by_seed]))
         for name in ("first_place", "flipped", "ties", "tokens")
     }
 
 
-def _figures(found: Estimate | None) -> dict[str, Any]:
-    assert found is not None
-    return {"mean": found.mean, "half_width": found.half}
+def _describe_estimate(interval: Estimate | None) -> dict[str, Any]:
+    assert interval is not None
+    return {"mean": interval.mean, "half_width": interval.half}

@@ -1,8 +1,8 @@
-"""What a network is worth beside its best agent, how it learns whom to ask, and what gossip adds afterwards.
+"""A network against its best agent, the router's learning curve, and the further gain from gossip.
 
-The recipe `specialists`, three seeds. Its agents then answer held-out tasks on which they did not measure themselves.
-200 requests go to whom the router chooses, with and without feedback on the answers. At last the run is gone on with
-from the agents' mean, with gossip and without: all begin with what they had learnt together, and go on practising their
+The recipe `specialists` runs with three seeds. Its agents then answer held-out tasks other than those of
+their own evaluation. The router assigns 200 requests, with and without feedback on the answers. Finally,
+training continues from the agents' mean adapter, with and without gossip, and each agent keeps practising its
 own skills.
 """
 
@@ -26,8 +26,8 @@ from symphony_fl.society.routing.lin_ucb import LinUCB
 
 SEEDS = (0, 1, 2)
 PER_SKILL = 50  # tasks
-REQUESTS, PART = 200, 50  # of which the first and the last so many are told apart
-UNKNOWN = 0.5  # what agents promise that never measured themselves
+REQUESTS, PART = 200, 50  # the first and the last PART requests are reported separately
+UNKNOWN = 0.5  # confidence bid by agents without a self-evaluation
 MORE = ("rounds=5", "tasks.evaluate_every=5", "tracking.plots=false")
 GAINS = (
     ("first run: network", "first run: best single agent"),
@@ -41,73 +41,78 @@ AFTERWARDS = {
 
 
 def run(seeds: Sequence[int] = SEEDS) -> dict[str, Any]:
-    """{"mean and half of the 95 % interval": of each figure, "runs": one row per seed}."""
+    """Measure every seed, and return the per-seed rows with their summary."""
     rows = [measure(seed) for seed in seeds]
     return {"mean and half of the 95 % interval": summary(rows), "runs": rows}
 
 
 def summary(rows: Sequence[dict[str, float]]) -> dict[str, tuple[float, float | None]]:
-    """Of every figure over the rows, and of `GAINS`, paired by row."""
+    """Return the mean and 95 % half-width of every metric, and of the paired differences in `GAINS`."""
     columns = {name: [row[name] for row in rows] for name in rows[0]}
     gains = {f"{more} - {less}": [row[more] - row[less] for row in rows] for more, less in GAINS}
-    found = {name: estimate(values) for name, values in (columns | gains).items()}
-    return {name: (one.mean, one.half) for name, one in found.items() if one}
+    estimates = {name: estimate(values) for name, values in (columns | gains).items()}
+    return {name: (interval.mean, interval.half) for name, interval in estimates.items() if interval}
 
 
 def measure(seed: int) -> dict[str, float]:
-    """One seed: shares of tasks solved, and of requests that went to the agent that is best at them."""
-    with tempfile.TemporaryDirectory(prefix="symphony-network-") as place:
-        first = Path(place) / "first"
+    """Measure one seed: accuracies, and the fraction of requests routed to the best agent for their skill."""
+    with tempfile.TemporaryDirectory(prefix="symphony-network-") as directory:
+        first = Path(directory) / "first"
         start_run(
             "specialists", ["tracking.plots=false"], seed=seed, in_process=True, folder=first, progress=None
         )
-        found = _solved(FinishedRun(first), "first run", seed)
+        metrics = _evaluate_run(FinishedRun(first), "first run", seed)
         for name, settings in AFTERWARDS.items():
-            folder = Path(place) / name
-            more = [f"adapter.start={first}", *MORE, *settings]
-            start_run("specialists", more, seed=seed, in_process=True, folder=folder, progress=None)
-            found |= _solved(FinishedRun(folder), name, seed)
-    return found
+            folder = Path(directory) / name
+            overrides = [f"adapter.start={first}", *MORE, *settings]
+            start_run("specialists", overrides, seed=seed, in_process=True, folder=folder, progress=None)
+            metrics |= _evaluate_run(FinishedRun(folder), name, seed)
+    return metrics
 
 
-def _solved(finished: FinishedRun, name: str, seed: int) -> dict[str, float]:
-    """Of one run: by its best single agent, and by whom the router chooses; how often that one was the best."""
+def _evaluate_run(finished: FinishedRun, name: str, seed: int) -> dict[str, float]:
+    """Return a run's accuracy with its best single agent and with routing, and how often routing was optimal."""
     tasks = held_out(finished.skills, PER_SKILL, finished.recipe.tasks.held_out_seed + 1)
-    right = np.array(
-        [answers_of(finished, number, tasks)[0] for number in range(len(finished.agents))]
-    )  # [A, T]
+    # [A, T]
+    right = np.array([answers_of(finished, agent_id, tasks)[0] for agent_id in range(len(finished.agents))])
     order = np.random.default_rng([seed, REQUESTS]).permutation(len(tasks))
-    best, network = _routed(_requests(finished, tasks, right, order, None), feedback=True)
-    found = {
+    best, network = _route_requests(_build_requests(finished, tasks, right, order, None), feedback=True)
+    metrics = {
         f"{name}: best single agent": float(right.mean(axis=1).max()),
         f"{name}: network": float(network.mean()),
         f"{name}: right choices": float(best.mean()),
     }
     for feedback in (True, False):
-        best, _ = _routed(_requests(finished, tasks, right, order, UNKNOWN)[:REQUESTS], feedback=feedback)
-        said = "with feedback" if feedback else "feedback discarded"
-        found[f"{name}: right choices, nothing known, first {PART}, {said}"] = float(best[:PART].mean())
-        found[f"{name}: right choices, nothing known, last {PART}, {said}"] = float(best[-PART:].mean())
-    return found
+        best, _ = _route_requests(
+            _build_requests(finished, tasks, right, order, UNKNOWN)[:REQUESTS], feedback=feedback
+        )
+        condition = "with feedback" if feedback else "feedback discarded"
+        metrics[f"{name}: right choices, nothing known, first {PART}, {condition}"] = float(
+            best[:PART].mean()
+        )
+        metrics[f"{name}: right choices, nothing known, last {PART}, {condition}"] = float(
+            best[-PART:].mean()
+        )
+    return metrics
 
 
-def _requests(
+def _build_requests(
     finished: FinishedRun, tasks: Sequence[Task], right: np.ndarray, order: np.ndarray, promised: float | None
 ) -> list[Request]:
-    """Every agent bids on every task."""
+    """Build requests on which every agent bids."""
     skills = np.array([task.skill for task in tasks])
     able = {skill: list(range(len(finished.agents))) for skill in finished.skills}
     ability = {skill: right[:, skills == skill].mean(axis=1) for skill in able}
     return requests_of(finished, tasks, right, able, ability, order, promised)
 
 
-def _routed(requests: Sequence[Request], *, feedback: bool) -> tuple[np.ndarray, np.ndarray]:
-    """(whether the chosen agent is the best one at the skill, what its answer earned), float64 [T] each."""
-    router, best, earned = LinUCB(), np.zeros(len(requests)), np.zeros(len(requests))
-    for number, request in enumerate(requests):
+def _route_requests(requests: Sequence[Request], *, feedback: bool) -> tuple[np.ndarray, np.ndarray]:
+    """Route the requests. Return whether each went to the best agent and its reward, float64 [T] each."""
+    router, best, rewards = LinUCB(), np.zeros(len(requests)), np.zeros(len(requests))
+    for index, request in enumerate(requests):
         choice = router.rank(request.requirements, request.bids, SECONDS)[0]
-        place = request.bids.index(choice.bid)
-        best[number], earned[number] = request.worth[place] == request.worth.max(), request.rewards[place]
+        winner = request.bids.index(choice.bid)
+        best[index], rewards[index] = request.worth[winner] == request.worth.max(), request.rewards[winner]
         if feedback:
-            router.learn(choice, float(earned[number]))
-    return best, earned
+            router.learn(choice, float(rewards[index]))
+    return best, rewards

@@ -1,16 +1,16 @@
-"""The cost of carrying mail against the number of agents: gossip without learning, through real `flwr run`.
+"""Message throughput against the number of agents: gossip without training, through a real `flwr run`.
 
 One row per number of agents, on one machine. Each round an agent sends a hundredth of the adapter's values to each of
 two neighbours:
 
-    agents, agents_per_node     N; how many of them share a simulated SuperNode
+    agents, agents_per_node     N, and how many of them share a simulated SuperNode
     rounds                      timed rounds, after one untimed round
-    rounds_per_second           whole rounds: each agent opens its home, merges, seals, commits; each reply is recorded
+    rounds_per_second           whole rounds: agents load, merge, seal and commit; the server records replies
     seconds_per_agent_round     1 / (rounds_per_second * N)
-    bytes_sent_per_agent        in all rounds
-    server_peak_bytes           largest resident size of the server's process, Flower's own state in it
+    bytes_sent_per_agent        over all rounds
+    server_peak_bytes           peak resident size of the server process, including Flower's state
 
-The times include durable commits: each agent syncs its home to disk once a round.
+The times include durable commits: each agent syncs its state directory to disk once per round.
 """
 
 from __future__ import annotations
@@ -30,16 +30,16 @@ from symphony_fl.metrics.history import History
 
 SIZES = (10, 100, 1000)
 ROUNDS = 5
-NODES = 10  # simulated SuperNodes, however many agents
+NODES = 10  # simulated SuperNodes, for any number of agents
 
 
 def run(sizes: Sequence[int] = SIZES, rounds: int = ROUNDS) -> list[dict[str, Any]]:
-    """The rows above."""
+    """Measure one row for each number of agents."""
     return [row(agents, -(-agents // NODES), rounds) for agents in sizes]
 
 
 def row(agents: int, agents_per_node: int, rounds: int = ROUNDS) -> dict[str, Any]:
-    """One row.
+    """Run gossip with this many agents and return its row.
 
     Raises
     ------
@@ -49,17 +49,17 @@ def row(agents: int, agents_per_node: int, rounds: int = ROUNDS) -> dict[str, An
     recipe = still_recipe(agents, agents_per_node, rounds + 2)
     with tempfile.TemporaryDirectory(prefix="symphony-relay-") as name, private_superlink() as link:
         folder = Path(name) / "run"
-        run_recipe(link, recipe, folder, _silent)
+        run_recipe(link, recipe, folder, _discard_line)
         return figures(recipe, folder)
 
 
 def figures(recipe: Recipe, folder: Path) -> dict[str, Any]:
-    """The row of a finished run of a recipe of `still_recipe`."""
+    """Compute the row of a finished run of `still_recipe`."""
     result = json.loads((folder / "result.json").read_text())
     history = History(folder / "history.jsonl")
     server = {event.round: event.metrics for event in history.events("server")}
     rounds = recipe.rounds - 2
-    # The first round opens what later ones find open, and the last is evaluated: neither is like the others.
+    # Exclude the first round, which includes setup, and the last, which includes evaluation.
     seconds = server[rounds + 1]["seconds"] - server[1]["seconds"]
     return {
         "agents": recipe.agents,
@@ -73,7 +73,7 @@ def figures(recipe: Recipe, folder: Path) -> dict[str, Any]:
 
 
 def still_recipe(agents: int, agents_per_node: int, rounds: int) -> Recipe:
-    """Gossip as always, but for the learning."""
+    """Return the gossip recipe with training disabled."""
     overrides = [
         f"agents={agents}",
         f"agents_per_node={agents_per_node}",
@@ -92,5 +92,5 @@ def still_recipe(agents: int, agents_per_node: int, rounds: int) -> Recipe:
     return check_recipe(load_recipe("gossip", overrides))
 
 
-def _silent(line: str) -> None:
-    """A benchmark prints its figures only."""
+def _discard_line(line: str) -> None:
+    """Discard a progress line."""

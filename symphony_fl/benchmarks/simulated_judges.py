@@ -1,7 +1,7 @@
-"""Judges of known quality: programs that answer a judge's prompt as a model would.
+"""Simulated judges of known accuracy, which answer a judge's prompt in place of a model.
 
-A pair is two texts made by `constructed_pair`: of one item, one of them better. A judge sees which through noise of its
-own, the same for an item whenever it is asked, so that asking twice tells it nothing new; what others saw does.
+`constructed_pair` makes a better and a worse text for one item. A judge observes the label through its own
+noise, which is fixed per item. Asking again therefore adds no information, but other judges' opinions do.
 """
 
 from __future__ import annotations
@@ -21,19 +21,21 @@ _OPINION = re.compile(r"Judge \d+: answer ([AB]) is better")
 
 
 def constructed_pair(item: int, better: str) -> Pair:
-    """A pair whose better answer is at place "A" or "B"."""
-    texts = {place: f"item {item}: {'better' if place == better else 'worse'}" for place in ("A", "B")}
+    """Build a pair whose better answer is in position `better`, "A" or "B"."""
+    texts = {
+        position: f"item {item}: {'better' if position == better else 'worse'}" for position in ("A", "B")
+    }
     return Pair(f"request {item}", texts["A"], texts["B"])
 
 
 class SimulatedJudge:
-    """Right on a share of the items; sure of itself as far as its evidence goes.
+    """A judge with a given accuracy, whose confidence reflects its evidence.
 
     Parameters
     ----------
-    accuracy : that share, in (0.5, 1).
-    seed : of its noise.
-    place_bias : what place A gains, in standard deviations of the noise.
+    accuracy : probability of a correct verdict, in (0.5, 1).
+    seed : seeds its noise.
+    place_bias : bias towards position A, in standard deviations of the noise.
     """
 
     def __init__(self, accuracy: float, seed: int, place_bias: float = 0.0) -> None:
@@ -50,24 +52,24 @@ class SimulatedJudge:
         stop: Sequence[Stop] = (),
         seed: int = 0,
     ) -> list[Generated]:
-        """A or B for each prompt of `judges/pairwise.py`."""
-        return [self._answer(prompt) for prompt in prompts]
+        """Answer A or B to each prompt of `judges/pairwise.py`."""
+        return [self._judge_prompt(prompt) for prompt in prompts]
 
-    def _answer(self, prompt: str) -> Generated:
-        found = {place: (int(item), quality) for place, item, quality in _ANSWER.findall(prompt)}
-        seen = self.place_bias
-        if found:  # else the answers are equal (`judges/pairwise.py`)
-            item, quality = found["A"]
+    def _judge_prompt(self, prompt: str) -> Generated:
+        answers = {position: (int(item), quality) for position, item, quality in _ANSWER.findall(prompt)}
+        observation = self.place_bias
+        if answers:  # otherwise this is the calibration pair of `judges/pairwise.py`
+            item, quality = answers["A"]
             towards_better = self.signal + float(np.random.default_rng([self.seed, item]).normal())
-            seen += towards_better if quality == "better" else -towards_better
+            observation += towards_better if quality == "better" else -towards_better
         others = _OPINION.findall(prompt)
-        # What is seen at +-signal through unit noise has log-odds 2 signal seen; every other judge counts as 1.
-        odds = 2 * self.signal * seen + others.count("A") - others.count("B")
+        # An observation x of +-signal with unit noise has log-odds 2 * signal * x. Each other opinion adds 1.
+        odds = 2 * self.signal * observation + others.count("A") - others.count("B")
         return Generated("A" if odds > 0 else "B", float(1 / (1 + np.exp(-abs(odds)))), len(prompt.split()))
 
 
 class StubbornJudge:
-    """Names the answer that holds a text, wherever it stands, and is sure of it; with an empty text always place A."""
+    """Always picks the answer that contains `text`, with full confidence; position A if `text` is empty."""
 
     def __init__(self, text: str = "") -> None:
         self.text = text
@@ -81,6 +83,6 @@ class StubbornJudge:
         stop: Sequence[Stop] = (),
         seed: int = 0,
     ) -> list[Generated]:
-        """A or B for each prompt of `judges/pairwise.py`."""
-        places = ["A" if self.text in prompt.partition("[answer B")[0] else "B" for prompt in prompts]
-        return [Generated(place, 1.0, 1) for place in places]
+        """Answer A or B to each prompt of `judges/pairwise.py`."""
+        positions = ["A" if self.text in prompt.partition("[answer B")[0] else "B" for prompt in prompts]
+        return [Generated(position, 1.0, 1) for position in positions]

@@ -1,8 +1,8 @@
-"""What requests and corrections teach a network: `symphony teach` beside the same run with the feedback discarded.
+"""The gain from requests and corrections: `symphony teach` against the same run with the feedback discarded.
 
-A short run of four agents; then 200 people ask for the four hardest skills, and correct what is wrong. What was said to
-half of the agents is thrown away, so these can learn it from their neighbours' updates alone. No request is a held-out
-task. Needs the extra `gateway`.
+After a short run of four agents, a simulated requester sends 200 requests for the four hardest skills and
+corrects the wrong answers. Half of the agents lose their feedback, so they can learn it only from their
+neighbours' updates. No request is a held-out task. Needs the extra `gateway`.
 """
 
 from __future__ import annotations
@@ -37,13 +37,13 @@ WORDS = {
 REQUESTS, SEEDS = 200, (0, 1, 2)
 FIRST = ("rounds=4", "tasks.evaluate_every=4")
 AFTERWARDS = ("rounds=3", "learner.steps=2", "tasks.evaluate_every=3")
-TAUGHT = 2  # agents that keep what was said to them
+TAUGHT = 2  # agents that retain their feedback
 
 
 def run(seeds: tuple[int, ...] = SEEDS) -> dict[str, object]:
-    """Gains in points on the requested skills, per seed and over all, of those that were told and of the others."""
+    """Return the accuracy gains in points, per seed and overall, of the agents with and without feedback."""
     with tempfile.TemporaryDirectory(prefix="symphony-teaching-") as folder:
-        rows = [_pair(seed, Path(folder) / str(seed)) for seed in seeds]
+        rows = [_run_seed(seed, Path(folder) / str(seed)) for seed in seeds]
     gains = {key: [row["taught"][key] - row["discarded"][key] for row in rows] for key in rows[0]["taught"]}
     summary = {
         key: {
@@ -55,34 +55,39 @@ def run(seeds: tuple[int, ...] = SEEDS) -> dict[str, object]:
     return {"requests": REQUESTS, "seeds": list(seeds), "gain in points": summary, "runs": rows}
 
 
-def _pair(seed: int, folder: Path) -> dict[str, dict[str, float]]:
-    """Accuracy before, and after each of the two ways to go on."""
+def _run_seed(seed: int, folder: Path) -> dict[str, dict[str, float]]:
+    """Return the accuracy before, and after continuing with and without the feedback."""
     first = start_run(
         "given_tasks", FIRST, seed=seed, in_process=True, folder=folder / "first", progress=None
     )
     parts = parts_of(first.folder)
-    asyncio.run(_ask(parts, seed))
+    asyncio.run(_send_requests(parts, seed))
     for agent in parts.run.agents[TAUGHT:]:
         (agent.home / FILE).unlink(missing_ok=True)
-    found = {"before": _accuracy(first)}
-    for name, more in (
+    accuracies = {"before": _measure_accuracy(first)}
+    for name, overrides in (
         ("taught", teaching_of(first.folder)),
         ("discarded", [f"adapter.start={first.folder}"]),
     ):
-        place = folder / name
-        went_on = start_run(
-            "given_tasks", [*AFTERWARDS, *more], seed=seed, in_process=True, folder=place, progress=None
+        run_folder = folder / name
+        continued = start_run(
+            "given_tasks",
+            [*AFTERWARDS, *overrides],
+            seed=seed,
+            in_process=True,
+            folder=run_folder,
+            progress=None,
         )
-        found[name] = _accuracy(went_on)
-    return found
+        accuracies[name] = _measure_accuracy(continued)
+    return accuracies
 
 
-async def _ask(parts: Parts, seed: int) -> None:
-    """All requests, one after the other; each wrong answer is corrected."""
-    known = {task.prompt for task in held_out_tasks(parts.run.recipe)}
+async def _send_requests(parts: Parts, seed: int) -> None:
+    """Send all requests sequentially, and correct each wrong answer."""
+    held_out = {task.prompt for task in held_out_tasks(parts.run.recipe)}
     rng = np.random.default_rng([seed, REQUESTS])
-    for number in range(REQUESTS):
-        text = _wording(_fresh(list(WORDS)[number % len(WORDS)], known, rng))
+    for index in range(REQUESTS):
+        text = _phrase_request(_sample_task(list(WORDS)[index % len(WORDS)], held_out, rng))
         entry = await parts.desk.take("", Request(text, answers=len(parts.run.agents), consent=True))
         ended = await parts.desk.finished(entry)
         for step in view_of(ended).steps:
@@ -93,19 +98,19 @@ async def _ask(parts: Parts, seed: int) -> None:
                     parts.judging.score(author, "requester", ended, answer.id, 0.0, correction=task.answer)
 
 
-def _fresh(skill: str, known: set[str], rng: np.random.Generator) -> Task:
-    """A task that is not held out."""
-    while (task := get_skill(skill).generate(rng)).prompt in known:
+def _sample_task(skill: str, held_out: set[str], rng: np.random.Generator) -> Task:
+    """Sample a task that is not held out."""
+    while (task := get_skill(skill).generate(rng)).prompt in held_out:
         pass
     return task
 
 
-def _wording(task: Task) -> str:
+def _phrase_request(task: Task) -> str:
     return WORDS[task.skill].format(*re.findall(r"\w+", question_of(task)))
 
 
-def _accuracy(result: Result) -> dict[str, float]:
-    """On held-out tasks of the requested skills: of agents that were told, of the others; and of all other skills."""
+def _measure_accuracy(result: Result) -> dict[str, float]:
+    """Return held-out accuracy on the requested skills, for agents with and without feedback, and on the rest."""
     agents = [agent.skills for agent in FinishedRun(result.folder).agents]
 
     def mean(some: list[dict[str, float]], *, requested: bool) -> float:

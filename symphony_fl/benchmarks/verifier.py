@@ -1,14 +1,14 @@
-"""What a verifier is worth that an agent learnt from its own answers (V-STaR): it chooses one of eight to each task.
+"""Best-of-eight selection by a verifier trained on the agent's own answers (V-STaR).
 
-Shares of right answers on held-out tasks, in the mean over seeds with half of the 95 % interval:
+Accuracy on held-out tasks, as the mean over seeds with the half-width of the 95 % interval:
 
     one        a single answer
-    majority   the answer given most often; the first of those where several are
-    verifier   the one that the verifier finds best
-    possible   at least one of the eight is right: no choice does better
-    gain       verifier less majority, paired by seed
+    majority   the most frequent answer; the first in case of a tie
+    verifier   the answer with the verifier's highest score
+    possible   at least one of the eight is correct (pass@8), an upper bound
+    gain       verifier minus majority, paired by seed
 
-An agent begins as in the recipe `given_tasks`, before it has learnt anything there.
+The agent has the initial adapter of the recipe `given_tasks`.
 """
 
 from __future__ import annotations
@@ -20,25 +20,21 @@ from typing import Any
 from symphony_fl.metrics.statistics import estimate
 
 SAMPLES = 8
-TASKS, STEPS, BATCH = (
-    2000,
-    150,
-    32,
-)  # that the verifier learns from; its optimizer steps and the pairs in each
+TASKS, STEPS, BATCH = 2000, 150, 32  # the verifier's training tasks, optimizer steps and pairs per step
 
 
 def run(seeds: Sequence[int] = (0, 1, 2)) -> dict[str, Any]:
-    """The figures of all seeds."""
-    found = [_once(seed) for seed in seeds]
-    rows = {name: [one[name] for one in found] for name in found[0]}
-    rows["gain"] = [one["verifier"] - one["majority"] for one in found]
+    """Run every seed and return the mean and half-width of each metric."""
+    by_seed = [_run_seed(seed) for seed in seeds]
+    rows = {name: [one[name] for one in by_seed] for name in by_seed[0]}
+    rows["gain"] = [one["verifier"] - one["majority"] for one in by_seed]
     estimates = {name: estimate(values) for name, values in rows.items()}
     return {"seeds": list(seeds)} | {
         name: {"mean": one.mean, "half_width": one.half} for name, one in estimates.items() if one is not None
     }
 
 
-def _once(seed: int) -> dict[str, float]:
+def _run_seed(seed: int) -> dict[str, float]:
     from symphony_fl.build.components import held_out_tasks
     from symphony_fl.build.learners import grpo_settings, recipe_policy, recipe_start
     from symphony_fl.config.recipe import load_recipe
@@ -59,8 +55,8 @@ def _once(seed: int) -> dict[str, float]:
     tasks = held_out_tasks(recipe)
     texts = gradient.answers(tasks, SAMPLES, seed).texts
     shares: defaultdict[str, float] = defaultdict(float)
-    for place, task in enumerate(tasks):
-        answers = texts[place * SAMPLES : (place + 1) * SAMPLES]
+    for index, task in enumerate(tasks):
+        answers = texts[index * SAMPLES : (index + 1) * SAMPLES]
         skill = get_skill(task.skill)
         scores = [score.value for score in verifier.score(task.prompt, answers)]
         shares["one"] += skill.verify(task, answers[0])

@@ -1,10 +1,11 @@
-"""What an agent makes of feedback whose truth is known (`toy/taste.py`): `symphony bench feedback`,
-and `feedback-` with the name of a part.
+"""Benchmarks on synthetic feedback with known ground truth (`toy/taste.py`).
 
-figures.py     all of it, and as tables
-algorithms.py  each algorithm on the same feedback; one agent
-exchange.py    agents with a quarter of the pairs each, beside one with all and one with a quarter
+Run them with `symphony bench feedback` or `symphony bench feedback-PART`.
+
+figures.py     the parts and their result tables
+algorithms.py  each algorithm on the same feedback, with one agent
+exchange.py    four agents with a quarter of the pairs each, against one agent with all or a quarter
 together.py    self-play and feedback in one run
 privacy.py     accuracy against epsilon
-importing.py   how fast records are imported
+importing.py   import throughput
 """

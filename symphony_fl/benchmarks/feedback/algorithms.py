@@ -1,7 +1,7 @@
-"""Each algorithm on the same synthetic feedback, side by side.
+"""Comparison of the feedback algorithms on the same synthetic feedback.
 
-One agent without neighbours learns from feedback alone, by the recipe `feedback` with that algorithm; each in a process
-of its own, for its memory.
+One isolated agent trains only on feedback, with the recipe `feedback` and the given algorithm. Each run has
+its own process, so that its peak memory can be measured.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ ALONE = (
     "strategy=isolated",
     "learner.steps=0",
     "tasks.held_out=100",
-    "feedback.reference=start",  # no task is learnt that this could undo
+    "feedback.reference=start",  # safe here, because tasks are not trained
 )
-# Of PPO and GRPO: their losses are a mean over tokens, which the default of 5 outweighs.
+# PPO and GRPO average their loss over tokens, so the default KL weight of 5 would dominate it.
 HELD_LESS = ("feedback.kl=1",)
 WAYS = {
     "dpo": ("feedback.preferences=dpo",),
@@ -40,53 +40,53 @@ WAYS = {
     "rloo": ("feedback.preferences=rloo",),
     "ppo": ("feedback.preferences=ppo", *HELD_LESS),
 }
-"""Algorithm -> what it changes of the recipe."""
+"""Recipe overrides by algorithm."""
 MEASURES = ("agreement", "win_rate", "skills")
 
 Figures = dict[str, Any]
 
 
 def learnt(overrides: Sequence[str], seed: int) -> Figures:
-    """One agent's figures with these changes of the recipe `feedback`, from a process of its own.
+    """Train one agent in a fresh process with these overrides of the recipe `feedback`, and return its metrics.
 
-    agreement, win_rate, skills    [before, after]: share of held-out pairs in which the preferred answer is the more
-                                   probable one; share of fresh answers that beat one of the adapter before; greedy
-                                   accuracy on the held-out tasks of the ten skills
-    judge                          the reward model's share of held-out pairs, where there is one
-    cpu_seconds                    of learning
-    peak_mb                        resident memory of the process, of which torch and the model are about 300
+    agreement      [before, after] accuracy on held-out preference pairs
+    win_rate       [before, after] fraction of fresh answers that beat the initial adapter's
+    skills         [before, after] greedy accuracy on the held-out tasks of the ten skills
+    judge          the reward model's accuracy on held-out pairs, if there is one
+    cpu_seconds    training time
+    peak_mb        peak resident memory, of which torch and the model take about 300
     """
     with ProcessPoolExecutor(1, get_context("spawn")) as process:
-        return process.submit(_learnt, [*ALONE, *overrides, f"seed={seed}"]).result()
+        return process.submit(_train_and_measure, [*ALONE, *overrides, f"seed={seed}"]).result()
 
 
 def learnt_here(overrides: Sequence[str], seed: int) -> dict[str, float]:
-    """agreement and win_rate afterwards, and nothing else: by this process, which loads the model once."""
-    recipe, policy, start = _ready([*ALONE, *overrides, f"seed={seed}"])
+    """Train in this process, which loads the model only once, and return the final agreement and win_rate."""
+    recipe, policy, start = _load_agent([*ALONE, *overrides, f"seed={seed}"])
     with tempfile.TemporaryDirectory() as folder:
         store = Path(folder) / "feedback.sqlite"
-        _teach(recipe, policy, start, store)
-        return _taste(recipe, policy, start, store)
+        _train(recipe, policy, start, store)
+        return _measure_preferences(recipe, policy, start, store)
 
 
-def _learnt(overrides: Sequence[str]) -> Figures:
-    recipe, policy, start = _ready(overrides)
+def _train_and_measure(overrides: Sequence[str]) -> Figures:
+    recipe, policy, start = _load_agent(overrides)
     with tempfile.TemporaryDirectory() as folder:
         store = Path(folder) / "feedback.sqlite"
-        before = _measured(recipe, policy, start, store)
+        before = _measure_all(recipe, policy, start, store)
         begun = time.process_time()
-        state = _teach(recipe, policy, start, store)
+        state = _train(recipe, policy, start, store)
         seconds = time.process_time() - begun
-        after = _measured(recipe, policy, start, store)
+        after = _measure_all(recipe, policy, start, store)
     peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1000
-    figures: Figures = {name: [before[name], after[name]] for name in MEASURES}
+    metrics: Figures = {name: [before[name], after[name]] for name in MEASURES}
     if "judge/head" in state:
-        figures["judge"] = _judge_accuracy(policy, state)
-    return figures | {"cpu_seconds": round(seconds, 1), "peak_mb": round(peak)}
+        metrics["judge"] = _measure_reward_model(policy, state)
+    return metrics | {"cpu_seconds": round(seconds, 1), "peak_mb": round(peak)}
 
 
-def _ready(overrides: Sequence[str]) -> tuple[Recipe, Policy, np.ndarray]:
-    """The recipe, and the model with the adapter that the agent begins with, float32 [P]."""
+def _load_agent(overrides: Sequence[str]) -> tuple[Recipe, Policy, np.ndarray]:
+    """Load the recipe, the policy and the initial adapter, float32 [P]."""
     from symphony_fl.build.checks import check_recipe
     from symphony_fl.build.learners import recipe_policy, recipe_start
     from symphony_fl.config.recipe import load_recipe
@@ -98,30 +98,30 @@ def _ready(overrides: Sequence[str]) -> tuple[Recipe, Policy, np.ndarray]:
     return recipe, policy, start
 
 
-def _teach(recipe: Recipe, policy: Policy, start: np.ndarray, store: Path) -> dict[str, np.ndarray]:
-    """All rounds; the learner's state at the end."""
+def _train(recipe: Recipe, policy: Policy, start: np.ndarray, store: Path) -> dict[str, np.ndarray]:
+    """Train for all rounds and return the learner's final state."""
     from symphony_fl.build.feedback import with_lessons
     from symphony_fl.build.learners import recipe_learner
 
     state: dict[str, np.ndarray] = {}
-    for number in range(1, recipe.rounds + 1):
+    for round_number in range(1, recipe.rounds + 1):
         plain = recipe_learner(recipe, policy, 0, None, {})
         learner = with_lessons(plain, recipe, policy, 0, start, store, b"")
         if state:
             learner.load_state(state)
-        learner.improve(number, recipe.learner.steps)
+        learner.improve(round_number, recipe.learner.steps)
         state = learner.state()
     return state
 
 
-def _taste(recipe: Recipe, policy: Policy, start: np.ndarray, store: Path) -> dict[str, float]:
+def _measure_preferences(recipe: Recipe, policy: Policy, start: np.ndarray, store: Path) -> dict[str, float]:
     from symphony_fl.build.feedback import feedback_figures
 
-    figures = feedback_figures(recipe, policy, 0, recipe.rounds, start, store)
-    return {name: figures[f"feedback/{name}"] for name in MEASURES[:2]}
+    metrics = feedback_figures(recipe, policy, 0, recipe.rounds, start, store)
+    return {name: metrics[f"feedback/{name}"] for name in MEASURES[:2]}
 
 
-def _measured(recipe: Recipe, policy: Policy, start: np.ndarray, store: Path) -> dict[str, float]:
+def _measure_all(recipe: Recipe, policy: Policy, start: np.ndarray, store: Path) -> dict[str, float]:
     from symphony_fl.build.components import held_out_tasks
     from symphony_fl.learning.rl.sampling import greedy_rewards
 
@@ -133,11 +133,11 @@ def _measured(recipe: Recipe, policy: Policy, start: np.ndarray, store: Path) ->
         max_new_tokens=recipe.learner.max_new_tokens,
         batch_size=256,
     )
-    return _taste(recipe, policy, start, store) | {"skills": sum(rewards) / len(rewards)}
+    return _measure_preferences(recipe, policy, start, store) | {"skills": sum(rewards) / len(rewards)}
 
 
-def _judge_accuracy(policy: Policy, state: Mapping[str, np.ndarray]) -> float:
-    """The share of held-out pairs whose preferred answer the reward model gives more."""
+def _measure_reward_model(policy: Policy, state: Mapping[str, np.ndarray]) -> float:
+    """Return the reward model's accuracy on held-out preference pairs."""
     import torch
 
     from symphony_fl.learning.feedback.algorithms.reward_model import RewardModel

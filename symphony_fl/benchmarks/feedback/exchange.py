@@ -1,10 +1,10 @@
-"""Does what people taught one agent reach the others? DPO on the same pairs, spread in three ways.
+"""Transfer of feedback between agents: DPO on the same synthetic pairs, distributed in three ways.
 
-    gossip     four agents with a quarter of the pairs each, by the recipe `feedback`
-    pooled     one agent with all pairs, in batches four times as large: as many comparisons per round
-    quarter    one agent with the first agent's number of pairs
+    gossip     four agents with a quarter of the pairs each, with the recipe `feedback`
+    pooled     one agent with all pairs and four times the batch size, so as many pairs per round
+    quarter    one agent with a quarter of the pairs
 
-Agents learn from feedback alone here. The figures of gossip are means over its agents.
+Agents train only on feedback here. The metrics of gossip are means over its agents.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ BATCH = 32
 
 
 def spread(seed: int, pairs: int = PAIRS) -> dict[str, Figures]:
-    """Way -> agreement and win_rate at the end."""
+    """Return the final agreement and win_rate for each distribution of the pairs."""
     pooled = learnt_here([f"feedback.source.records={pairs}", f"feedback.batch={AGENTS * BATCH}"], seed)
     quarter = learnt_here([f"feedback.source.records={pairs // AGENTS}", f"feedback.batch={BATCH}"], seed)
-    return {"gossip": _gossip(seed, pairs), "pooled": pooled, "quarter": quarter}
+    return {"gossip": _run_gossip(seed, pairs), "pooled": pooled, "quarter": quarter}
 
 
-def _gossip(seed: int, pairs: int) -> Figures:
+def _run_gossip(seed: int, pairs: int) -> Figures:
     overrides = [
         *ALONE[2:],
         f"agents={AGENTS}",
@@ -37,13 +37,13 @@ def _gossip(seed: int, pairs: int) -> Figures:
         f"feedback.batch={BATCH}",
         f"seed={seed}",
     ]
-    result, found = whole_run("feedback", overrides)
-    after = {name: found[name][1] for name in ("agreement", "win_rate")}
+    result, metrics = whole_run("feedback", overrides)
+    after = {name: metrics[name][1] for name in ("agreement", "win_rate")}
     return after | {"kilobytes": result["bytes_sent_per_agent"] / 1000}
 
 
 def whole_run(recipe_name: str, overrides: Sequence[str]) -> tuple[dict[str, Any], Figures]:
-    """(result, [before, after] of what feedback changed, if there was any) of a run that is evaluated twice."""
+    """Run a recipe and return its result and the [before, after] feedback metrics, if it has any."""
     from symphony_fl.build.checks import check_recipe
     from symphony_fl.config.recipe import load_recipe
     from symphony_fl.launch.runtime import IN_PROCESS, runner
@@ -53,5 +53,7 @@ def whole_run(recipe_name: str, overrides: Sequence[str]) -> tuple[dict[str, Any
     with tempfile.TemporaryDirectory() as folder, runner(IN_PROCESS) as run:
         result = run(recipe, Path(folder) / "run", lambda line: None)
         history = History(Path(folder) / "run" / "history.jsonl")
-        found = {name: history.mean("evaluate", f"feedback/{name}") for name in ("agreement", "win_rate")}
-    return result, {name: [by[0], by[recipe.rounds]] for name, by in found.items() if by}
+        metrics = {name: history.mean("evaluate", f"feedback/{name}") for name in ("agreement", "win_rate")}
+    return result, {
+        name: [by_round[0], by_round[recipe.rounds]] for name, by_round in metrics.items() if by_round
+    }

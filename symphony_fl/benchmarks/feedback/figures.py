@@ -1,4 +1,4 @@
-"""`symphony bench feedback` and its further parts: the figures of every seed, and as tables for people."""
+"""`symphony bench feedback` and its other parts: per-seed metrics and result tables."""
 
 from __future__ import annotations
 
@@ -19,18 +19,20 @@ from symphony_fl.reports.privacy import plot_privacy
 from symphony_fl.reports.tables import Table
 
 SEEDS = (0, 1, 2)
-PAIRED = range(5)  # what agents teach each other is told by small differences
+PAIRED = range(5)  # more seeds, because the effects of the exchange are small
 MECHANISMS = {"labels": labels, "comparisons": records}
 
 
 def run(part: str) -> Any:
-    """The figures of one of `PARTS`."""
+    """Run one of `PARTS` and return its metrics."""
     return PARTS[part][0]()
 
 
 def shown(part: str, figures: Any, json_file: Path | None) -> str:
-    """As a table: percent and points, mean over seeds with the half width of the 95 % interval. Accuracy against
-    privacy is also drawn, beside the JSON file."""
+    """Format a part's metrics as a table of means over seeds, with the half-width of the 95 % interval.
+
+    For the privacy part, also plot accuracy against epsilon next to the JSON file.
+    """
     if part == "feedback-privacy" and json_file is not None:
         curves = {
             name: {float(epsilon): values for epsilon, values in curve.items()}
@@ -41,24 +43,24 @@ def shown(part: str, figures: Any, json_file: Path | None) -> str:
     return f"\n{table.title}{table.text()}"
 
 
-def _algorithms() -> dict[str, list[Figures]]:
-    """Algorithm -> its figures with each seed."""
+def _measure_algorithms() -> dict[str, list[Figures]]:
+    """Return each algorithm's metrics per seed."""
     return {way: [learnt(changed, seed) for seed in SEEDS] for way, changed in WAYS.items()}
 
 
-def _exchange() -> list[dict[str, Figures]]:
-    """Of each seed, the figures of each way of spreading the pairs."""
+def _measure_exchange() -> list[dict[str, Figures]]:
+    """Return each seed's metrics for every distribution of the pairs."""
     return [spread(seed) for seed in PAIRED]
 
 
-def _few() -> list[dict[str, Figures]]:
-    """The same where people have said little."""
+def _measure_few_pairs() -> list[dict[str, Figures]]:
+    """Repeat the exchange benchmark with few pairs."""
     return [spread(seed, FEW) for seed in PAIRED]
 
 
-def _privacy() -> dict[str, dict[str, list[float]]]:
-    """Mechanism -> epsilon -> agreement with each seed."""
-    if find_spec("dp_accounting") is None:  # else minutes pass before that is noticed
+def _measure_privacy() -> dict[str, dict[str, list[float]]]:
+    """Return the agreement per seed, by mechanism and epsilon."""
+    if find_spec("dp_accounting") is None:  # fail now instead of after minutes of training
         raise RecipeError(
             f"symphony bench feedback-privacy: needs dp-accounting: {format_install_command('privacy')}"
         )
@@ -68,76 +70,82 @@ def _privacy() -> dict[str, dict[str, list[float]]]:
     }
 
 
-def _together() -> list[dict[str, Figures]]:
-    """Of each seed, self-play with lessons and without."""
+def _measure_with_selfplay() -> list[dict[str, Figures]]:
+    """Return each seed's metrics of self-play with and without feedback."""
     return [together(seed) for seed in SEEDS]
 
 
-def _import() -> list[dict[str, float]]:
-    """Of each number of records."""
+def _measure_import() -> list[dict[str, float]]:
+    """Return the import metrics for each number of records."""
     return [imported(count) for count in SIZES]
 
 
-def _algorithms_table(figures: dict[str, list[Figures]]) -> Table:
+def _tabulate_algorithms(metrics: dict[str, list[Figures]]) -> Table:
     rows = []
-    for way, found in figures.items():
-        gains = [_points(one[name][1] - one[name][0] for one in found) for name in MEASURES]
-        judges = [one["judge"] for one in found if "judge" in one]
-        seconds = sum(one["cpu_seconds"] for one in found) / len(found)
-        peak = max(one["peak_mb"] for one in found)
-        rows.append((way, *gains, _points(judges) if judges else "", f"{seconds:.0f}", str(peak)))
+    for way, runs in metrics.items():
+        gains = [
+            _format_percent(run_metrics[name][1] - run_metrics[name][0] for run_metrics in runs)
+            for name in MEASURES
+        ]
+        judges = [run_metrics["judge"] for run_metrics in runs if "judge" in run_metrics]
+        seconds = sum(run_metrics["cpu_seconds"] for run_metrics in runs) / len(runs)
+        peak = max(run_metrics["peak_mb"] for run_metrics in runs)
+        rows.append((way, *gains, _format_percent(judges) if judges else "", f"{seconds:.0f}", str(peak)))
     head = ("algorithm", "agreement", "win rate", "skills", "reward model accuracy", "CPU seconds", "peak MB")
     return Table("feedback", "Change in points", head, tuple(rows))
 
 
-def _exchange_table(figures: list[dict[str, Figures]]) -> Table:
+def _tabulate_exchange(metrics: list[dict[str, Figures]]) -> Table:
     rows = []
-    for way in figures[0]:
+    for way in metrics[0]:
         names = ("agreement", "win_rate")
-        found = [_points(one[way][name] for one in figures) for name in names]
-        apart = [_points(one["gossip"][name] - one[way][name] for one in figures) for name in names]
-        rows.append((way, *found, *(apart if way != "gossip" else ("", ""))))
+        means = [_format_percent(one[way][name] for one in metrics) for name in names]
+        differences = [
+            _format_percent(one["gossip"][name] - one[way][name] for one in metrics) for name in names
+        ]
+        rows.append((way, *means, *(differences if way != "gossip" else ("", ""))))
     head = ("pairs", "agreement", "win rate", "gain of gossip: agreement", "win rate")
     return Table("feedback_exchange", "Percent, and paired differences in points", head, tuple(rows))
 
 
-def _privacy_table(figures: dict[str, dict[str, list[float]]]) -> Table:
+def _tabulate_privacy(metrics: dict[str, dict[str, list[float]]]) -> Table:
     rows = [
-        (name, *(_points(curve[str(epsilon)]) for epsilon in EPSILONS)) for name, curve in figures.items()
+        (name, *(_format_percent(curve[str(epsilon)]) for epsilon in EPSILONS))
+        for name, curve in metrics.items()
     ]
     head = ("private", *(f"epsilon {epsilon:g}" for epsilon in EPSILONS))
     return Table("feedback_privacy", "Agreement in percent", head, tuple(rows))
 
 
-def _together_table(figures: list[dict[str, Figures]]) -> Table:
+def _tabulate_selfplay(metrics: list[dict[str, Figures]]) -> Table:
     rows = []
-    for way in figures[0]:
-        known = [[one[way][name] for one in figures if name in one[way]] for name in MEASURES]
-        rows.append((way, *(_before_after(found) if found else "" for found in known)))
+    for way in metrics[0]:
+        columns = [[one[way][name] for one in metrics if name in one[way]] for name in MEASURES]
+        rows.append((way, *(_format_before_after(column) if column else "" for column in columns)))
     return Table("feedback_selfplay", "Percent before and after", ("training data", *MEASURES), tuple(rows))
 
 
-def _before_after(found: Sequence[Sequence[float]]) -> str:
-    return " -> ".join(_points(values) for values in zip(*found, strict=True))
+def _format_before_after(runs: Sequence[Sequence[float]]) -> str:
+    return " -> ".join(_format_percent(values) for values in zip(*runs, strict=True))
 
 
-def _import_table(figures: list[dict[str, float]]) -> Table:
-    rows = tuple(tuple(f"{value:,}" for value in one.values()) for one in figures)
-    return Table("feedback_import", "Import of comparisons", tuple(figures[0]), rows)
+def _tabulate_import(metrics: list[dict[str, float]]) -> Table:
+    rows = tuple(tuple(f"{value:,}" for value in row.values()) for row in metrics)
+    return Table("feedback_import", "Import of comparisons", tuple(metrics[0]), rows)
 
 
-def _points(values: Iterable[float]) -> str:
-    found = estimate(100 * value for value in values)
-    assert found is not None
-    return f"{found.mean:.1f}" + ("" if found.half is None else f" ± {found.half:.1f}")
+def _format_percent(values: Iterable[float]) -> str:
+    interval = estimate(100 * value for value in values)
+    assert interval is not None
+    return f"{interval.mean:.1f}" + ("" if interval.half is None else f" ± {interval.half:.1f}")
 
 
 PARTS: dict[str, tuple[Callable[[], Any], Callable[[Any], Table]]] = {
-    "feedback": (_algorithms, _algorithms_table),
-    "feedback-import": (_import, _import_table),
-    "feedback-exchange": (_exchange, _exchange_table),
-    "feedback-few": (_few, _exchange_table),
-    "feedback-selfplay": (_together, _together_table),
-    "feedback-privacy": (_privacy, _privacy_table),
+    "feedback": (_measure_algorithms, _tabulate_algorithms),
+    "feedback-import": (_measure_import, _tabulate_import),
+    "feedback-exchange": (_measure_exchange, _tabulate_exchange),
+    "feedback-few": (_measure_few_pairs, _tabulate_exchange),
+    "feedback-selfplay": (_measure_with_selfplay, _tabulate_selfplay),
+    "feedback-privacy": (_measure_privacy, _tabulate_privacy),
 }
-"""As `symphony bench` names them: what measures, and its table."""
+"""The measuring function and the table builder of each part, by its name in `symphony bench`."""

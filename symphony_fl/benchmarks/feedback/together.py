@@ -1,7 +1,7 @@
-"""Self-play and feedback in one run: does the one undo what the other taught?
+"""Interference between self-play and feedback training in one run.
 
-One agent writes its own tasks, as in the main job, with lessons on people's taste after the steps of each round, and
-without.
+One agent proposes its own tasks, as in the default recipe, with and without training on simulated preferences
+after each round's steps.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ TAUGHT = ("feedback=lessons", "feedback.source=taste", "feedback.learning_rate=0
 
 
 def together(seed: int) -> dict[str, Figures]:
-    """With lessons and without: [before, after] of skills, as of `algorithms.learnt`, agreement and win rate."""
-    return {"both": _run(seed, *TAUGHT), "self-play": _run(seed)}
+    """Run with and without feedback, and return the [before, after] metrics of `algorithms.learnt`."""
+    return {"both": _run_selfplay(seed, *TAUGHT), "self-play": _run_selfplay(seed)}
 
 
-def _run(seed: int, *overrides: str) -> Figures:
-    result, found = whole_run("selfplay", [*ALONE, *overrides, f"seed={seed}"])
-    return {"skills": [result["accuracy_before"], result["accuracy_after"]]} | found
+def _run_selfplay(seed: int, *overrides: str) -> Figures:
+    result, feedback_metrics = whole_run("selfplay", [*ALONE, *overrides, f"seed={seed}"])
+    return {"skills": [result["accuracy_before"], result["accuracy_after"]]} | feedback_metrics

@@ -1,5 +1,5 @@
-"""What it costs to refuse altered messages, and whether every parser does.
+"""Fuzzing of the network's message parsers: whether they reject mutated messages, and at which cost.
 
-specimens.py  one valid message of every kind that comes from the network, as a receiver with 1,000 known keys reads it
-figures.py    altered copies of them, by the ten thousand
+specimens.py  one valid message of every kind, with the parser of a receiver that knows 1,000 keys
+figures.py    the mutation loop and its metrics
 """

@@ -1,14 +1,15 @@
-"""Altered messages of every kind: are they refused by name, and what does a refusal cost?
+"""Mutation fuzzing of every message kind: checks that each rejection has a named reason, and times it.
 
 For each kind of `specimens.py`:
 
-    messages            altered copies that were read
-    accepted            of them, taken although altered: the insider's own word, or another message that is well formed
-    wrong               of these, taken although nothing of the kind may be
-    crashed             of all, those that ended in another exception than a Refusal; `first_crash` has one of them
-    mean_ms, worst_ms   CPU time of a refusal
+    messages            mutated copies that were parsed
+    accepted            those accepted: re-signed by an insider, or well-formed in another way
+    wrong               those accepted that should not have been
+    crashed             those that raised an unexpected exception; `first_crash` shows one
+    mean_ms, worst_ms   CPU time of a rejection
 
-A copy has one to three alterations: a bit, a byte, a number, a piece cut out, repeated, inserted or from another kind.
+A copy has one to three mutations: a changed bit, byte or integer, or a span that is deleted, repeated,
+inserted or spliced from another kind.
 """
 
 from __future__ import annotations
@@ -22,12 +23,12 @@ from symphony_fl.benchmarks.refusals.specimens import KNOWN, Specimen, specimens
 from symphony_fl.refusals import Refusal
 
 MESSAGES = 100_000
-_TELLING = bytes([0x00, 0x01, 0x7F, 0x80, 0x90, 0xC0, 0xC1, 0xCA, 0xDD, 0xDF, 0xFF])
-"""Bytes that begin something else, or are at a limit."""
+_SPECIAL_BYTES = bytes([0x00, 0x01, 0x7F, 0x80, 0x90, 0xC0, 0xC1, 0xCA, 0xDD, 0xDF, 0xFF])
+"""Boundary values and msgpack type markers."""
 
 
 def run(messages: int = MESSAGES, seed: int = 0) -> dict[str, Any]:
-    """The figures above by kind, and over all kinds."""
+    """Fuzz every kind, and return the metrics per kind and in total."""
     kinds = specimens()
     rng = np.random.default_rng(seed)
     pool = [kind.data for kind in kinds]
@@ -40,36 +41,37 @@ def run(messages: int = MESSAGES, seed: int = 0) -> dict[str, Any]:
 
 
 def altered(data: bytes, pool: list[bytes], rng: np.random.Generator) -> bytes:
-    """A copy with one to three alterations."""
+    """Return a copy of `data` with one to three random mutations."""
     copy = bytearray(data)
     for _ in range(rng.integers(1, 4)):
-        place = int(rng.integers(len(copy) + 1))
-        end = min(len(copy), place + int(rng.integers(1, 9)))
+        offset = int(rng.integers(len(copy) + 1))
+        end = min(len(copy), offset + int(rng.integers(1, 9)))
         match int(rng.integers(8)):
-            case 0 if place < len(copy):
-                copy[place] ^= 1 << int(rng.integers(8))
-            case 1 if place < len(copy):
-                copy[place] = _TELLING[rng.integers(len(_TELLING))]
+            case 0 if offset < len(copy):
+                copy[offset] ^= 1 << int(rng.integers(8))
+            case 1 if offset < len(copy):
+                copy[offset] = _SPECIAL_BYTES[rng.integers(len(_SPECIAL_BYTES))]
             case 2:
-                copy[place:end] = int(rng.choice([0, 1, 1 << 31, (1 << 32) - 1])).to_bytes(4, "big")
+                copy[offset:end] = int(rng.choice([0, 1, 1 << 31, (1 << 32) - 1])).to_bytes(4, "big")
             case 3:
-                del copy[place:end]
+                del copy[offset:end]
             case 4:
-                del copy[place:]
+                del copy[offset:]
             case 5:
-                copy[place:place] = copy[place:end] * int(rng.integers(1, 64))
+                copy[offset:offset] = copy[offset:end] * int(rng.integers(1, 64))
             case 6:
-                copy[place:place] = rng.bytes(int(rng.integers(1, 9)))
+                copy[offset:offset] = rng.bytes(int(rng.integers(1, 9)))
             case _:
                 other = pool[rng.integers(len(pool))]
                 start = int(rng.integers(len(other)))
-                copy[place:end] = other[start : start + int(rng.integers(1, 65))]
+                copy[offset:end] = other[start : start + int(rng.integers(1, 65))]
     return bytes(copy)
 
 
 def _attacked(kind: Specimen, pool: list[bytes], messages: int, rng: np.random.Generator) -> dict[str, Any]:
     if kind.known:
-        kind.read(kind.sign(kind.data))  # unaltered it is taken, or nothing here means anything
+        # The unmodified message must be accepted, or the results are meaningless.
+        kind.read(kind.sign(kind.data))
     accepted = wrong = crashed = 0
     first_crash, seconds = "", []
     for _ in range(messages):
@@ -78,7 +80,7 @@ def _attacked(kind: Specimen, pool: list[bytes], messages: int, rng: np.random.G
             data = kind.sign(altered(kind.data, pool, rng))
         start = time.thread_time()
         try:
-            found = kind.read(data)
+            parsed = kind.read(data)
         except Refusal:
             seconds.append(time.thread_time() - start)
         except Exception as error:
@@ -86,7 +88,7 @@ def _attacked(kind: Specimen, pool: list[bytes], messages: int, rng: np.random.G
             first_crash = first_crash or f"{type(error).__name__}: {error} from {data[:200].hex()}"
         else:
             accepted += 1
-            wrong += kind.wrong(data, found)
+            wrong += kind.wrong(data, parsed)
     return {
         "messages": len(seconds) + accepted + crashed,
         "accepted": accepted,

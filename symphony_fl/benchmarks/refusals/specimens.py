@@ -1,7 +1,7 @@
-"""One valid message of every kind, and how a receiver that knows 1,000 keys reads it.
+"""One valid message of every kind, with the parser of a receiver that knows 1,000 keys.
 
-A stranger can alter a message but not sign it. An insider signs what it likes, so the kinds that are read closely after
-their signature was checked are here a second time, to be altered first and signed then.
+An outsider can modify a message but not sign it, whereas an insider can sign anything. Kinds that are parsed
+further after their signature check therefore appear twice: the second specimen is re-signed after mutation.
 """
 
 from __future__ import annotations
@@ -58,9 +58,9 @@ from symphony_fl.society.ledger.wire import pack_message as pack_ledger
 from symphony_fl.society.requirements import Requirements
 
 KNOWN = 1000
-"""Keys from which a receiver takes messages."""
+"""The number of signers that a receiver accepts."""
 ENTRIES = 4096
-"""P of the adapters."""
+"""P, the number of adapter parameters."""
 NOW = 1_800_000_000
 _KEY, _OTHER, _STRANGER, _ZEROS = bytes(range(32)), bytes(range(1, 33)), bytes(range(2, 34)), bytes(16)
 _THIRD = (2).to_bytes(32, "big")
@@ -72,12 +72,12 @@ class Specimen:
 
     Attributes
     ----------
-    name : of the kind.
+    name : the kind's name.
     data : a valid message.
-    read : as a receiver does; raises Refusal.
-    wrong : whether it was wrong to take altered bytes, by these and what was read.
-    sign : makes a message of altered bytes: itself for a stranger, signed anew for an insider.
-    known : the signer is among those known, so that the message is taken unaltered.
+    read : the receiver's parser, which raises on invalid input.
+    wrong : given the mutated bytes and the parsed value, returns whether accepting them was an error.
+    sign : turns mutated bytes into a message: unchanged for an outsider, re-signed for an insider.
+    known : whether the receiver knows the signer, and so accepts the unmodified message.
     """
 
     name: str
@@ -89,18 +89,18 @@ class Specimen:
 
 
 def specimens() -> list[Specimen]:
-    """All kinds, signed by agents among the known ones."""
-    known = Signers(did_from_public_key(public_key_of(key)) for key in _keys(KNOWN))
-    return [*_exchange(known), *_statements(), *_unsigned()]
+    """Build the specimens of all kinds."""
+    signers = Signers(did_from_public_key(public_key_of(key)) for key in _list_keys(KNOWN))
+    return [*_build_exchange_specimens(signers), *_build_statement_specimens(), *_build_unsigned_specimens()]
 
 
-def _keys(count: int) -> list[bytes]:
-    return [_KEY, _OTHER, *(number.to_bytes(32, "big") for number in range(2, count))]
+def _list_keys(count: int) -> list[bytes]:
+    return [_KEY, _OTHER, *(index.to_bytes(32, "big") for index in range(2, count))]
 
 
-def _exchange(known: Signers) -> list[Specimen]:
-    """What agents of a run send each other."""
-    session = _session()
+def _build_exchange_specimens(signers: Signers) -> list[Specimen]:
+    """Build specimens of the messages that a run's agents exchange."""
+    session = _build_session()
     change = np.random.default_rng(0).standard_normal(ENTRIES, dtype=np.float32)
     indices = session.selection.select(change, 1)
     reports = (RewardReport("sort", 0.5, 16),)
@@ -115,54 +115,54 @@ def _exchange(known: Signers) -> list[Specimen]:
     sampled = Rollouts(1, 0, 0, _ZEROS, np.array([2]), np.array([5, 1]), np.array([-1, -1], np.float32))
     boxes = SealedBoxes(_ZEROS, _KEY), SealedBoxes(_ZEROS, _OTHER)
     author, reader = (did_from_public_key(public_key_of(key)) for key in (_KEY, _OTHER))
-    expectation = Expectation(session, known, max_round=9)
+    expectation = Expectation(session, signers, max_round=9)
 
     def read_envelope(data: bytes) -> Update:
         return open_envelope(data, expectation)
 
     def read_tasks(data: bytes) -> Any:
-        return open_task_message(data, _ZEROS, known, {}, 9)
+        return open_task_message(data, _ZEROS, signers, {}, 9)
 
     def read_rollouts(data: bytes) -> Any:
-        return open_rollouts(data, form, known)
+        return open_rollouts(data, form, signers)
 
     return [
         Specimen("envelope", envelope, read_envelope),
-        Specimen("envelope, signed", envelope, read_envelope, _impossible, _signer("envelope/1")),
+        Specimen("envelope, signed", envelope, read_envelope, _is_unmergeable, _make_signer("envelope/1")),
         Specimen(
             "envelope, stranger's",
             strange,
             read_envelope,
-            sign=_signer("envelope/1", key=_STRANGER),
+            sign=_make_signer("envelope/1", key=_STRANGER),
             known=False,
         ),
         Specimen(
             "envelope, countersigned",
             countersign(countersign(envelope, _ZEROS, _OTHER), _ZEROS, _THIRD),
-            lambda data: read_envelope(open_countersigned(data, _ZEROS, known).envelope),
+            lambda data: read_envelope(open_countersigned(data, _ZEROS, signers).envelope),
         ),
         Specimen("tasks", tasks, read_tasks),
-        Specimen("tasks, signed", tasks, read_tasks, _allowed, _signer("letter/1")),
+        Specimen("tasks, signed", tasks, read_tasks, _is_never_wrong, _make_signer("letter/1")),
         Specimen("rollouts", seal_rollouts(form, _KEY, sampled), read_rollouts),
         Specimen(
             "rollouts, signed",
             seal_rollouts(form, _KEY, sampled),
             read_rollouts,
-            _allowed,
-            _signer("rollouts/1"),
+            _is_never_wrong,
+            _make_signer("rollouts/1"),
         ),
         Specimen(
             "chunk", cut(_ZEROS, _KEY, 1, bytes(96), 64)[1], lambda d: open_chunk(d, _ZEROS, author, 64)
         ),
         Specimen(
-            "start", seal_start(_ZEROS, _KEY, change[:64]), lambda data: open_start(data, _ZEROS, 64, known)
+            "start", seal_start(_ZEROS, _KEY, change[:64]), lambda data: open_start(data, _ZEROS, 64, signers)
         ),
         Specimen("sealed box", boxes[0].seal(reader, 1, [b"mail"]), lambda d: boxes[1].open(d, author, 9)),
     ]
 
 
-def _statements() -> list[Specimen]:
-    """What agents say to anyone."""
+def _build_statement_specimens() -> list[Specimen]:
+    """Build specimens of the society's signed statements."""
     did = did_from_public_key(public_key_of(_KEY))
     measured = Measurement("sort", "heldout", 0.5, 10, _ZEROS)
     endorsement = seal_endorsement(_OTHER, did, _ZEROS, NOW, measured)
@@ -190,20 +190,22 @@ def _statements() -> list[Specimen]:
         ("award", seal_award(_KEY, open_bid(bid), b"task"), open_award, _KEY),
         ("answer", seal_answer(_OTHER, _ZEROS, b"answer", _ZEROS, done=True), open_answer, _OTHER),
     )
-    found = []
+    built = []
     for name, data, read, key in kinds:
-        found.append(Specimen(name, data, read))
-        found.append(Specimen(f"{name}, signed", data, read, _allowed, _signer(f"{name}/1", b"", key)))
+        built.append(Specimen(name, data, read))
+        built.append(
+            Specimen(f"{name}, signed", data, read, _is_never_wrong, _make_signer(f"{name}/1", b"", key))
+        )
     rotation = seal_rotation(_KEY, _OTHER, 1)
-    found.append(
+    built.append(
         Specimen("rotation", rotation, lambda data: follow(did, read_rotations(data)), _has_followers)
     )
-    return found
+    return built
 
 
-def _unsigned() -> list[Specimen]:
-    """What stands inside or around signed messages. What is read must be written with the same bytes again."""
-    pieces = pack_direct_message(_ZEROS, 1, [b"one", b"two"])
+def _build_unsigned_specimens() -> list[Specimen]:
+    """Build specimens of unsigned payloads and wrappers. Accepted ones must re-encode to the same bytes."""
+    direct_message = pack_direct_message(_ZEROS, 1, [b"one", b"two"])
     question = Question("sort", "sort cab", ("short",), "text").to_bytes()
     did = did_from_public_key(public_key_of(_KEY))
     role = encode(RoleRecord(did, "compute", True))
@@ -212,40 +214,47 @@ def _unsigned() -> list[Specimen]:
     total = np.arange(ENTRIES, dtype=np.int64) << 20
     state = SharedState(9, ((1, did, 3),), ((2, 8),), total).to_bytes()
     return [
-        Specimen("shared state", state, lambda data: read_state(*read_digest(data, ENTRIES)[1:]), _allowed),
-        Specimen("delivery head", pieces[:HEAD_BYTES], lambda data: read_head(data, _ZEROS, 9), _allowed),
+        Specimen(
+            "shared state", state, lambda data: read_state(*read_digest(data, ENTRIES)[1:]), _is_never_wrong
+        ),
+        Specimen(
+            "delivery head",
+            direct_message[:HEAD_BYTES],
+            lambda data: read_head(data, _ZEROS, 9),
+            _is_never_wrong,
+        ),
         Specimen(
             "delivery body",
-            pieces[HEAD_BYTES:],
+            direct_message[HEAD_BYTES:],
             read_body,
-            lambda data, found: pack_bundle({str(n): piece for n, piece in enumerate(found)}) != data,
+            lambda data, parsed: pack_bundle({str(n): chunk for n, chunk in enumerate(parsed)}) != data,
         ),
         Specimen(
             "bundle",
             pack_bundle({"0": b"one", "1": b"two"}),
             lambda data: unpack_bundle(data, 16),
-            lambda data, found: pack_bundle(found) != data,
+            lambda data, parsed: pack_bundle(parsed) != data,
         ),
-        Specimen("question", question, read_question, lambda data, found: found.to_bytes() != data),
+        Specimen("question", question, read_question, lambda data, parsed: parsed.to_bytes() != data),
         Specimen(
             "lookup",
             pack_message(1, ["sort"], 100),
             read_lookup,
-            lambda data, found: pack_message(found[0], list(found[1]), found[2]) != data,
+            lambda data, parsed: pack_message(parsed[0], list(parsed[1]), parsed[2]) != data,
         ),
-        Specimen("ledger message", ledger, unpack_message, lambda data, found: pack_ledger(found) != data),
-        Specimen("ledger record", role, decode, lambda data, found: encode(found) != data),
+        Specimen("ledger message", ledger, unpack_message, lambda data, parsed: pack_ledger(parsed) != data),
+        Specimen("ledger record", role, decode, lambda data, parsed: encode(parsed) != data),
     ]
 
 
-def _session() -> Session:
+def _build_session() -> Session:
     layout = Layout(("adapter",), ((ENTRIES,),))
     selection = build_selection("topk", layout, 0.05)
     return Session(_ZEROS, _ZEROS, layout.digest, "deltas", selection, build_codec("sign"))
 
 
-def _signer(domain: str, run: bytes = _ZEROS, key: bytes = _KEY) -> Callable[[bytes], bytes]:
-    """What signs the bytes before the last 64 again."""
+def _make_signer(domain: str, run: bytes = _ZEROS, key: bytes = _KEY) -> Callable[[bytes], bytes]:
+    """Return a function that replaces a message's last 64 bytes with a fresh signature."""
     private, separator = load_private_key(key), f"symphony-fl/{domain}\0".encode()
 
     def sign(data: bytes) -> bytes:
@@ -255,18 +264,18 @@ def _signer(domain: str, run: bytes = _ZEROS, key: bytes = _KEY) -> Callable[[by
     return sign
 
 
-def _allowed(data: bytes, found: Any) -> bool:
-    """An insider may say something else that is well formed."""
+def _is_never_wrong(data: bytes, parsed: Any) -> bool:
+    """Return False, because an insider may send any well-formed message."""
     return False
 
 
-def _has_followers(data: bytes, found: Any) -> bool:
-    """Whether an altered rotation led on to another key."""
-    return bool(found)
+def _has_followers(data: bytes, parsed: Any) -> bool:
+    """Return whether a mutated rotation led to another key."""
+    return bool(parsed)
 
 
-def _impossible(data: bytes, found: Update) -> bool:
-    """Whether an update has entries that no merge could take."""
-    indices = found.indices
+def _is_unmergeable(data: bytes, update: Update) -> bool:
+    """Return whether an update has indices or values that cannot be merged."""
+    indices = update.indices
     inside = indices.size and 0 <= indices[0] and indices[-1] < ENTRIES and (np.diff(indices) > 0).all()
-    return not (inside and indices.shape == found.values.shape and np.isfinite(found.values).all())
+    return not (inside and indices.shape == update.values.shape and np.isfinite(update.values).all())

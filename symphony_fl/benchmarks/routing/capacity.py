@@ -1,4 +1,4 @@
-"""What one core manages: agents that register with a registry, and records of a ledger that are verified."""
+"""Single-core throughput of agent registration and ledger verification."""
 
 from __future__ import annotations
 
@@ -23,14 +23,18 @@ NOW = 1e9
 
 
 def registrations(agents: int = AGENTS) -> float:
-    """Agents that one of three registries takes per CPU-second: two signatures checked for each, and two messages made
-    for the other registries."""
+    """Return the registrations per CPU-second at one of three registries.
+
+    Each verifies two signatures and creates two messages for the other registries.
+    """
     world = World(agents, 100, 0)
     machine = Resources("cpu", 1024, bytes(16), bytes(16))
     leases = []
-    for number, key in enumerate(world.keys):
-        own = [skill for skill, known in zip(world.skills, world.known[number], strict=True) if known]
-        measured = [Measurement(skill, "heldout", 0.5, 50, bytes(16)) for skill in own]
+    for agent_id, key in enumerate(world.keys):
+        skills = [
+            skill for skill, has_skill in zip(world.skills, world.known[agent_id], strict=True) if has_skill
+        ]
+        measured = [Measurement(skill, "heldout", 0.5, 50, bytes(16)) for skill in skills]
         statement = seal_capabilities(key, 1, int(NOW), int(NOW) + 86400, machine, measured)
         leases.append(seal_lease(key, NOW, statement, ["192.0.2.1:4433"], 0.0))
     registry = Registry(world.dids[0], world.dids[:3], lambda did: ("compute",))
@@ -44,7 +48,7 @@ def registrations(agents: int = AGENTS) -> float:
 
 
 def verification(records: int = RECORDS) -> dict[str, Any]:
-    """CPU-seconds to read and verify a log with a signed checkpoint for each record, and its size in bytes."""
+    """Measure the size of a log with one signed checkpoint per record, and the CPU time to read and verify it."""
     key = bytes([1]) * 32
     with TemporaryDirectory() as folder:
         path = Path(folder) / LEDGER_FILE
@@ -58,10 +62,10 @@ def verification(records: int = RECORDS) -> dict[str, Any]:
         ledger.close()
         began = time.process_time()
         (copy,) = read_copies(path)
-        found = audit(copy)
+        report = audit(copy)
         seconds = time.process_time() - began
-        if found.findings or found.signed != records:
+        if report.findings or report.signed != records:
             raise RuntimeError(
-                f"an intact log of {records} records failed verification: {found.findings[:3]}"
+                f"an intact log of {records} records failed verification: {report.findings[:3]}"
             )
         return {"records": records, "cpu_seconds": seconds, "bytes": path.stat().st_size}

@@ -1,7 +1,7 @@
 """The same routers among the agents of a finished run: real models, held-out tasks, measured outcomes.
 
-Every agent answers every task once. A router then learns only what became of the answers that it chose. The tasks are
-others than those on which the agents measured what they promise.
+Every agent answers every task once. A router then observes only the outcomes of the answers that it chose.
+The tasks differ from those on which the agents measured the confidence that they bid.
 """
 
 from __future__ import annotations
@@ -26,52 +26,54 @@ from symphony_fl.society.routing.router import Router
 from symphony_fl.society.routing.ucb import UCB
 
 PER_SKILL = 100  # tasks
-ORDERS = 5  # in which the tasks come
-OUTCOMES = 200  # on which the answers' confidence is fitted, of each agent
+ORDERS = 5  # random permutations of the tasks
+OUTCOMES = 200  # per agent, for fitting the calibration of its confidence
 ROUTERS: dict[str, Callable[[], Router]] = {"fixed rule": FixedRule, "UCB": UCB, "LinUCB": LinUCB}
 
 
 def run(finished: FinishedRun, per_skill: int = PER_SKILL) -> dict[str, Any]:
-    """All figures.
+    """Evaluate the routers on a finished run and return the metrics.
 
-    solved        by who is asked: share of the tasks solved, per order of the tasks
-    calibration   error of what agents promise in bids; of the confidence in their answers, as it is and fitted
-    requests, curves      as of `figures.run`
+    solved        by router or baseline: fraction of tasks solved, per permutation
+    calibration   calibration error of the bids, and of the answers' raw and fitted confidence
+    requests, curves      regret curves, as in the simulated benchmark
     """
     tasks = held_out(finished.skills, per_skill, finished.recipe.tasks.held_out_seed + 1)
-    answers = [answers_of(finished, number, tasks) for number in range(len(finished.agents))]
+    answers = [answers_of(finished, agent_id, tasks) for agent_id in range(len(finished.agents))]
     right, confidence = (np.array(part) for part in zip(*answers, strict=True))  # [A, T] each
     skills = np.array([task.skill for task in tasks])
     able = {
         skill: [n for n, one in enumerate(finished.agents) if skill in one.skills]
         for skill in finished.skills
     }
-    ability = {
-        skill: right[able[skill]][:, skills == skill].mean(axis=1) for skill in able
-    }  # of those who bid
-    orders = [np.random.default_rng([seed, 8]).permutation(len(tasks)) for seed in range(ORDERS)]
+    # Mean reward of each bidder, by skill.
+    ability = {skill: right[able[skill]][:, skills == skill].mean(axis=1) for skill in able}
+    permutations = [np.random.default_rng([seed, 8]).permutation(len(tasks)) for seed in range(ORDERS)]
     best = float(np.mean([ability[task.skill].max() for task in tasks]))
-    lost = {
-        name: [regret(make(), requests_of(finished, tasks, right, able, ability, order)) for order in orders]
+    regrets = {
+        name: [
+            regret(make(), requests_of(finished, tasks, right, able, ability, order))
+            for order in permutations
+        ]
         for name, make in ROUTERS.items()
     }
     solved = {
         "any agent": [float(right.mean())],
         "one agent for all": [float(right.mean(axis=1).max())],
-        **{name: [best - float(one[-1]) / len(tasks) for one in curves] for name, curves in lost.items()},
+        **{name: [best - float(one[-1]) / len(tasks) for one in curves] for name, curves in regrets.items()},
         "the best agent of each skill": [best],
     }
-    places = np.linspace(0, len(tasks) - 1, min(len(tasks), 100)).astype(int)
+    indices = np.linspace(0, len(tasks) - 1, min(len(tasks), 100)).astype(int)
     return {
         "solved": solved,
-        "calibration": _calibration(finished, tasks, right, confidence, orders),
-        "requests": [int(place) + 1 for place in places],
-        "curves": {name: np.mean(curves, axis=0)[places].tolist() for name, curves in lost.items()},
+        "calibration": _measure_calibration(finished, tasks, right, confidence, permutations),
+        "requests": [int(index) + 1 for index in indices],
+        "curves": {name: np.mean(curves, axis=0)[indices].tolist() for name, curves in regrets.items()},
     }
 
 
 def table(figures: dict[str, Any]) -> str:
-    """What matters of them, as text."""
+    """Format the main metrics as text."""
     lines = [f"{'router':30}{'tasks solved':>13}"]
     for name, shares in figures["solved"].items():
         lines.append(f"{name:30}{np.mean(shares):13.3f}")
@@ -80,17 +82,17 @@ def table(figures: dict[str, Any]) -> str:
 
 
 def answers_of(finished: FinishedRun, number: int, tasks: Sequence[Task]) -> tuple[np.ndarray, np.ndarray]:
-    """One agent's greedy answers: (whether each is right, how sure the agent is), float64 [T] each."""
+    """Return the rewards and confidences of one agent's greedy answers, float64 [T] each."""
     generate = PolicyGeneration(finished.policy(finished.agents[number]), batch_size=256)
     right, confidence = np.zeros(len(tasks)), np.zeros(len(tasks))
     for name in finished.skills:
         skill = get_skill(name)
-        places = [place for place, task in enumerate(tasks) if task.skill == name]
-        prompts = [tasks[place].prompt for place in places]
+        indices = [index for index, task in enumerate(tasks) if task.skill == name]
+        prompts = [tasks[index].prompt for index in indices]
         written = generate(prompts, max_new_tokens=skill.max_new_tokens, stop=skill.stop)
-        for place, answer in zip(places, written, strict=True):
-            right[place] = skill.verify(tasks[place], answer.text)
-            confidence[place] = min(1.0, answer.confidence)
+        for index, answer in zip(indices, written, strict=True):
+            right[index] = skill.verify(tasks[index], answer.text)
+            confidence[index] = min(1.0, answer.confidence)
     return right, confidence
 
 
@@ -103,7 +105,7 @@ def requests_of(
     order: np.ndarray,
     promised: float | None = None,
 ) -> list[Request]:
-    """Who measured a skill bids on its tasks, and promises what it measured at the end of the run, or `promised`."""
+    """Build requests on which the agents in `able` bid their final accuracy, or else `promised`."""
     offers = {
         skill: tuple(
             Bid(
@@ -111,35 +113,35 @@ def requests_of(
                 b"",
                 Terms(agent.skills[skill] if promised is None else promised, 1.0, 0.0, 0.1 * SECONDS, 0.0),
             )
-            for agent in (finished.agents[number] for number in numbers)
+            for agent in (finished.agents[agent_id] for agent_id in agent_ids)
         )
-        for skill, numbers in able.items()
+        for skill, agent_ids in able.items()
     }
     wanted = {skill: Requirements((skill,)) for skill in finished.skills}
     return [
-        Request(wanted[skill], offers[skill], ability[skill], right[able[skill], place])
-        for place in order
-        for skill in [tasks[place].skill]
+        Request(wanted[skill], offers[skill], ability[skill], right[able[skill], index])
+        for index in order
+        for skill in [tasks[index].skill]
     ]
 
 
-def _calibration(
+def _measure_calibration(
     finished: FinishedRun,
     tasks: Sequence[Task],
     right: np.ndarray,
     confidence: np.ndarray,
-    orders: Sequence[np.ndarray],
+    permutations: Sequence[np.ndarray],
 ) -> dict[str, float]:
-    """Mean over agents and orders. The answers' confidence is fitted on the first OUTCOMES tasks of each order."""
-    found = []
-    for order, (agent, solved, sure) in product(
-        orders, list(zip(finished.agents, right, confidence, strict=True))
+    """Average calibration errors over agents and permutations, fitting on the first OUTCOMES tasks of each."""
+    errors = []
+    for order, (agent, solved, confidences) in product(
+        permutations, list(zip(finished.agents, right, confidence, strict=True))
     ):
-        own = [place for place in order if tasks[place].skill in agent.skills]
-        known = min(OUTCOMES, len(own) // 2)
-        first, others = own[:known], own[known:]
-        curve = fit([(float(sure[place]), bool(solved[place] == 1)) for place in first])
-        promised = np.array([agent.skills[tasks[place].skill] for place in others])
-        said = (promised, sure[others], calibrated(sure[others], curve))
-        found.append([calibration_error(one, solved[others]) for one in said])
-    return dict(zip(("bids", "answers", "answers, fitted"), np.mean(found, axis=0).tolist(), strict=True))
+        indices = [index for index in order if tasks[index].skill in agent.skills]
+        num_fit = min(OUTCOMES, len(indices) // 2)
+        first, others = indices[:num_fit], indices[num_fit:]
+        curve = fit([(float(confidences[index]), bool(solved[index] == 1)) for index in first])
+        promised = np.array([agent.skills[tasks[index].skill] for index in others])
+        estimates = (promised, confidences[others], calibrated(confidences[others], curve))
+        errors.append([calibration_error(predicted, solved[others]) for predicted in estimates])
+    return dict(zip(("bids", "answers", "answers, fitted"), np.mean(errors, axis=0).tolist(), strict=True))

@@ -1,7 +1,8 @@
-"""How fast a router leaves an agent that turned bad, and how fast the agent is back once it has recovered.
+"""The speed at which a router drops a degraded agent, and readmits it after it recovers.
 
-Eight agents bid on every request. The first solves 95 % of its tasks, the others 60 %. For a while it solves 5 %, and
-goes on claiming 95 %: the worst case, since an honest agent's confidence would fall. A liar is bad from the start.
+Eight agents bid on every request. The first solves 95 % of its tasks, the others 60 %. For a while it solves
+only 5 % but still claims 95 %. This is the worst case, since an honest agent's confidence would fall. A liar
+solves 5 % from the start.
 """
 
 from __future__ import annotations
@@ -16,23 +17,23 @@ from symphony_fl.society.routing.router import Router
 
 GOOD, OTHERS, BAD = 0.95, 0.6, 0.05
 AGENTS = 8
-PHASE = 500  # requests that it is good, bad, and good again
-WINDOW = 100  # requests over which a share is taken
-GONE = 0.05  # the share that a bad agent should fall below
-BACK = 0.5  # the part of its former share at which an agent is back
+PHASE = 500  # requests in each phase: good, degraded, recovered
+WINDOW = 100  # requests over which a share is measured
+GONE = 0.05  # share below which an agent counts as dropped
+BACK = 0.5  # fraction of its former share at which an agent counts as readmitted
 
 
 @dataclass(frozen=True)
 class Recovery:
-    """What became of the agent.
+    """The results of one trial.
 
     Attributes
     ----------
-    before : its share of the last requests while it was good.
-    tasks_until_gone : tasks it still got, after turning bad, until its share fell below GONE.
-    share_while_bad : from then on, until it recovered.
-    requests_until_back : after its recovery; None where it did not return.
-    liar_tasks : of the first 100 requests, those that went to an agent that was bad from the start.
+    before : the agent's share of the last requests before it degraded.
+    tasks_until_gone : tasks it won after degrading, until its share fell below GONE.
+    share_while_bad : its share from then until it recovered.
+    requests_until_back : requests from its recovery to its readmission; None if that never happened.
+    liar_tasks : how many of the first 100 requests a liar won.
     """
 
     before: float
@@ -43,43 +44,43 @@ class Recovery:
 
 
 def recovery(router: Router, fresh: Router, seed: int) -> Recovery:
-    """One agent's story with `router`, and a liar's with `fresh`."""
+    """Run one trial: a degrading agent with `router`, and a liar with `fresh`."""
     rng = np.random.default_rng([seed, 5])
-    taken = _play(router, np.repeat([GOOD, BAD, GOOD], PHASE), rng)
-    gone, tasks = _until_gone(taken[PHASE : 2 * PHASE])
-    before = float(taken[PHASE - WINDOW : PHASE].mean())
-    again = taken[2 * PHASE :]
-    # Back from the first request on which the next half window has the wanted share.
+    wins = _simulate(router, np.repeat([GOOD, BAD, GOOD], PHASE), rng)
+    gone, tasks = _find_drop(wins[PHASE : 2 * PHASE])
+    before = float(wins[PHASE - WINDOW : PHASE].mean())
+    again = wins[2 * PHASE :]
+    # Readmission starts at the first request whose next half window reaches the required share.
     half = WINDOW // 2
     back = [start for start in range(PHASE - half) if again[start : start + half].mean() >= BACK * before]
-    lies = _play(fresh, np.full(WINDOW, BAD), rng)
+    lies = _simulate(fresh, np.full(WINDOW, BAD), rng)
     return Recovery(
         before,
         tasks,
-        float(taken[PHASE + gone : 2 * PHASE].mean()),
+        float(wins[PHASE + gone : 2 * PHASE].mean()),
         back[0] if back else None,
         int(lies[:WINDOW].sum()),
     )
 
 
-def _play(router: Router, ability: np.ndarray, rng: np.random.Generator) -> np.ndarray:
-    """Whether each request went to the first agent, whose abilities are given, bool [T]."""
+def _simulate(router: Router, ability: np.ndarray, rng: np.random.Generator) -> np.ndarray:
+    """Route one request per value of the first agent's `ability`, and return whether it won each, bool [T]."""
     wanted = Requirements(("a-skill",))
     claims = [GOOD] + [OTHERS] * (AGENTS - 1)
     bids = [
-        Bid(f"agent-{number}", b"", Terms(claim, 1.0, 0.0, 1.0, 0.0)) for number, claim in enumerate(claims)
+        Bid(f"agent-{index}", b"", Terms(claim, 1.0, 0.0, 1.0, 0.0)) for index, claim in enumerate(claims)
     ]
-    taken = np.zeros(ability.size, bool)
-    for number, first in enumerate(ability):
+    wins = np.zeros(ability.size, bool)
+    for index, first in enumerate(ability):
         choice = router.rank(wanted, bids, 60.0)[0]
-        taken[number] = choice.bid is bids[0]
-        router.learn(choice, float(rng.random() < (first if taken[number] else OTHERS)))
-    return taken
+        wins[index] = choice.bid is bids[0]
+        router.learn(choice, float(rng.random() < (first if wins[index] else OTHERS)))
+    return wins
 
 
-def _until_gone(taken: np.ndarray) -> tuple[int, int]:
-    """(request, tasks the agent got before it) from which its share over a window is below GONE."""
-    for start in range(taken.size - WINDOW):
-        if taken[start : start + WINDOW].mean() < GONE:
-            return start, int(taken[:start].sum())
-    return taken.size - 1, int(taken.sum())
+def _find_drop(wins: np.ndarray) -> tuple[int, int]:
+    """Return the first request from which the agent's windowed share is below GONE, and its wins before that."""
+    for start in range(wins.size - WINDOW):
+        if wins[start : start + WINDOW].mean() < GONE:
+            return start, int(wins[:start].sum())
+    return wins.size - 1, int(wins.sum())

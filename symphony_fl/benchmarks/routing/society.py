@@ -1,7 +1,7 @@
-"""What finding an agent costs: whole societies in memory, with signed beacons, relays, bids and awards.
+"""The cost of finding an agent, in in-memory societies with signed beacons, relays, bids and awards.
 
-Every agent has eight neighbours of a random graph and three of 100 skills, so 3 % of the agents can solve a task
-however many there are. Messages take 10 to 50 ms.
+Every agent has eight neighbours in a random graph and three of 100 skills, so 3 % of the agents can solve a
+task at any network size. Messages take 10 to 50 ms.
 """
 
 from __future__ import annotations
@@ -27,17 +27,17 @@ from symphony_fl.society.routing.lin_ucb import LinUCB
 SIZES = (100, 300, 1000, 3000)
 SKILLS = 100
 DEGREE = 8
-SECONDS = 30.0  # to a deadline
-START = 1e9  # what the clock says first
+SECONDS = 30.0  # deadline of a request
+START = 1e9  # initial time of the simulated clock
 
 
 class Society:
-    """A world whose agents are connected.
+    """A `World` whose agents are connected by an in-memory network.
 
     Parameters
     ----------
-    agents : N
-    seed : of everything
+    agents : the number of agents, N.
+    seed : seeds the world and the graph.
 
     Attributes
     ----------
@@ -46,43 +46,42 @@ class Society:
 
     def __init__(self, agents: int, seed: int) -> None:
         self.world = World(agents, SKILLS, seed)
-        self.network = InMemoryNetwork(self._latency, _solve, START)
-        self._place = {did: number for number, did in enumerate(self.world.dids)}
+        self.network = InMemoryNetwork(self._get_latency, _solve_instantly, START)
+        self._agent_ids = {did: agent_id for agent_id, did in enumerate(self.world.dids)}
         graph = networkx.random_regular_graph(DEGREE, agents, seed=seed)
-        own = (
+        skill_sets = (
             frozenset(self.world.skills[skill] for skill in np.flatnonzero(row)) for row in self.world.known
         )
-        self.profiles = dict(zip(self.world.dids, map(Profile, own), strict=True))
-        # Agents of one process check the same signatures: one check serves all.
+        self.profiles = dict(zip(self.world.dids, map(Profile, skill_sets), strict=True))
+        # All agents in the process verify the same signatures, so they share a cache.
         opened = lru_cache(maxsize=4096)(open_beacon)
-        for number, key in enumerate(self.world.keys):
-            offer = partial(self.world.offer, number)
-            member = Member(key, offer, LinUCB(), self._place.__contains__, open_beacon=opened)
-            near = [self.world.dids[other] for other in graph[number]]
+        for agent_id, key in enumerate(self.world.keys):
+            offer = partial(self.world.offer, agent_id)
+            member = Member(key, offer, LinUCB(), self._agent_ids.__contains__, open_beacon=opened)
+            near = [self.world.dids[other] for other in graph[agent_id]]
             member.neighbours.update({did: self.profiles[did] for did in near})
             self.network.join(member)
 
-    def _latency(self, sender: str, to: str) -> float:
-        """Fixed for each pair."""
-        one, two = sorted((self._place.get(sender, 0), self._place[to]))
+    def _get_latency(self, sender: str, to: str) -> float:
+        """Return a pseudo-random latency in seconds that is fixed for each pair."""
+        one, two = sorted((self._agent_ids.get(sender, 0), self._agent_ids[to]))
         return 0.01 + 0.04 * ((one * 7919 + two * 104729) % 1000) / 1000
 
 
 def by_size(
     sizes: Sequence[int] = SIZES, requests: int = 50, seeds: Sequence[int] = (0, 1, 2)
 ) -> list[dict[str, Any]]:
-    """One row per N, the mean over societies: what a request costs in messages and bytes, and how long its answer takes
-    without the work."""
+    """Return one row per N with a request's messages, bytes and search latency, averaged over seeds."""
     rows = []
     for agents in sizes:
-        found = [_requests_of(Society(agents, seed), requests, seed) for seed in seeds]
+        by_seed = [_measure_requests(Society(agents, seed), requests, seed) for seed in seeds]
         rows.append(
-            {"agents": agents} | {name: float(np.mean([one[name] for one in found])) for name in found[0]}
+            {"agents": agents} | {name: float(np.mean([one[name] for one in by_seed])) for name in by_seed[0]}
         )
     return rows
 
 
-def _requests_of(society: Society, requests: int, seed: int) -> dict[str, float]:
+def _measure_requests(society: Society, requests: int, seed: int) -> dict[str, float]:
     network, rng = society.network, np.random.default_rng([seed, 6])
     dids = society.world.dids
     answered, seconds = 0, []
@@ -103,13 +102,13 @@ def _requests_of(society: Society, requests: int, seed: int) -> dict[str, float]
 
 
 def by_scope(agents: int = 1000, beacons: int = 10, seed: int = 0) -> list[dict[str, Any]]:
-    """One row per TTL: how many messages a beacon makes for a skill that no agent has."""
+    """Return one row per TTL with the messages caused by a beacon for a skill that no agent has."""
     society = Society(agents, seed)
     network, rows = society.network, []
     for scope in SCOPES:
         before = network.sent["beacon"]
-        for number in range(beacons):
-            key, member = society.world.keys[number], network.members[society.world.dids[number]]
+        for agent_id in range(beacons):
+            key, member = society.world.keys[agent_id], network.members[society.world.dids[agent_id]]
             now = round(network.now * 1000)
             wanted = Requirements(("no-skill",))
             beacon, hop = seal_beacon(key, now, now, network.now + SECONDS, scope, wanted)
@@ -120,6 +119,6 @@ def by_scope(agents: int = 1000, beacons: int = 10, seed: int = 0) -> list[dict[
     return rows
 
 
-def _solve(did: str, work: Work) -> Solved:
-    """At once, so that what is measured is the search."""
+def _solve_instantly(did: str, work: Work) -> Solved:
+    """Answer instantly, so that only the search is measured."""
     return Solved(0.0, b"!")
