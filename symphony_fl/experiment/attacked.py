@@ -1,7 +1,8 @@
-"""What hostile agents cost the honest ones: every attacked point of `symphony frontier` beside its silent twin.
+"""Accuracy lost to Byzantine agents: each attacked point of `symphony frontier` against its silent twin.
 
-The twin is the same run in which the hostile agents send nothing. So the loss is what their messages do, and not that
-there are fewer agents to learn from. Accuracy is that of honest agents on the skills that honest agents train.
+The twin is the same run with attackers that send nothing. The loss therefore measures the harm of their
+messages, not the smaller number of agents to learn from. Accuracy is that of honest agents on the skills that
+honest agents train.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from symphony_fl.metrics.statistics import Estimate, estimate, paired
 from symphony_fl.reports.tables import Table
 
 ATTACK, SILENT = "adversary.attack=", "adversary.attack=silent"
-_OF_ATTACKS = ("adversary.attack.", "adversary.rounds=", "adversary.ahead=")
+_ATTACK_OPTIONS = ("adversary.attack.", "adversary.rounds=", "adversary.ahead=")
 
 
 @dataclass(frozen=True)
@@ -31,45 +32,45 @@ class Loss:
 
 
 def silent_twin(point: str) -> str | None:
-    """The same point with silent attackers; None where there is none to compare with."""
+    """Return the same point with silent attackers, or None if it has no active attack."""
     words = point.split()
     if SILENT in words or not any(word.startswith(ATTACK) for word in words):
         return None
-    kept = [word for word in words if not word.startswith(_OF_ATTACKS)]
-    return " ".join(SILENT if word.startswith(ATTACK) else word for word in kept)
+    remaining = [word for word in words if not word.startswith(_ATTACK_OPTIONS)]
+    return " ".join(SILENT if word.startswith(ATTACK) else word for word in remaining)
 
 
 def with_twins(points: Sequence[str]) -> list[str]:
-    """The points, each attacked one after its twin; none twice."""
-    found = [name for point in points for name in (silent_twin(point), point) if name is not None]
-    return list(dict.fromkeys(found))
+    """Insert each attacked point's twin before it, and remove duplicates."""
+    names = [name for point in points for name in (silent_twin(point), point) if name is not None]
+    return list(dict.fromkeys(names))
 
 
 def losses(rows: Sequence[Mapping[str, Any]]) -> list[Loss]:
-    """Of every attacked point among completed rows, in their order."""
+    """Compute the accuracy loss of every attacked point among the completed rows, in order."""
     reached: dict[str, dict[int, float]] = {}
     for row in rows:
         if "accuracy_honest" in row:
             reached.setdefault(row["point"], {})[row["seed"]] = row["accuracy_honest"]
-    found = []
+    results = []
     for point, values in reached.items():
-        calm = reached.get(silent_twin(point) or "", {})
-        lost, average = paired(calm, values), estimate(calm.values())
+        control = reached.get(silent_twin(point) or "", {})
+        lost, average = paired(control, values), estimate(control.values())
         if lost is not None and average is not None:
-            worst = max(calm[seed] - values[seed] for seed in calm.keys() & values.keys())
-            found.append(Loss(point, average, lost, worst))
-    return found
+            worst = max(control[seed] - values[seed] for seed in control.keys() & values.keys())
+            results.append(Loss(point, average, lost, worst))
+    return results
 
 
 def loss_table(found: Sequence[Loss]) -> str:
-    """Markdown, in points of accuracy."""
+    """Format the losses as a Markdown table, in points of accuracy."""
     head = ("recipe and overrides", "seeds", "attackers silent", "points lost (95 %)", "worst seed")
     rows = tuple(
         (
             f"`{item.point}`",
             str(item.lost.n),
             f"{item.reached.mean:.3f}",
-            _points(item.lost),
+            _format_points(item.lost),
             f"{100 * item.worst:.1f}",
         )
         for item in found
@@ -77,6 +78,6 @@ def loss_table(found: Sequence[Loss]) -> str:
     return Table("losses", "", head, rows).markdown()
 
 
-def _points(lost: Estimate) -> str:
+def _format_points(lost: Estimate) -> str:
     half = "" if lost.half is None else f" ± {100 * lost.half:.1f}"
     return f"{100 * lost.mean:.1f}{half}"

@@ -1,4 +1,4 @@
-"""What tables are made of: rows by paradigm and seed, cells with their intervals."""
+"""Building blocks of the tables: rows grouped by paradigm and seed, and cells with confidence intervals."""
 
 from __future__ import annotations
 
@@ -12,25 +12,25 @@ NOTHING = "–"
 
 
 class Rows:
-    """Rows by paradigm and seed, in the order in which paradigms are listed."""
+    """Rows sorted by paradigm, in the order of `PARADIGMS`, and then by seed."""
 
     def __init__(self, rows: Sequence[Row]) -> None:
-        self.rows = sorted(rows, key=lambda row: (_place(row["paradigm"]), row["seed"]))
+        self.rows = sorted(rows, key=lambda row: (_get_paradigm_index(row["paradigm"]), row["seed"]))
         self.paradigms = list(dict.fromkeys(row["paradigm"] for row in self.rows))
 
     def of(self, paradigm: str) -> list[Row]:
         return [row for row in self.rows if row["paradigm"] == paradigm]
 
     def values(self, paradigm: str, name: str) -> dict[int, float]:
-        """Seed -> a scalar, of the seeds that have it."""
-        found = {row["seed"]: row["scalars"].get(name) for row in self.of(paradigm)}
-        return {seed: value for seed, value in found.items() if value is not None}
+        """Return a scalar metric by seed, for the seeds that have it."""
+        by_seed = {row["seed"]: row["scalars"].get(name) for row in self.of(paradigm)}
+        return {seed: value for seed, value in by_seed.items() if value is not None}
 
 
 def by_paradigm(
     rows: Rows, columns: Mapping[str, Callable[[str], str]]
 ) -> tuple[tuple[str, ...], tuple[tuple[str, ...], ...]]:
-    """(head, rows) of a table with one line per paradigm."""
+    """Build the header and rows of a table with one line per paradigm."""
     head = ("paradigm", "recipe", "n", *(name.strip() for name in columns))
     lines = [
         (
@@ -56,19 +56,23 @@ def difference(rows: Rows, paradigm: str, other: str) -> str:
 
 
 def ratio(rows: Rows, paradigm: str, other: str) -> str:
-    """Bytes of parameters over those of another paradigm, all agents together."""
-    own, base = (_total(rows, name) for name in (paradigm, other))
-    return NOTHING if own is None or not base or paradigm == other or not own else f"1/{base / own:,.1f}"
+    """Format a paradigm's total parameter traffic as a fraction of another's."""
+    traffic, base = (_get_mean_traffic(rows, name) for name in (paradigm, other))
+    return (
+        NOTHING
+        if traffic is None or not base or paradigm == other or not traffic
+        else f"1/{base / traffic:,.1f}"
+    )
 
 
-def _total(rows: Rows, paradigm: str) -> float | None:
-    found = estimate(rows.values(paradigm, "kilobytes/parameters").values())
-    return None if found is None else found.mean
+def _get_mean_traffic(rows: Rows, paradigm: str) -> float | None:
+    total = estimate(rows.values(paradigm, "kilobytes/parameters").values())
+    return None if total is None else total.mean
 
 
 def text(found: Estimate | None, form: str) -> str:
     return worded(found, form, NOTHING)
 
 
-def _place(paradigm: str) -> int:
+def _get_paradigm_index(paradigm: str) -> int:
     return [item.name for item in PARADIGMS].index(paradigm)

@@ -1,7 +1,7 @@
-"""Accuracy against bytes: the same work under many settings of the exchange, and which settings no other beats.
+"""The Pareto frontier of accuracy against bytes, for the same training under many exchange settings.
 
-A point of the frontier is a recipe with overrides; each is run with several seeds through Flower, its bytes counted on
-the wire. Rows that are already in the results file are not run again.
+A point is a recipe with overrides. Each is run through Flower with several seeds, and its bytes are counted
+on the wire. Runs that are already in the results file are skipped.
 """
 
 from __future__ import annotations
@@ -56,8 +56,10 @@ POINTS: tuple[str, ...] = (
 
 @dataclass(frozen=True)
 class Figures:
-    """A point's means over seeds, with 95 % intervals. `ratio` is the baseline's bytes over the point's, sent and
-    received together; `difference` its accuracy less that of the first point asked for, over the seeds that both have.
+    """A point's means over seeds, with 95 % intervals.
+
+    `ratio` is the baseline's bytes divided by the point's, counting both directions. `difference` is its
+    accuracy minus that of the first requested point, over their shared seeds.
     """
 
     point: str
@@ -71,48 +73,48 @@ class Figures:
 
 
 def point_recipe(point: str, seed: int) -> Recipe:
-    """The checked recipe of a point, such as "default exchange.selection.density=0.1"; raises RecipeError."""
+    """Load and validate a point's recipe, such as "default exchange.selection.density=0.1". Raises RecipeError."""
     name, *overrides = point.split()
     return check_recipe(load_recipe(name, [*overrides, f"seed={seed}"]))
 
 
 def wanted(points: Sequence[str], seeds: Sequence[int]) -> list[tuple[str, Recipe]]:
-    """(point, recipe) of all that is asked for, the first seed of every point first; raises RecipeError."""
+    """List (point, recipe) for all points and seeds, one seed at a time. Raises RecipeError."""
     return [(point, point_recipe(point, seed)) for seed in seeds for point in points]
 
 
 def finished(
     wanted: Sequence[tuple[str, Recipe]], rows: Sequence[Mapping[str, Any]]
 ) -> list[Mapping[str, Any]]:
-    """The rows of completed runs of what is wanted. A run of an earlier version of a recipe has another digest."""
-    found = {(row["point"], row["recipe_digest"]): row for row in rows if row["status"] == "completed"}
+    """Return the completed rows of the wanted runs. Matching by digest excludes earlier versions of a recipe."""
+    completed = {(row["point"], row["recipe_digest"]): row for row in rows if row["status"] == "completed"}
     keys = [(point, recipe.digest) for point, recipe in wanted]
-    return [found[key] for key in keys if key in found]
+    return [completed[key] for key in keys if key in completed]
 
 
 def still_to_run(
     wanted: Sequence[tuple[str, Recipe]], rows: Sequence[Mapping[str, Any]]
 ) -> list[tuple[str, Recipe]]:
-    """What has no completed run yet."""
-    had = {(row["point"], row["recipe_digest"]) for row in finished(wanted, rows)}
-    return [(point, recipe) for point, recipe in wanted if (point, recipe.digest) not in had]
+    """Return the wanted runs that have not completed."""
+    completed = {(row["point"], row["recipe_digest"]) for row in finished(wanted, rows)}
+    return [(point, recipe) for point, recipe in wanted if (point, recipe.digest) not in completed]
 
 
 def figures(rows: Sequence[Mapping[str, Any]], first: str = "") -> list[Figures]:
-    """Means of completed rows by point, fewest bytes first; `best` where nothing has fewer bytes and more accuracy.
+    """Average completed rows by point, fewest bytes first, and mark the Pareto-optimal ones as `best`.
 
     ``first`` is the point that the others are compared with, if any.
     """
-    totals = {point: _kilobytes(rows, point) for point in dict.fromkeys(row["point"] for row in rows)}
-    means = {point: mean(_by_seed(rows, point).values()) for point in totals}
+    totals = {point: _average_kilobytes(rows, point) for point in dict.fromkeys(row["point"] for row in rows)}
+    means = {point: mean(_get_accuracy_by_seed(rows, point).values()) for point in totals}
     base = totals.get(BASELINE)
-    first_seeds = _by_seed(rows, first)
+    first_seeds = _get_accuracy_by_seed(rows, first)
     return [
         Figures(
             point=point,
-            seeds=len(_by_seed(rows, point)),
-            accuracy=_accuracy(rows, point),
-            difference=None if point == first else paired(_by_seed(rows, point), first_seeds),
+            seeds=len(_get_accuracy_by_seed(rows, point)),
+            accuracy=_estimate_accuracy(rows, point),
+            difference=None if point == first else paired(_get_accuracy_by_seed(rows, point), first_seeds),
             kilobytes=totals[point],
             ratio=base / totals[point] if base and totals[point] else None,
             best=not any(totals[other] <= totals[point] and means[other] > means[point] for other in totals),
@@ -123,7 +125,7 @@ def figures(rows: Sequence[Mapping[str, Any]], first: str = "") -> list[Figures]
 
 
 def frontier_table(found: Sequence[Figures]) -> str:
-    """Markdown; a star marks the points that no other beats in both."""
+    """Format the points as a Markdown table, with a star on the Pareto-optimal ones."""
     head = (
         "",
         "recipe and overrides",
@@ -157,45 +159,45 @@ def frontier_table(found: Sequence[Figures]) -> str:
 
 
 def plot_frontier(found: Sequence[Figures], path: Path) -> Path:
-    """Accuracy over bytes on a logarithmic scale, the frontier drawn through."""
-    return save(lambda: _figure(found), path)
+    """Plot accuracy against bytes on a logarithmic scale, with a line through the Pareto frontier."""
+    return save(lambda: _draw_frontier(found), path)
 
 
-def _figure(found: Sequence[Figures]) -> Figure:
-    """Points have numbers, which the legend explains: there are more of them than colours that can be told apart."""
-    figure = new_figure(10, 5.5 + 0.1 * len(found))
+def _draw_frontier(results: Sequence[Figures]) -> Figure:
+    """Draw the points with numbers that the legend explains, because there are too many for distinct colours."""
+    figure = new_figure(10, 5.5 + 0.1 * len(results))
     axes = figure.add_subplot()
-    for number, item in enumerate(found, start=1):
-        label = f"{number}  {item.point}"
+    for rank, item in enumerate(results, start=1):
+        label = f"{rank}  {item.point}"
         if not item.kilobytes:
             axes.axhline(item.accuracy.mean, linestyle=":", color=GREY, label=label)
             continue
-        place = (item.kilobytes, item.accuracy.mean)
-        axes.errorbar(*place, yerr=item.accuracy.half, marker="o", capsize=2, linestyle="", label=label)
-        axes.annotate(str(number), place, xytext=(5, 5), textcoords="offset points", fontsize=9)
-    best = [item for item in found if item.best and item.kilobytes]
+        position = (item.kilobytes, item.accuracy.mean)
+        axes.errorbar(*position, yerr=item.accuracy.half, marker="o", capsize=2, linestyle="", label=label)
+        axes.annotate(str(rank), position, xytext=(5, 5), textcoords="offset points", fontsize=9)
+    best = [item for item in results if item.best and item.kilobytes]
     points = [item.kilobytes for item in best], [item.accuracy.mean for item in best]
     axes.plot(*points, "-", color=INK, linewidth=0.8, label="Pareto frontier")
-    bars = f"; bars: {INTERVAL} over seeds" if any(item.seeds > 1 for item in found) else ""
+    bars = f"; bars: {INTERVAL} over seeds" if any(item.seeds > 1 for item in results) else ""
     axes.set(title=f"Accuracy vs. communication{bars}", ylabel="held-out accuracy, all skills")
-    if any(item.kilobytes for item in found):  # else there is nothing on the scale
+    if any(item.kilobytes for item in results):  # a logarithmic axis needs a positive value
         logarithmic(axes, "kB per agent, sent + received")
     figure.legend(fontsize="x-small", loc="outside lower center", ncols=2)
     return figure
 
 
-def _by_seed(rows: Sequence[Mapping[str, Any]], point: str) -> dict[int, float]:
+def _get_accuracy_by_seed(rows: Sequence[Mapping[str, Any]], point: str) -> dict[int, float]:
     return {row["seed"]: row["accuracy_after"] for row in rows if row["point"] == point}
 
 
-def _accuracy(rows: Sequence[Mapping[str, Any]], point: str) -> Estimate:
-    found = estimate(_by_seed(rows, point).values())
-    assert found is not None, "a point has at least one row"
-    return found
+def _estimate_accuracy(rows: Sequence[Mapping[str, Any]], point: str) -> Estimate:
+    accuracy = estimate(_get_accuracy_by_seed(rows, point).values())
+    assert accuracy is not None, "a point has at least one row"
+    return accuracy
 
 
-def _kilobytes(rows: Sequence[Mapping[str, Any]], point: str) -> float:
-    both = [
+def _average_kilobytes(rows: Sequence[Mapping[str, Any]], point: str) -> float:
+    totals = [
         row["bytes_sent_per_agent"] + row["bytes_received_per_agent"] for row in rows if row["point"] == point
     ]
-    return float(mean(both)) / 1000
+    return float(mean(totals)) / 1000

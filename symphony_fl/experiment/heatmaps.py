@@ -1,4 +1,4 @@
-"""The matrices of the report: who is good at what, and whose updates resemble whose; first seed of every paradigm."""
+"""The report's heat maps of agent-skill affinity and update similarity, for the first seed of every paradigm."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from symphony_fl.reports.drawing import cell_labels, grid_of, hide_unused, new_f
 
 
 def similarity_matrices(rows: Rows) -> Figure:
-    """Upper row: cosines of the agents' last updates; lower: of their movements since the start."""
+    """Plot cosine similarities of the agents' last updates (top) and of their total changes (bottom)."""
     shown = [
         rows.of(name)[0] for name in rows.paradigms if "similarity/updates" in rows.of(name)[0]["matrices"]
     ]
     if not shown:
-        return _nothing("no paradigm in this experiment trains two or more agents")
+        return _draw_placeholder("no paradigm in this experiment trains two or more agents")
     figure = new_figure(max(5.0, 2.0 * len(shown) + 0.8), 4.6)
     panels = figure.subplots(2, len(shown), squeeze=False)
     for column, row in enumerate(shown):
@@ -38,30 +38,30 @@ def similarity_matrices(rows: Rows) -> Figure:
 
 
 def affinity_maps(rows: Rows) -> Figure:
-    """Agents x skills, only of paradigms in which several agents are evaluated."""
+    """Plot agent-skill affinity for the paradigms that evaluate several agents."""
     shown = [rows.of(name)[0] for name in rows.paradigms if len(rows.of(name)[0]["evaluated"]) > 1]
     if not shown:
-        return _nothing("no paradigm in this experiment evaluates two or more agents")
+        return _draw_placeholder("no paradigm in this experiment evaluates two or more agents")
     limit = max(0.05, *(float(np.abs(row["matrices"]["affinity"]).max()) for row in shown))
     tall, wide = grid_of(len(shown), 2)
     figure = new_figure(8, 2.1 * tall + 0.4)
     panels = list(figure.subplots(tall, wide, squeeze=False).flat)
     for axes, row in zip(panels, shown, strict=False):
-        image = _affinity(axes, row, limit)
+        image = _plot_affinity(axes, row, limit)
     hide_unused(panels, len(shown))
     figure.colorbar(image, ax=panels, label="accuracy minus mean", shrink=0.7)
     return figure
 
 
-def _affinity(axes: Axes, row: Row, limit: float) -> AxesImage:
+def _plot_affinity(axes: Axes, row: Row, limit: float) -> AxesImage:
     affinity_NS = np.array(row["matrices"]["affinity"])
     image = signed_map(axes, affinity_NS, limit, "+.2f")
-    cell_labels(axes, [f"agent {number}" for number in row["evaluated"]], row["skills"], size=8)
+    cell_labels(axes, [f"agent {agent_id}" for agent_id in row["evaluated"]], row["skills"], size=8)
     axes.set_title(f"{row['paradigm']}, seed {row['seed']}", fontsize=9)
     return image
 
 
-def _nothing(why: str) -> Figure:
+def _draw_placeholder(why: str) -> Figure:
     figure = new_figure(8, 1.0)
     axes = figure.add_subplot()
     axes.set_axis_off()

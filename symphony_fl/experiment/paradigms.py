@@ -1,4 +1,4 @@
-"""What the paper's experiment compares (section 6.2): one recipe per paradigm, on the same model, tasks and samples."""
+"""The paradigms of the paper's experiment (section 6.2): one recipe each, on the same model, tasks and samples."""
 
 from __future__ import annotations
 
@@ -17,20 +17,23 @@ TRACKING = "symphony-paper"
 
 TINY = "tiny"
 UNSEEN = ("rotate", "subtract")
-"""Of the embedded model's ten skills, those no agent trains on: eight are left, two for each of four agents."""
+"""The toy skills that no agent trains on. Eight remain, two for each of four agents."""
 HARDER = tuple(
     f"{skill}_long:{level}" for skill in ("reverse", "sort", "swap", "max", "min") for level in (8, 9)
 )
-"""Letters and digits beyond the seven that training ends with."""
+"""Questions longer than the seven letters or digits seen in training."""
 
 QUICK_STEPS = 32
-"""Of `--quick`, for every agent that trains; the whole experiment takes 120."""
+"""Steps per training agent with `--quick`; the full experiment takes 120."""
 
 
 @dataclass(frozen=True)
 class Paradigm:
-    """One row of every table. `name` is its recipe's; `sibling` the paradigm it would be without delay; `color` and
-    `marker` are its own in every figure."""
+    """A training paradigm, which is one row of every table.
+
+    `name` is its recipe, and `sibling` its synchronous counterpart. `color` and `marker` identify it in every
+    plot.
+    """
 
     name: str
     title: str
@@ -42,7 +45,7 @@ class Paradigm:
 
 CENTRAL, GOSSIP, ALONE = "sync_centralized", "given_tasks", "isolated"
 PLAY = "default"
-"""The main job."""
+"""The default recipe."""
 
 PARADIGMS: tuple[Paradigm, ...] = (
     Paradigm(
@@ -122,12 +125,12 @@ PARADIGMS: tuple[Paradigm, ...] = (
 BY_NAME = {paradigm.name: paradigm for paradigm in PARADIGMS}
 SELF_PLAY = ("centralized_selfplay", PLAY, "isolated_selfplay")
 QUICK = (CENTRAL, "async2_decentralized", GOSSIP, ALONE)
-"""The paradigms of `--quick`: every table and figure has something to show."""
+"""The paradigms of `--quick`, chosen so that no table or plot is empty."""
 
 
 @dataclass(frozen=True)
 class Planned:
-    """One run: a paradigm, a seed, and the checked recipe that is both."""
+    """One planned run: a paradigm, a seed and their validated recipe."""
 
     paradigm: str
     seed: int
@@ -135,24 +138,24 @@ class Planned:
 
 
 def usual(model: str) -> list[str]:
-    """All paradigms; for other models than the embedded one without self-play, whose bootstrap is made for that."""
+    """Return the default paradigms for a model. Self-play is included only for the toy, which its bootstrap targets."""
     return [name for name in BY_NAME if model == TINY or name not in SELF_PLAY]
 
 
 def plan(names: Sequence[str], seeds: Sequence[int], model: str, quick: bool) -> list[Planned]:
-    """All runs, the first seed of every paradigm first.
+    """Plan the runs of all paradigms and seeds, one seed at a time.
 
     Raises
     ------
     RecipeError
-        An unknown paradigm or model, a recipe that does not fit, or paradigms that would train on unequal numbers of
-        samples.
+        A paradigm or model is unknown, a recipe is invalid, or the paradigms would train on unequal numbers
+        of samples.
     """
     for name in names:
         if name not in BY_NAME:
             raise RecipeError(f"paradigm {name!r}: unknown{did_you_mean(name, BY_NAME)}")
     planned = [
-        Planned(name, seed, check_recipe(_recipe(name, seed, model, quick)))
+        Planned(name, seed, check_recipe(_build_recipe(name, seed, model, quick)))
         for seed in seeds
         for name in names
     ]
@@ -164,28 +167,32 @@ def plan(names: Sequence[str], seeds: Sequence[int], model: str, quick: bool) ->
 
 
 def network_samples(recipe: Recipe) -> int:
-    """Completions that the whole network is trained on in one round: steps x prompts x samples, of every agent that
-    trains. In centralised paradigms that is one, and workers generate for it."""
+    """Return the completions that the network trains on per round: steps x prompts x samples per training agent.
+
+    Centralized paradigms have one training agent, for which the workers generate.
+    """
     options = recipe.learner
     trainers = 1 if is_centralized(recipe) else recipe.agents
     return trainers * options.steps * options.prompts * options.samples
 
 
 def total_samples(recipe: Recipe) -> int:
-    """Completions that the whole network is trained on in the run."""
+    """Return the completions that the network trains on in the whole run."""
     return recipe.rounds * network_samples(recipe)
 
 
-def _recipe(name: str, seed: int, model: str, quick: bool) -> Recipe:
+def _build_recipe(name: str, seed: int, model: str, quick: bool) -> Recipe:
     recipe = load_recipe(name, [f"seed={seed}", "tracking.trace=true", f"tracking.experiment={TRACKING}"])
-    recipe = _in_step(recipe)
-    recipe = _on_tiny(recipe) if model == TINY else _on_model(recipe, load_recipe(model))
-    return _shortened(recipe) if quick else recipe
+    recipe = _align_rounds(recipe)
+    recipe = _apply_toy_tasks(recipe) if model == TINY else _apply_model(recipe, load_recipe(model))
+    return _shorten_recipe(recipe) if quick else recipe
 
 
-def _in_step(recipe: Recipe) -> Recipe:
-    """Where every agent learns, in rounds as long as those of `given_tasks`: what is exchanged and evaluated is then
-    exchanged and evaluated as often, and the network solves as many tasks."""
+def _align_rounds(recipe: Recipe) -> Recipe:
+    """Give a decentralized recipe the rounds of `given_tasks`.
+
+    All then exchange and evaluate equally often, and solve the same number of tasks.
+    """
     if is_centralized(recipe):
         return recipe
     main = load_recipe(GOSSIP)
@@ -199,18 +206,18 @@ def _in_step(recipe: Recipe) -> Recipe:
     )
 
 
-def _on_tiny(recipe: Recipe) -> Recipe:
-    """The embedded model on eight of its skills; two are left out, and longer questions are asked."""
+def _apply_toy_tasks(recipe: Recipe) -> Recipe:
+    """Train on eight toy skills, and evaluate on the other two and on longer questions."""
     skills = [skill for skill in recipe.tasks.skills if skill not in UNSEEN]
     tasks = recipe.tasks.model_copy(update={"skills": skills, "unseen": list(UNSEEN), "harder": list(HARDER)})
     return recipe.model_copy(update={"tasks": tasks})
 
 
-def _on_model(recipe: Recipe, other: Recipe) -> Recipe:
-    """The paradigm with another recipe's model, adapter, learner and tasks (section 6.1).
+def _apply_model(recipe: Recipe, other: Recipe) -> Recipe:
+    """Give a paradigm another recipe's model, adapter, learner and tasks (section 6.1).
 
-    Rounds, steps and agents stay the paradigm's, and prompts keep their proportion to those of `given_tasks`, so that
-    all paradigms still train on as many samples.
+    The paradigm keeps its rounds, steps and agents. Its prompts keep their ratio to those of `given_tasks`,
+    so that all paradigms still train on the same number of samples.
     """
     share = recipe.learner.prompts / load_recipe(GOSSIP).learner.prompts
     learner = other.learner.model_copy(
@@ -230,8 +237,8 @@ def _on_model(recipe: Recipe, other: Recipe) -> Recipe:
     )
 
 
-def _shortened(recipe: Recipe) -> Recipe:
-    """A quarter of the steps and few held-out tasks: agents learn, and teach each other, but nothing is ranked."""
+def _shorten_recipe(recipe: Recipe) -> Recipe:
+    """Reduce the steps to a quarter and the held-out tasks to 20: enough to see learning, but not to rank."""
     rounds = max(1, QUICK_STEPS // recipe.learner.steps)
     tasks = recipe.tasks.model_copy(
         update={"held_out": min(recipe.tasks.held_out, 20), "evaluate_every": max(1, rounds // 2)}

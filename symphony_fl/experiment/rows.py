@@ -1,11 +1,12 @@
-"""A finished run as one row of figures: plain JSON, from the run's folder alone, without any wall-clock.
+"""The metrics of a finished run as one JSON row, computed from its folder alone and without wall-clock times.
 
-    scalars     name -> number, None where the run has no such thing; names below
-    curves      name -> [[x, y], ...] over samples of the whole network ("accuracy/bytes": over kB sent per agent;
+    scalars     name -> number, or None if it does not apply to the run
+    curves      name -> [[x, y], ...] over samples of the whole network ("accuracy/bytes": over kB sent per
+        agent;
                 "accuracy/seconds/<link>": over simulated seconds)
-    agents      agent -> the same, of one agent: "accuracy", "reward"
-    matrices    similarity of the agents' last updates, and of their movements since the start [N, N]; affinity [N, S]
-    levels      difficulty -> accuracy; trained, and beyond
+    agents      agent -> its own "accuracy" and "reward" curves
+    matrices    similarity of the agents' last updates and of their total changes [N, N]; affinity [N, S]
+    levels      difficulty -> accuracy, for trained and harder levels
 
 Formulas: `metrics/paper_metrics.py`, `metrics/affinity.py`.
 """
@@ -42,13 +43,13 @@ from symphony_fl.metrics.paper_metrics import (
 
 Row = dict[str, Any]
 CONVERGED = 0.95
-"""The share of the final gain at which a run is said to have converged."""
+"""The fraction of the final gain at which a run counts as converged."""
 WINDOW = 1 / 15
-"""The share of a run's samples, a round of `given_tasks`, over which the first and the last reward are means."""
+"""The fraction of a run's samples (a round of `given_tasks`) over which the first and last reward are averaged."""
 
 
 def run_row(planned: Planned, folder: Path) -> Row:
-    """The row of a completed run that lies in `folder`.
+    """Compute the row of the completed run in `folder`.
 
     Raises
     ------
@@ -59,18 +60,20 @@ def run_row(planned: Planned, folder: Path) -> Row:
     recipe = planned.recipe
     if not history.rounds("evaluate"):
         raise ValueError(f"{history.path}: contains no evaluations; at least one is required")
-    curves = _curves(history, recipe)
-    matrices, similar = _similarities(history, folder, recipe)
+    curves = _compute_curves(history, recipe)
+    matrices, similar = _compute_similarities(history, folder, recipe)
     curves |= similar | timed_curves(history, recipe)
     agents, scores_NS = skill_scores(history, history.rounds("evaluate")[-1], recipe.tasks.skills)
     matrices["affinity"] = affinity(scores_NS).tolist()
-    scalars = _accuracies(history) | network_figures(scores_NS)
-    scalars |= _bytes_and_gains(history, recipe, curves) | _interaction(history, recipe)
+    scalars = _compute_accuracies(history) | network_figures(scores_NS)
+    scalars |= _compute_traffic_metrics(history, recipe, curves) | _compute_interaction_metrics(
+        history, recipe
+    )
     scalars |= {
         "smoothness": _mean([y for _, y in curves["smoothness"]]),
-        "similarity/updates": _last(curves["similarity/updates"]),
-        "similarity/movements": _last(curves["similarity/movements"]),
-        "drift": _last(curves["drift"]),
+        "similarity/updates": _get_last_value(curves["similarity/updates"]),
+        "similarity/movements": _get_last_value(curves["similarity/movements"]),
+        "drift": _get_last_value(curves["drift"]),
         "staleness": _mean([y for _, y in curves["staleness"]]),
         "converged": samples_to_share(curves["accuracy"], CONVERGED),
         "worst_drop": worst_drop(curves["accuracy"]),
@@ -83,48 +86,59 @@ def run_row(planned: Planned, folder: Path) -> Row:
         "skills": list(recipe.tasks.skills),
         "scalars": scalars,
         "curves": curves,
-        "agents": _traces(history, recipe),
+        "agents": _compute_agent_traces(history, recipe),
         "matrices": matrices,
-        "levels": _levels(history, recipe),
+        "levels": _compute_level_accuracies(history, recipe),
     }
 
 
-def _final(history: History) -> list[Event]:
+def _list_final_evaluations(history: History) -> list[Event]:
     last = history.rounds("evaluate")[-1]
     return [event for event in history.events("evaluate") if event.round == last]
 
 
-def _accuracies(history: History) -> dict[str, float | None]:
-    """Means over the agents that were evaluated, before the first and after the last round."""
+def _compute_accuracies(history: History) -> dict[str, float | None]:
+    """Return the mean accuracies of the evaluated agents, before the first and after the last round."""
     rounds = history.rounds("evaluate")
-    found: dict[str, float | None] = {}
+    scalars: dict[str, float | None] = {}
     for name in ("mean", "own", "unseen", "harder"):
         values = history.mean("evaluate", f"accuracy/{name}")
-        found[f"accuracy/{name}"] = values.get(rounds[-1])
-        found[f"accuracy/{name}/before"] = values.get(rounds[0])
-    found["accuracy/lowest"] = min(event.metrics["accuracy/mean"] for event in _final(history))
-    return found
+        scalars[f"accuracy/{name}"] = values.get(rounds[-1])
+        scalars[f"accuracy/{name}/before"] = values.get(rounds[0])
+    scalars["accuracy/lowest"] = min(
+        event.metrics["accuracy/mean"] for event in _list_final_evaluations(history)
+    )
+    return scalars
 
 
-def _curves(history: History, recipe: Recipe) -> dict[str, Any]:
+def _compute_curves(history: History, recipe: Recipe) -> dict[str, Any]:
     per_round = network_samples(recipe)
     accuracy = history.mean("evaluate", "accuracy/mean")
     drift = history.mean("train", "drift") or history.mean("evaluate", "drift")
-    sent = {number: sum(history.total("bytes/sent", number).values()) for number in accuracy}
+    sent = {
+        round_number: sum(history.total("bytes/sent", round_number).values()) for round_number in accuracy
+    }
     return {
         "accuracy": over_samples(accuracy, per_round),
-        "accuracy/bytes": [(sent[number] / recipe.agents / 1000, accuracy[number]) for number in accuracy],
+        "accuracy/bytes": [
+            (sent[round_number] / recipe.agents / 1000, accuracy[round_number]) for round_number in accuracy
+        ],
         "reward": over_samples(history.mean("train", "reward/local"), per_round),
         "drift": over_samples(drift, per_round),
         "smoothness": over_samples(history.mean("train", "smoothness"), per_round),
-        "staleness": over_samples(_staleness(history), per_round),
+        "staleness": over_samples(_compute_staleness(history), per_round),
     }
 
 
-def _bytes_and_gains(history: History, recipe: Recipe, curves: dict[str, Any]) -> dict[str, float | None]:
-    """kB per agent, and of the whole network what was parameters: all that agents send, but where one trains on what
-    others generate, what those received, for they send rollouts, and under FedAvg what comes back, too. The reward's
-    gain is from the first samples to the last, as many in all paradigms."""
+def _compute_traffic_metrics(
+    history: History, recipe: Recipe, curves: dict[str, Any]
+) -> dict[str, float | None]:
+    """Return traffic in kB, and the accuracy and reward gains per kB of parameter traffic.
+
+    Parameter traffic is everything that agents send. In centralized runs it is the workers' downloads, since
+    they send rollouts, and under FedAvg it includes the downloads. The reward gain compares the first and the
+    last samples, equally many in all paradigms.
+    """
     sent, received = history.total("bytes/sent"), history.total("bytes/received")
     parameters = sum(sent.values())
     if is_centralized(recipe):
@@ -133,7 +147,7 @@ def _bytes_and_gains(history: History, recipe: Recipe, curves: dict[str, Any]) -
         parameters += sum(received.values())
     each = parameters / recipe.agents
     accuracy = curves["accuracy"]
-    first, last = _ends(curves["reward"])
+    first, last = _average_ends(curves["reward"])
     return {
         "kilobytes/sent": sum(sent.values()) / recipe.agents / 1000,
         "kilobytes/received": sum(received.values()) / recipe.agents / 1000,
@@ -147,8 +161,8 @@ def _bytes_and_gains(history: History, recipe: Recipe, curves: dict[str, Any]) -
     }
 
 
-def _ends(curve: Sequence[tuple[float, float]]) -> tuple[float | None, float | None]:
-    """Means over the first and the last `WINDOW` of a curve over samples, of one point at least."""
+def _average_ends(curve: Sequence[tuple[float, float]]) -> tuple[float | None, float | None]:
+    """Average the first and the last `WINDOW` of a curve over samples, each with at least one point."""
     if not curve:
         return None, None
     window = max(WINDOW * curve[-1][0], curve[0][0])
@@ -158,11 +172,12 @@ def _ends(curve: Sequence[tuple[float, float]]) -> tuple[float | None, float | N
     )
 
 
-def _interaction(history: History, recipe: Recipe) -> dict[str, float | None]:
-    """Shares: rounds done of those planned, updates merged of those that had recipients, mail refused.
+def _compute_interaction_metrics(history: History, recipe: Recipe) -> dict[str, float | None]:
+    """Return the fractions of planned rounds completed, of addressed updates merged, and of messages rejected.
 
-    The recipients of an update are all agents where updates are forwarded, else the neighbours of its round. Where one
-    agent trains on what others generate, rollouts stand for updates: those used of those assigned.
+    An update is addressed to all agents if the rule forwards updates, and otherwise to that round's
+    neighbours. In centralized runs, the fraction of assigned rollouts that were used takes the place of
+    merged updates.
     """
     centralized = is_centralized(recipe)
     done: dict[int, set[int]] = defaultdict(set)
@@ -171,16 +186,16 @@ def _interaction(history: History, recipe: Recipe) -> dict[str, float | None]:
             done[event.agent].add(event.own or event.round)
     trainers = 1 if centralized else recipe.agents
     rounds = sum(map(len, done.values()))
-    found: dict[str, float | None] = {"completion/rounds": completion(rounds, recipe.rounds * trainers)}
+    scalars: dict[str, float | None] = {"completion/rounds": completion(rounds, recipe.rounds * trainers)}
     if centralized:
         missing = _mean(list(history.mean("train", "rollouts/missing").values()))
-        found["completion/updates"] = None if missing is None else 1 - missing
-        found["refused"] = _mean(list(history.mean("train", "rollouts/refused").values()))
-        return found
-    reports = _reports(history)
+        scalars["completion/updates"] = None if missing is None else 1 - missing
+        scalars["refused"] = _mean(list(history.mean("train", "rollouts/refused").values()))
+        return scalars
+    reports = _list_unique_reports(history)
     merged = sum(event.metrics.get("merged", 0.0) for event in reports)
-    again = sum(event.metrics.get("duplicates", 0.0) for event in reports)
-    refused = sum(
+    duplicates = sum(event.metrics.get("duplicates", 0.0) for event in reports)
+    rejected = sum(
         value
         for event in (
             *reports,
@@ -189,82 +204,84 @@ def _interaction(history: History, recipe: Recipe) -> dict[str, float | None]:
         for name, value in event.metrics.items()
         if name.startswith("refused/")
     )
-    arrived = merged + again + refused
-    found["refused"] = refused / arrived if arrived else None
-    found["completion/updates"] = completion(merged, _meant(recipe, done)) if merged else None
-    return found
+    arrived = merged + duplicates + rejected
+    scalars["refused"] = rejected / arrived if arrived else None
+    scalars["completion/updates"] = completion(merged, _count_deliveries(recipe, done)) if merged else None
+    return scalars
 
 
-def _reports(history: History) -> list[Event]:
-    """Agents' reports, each once: without a round barrier, one evaluation may stand for two rounds."""
-    found: dict[tuple[str, int, float], Event] = {}
+def _list_unique_reports(history: History) -> list[Event]:
+    """Return the agents' reports without duplicates. In asynchronous runs, one evaluation can cover two rounds."""
+    unique: dict[tuple[str, int, float], Event] = {}
     for kind in ("train", "evaluate"):
         for event in history.events(kind):
-            said = event.metrics.get("clock", float(event.round))
-            found.setdefault((kind, event.agent, said), event)
-    return list(found.values())
+            timestamp = event.metrics.get("clock", float(event.round))
+            unique.setdefault((kind, event.agent, timestamp), event)
+    return list(unique.values())
 
 
-def _staleness(history: History) -> dict[int, float]:
-    """Round -> mean over the reports of the round that merged something; mail comes with either kind of message."""
+def _compute_staleness(history: History) -> dict[int, float]:
+    """Return the mean staleness by round, over both training and evaluation reports, since both merge updates."""
     values: dict[int, list[float]] = defaultdict(list)
-    for event in _reports(history):
+    for event in _list_unique_reports(history):
         if "staleness" in event.metrics:
             values[event.round].append(event.metrics["staleness"])
-    return {number: sum(found) / len(found) for number, found in sorted(values.items())}
+    return {round_number: sum(samples) / len(samples) for round_number, samples in sorted(values.items())}
 
 
-def _meant(recipe: Recipe, done: Mapping[int, set[int]]) -> int:
-    """How many (update, recipient) pairs the rounds done by each agent made."""
+def _count_deliveries(recipe: Recipe, done: Mapping[int, set[int]]) -> int:
+    """Count the (update, recipient) pairs produced by the rounds that each agent completed."""
     topology = recipe_topology(recipe)
-    everybody = recipe_rule(recipe, size=1, agent=0).forwards
+    forwards = recipe_rule(recipe, size=1, agent=0).forwards
     return sum(
-        recipe.agents - 1 if everybody else len(topology.neighbours(agent, number))
-        for agent, numbers in done.items()
-        for number in numbers
+        recipe.agents - 1 if forwards else len(topology.neighbours(agent, round_number))
+        for agent, rounds in done.items()
+        for round_number in rounds
     )
 
 
-def _similarities(
+def _compute_similarities(
     history: History, folder: Path, recipe: Recipe
 ) -> tuple[dict[str, Any], dict[str, list[tuple[float, float]]]]:
-    """(matrices of the last evaluation, curves of the mean over pairs) of what agents left in their homes' traces."""
+    """Return the last similarity matrices and the curves of mean pairwise similarity, from the agents' traces."""
     matrices: dict[str, Any] = {}
     curves: dict[str, list[tuple[float, float]]] = {"similarity/updates": [], "similarity/movements": []}
-    for number in history.rounds("evaluate"):
-        files = sorted(folder.glob(f"agents/*/trace/evaluated-{number:05}.safetensors"))
+    for round_number in history.rounds("evaluate"):
+        files = sorted(folder.glob(f"agents/*/trace/evaluated-{round_number:05}.safetensors"))
         if len(files) < 2:  # no other agent to compare with
             continue
-        kept = [load_file(file) for file in files]
+        traces = [load_file(file) for file in files]
         for name, key in (("update", "similarity/updates"), ("movement", "similarity/movements")):
-            matrix_NN = cosine_matrix(np.stack([arrays[name] for arrays in kept]))
+            matrix_NN = cosine_matrix(np.stack([arrays[name] for arrays in traces]))
             mean = mean_off_diagonal(matrix_NN)
             if mean is not None:
-                curves[key].append((number * network_samples(recipe), mean))
+                curves[key].append((round_number * network_samples(recipe), mean))
                 matrices[key] = np.nan_to_num(matrix_NN).tolist()
     return matrices, curves
 
 
-def _traces(history: History, recipe: Recipe) -> dict[str, dict[str, list[tuple[float, float]]]]:
-    """Agent -> its accuracy and reward over the network's samples; of several reports in a round, the last."""
-    found: dict[str, dict[str, dict[float, float]]] = defaultdict(lambda: {"accuracy": {}, "reward": {}})
+def _compute_agent_traces(
+    history: History, recipe: Recipe
+) -> dict[str, dict[str, list[tuple[float, float]]]]:
+    """Return each agent's accuracy and reward over the network's samples, using a round's last report."""
+    by_agent: dict[str, dict[str, dict[float, float]]] = defaultdict(lambda: {"accuracy": {}, "reward": {}})
     for kind, metric, name in (
         ("evaluate", "accuracy/mean", "accuracy"),
         ("train", "reward/local", "reward"),
     ):
         for event in history.events(kind):
             if metric in event.metrics:
-                place = float(event.round * network_samples(recipe))
-                found[str(event.agent)][name][place] = event.metrics[metric]
+                samples = float(event.round * network_samples(recipe))
+                by_agent[str(event.agent)][name][samples] = event.metrics[metric]
     return {
         agent: {name: list(points.items()) for name, points in curves.items()}
-        for agent, curves in sorted(found.items())
+        for agent, curves in sorted(by_agent.items())
     }
 
 
-def _levels(history: History, recipe: Recipe) -> dict[str, dict[str, float]]:
-    """Difficulty -> accuracy after the last round, of trained levels and of harder ones."""
-    final = _final(history)
+def _compute_level_accuracies(history: History, recipe: Recipe) -> dict[str, dict[str, float]]:
+    """Return the final accuracy by difficulty, for trained and harder levels."""
+    final = _list_final_evaluations(history)
     trained = accuracy_by_level(held_out_tasks(recipe), [event.solved for event in final])
     beyond: dict[str, float] = {}
     for level in sorted({task.difficulty for task in harder_tasks(recipe)}):
@@ -279,5 +296,5 @@ def _mean(values: list[float]) -> float | None:
     return sum(values) / len(values) if values else None
 
 
-def _last(curve: Any) -> float | None:
+def _get_last_value(curve: Any) -> float | None:
     return curve[-1][1] if curve else None

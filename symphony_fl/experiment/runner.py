@@ -1,7 +1,7 @@
-"""Run what is planned, through Flower or in-process, each run in a folder of its own that can be gone on with.
+"""Execution of the planned runs, through Flower or in-process, each in its own resumable folder.
 
-The folder of the experiment may be killed at any instant, with `kill -9` too: the same command skips what is done and
-resumes what was under way (FedAvg begins anew, its state lived in the server).
+The experiment can be killed at any time, even with `kill -9`. The same command then skips completed runs and
+resumes the others. FedAvg restarts, because its state was in the server.
 """
 
 from __future__ import annotations
@@ -24,24 +24,24 @@ from symphony_fl.launch.runtime import FLOWER, Runner, runner
 from symphony_fl.storage.folders import closed_run_folder, locked
 
 Say = Callable[[str], None]
-LOCK_SECONDS = 5.0  # a process that was stopped may still be on its way out
+LOCK_SECONDS = 5.0  # a stopped process may still be exiting
 
 
 @dataclass(frozen=True)
 class Failure:
-    """A run that was not completed, and why."""
+    """A run that did not complete, with its error."""
 
     planned: Planned
     error: str
 
 
 def run_folder_of(folder: Path, planned: Planned) -> Path:
-    """Where a run lies: another recipe of the same name has another folder."""
+    """Return a run's folder, whose name includes the recipe's digest."""
     return folder / "runs" / f"{planned.paradigm}-s{planned.seed}-{planned.recipe.digest[:8]}"
 
 
 def result_of(folder: Path, planned: Planned) -> dict[str, Any] | None:
-    """The result of a run that is done; None of one that is not."""
+    """Return a run's result if it completed with this recipe, or else None."""
     file = run_folder_of(folder, planned) / "result.json"
     if not file.is_file():
         return None
@@ -51,69 +51,71 @@ def result_of(folder: Path, planned: Planned) -> dict[str, Any] | None:
 
 
 def runs_at_once(planned: Sequence[Planned], cores: int) -> int:
-    """As many as there are cores for: each agent of a run is a process with at least one thread."""
+    """Return how many runs fit on the cores, given one process with at least one thread per agent."""
     return max(1, cores // max(item.recipe.agents for item in planned))
 
 
 def run_all(
     planned: Sequence[Planned], folder: Path, parallel: int, say: Say, runtime: str = FLOWER
 ) -> list[Failure]:
-    """Run what is not done yet, `parallel` at a time; the runs that failed, which stop no other.
+    """Execute the incomplete runs, `parallel` at a time, and return the failures, which do not stop the others.
 
     Raises
     ------
     RecipeError
-        Another process works in the folder.
+        Another process is using the folder.
     """
     closed_run_folder(folder)
-    refusal = RecipeError(f"--folder {folder}: another process is using this directory")
-    with locked(folder / "experiment.lock", LOCK_SECONDS, refusal):
+    busy = RecipeError(f"--folder {folder}: another process is using this directory")
+    with locked(folder / "experiment.lock", LOCK_SECONDS, busy):
         todo = [item for item in planned if result_of(folder, item) is None]
         say(f"{len(planned)} runs, {len(planned) - len(todo)} already completed, {parallel} at a time")
         if not todo:
             return []
         check_tracking(todo[0].recipe)
-        # The SuperLink, or what runs in-process, stops first: what still runs then ends, and is waited for.
+        # The runtime exits first, which ends the remaining runs; the pool then waits for them.
         with (
             share_machine(min(parallel, len(todo))),
             ThreadPoolExecutor(parallel) as pool,
             runner(runtime) as run_it,
         ):
             try:
-                return _watch(run_it, pool, todo, folder, say)
+                return _run_and_report(run_it, pool, todo, folder, say)
             except BaseException:
                 pool.shutdown(wait=False, cancel_futures=True)
                 raise
 
 
-def _watch(
+def _run_and_report(
     run_it: Runner, pool: ThreadPoolExecutor, todo: Sequence[Planned], folder: Path, say: Say
 ) -> list[Failure]:
     started = time.monotonic()
     failures: list[Failure] = []
     futures = {pool.submit(_run_one, run_it, item, folder, say): item for item in todo}
-    for number, future in enumerate(as_completed(futures), start=1):
+    for num_done, future in enumerate(as_completed(futures), start=1):
         item, error = futures[future], future.result()
         if error:
             failures.append(Failure(item, error))
         elapsed = time.monotonic() - started
-        left = elapsed / number * (len(todo) - number) / 60
+        left = elapsed / num_done * (len(todo) - num_done) / 60
         state = f"failed: {error}" if error else "done"
-        say(f"[{number}/{len(todo)}] {_name(item)}: {state}; {elapsed / 60:.1f} min, about {left:.0f} to go")
+        say(
+            f"[{num_done}/{len(todo)}] {_describe_run(item)}: {state}; {elapsed / 60:.1f} min, about {left:.0f} to go"
+        )
     return failures
 
 
 def _run_one(run_it: Runner, planned: Planned, folder: Path, say: Say) -> str:
-    """Run or resume one; empty, or why it failed."""
+    """Start or resume one run, and return its error message or ""."""
     where = run_folder_of(folder, planned)
     if planned.recipe.strategy.name == "fedavg" and where.exists():
         shutil.rmtree(where)
     try:
-        run_it(planned.recipe, where, lambda line: say(f"  {_name(planned)}: {line}"))
+        run_it(planned.recipe, where, lambda line: say(f"  {_describe_run(planned)}: {line}"))
     except LaunchError as error:
         return str(error)
     return ""
 
 
-def _name(planned: Planned) -> str:
+def _describe_run(planned: Planned) -> str:
     return f"{planned.paradigm}, seed {planned.seed}"

@@ -1,4 +1,4 @@
-"""The tables of the report, as data: the same rows give exactly the same tables; they hold no wall-clock times."""
+"""The report's tables as data. They are deterministic in the rows and contain no wall-clock times."""
 
 from __future__ import annotations
 
@@ -14,29 +14,29 @@ from symphony_fl.metrics.statistics import estimate, paired, spread
 from symphony_fl.reports.tables import Table
 
 TIMED_SHARE = 0.9
-"""The share of the upper bound's gain that time is measured to."""
+"""The fraction of the upper bound's gain that defines the target accuracy."""
 
 
 def all_tables(rows: Sequence[Row]) -> dict[str, Table]:
-    """Key -> table, in the order of the report."""
-    found = Rows(rows)
+    """Build all tables by key, in the order of the report."""
+    grouped = Rows(rows)
     build: tuple[Callable[[Rows], Table], ...] = (
-        _paradigms,
-        _broadcast,
-        _generalisation,
-        _specialisation,
-        _similarity,
-        _interaction,
-        _bandwidth,
-        _stability,
-        _delay,
-        _time,
+        _tabulate_paradigms,
+        _tabulate_broadcast,
+        _tabulate_generalisation,
+        _tabulate_specialisation,
+        _tabulate_similarity,
+        _tabulate_interaction,
+        _tabulate_bandwidth,
+        _tabulate_stability,
+        _tabulate_delay,
+        _tabulate_time,
     )
-    tables = [make(found) for make in build]
+    tables = [make(grouped) for make in build]
     return {table.key: table for table in tables}
 
 
-def _paradigms(rows: Rows) -> Table:
+def _tabulate_paradigms(rows: Rows) -> Table:
     table = by_paradigm(
         rows,
         {
@@ -57,7 +57,7 @@ def _paradigms(rows: Rows) -> Table:
     )
 
 
-def _broadcast(rows: Rows) -> Table:
+def _tabulate_broadcast(rows: Rows) -> Table:
     table = by_paradigm(
         rows,
         {
@@ -79,9 +79,9 @@ def _broadcast(rows: Rows) -> Table:
     )
 
 
-def _generalisation(rows: Rows) -> Table:
-    def gain(name: str, what: str) -> str:
-        after, before = rows.values(name, f"accuracy/{what}"), rows.values(name, f"accuracy/{what}/before")
+def _tabulate_generalisation(rows: Rows) -> Table:
+    def gain(name: str, split: str) -> str:
+        after, before = rows.values(name, f"accuracy/{split}"), rows.values(name, f"accuracy/{split}/before")
         return text(paired(after, before), "+.3f")
 
     table = by_paradigm(
@@ -107,7 +107,7 @@ def _generalisation(rows: Rows) -> Table:
     )
 
 
-def _specialisation(rows: Rows) -> Table:
+def _tabulate_specialisation(rows: Rows) -> Table:
     table = by_paradigm(
         rows,
         {
@@ -127,7 +127,7 @@ def _specialisation(rows: Rows) -> Table:
     )
 
 
-def _similarity(rows: Rows) -> Table:
+def _tabulate_similarity(rows: Rows) -> Table:
     table = by_paradigm(
         rows,
         {
@@ -149,7 +149,7 @@ def _similarity(rows: Rows) -> Table:
     )
 
 
-def _interaction(rows: Rows) -> Table:
+def _tabulate_interaction(rows: Rows) -> Table:
     def quality(name: str) -> str:
         after, alone = rows.values(name, "accuracy/mean"), rows.values(ALONE, "accuracy/mean")
         both = sorted(after.keys() & alone.keys())
@@ -177,7 +177,7 @@ def _interaction(rows: Rows) -> Table:
     )
 
 
-def _bandwidth(rows: Rows) -> Table:
+def _tabulate_bandwidth(rows: Rows) -> Table:
     table = by_paradigm(
         rows,
         {
@@ -195,10 +195,10 @@ def _bandwidth(rows: Rows) -> Table:
     )
 
 
-def _stability(rows: Rows) -> Table:
+def _tabulate_stability(rows: Rows) -> Table:
     def deviation(name: str) -> str:
-        found = spread(rows.values(name, "accuracy/mean").values())
-        return NOTHING if found is None else f"{found:.4f}"
+        std = spread(rows.values(name, "accuracy/mean").values())
+        return NOTHING if std is None else f"{std:.4f}"
 
     table = by_paradigm(
         rows,
@@ -217,18 +217,18 @@ def _stability(rows: Rows) -> Table:
     )
 
 
-def _delay(rows: Rows) -> Table:
-    found = []
+def _tabulate_delay(rows: Rows) -> Table:
+    lines = []
     for name in rows.paradigms:
         sibling = BY_NAME[name].sibling
         if sibling in rows.paradigms:
             cells = (BY_NAME[name].title, f"`{name}`", f"`{sibling}`", cell(rows, name, "staleness", ".2f"))
-            found.append((*cells, difference(rows, name, sibling)))
+            lines.append((*cells, difference(rows, name, sibling)))
     return Table(
         "delay",
         "Sensitivity to delay",
         ("paradigm", "recipe", "without delay", "staleness", "difference in accuracy"),
-        tuple(found),
+        tuple(lines),
         "Each asynchronous paradigm compared with its synchronous counterpart, paired by seed; negative "
         "values are the cost of delay. `async_gossip` also differs in other ways: its devices have four "
         "speeds, so a slow device's skills get fewer rounds, and it uses a complete graph instead of a "
@@ -236,8 +236,8 @@ def _delay(rows: Rows) -> Table:
     )
 
 
-def _time(rows: Rows) -> Table:
-    """Time to a share of the best accuracy, so that all models have such a table."""
+def _tabulate_time(rows: Rows) -> Table:
+    """Tabulate the time to a target relative to the best paradigm's gain, so that it applies to any model."""
     best = CENTRAL if CENTRAL in rows.paradigms else rows.paradigms[0]
     base = estimate(rows.values(best, "accuracy/mean/before").values())
     final = estimate(rows.values(best, "accuracy/mean").values())
@@ -246,12 +246,12 @@ def _time(rows: Rows) -> Table:
 
     def minutes(name: str, link: str) -> str:
         curves = [row["curves"].get(f"accuracy/seconds/{link}", []) for row in rows.of(name)]
-        reached = [_first(curve, level) for curve in curves if curve]
-        found = [seconds / 60 for seconds in reached if seconds is not None]
+        reached = [_find_time_to_level(curve, level) for curve in curves if curve]
+        times = [seconds / 60 for seconds in reached if seconds is not None]
         if not reached:
             return NOTHING
-        missed = f" ({len(found)} of {len(reached)})" if len(found) < len(reached) else ""
-        return (text(estimate(found), ",.1f") if found else "not reached") + missed
+        missed = f" ({len(times)} of {len(reached)})" if len(times) < len(reached) else ""
+        return (text(estimate(times), ",.1f") if times else "not reached") + missed
 
     columns = {f"{name} Mbit/s": partial(minutes, link=name) for name in LINKS}
     return Table(
@@ -265,6 +265,6 @@ def _time(rows: Rows) -> Table:
     )
 
 
-def _first(curve: Sequence[Sequence[float]], level: float) -> float | None:
-    """Simulated seconds of the first evaluation at or above `level`."""
+def _find_time_to_level(curve: Sequence[Sequence[float]], level: float) -> float | None:
+    """Return the simulated seconds of the first evaluation at or above `level`."""
     return next((seconds for seconds, accuracy in curve if accuracy >= level), None)

@@ -1,4 +1,4 @@
-"""Losses to hostile agents, by hand."""
+"""Accuracy lost to Byzantine agents, against worked examples."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ HARMED = (
 CALM = "given_tasks adversary.agents=[3] adversary.attack=silent"
 
 
-def test_the_twin_of_an_attack_is_silence() -> None:
+def test_the_control_of_an_attack_has_silent_attackers() -> None:
     assert silent_twin(HARMED) == CALM
     assert silent_twin(CALM) is None and silent_twin("given_tasks") is None
     assert with_twins(["fedavg", HARMED, HARMED.replace("scale", "random")]) == [

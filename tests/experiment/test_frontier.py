@@ -59,7 +59,7 @@ def test_two_commands_at_once_keep_each_others_rows(tmp_path: Path, monkeypatch:
     assert [item["point"] for item in json.loads(file.read_text())["runs"]] == ["isolated", "choco"]
 
 
-def test_means_ratios_and_who_is_beaten() -> None:
+def test_means_ratios_and_dominated_points() -> None:
     found = {item.point: item for item in figures(COMPLETED)}
     assert list(found) == ["isolated", "epidemic", "choco", "fedavg"]
     assert found["fedavg"].accuracy.mean == pytest.approx(0.91) and found["fedavg"].ratio == 1
@@ -81,7 +81,7 @@ def test_differences_are_paired_by_seed_and_have_an_interval() -> None:
     assert "| -0.025 ± 0.064 |" in frontier_table([first, other])
 
 
-def test_what_is_done_is_not_run_again_and_what_failed_is() -> None:
+def test_completed_runs_are_skipped_and_failed_ones_repeated() -> None:
     asked = wanted(["fedavg", "isolated"], [0, 1, 2])
     todo = still_to_run(asked, ROWS)
     assert [(point, recipe.seed) for point, recipe in todo] == [
@@ -101,7 +101,7 @@ def test_table_and_plot_hold_every_point(tmp_path: Path) -> None:
     assert plot_frontier(figures(COMPLETED), tmp_path / "frontier.png").stat().st_size > 10_000
 
 
-def test_agents_that_all_learn_alone_have_a_plot_too(tmp_path: Path) -> None:
+def test_isolated_agents_alone_can_be_plotted(tmp_path: Path) -> None:
     alone = figures([row("isolated", seed, 0.5, 0.0) for seed in (0, 1)])
     assert plot_frontier(alone, tmp_path / "frontier.png").stat().st_size > 5_000
 

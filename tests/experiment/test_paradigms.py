@@ -1,4 +1,4 @@
-"""What is planned: equal samples, one model for all, nothing trained on what is called unseen."""
+"""Planned runs have equal sample counts and one model, and never train on unseen skills."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def test_samples_by_hand() -> None:
     assert network_samples(load_recipe("async1_centralized")) == 64 * 8, "workers generate for it"
 
 
-def test_unequal_paradigms_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unequal_paradigms_are_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
     real = paradigms.network_samples
     monkeypatch.setattr(
         paradigms, "network_samples", lambda recipe: real(recipe) + (recipe.strategy.name == "isolated")
@@ -80,6 +80,6 @@ def test_the_papers_models_can_be_planned(model: str) -> None:
     assert {item.recipe.model.name for item in planned} == {load_recipe(model).model.name}
 
 
-def test_an_unknown_paradigm_is_refused() -> None:
+def test_an_unknown_paradigm_is_rejected() -> None:
     with pytest.raises(RecipeError, match="paradigm 'given_task': unknown; did you mean 'given_tasks'"):
         plan(["given_task"], [0], "tiny", False)

@@ -1,4 +1,4 @@
-"""The page: every section and plot is there, it is whole HTML, and it needs nothing from anywhere else."""
+"""The report is valid, self-contained HTML with every section and plot."""
 
 from __future__ import annotations
 
@@ -155,7 +155,7 @@ def test_the_readmes_tables_are_replaced_and_nothing_else(tmp_path: Path, rows: 
 @pytest.mark.parametrize(
     "text", ["", report.BEGIN, f"{report.END}\n{report.BEGIN}", f"{report.BEGIN}{report.END}" * 2]
 )
-def test_a_readme_without_both_marks_is_refused(tmp_path: Path, text: str) -> None:
+def test_a_readme_without_both_marks_is_rejected(tmp_path: Path, text: str) -> None:
     readme = tmp_path / "README.md"
     readme.write_text(text)
     with pytest.raises(RecipeError, match="must contain the lines"):

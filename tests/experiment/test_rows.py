@@ -1,4 +1,4 @@
-"""A run's row against figures computed by hand from what was written into its folder."""
+"""A run's row against metrics computed by hand from its folder."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 from paper_runs import SENT, small_plan, write_run
 
-from symphony_fl.experiment.rows import Row, _ends, run_row
+from symphony_fl.experiment.rows import Row, _average_ends, run_row
 from symphony_fl.metrics.history import Event, History
 
 
@@ -56,7 +56,7 @@ def test_simulated_time_of_gossip_by_hand(tmp_path: Path) -> None:
     assert [x for x, _ in curves["accuracy/seconds/1"]] == pytest.approx(slow)
 
 
-def test_agents_alone_send_nothing_and_one_trainer_has_nobody_to_be_compared_with(tmp_path: Path) -> None:
+def test_isolated_agents_send_nothing_and_one_trainer_has_no_similarity(tmp_path: Path) -> None:
     alone = _row(tmp_path / "isolated", "isolated")["scalars"]
     assert alone["kilobytes/sent"] == 0 and alone["accuracy/per_kilobyte"] is None
     assert alone["completion/updates"] is None and alone["refused"] is None
@@ -66,7 +66,7 @@ def test_agents_alone_send_nothing_and_one_trainer_has_nobody_to_be_compared_wit
     assert row["scalars"]["completion/rounds"] == 1
 
 
-def test_of_a_trainers_workers_only_what_they_receive_counts_as_parameters(tmp_path: Path) -> None:
+def test_only_the_downloads_of_workers_count_as_parameter_traffic(tmp_path: Path) -> None:
     found = _row(tmp_path, "async1_centralized")["scalars"]  # 4 steps, a trainer and 3 workers
     assert found["kilobytes/sent"] == 4 * SENT / 1000
     assert found["kilobytes/parameters"] == 4 * 3 * SENT / 1000
@@ -80,14 +80,14 @@ def test_under_fedavg_both_ways_count_as_parameters(tmp_path: Path) -> None:
     )
 
 
-def test_first_and_last_reward_are_of_as_many_samples_however_long_rounds_are() -> None:
+def test_first_and_last_reward_cover_equal_samples_for_any_round_length() -> None:
     fine = [(float(x), x / 60.0) for x in range(1, 61)]  # 60 points, a 15th of which is 4
-    assert _ends(fine) == (pytest.approx(2.5 / 60), pytest.approx(58.5 / 60))
-    assert _ends([(30.0, 0.2), (60.0, 0.4)]) == (0.2, 0.4), "one point at least"
-    assert _ends([]) == (None, None)
+    assert _average_ends(fine) == (pytest.approx(2.5 / 60), pytest.approx(58.5 / 60))
+    assert _average_ends([(30.0, 0.2), (60.0, 0.4)]) == (0.2, 0.4), "one point at least"
+    assert _average_ends([]) == (None, None)
 
 
-def test_out_of_step_agents_are_told_by_their_own_clock(tmp_path: Path) -> None:
+def test_asynchronous_runs_are_timed_by_their_own_clock(tmp_path: Path) -> None:
     row = _row(tmp_path, "async_gossip")
     assert [x for x, _ in row["curves"]["accuracy/seconds/free"]] == [0, 60, 120]
     assert "accuracy/seconds/1" not in row["curves"]
@@ -101,7 +101,7 @@ def test_a_row_is_json_and_the_same_run_gives_the_same_row(tmp_path: Path) -> No
     assert first == second
 
 
-def test_a_run_that_nobody_evaluated_is_refused(tmp_path: Path) -> None:
+def test_a_run_without_evaluations_is_rejected(tmp_path: Path) -> None:
     (planned,) = small_plan(["given_tasks"], [3])
     history = History(tmp_path / "history.jsonl", write=True)
     history.add(Event("train", 1, 0, {"reward/local": 0.5}))

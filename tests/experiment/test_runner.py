@@ -1,4 +1,4 @@
-"""What is done and what is not, and how much runs at once; the runs themselves are in tests/end_to_end."""
+"""Detection of completed runs, and the number of parallel runs. The runs themselves are in tests/end_to_end."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def _finish(folder: Path, planned: Planned, status: str, digest: str) -> None:
     (where / "result.json").write_text(json.dumps({"status": status, "recipe_digest": digest}))
 
 
-def test_done_is_what_completed_with_this_very_recipe(tmp_path: Path, planned: Planned) -> None:
+def test_a_run_is_done_only_if_it_completed_with_the_same_recipe(tmp_path: Path, planned: Planned) -> None:
     assert result_of(tmp_path, planned) is None
     _finish(tmp_path, planned, "failed", planned.recipe.digest)
     assert result_of(tmp_path, planned) is None
@@ -69,7 +69,7 @@ def test_a_core_for_every_agent_of_every_run(planned: Planned) -> None:
         (["--readme", "/no/such/file.md"], "cannot be read"),
     ],
 )
-def test_the_command_refuses_in_one_line_before_any_work(
+def test_the_command_rejects_in_one_line_before_any_work(
     words: list[str], said: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(["experiment", "paper", "--quick", "--folder", str(tmp_path / "f"), *words]) == 2
