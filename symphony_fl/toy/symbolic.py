@@ -1,4 +1,4 @@
-"""Ten procedural skills over short strings and small numbers, for the embedded model.
+"""Ten procedural skills over short strings and small numbers, for the bundled toy model.
 
 A prompt is one token that names the skill, the question, and ``=``; the answer follows and ends with the end of
 sequence: ``<reverse>abc=`` -> ``cba``. The tokenizer of ``tiny`` reads every other character as one token.
@@ -15,8 +15,8 @@ sequence: ``<reverse>abc=`` -> ``cba``. The tokenizer of ``tiny`` reads every ot
     add         17+2        19          digits of the first number, 1-3; at most 4 is added
     subtract    42-3        39          digits of the first number, 1-3; at most 4 is taken away
 
-The ``_long`` and ``_far`` ones are the same skills, in the same prompts, with up to nine and up to sixteen letters or
-digits: beyond what the embedded model was warm-started on, so that something new can be learnt.
+The ``_long`` and ``_far`` variants use the same prompts with up to nine and sixteen letters or digits. This
+exceeds the toy model's warm start, so there is something new to learn.
 """
 
 from __future__ import annotations
@@ -38,11 +38,11 @@ SMALL = 4
 
 @dataclass(frozen=True)
 class SymbolicSkill:
-    """One symbolic skill: ``draw(rng, difficulty)`` writes a question, ``solve(question)`` is its one right answer.
+    """A symbolic skill: ``draw(rng, difficulty)`` samples a question, and ``solve(question)`` returns its answer.
 
-    ``form(difficulty)`` is the regular expression of all questions that ``draw`` can write. ``word`` is the name in
-    the prompt's token where that is another than the skill's. The stop strings are for other models than the embedded
-    one, which cannot write them.
+    ``form(difficulty)`` is a regular expression for all questions that ``draw`` can sample. ``word`` is the
+    name in the prompt's token, if it differs from the skill's. The stop strings are for other models, since
+    the toy model cannot generate them.
     """
 
     name: str
@@ -74,11 +74,11 @@ class SymbolicSkill:
         return self.task(self.draw(rng, level), level)
 
     def verify(self, task: Task, completion: str) -> float:
-        """1 for exactly the answer, else 0."""
+        """Return 1 for an exact match with the answer, else 0."""
         return float(completion == task.answer)
 
     def propose_prompt(self, examples: Sequence[Task], difficulty: int) -> str:
-        """``=<reverse>4=``, to which the model writes a question. Examples would not fit: none are shown."""
+        """Return the proposer's prompt, such as ``=<reverse>4=``. Examples are omitted, because they would not fit."""
         if difficulty not in self.difficulties:
             levels = self.difficulties
             raise SkillError(
@@ -87,72 +87,72 @@ class SymbolicSkill:
         return f"={skill_token(self.word or self.name)}{difficulty}="
 
     def proposal_of(self, task: Task) -> str:
-        """The question alone."""
+        """Return the task's question, as a proposer would write it."""
         return question_of(task)
 
     def parse_proposal(self, text: str, difficulty: int) -> Task:
-        """The task of a question that a model wrote; raises ProposalError."""
+        """Parse a proposed question into a task, or raise ProposalError."""
         longest = self.difficulties[-1] + 2
         if len(text) > longest:
             raise ProposalError("too_long", f"{len(text)} characters exceed the limit of {longest}")
         if not re.fullmatch(self.form(difficulty), text):
             other = any(re.fullmatch(self.form(level), text) for level in self.difficulties)
-            said = f"{text!r} is not a valid {self.name} question of difficulty {difficulty}"
-            raise ProposalError("out_of_bounds" if other else "unparsable", said)
+            message = f"{text!r} is not a valid {self.name} question of difficulty {difficulty}"
+            raise ProposalError("out_of_bounds" if other else "unparsable", message)
         return replace(self.task(text, difficulty), origin="proposed")
 
     def chat(self, task: Task) -> list[dict[str, str]]:
-        """The task as a message; the embedded model has no chat template and is not asked so."""
+        """Format the task as a chat message for other models; the toy model has no chat template."""
         asked = f"Apply {self.name!r} to {question_of(task)!r}. Answer with the result alone."
         return [{"role": "user", "content": asked}]
 
 
 def skill_token(name: str) -> str:
-    """The token that opens every prompt of a skill."""
+    """Return the token that opens every prompt of a skill."""
     return f"<{name}>"
 
 
 def is_readable(text: str) -> bool:
-    """Whether the embedded model has a token for everything in a text."""
+    """Return whether the toy model's vocabulary covers a text."""
     return _READABLE.fullmatch(text) is not None
 
 
 def question_of(task: Task) -> str:
-    """The question inside a symbolic prompt: ``<reverse>abc=`` -> ``abc``."""
+    """Extract the question from a symbolic prompt: ``<reverse>abc=`` -> ``abc``."""
     return task.prompt[task.prompt.index(">") + 1 : -1]
 
 
-def _letters(rng: np.random.Generator, length: int) -> str:
+def _draw_letters(rng: np.random.Generator, length: int) -> str:
     return "".join(LETTERS[i] for i in rng.integers(len(LETTERS), size=length))
 
 
-def _digits(rng: np.random.Generator, length: int) -> str:
+def _draw_digits(rng: np.random.Generator, length: int) -> str:
     return "".join(DIGITS[i] for i in rng.integers(len(DIGITS), size=length))
 
 
-def _number(rng: np.random.Generator, digits: int) -> int:
-    """Uniform over the numbers of that many digits; 0 counts among those of one."""
+def _draw_number(rng: np.random.Generator, digits: int) -> int:
+    """Sample uniformly among the numbers with this many digits; 0 has one digit."""
     return int(rng.integers(10 ** (digits - 1) if digits > 1 else 0, 10**digits))
 
 
-def _sum(rng: np.random.Generator, digits: int) -> str:
-    return f"{_number(rng, digits)}+{rng.integers(SMALL + 1)}"
+def _draw_sum(rng: np.random.Generator, digits: int) -> str:
+    return f"{_draw_number(rng, digits)}+{rng.integers(SMALL + 1)}"
 
 
-def _difference(rng: np.random.Generator, digits: int) -> str:
-    number = _number(rng, digits)
-    return f"{number}-{rng.integers(min(number, SMALL) + 1)}"
+def _draw_difference(rng: np.random.Generator, digits: int) -> str:
+    minuend = _draw_number(rng, digits)
+    return f"{minuend}-{rng.integers(min(minuend, SMALL) + 1)}"
 
 
-def _duplicate(text: str) -> str:
+def _duplicate_letters(text: str) -> str:
     return "".join(letter * 2 for letter in text)
 
 
-def _next(text: str) -> str:
+def _shift_letters(text: str) -> str:
     return "".join(LETTERS[(LETTERS.index(letter) + 1) % len(LETTERS)] for letter in text)
 
 
-def _swap(text: str) -> str:
+def _swap_pairs(text: str) -> str:
     return "".join(text[i : i + 2][::-1] for i in range(0, len(text), 2))
 
 
@@ -166,43 +166,47 @@ def _subtract(question: str) -> str:
     return str(int(left) - int(right))
 
 
-def _of_letters(length: int) -> str:
+def _build_letters_pattern(length: int) -> str:
     return f"[{LETTERS[0]}-{LETTERS[-1]}]{{{length}}}"
 
 
-def _of_digits(length: int) -> str:
+def _build_digits_pattern(length: int) -> str:
     return f"[0-9]{{{length}}}"
 
 
-def _a_number(digits: int) -> str:
+def _build_number_pattern(digits: int) -> str:
     return "[0-9]" if digits == 1 else f"[1-9][0-9]{{{digits - 1}}}"
 
 
-def _a_sum(digits: int) -> str:
-    return rf"{_a_number(digits)}\+[0-{SMALL}]"
+def _build_sum_pattern(digits: int) -> str:
+    return rf"{_build_number_pattern(digits)}\+[0-{SMALL}]"
 
 
-def _a_difference(digits: int) -> str:
-    """Numbers of one digit below SMALL lose at most themselves."""
-    small = "|".join(f"{number}-[0-{number}]" for number in range(SMALL))
-    one = f"(?:{small}|[{SMALL}-9]-[0-{SMALL}])"
-    return one if digits == 1 else f"{_a_number(digits)}-[0-{SMALL}]"
+def _build_difference_pattern(digits: int) -> str:
+    """Return the pattern of subtraction questions, excluding those with a negative result."""
+    small = "|".join(f"{minuend}-[0-{minuend}]" for minuend in range(SMALL))
+    single_digit = f"(?:{small}|[{SMALL}-9]-[0-{SMALL}])"
+    return single_digit if digits == 1 else f"{_build_number_pattern(digits)}-[0-{SMALL}]"
 
 
 _LENGTHS = range(1, LONGEST + 1)
 _SIZES = range(1, 4)
 
 SYMBOLIC: tuple[SymbolicSkill, ...] = (
-    SymbolicSkill("reverse", _letters, lambda text: text[::-1], _of_letters, _LENGTHS),
-    SymbolicSkill("sort", _letters, lambda text: "".join(sorted(text)), _of_letters, _LENGTHS),
-    SymbolicSkill("duplicate", _letters, _duplicate, _of_letters, _LENGTHS),
-    SymbolicSkill("next", _letters, _next, _of_letters, _LENGTHS),
-    SymbolicSkill("swap", _letters, _swap, _of_letters, _LENGTHS),
-    SymbolicSkill("rotate", _letters, lambda text: text[1:] + text[:1], _of_letters, _LENGTHS),
-    SymbolicSkill("max", _digits, max, _of_digits, _LENGTHS),
-    SymbolicSkill("min", _digits, min, _of_digits, _LENGTHS),
-    SymbolicSkill("add", _sum, _add, _a_sum, _SIZES),
-    SymbolicSkill("subtract", _difference, _subtract, _a_difference, _SIZES),
+    SymbolicSkill("reverse", _draw_letters, lambda text: text[::-1], _build_letters_pattern, _LENGTHS),
+    SymbolicSkill(
+        "sort", _draw_letters, lambda text: "".join(sorted(text)), _build_letters_pattern, _LENGTHS
+    ),
+    SymbolicSkill("duplicate", _draw_letters, _duplicate_letters, _build_letters_pattern, _LENGTHS),
+    SymbolicSkill("next", _draw_letters, _shift_letters, _build_letters_pattern, _LENGTHS),
+    SymbolicSkill("swap", _draw_letters, _swap_pairs, _build_letters_pattern, _LENGTHS),
+    SymbolicSkill(
+        "rotate", _draw_letters, lambda text: text[1:] + text[:1], _build_letters_pattern, _LENGTHS
+    ),
+    SymbolicSkill("max", _draw_digits, max, _build_digits_pattern, _LENGTHS),
+    SymbolicSkill("min", _draw_digits, min, _build_digits_pattern, _LENGTHS),
+    SymbolicSkill("add", _draw_sum, _add, _build_sum_pattern, _SIZES),
+    SymbolicSkill("subtract", _draw_difference, _subtract, _build_difference_pattern, _SIZES),
 )
 
 _READABLE = re.compile(
@@ -210,14 +214,14 @@ _READABLE = re.compile(
 )
 
 HARDER = 9
-"""Letters of the hardest ``_long`` questions: two more than the embedded model has ever been shown."""
+"""Length of the hardest ``_long`` questions, two more than the toy model was trained on."""
 
 FARTHEST = 16
-"""Letters of the hardest ``_far`` questions: most of what they ask is beyond its reach for long."""
+"""Length of the hardest ``_far`` questions, most of which stay unsolved for a long time."""
 
 
-def _stretched(ending: str, hardest: int) -> tuple[SymbolicSkill, ...]:
-    """The skills on text, with questions of up to so many letters or digits."""
+def _extend_skills(ending: str, hardest: int) -> tuple[SymbolicSkill, ...]:
+    """Derive variants of the string skills with questions of up to ``hardest`` letters or digits."""
     return tuple(
         replace(
             skill,
@@ -231,5 +235,5 @@ def _stretched(ending: str, hardest: int) -> tuple[SymbolicSkill, ...]:
     )
 
 
-LONG = _stretched("_long", HARDER)
-FAR = _stretched("_far", FARTHEST)
+LONG = _extend_skills("_long", HARDER)
+FAR = _extend_skills("_far", FARTHEST)

@@ -1,11 +1,11 @@
-"""The embedded model ``tiny``: a Llama of 189,120 parameters that knows ten small skills and is careless.
+"""The bundled toy model ``tiny``: a Llama of 189,120 parameters that knows ten small skills but makes errors.
 
-It travels with the package, so that every part of this project runs end to end with no download: a real causal LM with
-a real tokenizer in a real Hugging Face folder. What it is for, and what it is not: `warm_start.py`.
+It ships with the package, so that every part of this project runs end to end without a download, on a real
+causal LM with a real tokenizer in a Hugging Face folder. `warm_start.py` describes its purpose and limits.
 
-The functions here made it, in about a minute on one core. A build is deterministic on one machine, but another
-processor may round differently. So its weights are shipped (`model_cache.py`), and all devices agree on them and on
-their digest in every envelope. Only another `WarmStart` is built where it is used.
+The functions here build it in about a minute on one core. A build is deterministic on one machine, but
+another CPU may round differently. The weights are therefore shipped (`model_cache.py`), so that all devices
+agree on them and on their digest in every envelope. Only a non-default `WarmStart` is built locally.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ from symphony_fl.learning.model.model_cache import build_once, models_folder
 from symphony_fl.toy.symbolic import DIGITS, LETTERS, PUNCTUATION, SYMBOLIC, skill_token
 from symphony_fl.toy.warm_start import WarmStart, one_thread, warm_start
 
-if TYPE_CHECKING:  # imported where a model is built: who finds it in the cache needs none of it
+if TYPE_CHECKING:  # transformers is imported only for a build, not for a cached model
     from transformers import LlamaForCausalLM, PreTrainedTokenizerFast
 
 logger = logging.getLogger(__name__)
 
-VERSION = 1  # raise when the skills' questions or the training's order change: nothing else notices
+VERSION = 1  # increment when the skills' questions or the training order change; the digest covers neither
 PAD, EOS = "<pad>", "<eos>"
 _CHARACTERS = DIGITS + LETTERS + PUNCTUATION
 _LLAMA = {
@@ -54,11 +54,11 @@ def build_tiny(
     progress: Callable[[int, int], None] | None = None,
     start: WarmStart | None = None,
 ) -> Path:
-    """The folder with the embedded model and its tokenizer, unpacked or built on first use.
+    """Return the folder of the toy model and its tokenizer, unpacking or building it on first use.
 
-    ``cache`` is the folder of built models (default `models_folder`); ``progress(step, steps)`` is called after every
-    step of a build; another ``start`` gives another folder. No global random state changes; torch works on one thread
-    while building.
+    ``cache`` is the folder of built models (default `models_folder`). ``progress(step, steps)`` is called
+    after every step of a build. Each ``start`` has its own folder. A build uses one thread and leaves global
+    random state unchanged.
     """
     start = WarmStart() if start is None else start
 
@@ -77,20 +77,25 @@ def build_tiny(
 
 
 def tiny_digest(start: WarmStart) -> str:
-    """12 hexadecimal digits over everything that determines the weights but the processor's rounding."""
-    recipe = {"version": VERSION, "llama": _LLAMA, "vocabulary": _vocabulary(), "warm start": asdict(start)}
+    """Return 12 hexadecimal digits that identify the build settings, and so the weights up to CPU rounding."""
+    recipe = {
+        "version": VERSION,
+        "llama": _LLAMA,
+        "vocabulary": _list_vocabulary(),
+        "warm start": asdict(start),
+    }
     return hashlib.sha256(json.dumps(recipe, sort_keys=True).encode()).hexdigest()[:12]
 
 
 def tiny_tokenizer() -> PreTrainedTokenizerFast:
-    """One token per character and one per skill; no end of sequence is added."""
+    """Build a tokenizer with one token per character and one per skill. It appends no EOS."""
     from transformers import PreTrainedTokenizerFast
 
-    vocabulary = {word: index for index, word in enumerate(_vocabulary())}
+    vocabulary = {word: index for index, word in enumerate(_list_vocabulary())}
     tokenizer = Tokenizer(models.WordLevel(vocabulary, unk_token=None))
     tokenizer.pre_tokenizer = pre_tokenizers.Split("", "isolated")
     tokenizer.decoder = decoders.Fuse()
-    # not "special": a skill's token in an answer must show in its text, where it makes the answer wrong
+    # Skill tokens are not special, so that one in an answer stays in the text and makes the answer wrong.
     names = [AddedToken(skill_token(skill.name), special=False, normalized=False) for skill in SYMBOLIC]
     tokenizer.add_tokens(names)
     return PreTrainedTokenizerFast(
@@ -103,10 +108,10 @@ def tiny_tokenizer() -> PreTrainedTokenizerFast:
 
 
 def initial_model(seed: int) -> LlamaForCausalLM:
-    """The untrained model: matrices normal with ``initializer_range``, norms 1, padding 0; from an own generator."""
+    """Create the untrained model with a private RNG: normal matrices, unit norms and a zero padding embedding."""
     from transformers import LlamaConfig, LlamaForCausalLM
 
-    config = LlamaConfig(vocab_size=len(_vocabulary()), **_LLAMA)
+    config = LlamaConfig(vocab_size=len(_list_vocabulary()), **_LLAMA)
     with torch.random.fork_rng(devices=[]):  # the constructor draws from the global generator
         model = LlamaForCausalLM(config)
     generator = torch.Generator().manual_seed(seed)
@@ -118,5 +123,5 @@ def initial_model(seed: int) -> LlamaForCausalLM:
     return model
 
 
-def _vocabulary() -> list[str]:
+def _list_vocabulary() -> list[str]:
     return [PAD, EOS, *_CHARACTERS, *(skill_token(skill.name) for skill in SYMBOLIC)]

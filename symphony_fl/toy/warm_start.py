@@ -1,15 +1,16 @@
-"""How the embedded model learns to know its skills and to be careless in them.
+"""The toy model's warm start, which teaches it the skills and then systematic errors in them.
 
-Two stages of supervised learning on the answers' tokens, both without the reserved prompts (`task_sampler.py`):
+There are two stages of supervised training on answer tokens, both without the reserved prompts
+(`task_sampler.py`):
 1. A clean teacher, until the model answers 9 of 10 held-out questions.
 2. A careless teacher: right on 65 of 100 easy questions (the easiest third of a skill's difficulties) and on 22 of 100
    others, else with that skill's one typical slip, made at the end of the answer. Greedy accuracy falls to 0.3-0.4.
 
-Said truthfully: the second stage *makes* the gap that reinforcement learning then closes. GRPO shows on this model that
-rewards alone bring back what the model still knows. It also shows that the gain travels from agent to agent, and what
-that costs in bytes. It does not show that a model learns what it never knew.
+The second stage *creates* the gap that reinforcement learning then closes. On this model, GRPO shows that
+rewards alone recover a latent skill, that the gain transfers between agents, and how many bytes this costs.
+It does not show that a model learns a skill it never had.
 
-Sequences are packed several to a row, each attending to itself only: 2 times faster than padding.
+Several sequences are packed into each row with a block-diagonal mask, which is twice as fast as padding.
 """
 
 from __future__ import annotations
@@ -30,15 +31,15 @@ from symphony_fl.toy.symbolic import SYMBOLIC, question_of
 if TYPE_CHECKING:
     from transformers import LlamaForCausalLM, PreTrainedTokenizerBase
 
-_IGNORED = -100  # cross-entropy's label for tokens that are not learned
+_IGNORED = -100  # label of tokens that cross-entropy ignores
 
 
 @dataclass(frozen=True)
 class WarmStart:
-    """Everything the two stages depend on; part of the embedded model's digest.
+    """The hyperparameters of both stages. They are part of the toy model's digest.
 
-    ``practice`` is how many tasks of each skill a clean batch holds: more of what is slow to learn. A careless batch
-    holds ``careless_batch`` tasks, evenly.
+    ``practice`` is the number of tasks per skill in a clean batch, higher for skills that are slow to learn.
+    A careless batch has ``careless_batch`` tasks, spread evenly.
     """
 
     seed: int = 1
@@ -80,12 +81,12 @@ def warm_start(
     total = start.clean_steps + start.careless_steps
     done = 0
     stages = (
-        (start.clean_steps, start.clean_rate, _clean_batches(start)),
-        (start.careless_steps, start.careless_rate, _careless_batches(start)),
+        (start.clean_steps, start.clean_rate, _iter_clean_batches(start)),
+        (start.careless_steps, start.careless_rate, _iter_careless_batches(start)),
     )
     model.train()
     for steps, rate, batches in stages:
-        for _ in _supervised(model, tokenizer, start, steps, rate, batches):
+        for _ in _train_stage(model, tokenizer, start, steps, rate, batches):
             done += 1
             if progress is not None:
                 progress(done, total)
@@ -93,26 +94,26 @@ def warm_start(
 
 
 def slip(skill: str, question: str, answer: str) -> str:
-    """The careless teacher's wrong answer (some of one or two letters cannot go wrong and come out right)."""
+    """Return the careless teacher's wrong answer. Some answers of one or two letters stay correct."""
     if skill in ("reverse", "sort", "rotate", "swap"):
-        return answer[:-2] + answer[:-3:-1]  # the last two letters change places
+        return answer[:-2] + answer[:-3:-1]  # swap the last two letters
     if skill == "duplicate":
         return answer[:-1]  # the last letter stays single
     if skill == "next":
         return answer[:-1] + question[-1]  # the last letter is copied
     if skill in ("max", "min"):
-        return question[-1]  # the digit that was read last
-    return str(int(answer) + 1)  # add, subtract: one too many
+        return question[-1]  # the last digit of the question
+    return str(int(answer) + 1)  # add, subtract: off by one
 
 
-def _clean_batches(start: WarmStart) -> Iterator[list[tuple[str, str]]]:
+def _iter_clean_batches(start: WarmStart) -> Iterator[list[tuple[str, str]]]:
     samplers = {name: TaskSampler([name], start.seed) for name in start.practice}
     for step in range(start.clean_steps):
         tasks = [t for name, count in start.practice.items() for t in samplers[name].sample(count, 0, step)]
         yield [(task.prompt, task.answer) for task in tasks]
 
 
-def _careless_batches(start: WarmStart) -> Iterator[list[tuple[str, str]]]:
+def _iter_careless_batches(start: WarmStart) -> Iterator[list[tuple[str, str]]]:
     hardest = {skill.name: skill.difficulties[-1] for skill in SYMBOLIC}
     sampler = TaskSampler(list(hardest), start.seed)
     rng = np.random.default_rng([start.seed, 1])
@@ -126,7 +127,7 @@ def _careless_batches(start: WarmStart) -> Iterator[list[tuple[str, str]]]:
         yield [(task.prompt, teach(task)) for task in sampler.sample(start.careless_batch, 1, step)]
 
 
-def _supervised(
+def _train_stage(
     model: LlamaForCausalLM,
     tokenizer: PreTrainedTokenizerBase,
     start: WarmStart,
@@ -134,7 +135,7 @@ def _supervised(
     rate: float,
     batches: Iterator[list[tuple[str, str]]],
 ) -> Iterator[None]:
-    """One AdamW step per batch, the rate rising over ``warm_up`` steps and falling as a cosine to 0."""
+    """Take one AdamW step per batch, with linear warm-up and cosine decay to 0. Yield after each step."""
     optimizer = torch.optim.AdamW(
         model.parameters(), lr=rate, betas=start.betas, weight_decay=start.weight_decay, fused=True
     )
@@ -143,8 +144,8 @@ def _supervised(
         schedule = min(1.0, (step + 1) / start.warm_up) * 0.5 * (1 + math.cos(math.pi * step / steps))
         for group in optimizer.param_groups:
             group["lr"] = rate * schedule
-        ids, labels, positions, pieces = pack(encode(tokenizer, pairs), start.row)
-        mask = (pieces[:, :, None] == pieces[:, None, :]) & causal  # [R, row, row]
+        ids, labels, positions, segments = pack(encode(tokenizer, pairs), start.row)
+        mask = (segments[:, :, None] == segments[:, None, :]) & causal  # [R, row, row]
         hidden = model.model(
             input_ids=ids, position_ids=positions, attention_mask=mask[:, None], use_cache=False
         ).last_hidden_state
@@ -160,7 +161,7 @@ def _supervised(
 def encode(
     tokenizer: PreTrainedTokenizerBase, pairs: list[tuple[str, str]]
 ) -> list[tuple[list[int], list[int]]]:
-    """Token ids of every prompt and of its answer with the end of sequence, by table: what the tokenizer gives."""
+    """Tokenize prompts and EOS-terminated answers by table lookup, with the same result as the tokenizer."""
     ids = tokenizer.get_vocab()
     encoded = []
     for prompt, answer in pairs:
@@ -174,32 +175,34 @@ def encode(
 def pack(
     sequences: list[tuple[list[int], list[int]]], row: int
 ) -> tuple[torch.Tensor, torch.Tensor, torch.Tensor, torch.Tensor]:
-    """Several sequences to a row, longest first, each into the first row with room: four int64 [R, row].
+    """Pack sequences into rows of ``row`` tokens by first-fit decreasing, as four int64 tensors [R, row].
 
     Returns
     -------
-    ids; labels (the next token where it belongs to an answer, else ignored); positions from each sequence's start;
-    pieces (which sequence of its row a token belongs to, from 1; 0 is padding).
+    ids : the tokens.
+    labels : the next token if it belongs to an answer, otherwise ignored.
+    positions : offsets from each sequence's start.
+    segments : the 1-based index of a token's sequence within its row; 0 is padding.
     """
     rows: list[list[tuple[list[int], list[int]]]] = []
-    room: list[int] = []
+    free: list[int] = []
     for prompt, answer in sorted(sequences, key=lambda pair: -len(pair[0]) - len(pair[1])):
         length = len(prompt) + len(answer)
-        fit = next((r for r, left in enumerate(room) if left >= length), len(rows))
+        fit = next((r for r, left in enumerate(free) if left >= length), len(rows))
         if fit == len(rows):
             rows.append([])
-            room.append(row)
+            free.append(row)
         rows[fit].append((prompt, answer))
-        room[fit] -= length
-    ids, positions, pieces = (np.zeros((len(rows), row), dtype=np.int64) for _ in range(3))
+        free[fit] -= length
+    ids, positions, segments = (np.zeros((len(rows), row), dtype=np.int64) for _ in range(3))
     labels = np.full((len(rows), row), _IGNORED, dtype=np.int64)
     for r, members in enumerate(rows):
         start = 0
-        for piece, (prompt, answer) in enumerate(members, 1):
+        for segment, (prompt, answer) in enumerate(members, 1):
             end = start + len(prompt) + len(answer)
             ids[r, start:end] = prompt + answer
             labels[r, start + len(prompt) - 1 : end - 1] = answer
             positions[r, start:end] = np.arange(end - start)
-            pieces[r, start:end] = piece
+            segments[r, start:end] = segment
             start = end
-    return tuple(torch.from_numpy(array) for array in (ids, labels, positions, pieces))  # type: ignore[return-value]
+    return tuple(torch.from_numpy(array) for array in (ids, labels, positions, segments))  # type: ignore[return-value]

@@ -59,5 +59,5 @@ def test_no_step_of_a_long_chain_is_lost(text: str) -> None:
         "cab: mirror it, first letter last, order it, but before that rotate",  # told in another order
     ],
 )
-def test_otherwise_the_parser_has_its_way(text: str) -> None:
+def test_other_requests_keep_the_parsers_result(text: str) -> None:
     assert skills(text) == ["reverse", "sort"]

@@ -1,4 +1,4 @@
-"""What becomes of the programs that a parser finds likely; the parser is a stand-in that needs no download."""
+"""Interpretation of the parser's candidate programs, with a stub parser that needs no download."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def test_no_number_of_a_sum_is_dropped() -> None:
     assert graph_of(interpreter.clauses("17 + 2 + 1 - 3")).undone == ("3",)
 
 
-def test_where_the_parser_had_to_stop_the_request_is_refused() -> None:
+def test_a_truncated_parse_is_rejected() -> None:
     chain = [ParsedStep(("rotate",), (1,)), *(ParsedStep(("rotate",), (f"#{step}",)) for step in range(7))]
     assert len(read("rotate cab 7 times", (0.0, tuple(chain[:7])))) == 7
     with pytest.raises(RequestError, match="8 steps or more; split it into requests of at most 7"):

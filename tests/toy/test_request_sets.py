@@ -1,4 +1,4 @@
-"""Sets of requests with what is meant, and when a request counts as understood."""
+"""Labelled request sets, and the criterion for a correct interpretation."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def _rows(tmp_path: Path, *rows: dict[str, object]) -> Path:
     return file
 
 
-def test_what_counts_as_understood(tmp_path: Path) -> None:
+def test_criterion_of_a_correct_interpretation(tmp_path: Path) -> None:
     def row(text: str, kind: str, *steps: tuple[str, list[Part]]) -> dict[str, object]:
         return {"text": text, "kind": kind, "steps": [{"skill": skill, "on": on} for skill, on in steps]}
 
@@ -96,7 +96,7 @@ def test_what_counts_as_understood(tmp_path: Path) -> None:
         ('{"text": "a", "kind": "single", "steps": [{"skill": "max", "on": [0]}]}', "earlier steps"),
     ],
 )
-def test_a_line_that_is_no_request_is_named(tmp_path: Path, line: str, said: str) -> None:
+def test_a_malformed_line_is_named(tmp_path: Path, line: str, said: str) -> None:
     file = tmp_path / "set.jsonl"
     file.write_text('{"text": "hi", "kind": "impossible", "steps": []}\n' + line)
     with pytest.raises(ValueError, match=said):

@@ -1,4 +1,4 @@
-"""What every machine would build alike comes with the package, and is what the code of today would build."""
+"""The shipped model and initial adapter match the current code's build settings."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from symphony_fl.toy.warm_start import WarmStart
 AGAIN = "run scripts/ship_models.py"
 
 
-def test_the_embedded_model_and_the_start_of_the_main_job_are_shipped(
+def test_the_toy_model_and_the_start_of_the_main_job_are_shipped(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert is_shipped(f"tiny-{tiny_digest(WarmStart())}"), AGAIN
@@ -46,7 +46,7 @@ def test_a_shipped_folder_takes_the_place_of_a_build(tmp_path: Path) -> None:
     assert build_once(tmp_path / "cache", "a-2", lambda folder: (folder / "own").touch()) != found
 
 
-def test_unpacking_gives_what_was_packed_and_no_damaged_file(tmp_path: Path) -> None:
+def test_packing_round_trips_and_corrupt_files_are_rejected(tmp_path: Path) -> None:
     contents = {"empty": b"", "one": b"\x00", "many": bytes(range(256)) * 9}
     (tmp_path / "made").mkdir()
     (tmp_path / "got").mkdir()

@@ -87,12 +87,12 @@ def test_all_difficulties_are_drawn(name: str) -> None:
     assert drawn == set(get_skill(name).difficulties)
 
 
-def test_a_difficulty_out_of_range_is_refused() -> None:
+def test_a_difficulty_out_of_range_is_rejected() -> None:
     with pytest.raises(SkillError, match=r"'sort': difficulty 8 is outside 1..7"):
         get_skill("sort").generate(np.random.default_rng(0), 8)
 
 
-def test_an_unknown_skill_is_refused_with_a_hint() -> None:
+def test_an_unknown_skill_is_rejected_with_a_hint() -> None:
     with pytest.raises(SkillError, match="unknown skill 'revers', did you mean 'reverse'"):
         get_skill("revers")
 

@@ -1,4 +1,4 @@
-"""The embedded model: one deterministic build, whole or not at all, trained on nothing that is held out."""
+"""The bundled toy model: builds are deterministic and atomic, and never train on held-out tasks."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def test_two_builds_are_the_same_to_the_last_bit(folder: Path, tmp_path: Path) -
         assert (again / name).read_bytes() == (folder / name).read_bytes()
 
 
-def test_what_is_loaded_is_what_was_built(folder: Path) -> None:
+def test_the_loaded_weights_equal_the_built_ones(folder: Path) -> None:
     loaded = AutoModelForCausalLM.from_pretrained(folder)
     saved = load_file(folder / "model.safetensors")
     for name, tensor in saved.items():
@@ -77,7 +77,7 @@ def test_progress_counts_every_step(tmp_path: Path) -> None:
     assert len(seen) == 5  # the second call built nothing
 
 
-def test_the_digest_follows_what_determines_the_weights() -> None:
+def test_the_digest_tracks_the_build_settings() -> None:
     assert tiny_digest(WarmStart()) == tiny_digest(WarmStart())
     assert (
         tiny_digest(WarmStart()) != tiny_digest(WarmStart(seed=2)) != tiny_digest(WarmStart(clean_rate=1e-3))
@@ -136,9 +136,13 @@ def test_packed_sequences_do_not_see_each_other() -> None:
 
 
 def test_no_stage_of_the_warm_start_meets_a_reserved_prompt() -> None:
-    clean = [pair for batch in warm_start._clean_batches(replace(SHORT, clean_steps=30)) for pair in batch]
+    clean = [
+        pair for batch in warm_start._iter_clean_batches(replace(SHORT, clean_steps=30)) for pair in batch
+    ]
     careless = [
-        pair for batch in warm_start._careless_batches(replace(SHORT, careless_steps=30)) for pair in batch
+        pair
+        for batch in warm_start._iter_careless_batches(replace(SHORT, careless_steps=30))
+        for pair in batch
     ]
     assert len(clean) == len(careless) == 30 * 64
     assert not any(is_reserved(prompt) for prompt, _ in clean + careless)
@@ -148,7 +152,7 @@ def test_the_careless_teacher_is_right_as_often_as_it_says() -> None:
     start = replace(SHORT, careless_steps=100)
     right: dict[bool, list[bool]] = {True: [], False: []}
     tasks = TaskSampler(NAMES, start.seed)
-    for step, batch in enumerate(warm_start._careless_batches(start)):
+    for step, batch in enumerate(warm_start._iter_careless_batches(start)):
         for task, (prompt, answer) in zip(tasks.sample(64, 1, step), batch, strict=True):
             assert task.prompt == prompt
             wrong = slip(task.skill, question_of(task), task.answer)
@@ -243,6 +247,8 @@ def test_the_shipped_model_knows_the_form_but_errs(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_build_anew_knows_and_errs_as_much(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_fresh_build_is_as_accurate_as_the_shipped_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(model_cache, "list_shipped", dict)
     assert 0.30 <= _held_out_accuracy(build_tiny(tmp_path)) < 0.45  # other processors round otherwise

@@ -1,4 +1,4 @@
-"""What requests are read as."""
+"""Interpretation of requests."""
 
 from __future__ import annotations
 
@@ -110,7 +110,7 @@ def test_steps_of_requests(text: str, steps: list[tuple[str, tuple[str | int, ..
         ("subtract 30 from 42", "generalise", "42 and 3", ("42-3",)),
     ],
 )
-def test_what_is_missing_is_asked_for(
+def test_a_missing_argument_is_asked_for(
     text: str, ambiguity: str, answer: str, question: tuple[str, ...]
 ) -> None:
     clauses = DECOMPOSER.clauses(text)
@@ -158,12 +158,12 @@ def test_a_choice_is_offered_between_skills_that_are_meant_equally() -> None:
 
 
 @pytest.mark.parametrize("text", ["What's the weather like today?", "Make me a sandwich", "?!", "zz"])
-def test_what_no_skill_resembles_is_refused(text: str) -> None:
+def test_a_request_that_resembles_no_skill_is_rejected(text: str) -> None:
     with pytest.raises(RequestError, match="no agent in this network"):
         DECOMPOSER.clauses(text)
 
 
-def test_what_no_skill_does_is_named_in_the_answer() -> None:
+def test_unsupported_parts_are_named_in_the_answer() -> None:
     graph = graph_of(DECOMPOSER.clauses("reverse dog and translate it"))
     assert graph.steps == (Step("reverse", ("dog",)),)
     answer = Answer("god", "an agent", 1.0)
@@ -178,14 +178,14 @@ def test_nothing_that_is_asked_for_is_dropped(more: str) -> None:
     assert graph.steps == (Step("reverse", ("cab",)),) and len(graph.undone) == 1
 
 
-def test_what_needs_a_step_that_no_skill_does_is_refused() -> None:
+def test_a_step_that_depends_on_an_unsupported_one_is_rejected() -> None:
     with pytest.raises(RequestError, match="translate dog into French"):
         DECOMPOSER.clauses("translate dog into French and reverse it")
 
 
 @examples(150)
 @given(st.text(max_size=120))
-def test_any_text_is_clear_asked_about_or_refused(text: str) -> None:
+def test_any_text_is_parsed_clarified_or_rejected(text: str) -> None:
     try:
         clauses = DECOMPOSER.clauses(text)
         asked = question_about(clauses)

@@ -1,4 +1,4 @@
-"""A skill gets what somebody wrote, not a part of it."""
+"""A skill receives whole words of the request, never parts of them."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def test_words_are_whole(text: str, whole: list[str]) -> None:
 
 
 @pytest.mark.parametrize("text", ["2.5 + 1.5", "-5 + 2", "two thousand plus 1", "reverse self-made"])
-def test_what_no_skill_takes_whole_is_asked_about(text: str) -> None:
+def test_an_unacceptable_word_is_asked_about(text: str) -> None:
     asked = question_about(PHRASES.clauses(text))
     assert asked is not None and asked.ambiguity == "generalise"
 
@@ -56,6 +56,6 @@ def test_no_letter_is_lost(word: str) -> None:
         assert clause.values == (re.sub("[-\u200b]", "", word),)
 
 
-def test_half_a_surrogate_pair_is_refused() -> None:
+def test_half_a_surrogate_pair_is_rejected() -> None:
     with pytest.raises(RequestError, match="answer: contains an unpaired surrogate"):
         understand(PHRASES, Request("reverse"), ["\ud800cab"])
