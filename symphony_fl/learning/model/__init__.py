@@ -1,10 +1,10 @@
 """The base model and its adapter.
 
-base_model.py        frozen weights, named by their digest; model_cache.py; tokenizer.py
-model_check.py       what is refused of a model or an adapter before anything is loaded
-llama_weights.py     a model that the plain forward pass knows, read without transformers
+base_model.py        frozen weights, identified by their digest; model_cache.py; tokenizer.py
+model_check.py       validation of model and adapter settings before loading
+llama_weights.py     weights for the plain forward pass, read without transformers
 adapters.py          the trainable part as one flat vector; layer_adapters.py, core_adapter.py: its layers
-forward.py           a forward pass; llama_forward.py: the plain one; forward_choice.py: which one a model takes
+forward.py           the forward pass protocol; llama_forward.py: the plain one; forward_choice.py: the choice
 memory_budget.py     the memory budget and estimates of a pass
 threads.py           single-threaded computation
 heap.py              heap trimming and checkpointed layers

@@ -3,13 +3,13 @@
 Hu et al., "LoRA: Low-Rank Adaptation of Large Language Models", ICLR 2022: a frozen W becomes
 W + (alpha / r) B A with A [r, in] and B [out, r]. Kinds:
 
-- `lora`: A and B are trained and travel.
-- `lora_fa`: A is drawn from the run's seed and frozen, only B is trained and travels; averaging B averages
-  the product exactly (Zhang et al., "LoRA-FA", 2023; Sun et al., "FFA-LoRA", ICLR 2024).
+- `lora`: A and B are trained and exchanged.
+- `lora_fa`: A is drawn from the run's seed and frozen, and only B is trained and exchanged. Averaging B then
+  averages the product exactly (Zhang et al., "LoRA-FA", 2023; Sun et al., "FFA-LoRA", ICLR 2024).
 - `lora_sb`: an r x r core between frozen bases of W's dominant singular subspaces (`core_adapter.py`).
 
-The adapter is float32 whatever the type of the base. All its entries lie in one tensor; the model's
-parameters are views into it, so reading and replacing an adapter is one copy.
+The adapter is float32 for any dtype of the base. Its parameters are views into one flat tensor, so reading or
+replacing an adapter is one copy.
 """
 
 from __future__ import annotations
@@ -49,18 +49,19 @@ _STREAM = 0x41  # separates the adapter's random stream from others drawn from t
 class Policy:
     """A base model with one adapter, the policy of eq. 7. One per process; agents' adapters are swapped in.
 
-    Where `llama_forward.py` knows the model, neither transformers' modules nor peft are loaded; `model` builds them for
-    who asks. The base model stays as it was loaded: modules are a copy of its tree around the same tensors.
+    If `llama_forward.py` supports the model, neither transformers' modules nor peft are loaded; `model`
+    builds them on demand. The base model is never modified: the modules are a copy of its tree that shares
+    its tensors.
 
     Attributes
     ----------
     modules_because
-        Why the forward pass is that of transformers' modules; None where it is the plain one (`forward.py`).
+        The reason for using transformers' modules; None if the plain forward pass is used (`forward.py`).
 
     Raises
     ------
     ModelError
-        For a kind, rank or target that does not fit the model.
+        The kind, rank or targets do not fit the model.
     """
 
     def __init__(
@@ -74,7 +75,7 @@ class Policy:
         dropout: float = 0.0,
         plain: bool = True,
     ) -> None:
-        """``plain=False`` asks for transformers' modules also where the plain forward pass would do."""
+        """Attach an adapter. ``plain=False`` forces transformers' modules instead of the plain forward pass."""
         check_adapter(kind, rank, alpha, targets)
         self.base = base
         self.kind = kind
@@ -88,7 +89,11 @@ class Policy:
         with torch.random.fork_rng(devices=[]):  # A is drawn from the global generator
             if plain and base.weights is not None:
                 self._adapters = layer_adapters(base.weights, self._settings)
-            named = named_parameters(self._adapters) if self._adapters is not None else self._of_modules()
+            named = (
+                named_parameters(self._adapters)
+                if self._adapters is not None
+                else self._list_module_parameters()
+            )
         self._frozen_seed: int | None = None
         self._frozen: dict[str, torch.nn.Parameter] = {}
         self._trained: dict[str, torch.nn.Parameter] = {}
@@ -101,8 +106,8 @@ class Policy:
         self.layout = Layout(
             names=tuple(self._trained), shapes=tuple(tuple(p.shape) for p in self._trained.values())
         )
-        self._flat = _gather(self._trained, self.layout.size)
-        self.modules_because = self._reason_for_modules() if plain else "asked for"
+        self._flat = _flatten_parameters(self._trained, self.layout.size)
+        self.modules_because = self._find_reason_for_modules() if plain else "asked for"
         logger.info(
             "%s with %s: forward pass uses %s",
             base.name,
@@ -112,7 +117,7 @@ class Policy:
 
     @property
     def model(self) -> PeftModel:
-        """transformers' modules with this adapter in them, by peft."""
+        """The peft model with this adapter, built on first use."""
         if self._modules is None:
             from symphony_fl.learning.model.modules.peft_adapters import attach, install, share_weights
 
@@ -123,7 +128,7 @@ class Policy:
         return self._modules
 
     def forward(self, *, train: bool) -> Forward:
-        """The forward pass with the adapter that is in the model now; read it again when the adapter has changed.
+        """Return the forward pass with the current adapter. Call this again after the adapter changes.
 
         ``train`` enables the adapter's dropout. The base model's stays off, as it is during sampling.
         """
@@ -142,7 +147,7 @@ class Policy:
 
     @contextmanager
     def without_adapter(self) -> Iterator[None]:
-        """Inside, `forward` gives the base model's."""
+        """Disable the adapter inside the context, so that `forward` returns the base model's pass."""
         if self._adapters is None:
             from symphony_fl.learning.model.modules.peft_adapters import adapter_off
 
@@ -157,7 +162,7 @@ class Policy:
 
     @contextmanager
     def holding(self, vector: np.ndarray) -> Iterator[None]:
-        """Inside, the adapter in the model is `vector`, float32 [P]; afterwards it is again the one from before."""
+        """Swap in the adapter `vector` (float32 [P]) inside the context, and restore the previous one afterwards."""
         before = self.get()
         self.set(vector)
         try:
@@ -166,7 +171,7 @@ class Policy:
             self.set(before)
 
     def save(self, folder: Path) -> None:
-        """Write the adapter as peft loads it."""
+        """Save the adapter in peft's format."""
         if self._adapters is None:
             self.model.active_peft_config.revision = self.base.revision or None
             self.model.save_pretrained(folder)
@@ -174,23 +179,23 @@ class Policy:
             save_adapters(self._adapters, self._settings, self.base.source, folder, self.base.revision)
 
     def initial(self, seed: int) -> np.ndarray:
-        """The adapter every agent of a run starts from, float32 [P]: B = 0, A ~ U(-1/sqrt(in), 1/sqrt(in)); R = 0.
+        """Return a run's initial adapter, float32 [P]: B = 0, A ~ U(-1/sqrt(in), 1/sqrt(in)), R = 0.
 
-        A's is peft's kaiming_uniform(a=sqrt(5)), drawn by name from numpy's PCG64, so it is the same to the
-        last bit on every machine; no global generator is touched. Factors that stay frozen are drawn here too
-        and put into the model: call this before the first `set` of a run. The adapter itself is not replaced.
+        A follows peft's kaiming_uniform(a=sqrt(5)). It is drawn from numpy's PCG64, seeded by parameter name,
+        so it is bit-identical on every machine and no global RNG is used. This also installs the frozen
+        factors, so call it before a run's first `set`. It does not replace the trainable adapter.
         """
         self._draw_frozen(seed)
-        parts = [_initial_factor(name, p.shape, seed).reshape(-1) for name, p in self._trained.items()]
+        parts = [_draw_initial_factor(name, p.shape, seed).reshape(-1) for name, p in self._trained.items()]
         return np.concatenate(parts)
 
     def get(self) -> np.ndarray:
-        """A copy of the adapter in the model, float32 [P]."""
+        """Return a copy of the current adapter, float32 [P]."""
         self._check_views()
         return self._flat.detach().to("cpu", copy=True).numpy()
 
     def set(self, vector: np.ndarray) -> None:
-        """Replace the adapter in the model by `vector`, float32 [P]."""
+        """Replace the current adapter with `vector`, float32 [P]."""
         if vector.shape != (self.layout.size,) or vector.dtype != np.float32:
             raise ValueError(
                 f"adapter vector: {vector.dtype} {list(vector.shape)}, expected float32 [{self.layout.size}]"
@@ -208,22 +213,22 @@ class Policy:
             self._flat.copy_(torch.from_numpy(vector))
 
     def parameters(self) -> list[torch.nn.Parameter]:
-        """The trained parameters, in layout order."""
+        """Return the trainable parameters in layout order."""
         return list(self._trained.values())
 
     def _draw_frozen(self, seed: int) -> None:
         if self._frozen_seed == seed:
             return
         if self.kind == "lora_sb":
-            draw_bases(self._adapted_weights(), seed)
+            draw_bases(self._iter_adapted_weights(), seed)
             self._frozen_seed = seed
             return
         for name, parameter in self._frozen.items():
             with torch.no_grad():
-                parameter.copy_(torch.from_numpy(_initial_factor(name, parameter.shape, seed)))
+                parameter.copy_(torch.from_numpy(_draw_initial_factor(name, parameter.shape, seed)))
         self._frozen_seed = seed
 
-    def _adapted_weights(self) -> Iterator[tuple[torch.Tensor, LayerAdapter]]:
+    def _iter_adapted_weights(self) -> Iterator[tuple[torch.Tensor, LayerAdapter]]:
         if self._adapters is None:
             from symphony_fl.learning.model.modules.peft_adapters import adapted_weights
 
@@ -233,12 +238,12 @@ class Policy:
         for layer, adapter in self._adapters.items():
             yield self.base.weights.tensors[f"{layer}.weight"], adapter
 
-    def _of_modules(self) -> list[tuple[str, torch.nn.Parameter]]:
+    def _list_module_parameters(self) -> list[tuple[str, torch.nn.Parameter]]:
         from symphony_fl.learning.model.modules.peft_adapters import adapter_parameters
 
         return adapter_parameters(self.model)
 
-    def _reason_for_modules(self) -> str | None:
+    def _find_reason_for_modules(self) -> str | None:
         if self._adapters is not None:
             return None
         from symphony_fl.learning.model.modules.module_forward import reason_for_modules
@@ -246,7 +251,7 @@ class Policy:
         return reason_for_modules(self.model)
 
     def _check_views(self) -> None:
-        """Parameters moved to another device or type would no longer be views: the vector would be stale."""
+        """Raise if a parameter no longer views the flat vector, as after a change of device or dtype."""
         address = self._flat.data_ptr()
         for parameter in self._trained.values():
             if parameter.data_ptr() != address:
@@ -257,24 +262,24 @@ class Policy:
 
 
 def is_trained(kind: str, name: str) -> bool:
-    """Whether the adapter's parameter of this name travels."""
-    return kind == "lora" or ".lora_B." in name  # of lora_sb, B's parameter is the core
+    """Return whether the adapter parameter with this name is trained and exchanged."""
+    return kind == "lora" or ".lora_B." in name  # lora_sb stores its core as B's parameter
 
 
-def _gather(parameters: dict[str, torch.nn.Parameter], size: int) -> torch.Tensor:
+def _flatten_parameters(parameters: dict[str, torch.nn.Parameter], size: int) -> torch.Tensor:
     """Move the parameters' storage into one float32 tensor [P] of which they become views."""
     device = next(iter(parameters.values())).device
     flat = torch.zeros(size, dtype=torch.float32, device=device)
-    at = 0
+    offset = 0
     for parameter in parameters.values():
-        view = flat[at : at + parameter.numel()].view(parameter.shape)
+        view = flat[offset : offset + parameter.numel()].view(parameter.shape)
         view.copy_(parameter.data)
         parameter.data = view
-        at += parameter.numel()
+        offset += parameter.numel()
     return flat
 
 
-def _initial_factor(name: str, shape: torch.Size, seed: int) -> np.ndarray:
+def _draw_initial_factor(name: str, shape: torch.Size, seed: int) -> np.ndarray:
     if ".lora_A." not in name:
         return np.zeros(tuple(shape), dtype=np.float32)
     bound = np.float32(1.0 / math.sqrt(shape[1]))
@@ -299,7 +304,7 @@ def get_policy(
     *,
     revision: str = "",
 ) -> Policy:
-    """The policy of these settings, built once per process; agents swap their adapters in and out of it."""
+    """Return the policy for these settings, cached per process. Agents swap their adapters in and out of it."""
     targets = targets if isinstance(targets, str) else tuple(targets)
     key = (name, quantization, dtype, device, kind, rank, alpha, targets, dropout, revision)
     if key not in _policies:

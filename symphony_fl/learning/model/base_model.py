@@ -1,6 +1,6 @@
-"""The base model: frozen weights, the same on every agent of a run, named by their digest; one per process.
+"""The frozen base model, shared by all agents of a run, identified by its digest and loaded once per process.
 
-The trainable part beside it is in `adapters.py`.
+The trainable part is in `adapters.py`.
 """
 
 from __future__ import annotations
@@ -50,14 +50,13 @@ _LLAMA_FILES = ("config.json", "generation_config.json", "model.safetensors")
 class Base:
     """A frozen model, its tokenizer and the digest of its weights.
 
-    The tokenizer has a pad token. ``end_ids`` are all tokens that end a text: the tokenizer's end of sequence, and what
-    the model's own generation settings name (chat models have an end of turn besides).
-    `digest` (16 bytes) is the same in every process and on every machine that loaded the same weights with
-    the same type and quantization.
+    The tokenizer has a pad token. ``end_ids`` are all tokens that end a text: the tokenizer's EOS and those
+    in the model's generation settings, such as a chat model's end of turn. `digest` (16 bytes) is the same in
+    every process and on every machine for the same weights, dtype and quantization.
 
-    ``loaded`` is transformers' model, or the weights alone where the plain forward pass knows them; then `model` loads
-    transformers' around the same tensors when somebody asks. ``source`` is the folder or hub name of both,
-    and ``revision`` the branch, tag or commit of a hub name.
+    ``loaded`` is the transformers model, or only the weights if the plain forward pass supports them. In that
+    case `model` builds the transformers model around the same tensors on demand. ``source`` is the folder or
+    hub name, and ``revision`` the branch, tag or commit of a hub name.
     """
 
     name: str
@@ -72,17 +71,17 @@ class Base:
 
     @property
     def weights(self) -> LlamaWeights | None:
-        """What the plain forward pass computes with, where it knows the model."""
+        """The weights for the plain forward pass, or None if it does not support the model."""
         return self.loaded if isinstance(self.loaded, LlamaWeights) else None
 
     @property
     def state(self) -> Mapping[str, torch.Tensor]:
-        """The weights by name, as `digest` was made of them."""
+        """The state dict from which `digest` was computed."""
         return self.loaded.tensors if isinstance(self.loaded, LlamaWeights) else self.loaded.state_dict()
 
     @property
     def model(self) -> PreTrainedModel:
-        """transformers' modules."""
+        """The transformers model, loaded on first use."""
         if not isinstance(self.loaded, LlamaWeights):
             return self.loaded
         if self._modules is None:
@@ -95,19 +94,19 @@ class Base:
 
     @property
     def device(self) -> torch.device:
-        """Where the weights are."""
+        """The device of the weights."""
         return torch.device("cpu") if self.weights is not None else next(self.model.parameters()).device
 
     @property
     def vocabulary(self) -> int:
-        """How many tokens the model tells apart."""
+        """The vocabulary size."""
         if self.weights is not None:
             return len(self.weights.tensors["model.embed_tokens.weight"])
         return int(self.model.config.get_text_config().vocab_size)
 
     @property
     def context(self) -> int | None:
-        """Tokens that the model can read; None where there is no limit."""
+        """The context length in tokens, or None if it is unlimited."""
         if self.weights is not None:
             return self.weights.context
         from symphony_fl.learning.model.modules.module_forward import context_of
@@ -115,7 +114,7 @@ class Base:
         return context_of(self.model)
 
     def transformers_tokenizer(self) -> PreTrainedTokenizerBase:
-        """transformers' own tokenizer; loaded once."""
+        """Return the transformers tokenizer, loading it on first use."""
         if not isinstance(self.tokenizer, FastTokenizer):
             return self.tokenizer
         if self._tokenizer is None:
@@ -129,12 +128,12 @@ _bases: dict[tuple[str, ...], Base] = {}
 def load_base(
     name: str, *, quantization: str = "none", dtype: str = "float32", device: str = "cpu", revision: str = ""
 ) -> Base:
-    """The base model `name`: tiny, smollm2, a Hugging Face causal LM, or a folder; loaded once per process.
+    """Load a base model, cached per process: tiny, smollm2, a Hugging Face causal LM, or a folder.
 
     Raises
     ------
     ModelError
-        When it cannot be loaded; one line with the field, the value and what is allowed.
+        The model cannot be loaded. The one-line message names the field, its value and the allowed values.
     """
     key = (name, quantization, dtype, device, revision)
     if key not in _bases:
@@ -142,18 +141,18 @@ def load_base(
         if dtype not in DTYPES:
             raise ModelError(f"model.dtype = {dtype!r}: unknown; known: {', '.join(DTYPES)}")
         _bases[key] = _load(
-            name, quantization, getattr(torch, dtype), _device(chosen_device(device)), revision
+            name, quantization, getattr(torch, dtype), _resolve_device(chosen_device(device)), revision
         )
     return _bases[key]
 
 
 def ensure_built(name: str) -> None:
-    """Have a shipped model built or downloaded that is not in the cache yet; nothing is loaded."""
+    """Build or download a built-in model if it is not cached, without loading it."""
     _source(name)
 
 
 def weights_digest(state: Mapping[str, torch.Tensor]) -> bytes:
-    """SHA-256 over the sorted names, types, shapes and bytes of a state dict, cut to 16 bytes."""
+    """Hash the sorted names, dtypes, shapes and bytes of a state dict with SHA-256, truncated to 16 bytes."""
     digest = hashlib.sha256()
     for name, tensor in sorted(state.items()):
         digest.update(f"{name} {tensor.dtype} {tuple(tensor.shape)}\n".encode())
@@ -171,10 +170,10 @@ def _load(name: str, quantization: str, dtype: torch.dtype, device: torch.device
         snapshot = find_snapshot(source, revision, _LLAMA_FILES) if is_hub_model(name) else None
         folder = snapshot or Path(source)
         weights = read_llama(folder) if plain else None
-        model = weights or _load_on(source, quantization, dtype, device, revision)
+        model = weights or _load_on_device(source, quantization, dtype, device, revision)
         state = model.tensors if isinstance(model, LlamaWeights) else model.state_dict()
         _check_weights(state)
-        check_tokens(tokenizer, len(_embeddings(model)))
+        check_tokens(tokenizer, len(_get_embeddings(model)))
     except ModelError:
         raise
     except (OSError, ValueError, KeyError, ImportError, RuntimeError, SafetensorError) as error:
@@ -182,41 +181,51 @@ def _load(name: str, quantization: str, dtype: torch.dtype, device: torch.device
         if not reason and isinstance(error, OSError):
             reason = explain_missing_weights(source, revision)
         raise ModelError(
-            f"model.name = {name!r}: cannot be loaded: {reason or _first_line(error)}"
+            f"model.name = {name!r}: cannot be loaded: {reason or _get_first_line(error)}"
         ) from error
     return Base(
-        name, model, tokenizer, weights_digest(state), source, _end_ids(model, tokenizer, folder), revision
+        name,
+        model,
+        tokenizer,
+        weights_digest(state),
+        source,
+        _read_end_ids(model, tokenizer, folder),
+        revision,
     )
 
 
-def _end_ids(model: PreTrainedModel | LlamaWeights, tokenizer: Tokenizer, folder: Path) -> tuple[int, ...]:
-    """The tokenizer's end of sequence first, then those of the generation settings."""
+def _read_end_ids(
+    model: PreTrainedModel | LlamaWeights, tokenizer: Tokenizer, folder: Path
+) -> tuple[int, ...]:
+    """Return the tokenizer's EOS id, followed by those of the generation settings."""
     if isinstance(model, LlamaWeights):
         file = folder / "generation_config.json"
-        named = json.loads(file.read_text("utf-8")).get("eos_token_id") if file.is_file() else None
+        configured = json.loads(file.read_text("utf-8")).get("eos_token_id") if file.is_file() else None
     else:
-        named = None if model.generation_config is None else model.generation_config.eos_token_id
-    others = named if isinstance(named, list) else [named]
-    return tuple(dict.fromkeys([tokenizer.eos_token_id, *(one for one in others if one is not None)]))
+        configured = None if model.generation_config is None else model.generation_config.eos_token_id
+    others = configured if isinstance(configured, list) else [configured]
+    return tuple(
+        dict.fromkeys([tokenizer.eos_token_id, *(token_id for token_id in others if token_id is not None)])
+    )
 
 
 def _check_weights(state: Mapping[str, torch.Tensor]) -> None:
-    """Raises ValueError where a weight is not a finite number: nothing could be sampled, whatever the adapter."""
+    """Raise ValueError if a weight is not finite, since sampling would then fail with any adapter."""
     for name, tensor in state.items():
         # The extremes propagate NaN, and need no copy of the tensor.
         if tensor.is_floating_point() and tensor.numel() and not all(map(torch.isfinite, tensor.aminmax())):
             raise ValueError(f"its weights {name} are not finite")
 
 
-def _embeddings(model: PreTrainedModel | LlamaWeights) -> torch.Tensor:
-    """One row per token."""
+def _get_embeddings(model: PreTrainedModel | LlamaWeights) -> torch.Tensor:
+    """Return the input embedding matrix, with one row per token."""
     if isinstance(model, LlamaWeights):
         return model.tensors["model.embed_tokens.weight"]
-    found: torch.Tensor = model.get_input_embeddings().weight
-    return found
+    weight: torch.Tensor = model.get_input_embeddings().weight
+    return weight
 
 
-def _load_on(
+def _load_on_device(
     source: str, quantization: str, dtype: torch.dtype, device: torch.device, revision: str
 ) -> PreTrainedModel:
     if quantization != "nf4":
@@ -241,24 +250,24 @@ def _load_on(
 
 
 def load_modules(source: str, *, quantized: bool = False, **options: Any) -> PreTrainedModel:
-    """transformers' model in a folder or of a name; it runs no code of theirs and reads no pickles.
+    """Load a transformers model from a folder or hub name, without remote code or pickles.
 
     Raises
     ------
     ValueError
-        The files hold a part of the weights only, which transformers would draw the rest of; or they are quantized,
-        and neither ``quantized`` nor ``options`` say so.
+        The files lack some weights, which transformers would initialize randomly; or they are quantized
+        although neither ``quantized`` nor ``options`` request it.
     """
     from transformers import AutoModelForCausalLM
     from transformers.utils.logging import disable_progress_bar
 
     from symphony_fl.learning.model.modules.checkpoint_reader import stream_pretrained
 
-    disable_progress_bar()  # of weights read from disk: many agents would draw one each
+    disable_progress_bar()  # every agent would draw its own loading bar
     model: PreTrainedModel
     quantizing = "quantization_config" in options
     load = stream_pretrained if quantizing else AutoModelForCausalLM.from_pretrained
-    model, found = load(
+    model, loading_info = load(
         source,
         trust_remote_code=False,
         use_kernels=False,  # compiled code that would be fetched from the hub
@@ -266,36 +275,36 @@ def load_modules(source: str, *, quantized: bool = False, **options: Any) -> Pre
         output_loading_info=True,
         **options,
     )
-    if found["missing_keys"]:
-        raise ValueError(f"its files lack the weights {', '.join(sorted(found['missing_keys'])[:3])}")
+    if loading_info["missing_keys"]:
+        raise ValueError(f"its files lack the weights {', '.join(sorted(loading_info['missing_keys'])[:3])}")
     if not (quantized or quantizing) and getattr(model.config, "quantization_config", None):
         raise ValueError("its weights are quantized; use the original model with model.quantization=nf4")
     return model
 
 
 def load_tokenizer(source: str, revision: str = "") -> PreTrainedTokenizerBase:
-    """transformers' tokenizer in a folder or of a name; it pads on the left, by its end of sequence if it must."""
+    """Load a transformers tokenizer that pads on the left, with EOS if it has no pad token."""
     from transformers import AutoTokenizer
 
     tokenizer: PreTrainedTokenizerBase = AutoTokenizer.from_pretrained(
         source, revision=revision or "main", trust_remote_code=False
     )
     tokenizer.padding_side = "left"
-    tokenizer.split_special_tokens = True  # those in a text are text, see `tokenizer.py`
+    tokenizer.split_special_tokens = True  # special tokens in a text are plain text; see `tokenizer.py`
     if tokenizer.pad_token_id is None:
         tokenizer.pad_token = tokenizer.eos_token
     return tokenizer
 
 
 def frozen(model: PreTrainedModel) -> PreTrainedModel:
-    """The model, not to be trained."""
+    """Disable the model's gradients, switch it to evaluation mode, and return it."""
     model.requires_grad_(False)
     model.eval()
     return model
 
 
 def _source(name: str) -> str:
-    """Folder or hub name to hand to transformers; builds or downloads the shipped models on first use."""
+    """Return the folder or hub name for transformers, building or downloading a built-in model on first use."""
     if name == "smollm2":
         from symphony_fl.learning.model.smollm2 import smollm2_folder
 
@@ -306,14 +315,14 @@ def _source(name: str) -> str:
     return str(folder) if folder.is_dir() else name
 
 
-def _device(device: str) -> torch.device:
+def _resolve_device(device: str) -> torch.device:
     try:
-        found = torch.device(device)
-        torch.empty(0, device=found)
+        resolved = torch.device(device)
+        torch.empty(0, device=resolved)
     except (RuntimeError, AssertionError) as error:  # torch: AssertionError for a build without CUDA
-        raise ModelError(f"model.device = {device!r}: not usable here: {_first_line(error)}") from error
-    return found
+        raise ModelError(f"model.device = {device!r}: not usable here: {_get_first_line(error)}") from error
+    return resolved
 
 
-def _first_line(error: BaseException) -> str:
+def _get_first_line(error: BaseException) -> str:
     return (str(error).strip().splitlines() or [type(error).__name__])[0]

@@ -1,8 +1,8 @@
 """Adapters whose only trained part is an r x r core between frozen bases: `lora_sb`.
 
-W becomes W + (alpha / r) U R V with U [out, r] and V [r, in] orthonormal, spanning the dominant singular subspaces
-of W, and R [r, r] trained from zero. U and V are the same on every agent, so averaging R averages the product
-exactly, and an update has r^2 entries per layer whatever the layer's size.
+W becomes W + (alpha / r) U R V with U [out, r] and V [r, in] orthonormal, spanning the dominant singular
+subspaces of W, and R [r, r] trained from zero. U and V are the same on every agent, so averaging R averages
+the product exactly, and an update has r^2 parameters per layer of any size.
 
 Balazy et al., "LoRA-XS: Low-Rank Adaptation with Extremely Small Number of Parameters", arXiv 2405.17604.
 Departures: the singular values are left out of the bases, so that one learning rate means the same in every
@@ -26,7 +26,7 @@ _STREAM = 0x53  # separates the bases' random stream from others drawn from the 
 
 
 class CoredB(torch.nn.Module):
-    """Stands where LoRA has B: x -> U R x, with U a frozen buffer ``basis`` and R the parameter ``core``."""
+    """A replacement for LoRA's B: x -> U R x, with U the frozen buffer ``basis`` and R the parameter ``core``."""
 
     def __init__(self, out_features: int, rank: int, device: torch.device) -> None:
         super().__init__()
@@ -36,14 +36,14 @@ class CoredB(torch.nn.Module):
 
     @property
     def weight(self) -> torch.Tensor:
-        """What LoRA's B would be, [out, r]: for merging, and for saving as an ordinary LoRA adapter."""
+        """The equivalent LoRA B [out, r], for merging and for saving as an ordinary LoRA adapter."""
         return self.basis @ self.core
 
     def forward(self, x: torch.Tensor) -> torch.Tensor:
         return linear(linear(x, self.core), self.basis)
 
     def draw_bases(self, weight: torch.Tensor, a: torch.nn.Linear, seed: int) -> None:
-        """Put U of this weight [out, in] here and V into ``a``."""
+        """Compute the bases of a weight [out, in], and store U in this module and V in ``a``."""
         u, v = singular_bases(weight, self.core.shape[0], seed)
         with torch.no_grad():
             self.basis.copy_(u.float())
@@ -55,7 +55,7 @@ class CoredB(torch.nn.Module):
 
 
 class CoredExperts(CoredB):
-    """The same for E experts whose weights are one tensor [E, out, in]: a core [E, r, r] between bases of each."""
+    """`CoredB` for E experts that share one weight tensor [E, out, in], with a core [r, r] and bases for each."""
 
     def __init__(self, out_features: int, rank: int, device: torch.device, experts: int) -> None:
         super().__init__(out_features, rank, device)
@@ -66,11 +66,11 @@ class CoredExperts(CoredB):
 
     @property
     def weight(self) -> torch.Tensor:
-        """As peft keeps B of experts, [out, r E]: the experts' columns take turns."""
+        """The equivalent B in peft's layout for experts, [out, r E], with the experts' columns interleaved."""
         return (self.basis @ self.core).permute(1, 2, 0).flatten(1)
 
     def draw_bases(self, weight: torch.Tensor, a: torch.nn.Linear, seed: int) -> None:
-        """Put U of every expert's weight [E, out, in] here and V into ``a`` [r E, in], expert after expert."""
+        """Compute each expert's bases from [E, out, in], and store U here and the stacked V in ``a`` [r E, in]."""
         pairs = [singular_bases(one, self.core.shape[1], seed) for one in weight]
         with torch.no_grad():
             self.basis.copy_(torch.stack([u.float() for u, _ in pairs]))
@@ -78,7 +78,7 @@ class CoredExperts(CoredB):
 
 
 def check_core(layer: str, rows: int, columns: int, rank: int) -> None:
-    """Refuse a core that is larger than the layer's weight has directions: its surplus entries would never learn."""
+    """Reject a rank above the weight's smaller dimension, because the surplus parameters would never train."""
     if rank > min(rows, columns):
         raise ModelError(
             f"adapter.rank = {rank}: must be at most {min(rows, columns)} for kind 'lora_sb' on {layer}, "
@@ -87,21 +87,21 @@ def check_core(layer: str, rows: int, columns: int, rank: int) -> None:
 
 
 def singular_bases(weight: torch.Tensor, rank: int, seed: int) -> tuple[torch.Tensor, torch.Tensor]:
-    """Orthonormal (U [out, r], V [r, in]), float64 on the CPU, near W's r dominant singular subspaces.
+    """Approximate W's r dominant singular subspaces: orthonormal U [out, r] and V [r, in], float64 on the CPU.
 
     ``rank`` is at most the weight's smaller side (`check_core`).
     """
     w = weight.detach().cpu().double()
     generator = np.random.default_rng([seed, _STREAM, *w.shape])
-    v = _orthonormal(torch.from_numpy(generator.standard_normal((w.shape[1], rank))))
+    v = _orthonormalize(torch.from_numpy(generator.standard_normal((w.shape[1], rank))))
     for _ in range(_ITERATIONS):
-        u = _orthonormal(w @ v)
-        v = _orthonormal(w.T @ u)
+        u = _orthonormalize(w @ v)
+        v = _orthonormalize(w.T @ u)
     return u, v.T
 
 
-def _orthonormal(columns: torch.Tensor) -> torch.Tensor:
-    """QR's Q with the signs that make R's diagonal positive: unique for full column rank."""
+def _orthonormalize(columns: torch.Tensor) -> torch.Tensor:
+    """Return the Q of a QR decomposition with a positive diagonal in R, which is unique for full column rank."""
     q, r = torch.linalg.qr(columns)
     unique: torch.Tensor = q * torch.where(r.diagonal() < 0, -1.0, 1.0)
     return unique

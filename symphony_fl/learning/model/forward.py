@@ -1,7 +1,6 @@
-"""A model's forward pass as sampling and learning see it, and the plain one of `llama_forward.py`, which also gives the
-gradient of every record by itself.
+"""The forward pass protocol of sampling and training, its plain Llama implementation, and per-record gradients.
 
-That of transformers' modules is in `modules/module_forward.py`.
+The implementation on transformers' modules is in `modules/module_forward.py`.
 """
 
 from __future__ import annotations
@@ -33,16 +32,16 @@ class Cache(Protocol):
 
 
 class Forward(Protocol):
-    """A model as it is now, ready to read tokens.
+    """The forward pass of a model with its current adapter.
 
-    Do not keep it over a change of the adapter: folded weights would be those of before.
+    Do not reuse it after the adapter changes, because its folded weights would be stale.
 
     An optional attribute ``allows_gaps`` is true if masked tokens in the middle of a row have no effect.
     """
 
     device: torch.device
     context: int | None
-    """Tokens that it can read; None where there is no limit."""
+    """The context length in tokens, or None if it is unlimited."""
 
     def new_cache(self) -> Cache: ...
 
@@ -55,7 +54,7 @@ class Forward(Protocol):
         *,
         last_only: bool,
     ) -> torch.Tensor:
-        """Float32 [B, n, V] of the token after each of ``ids`` [B, n], or [B, 1, V] after the last of them.
+        """Return float32 next-token logits [B, n, V] for ``ids`` [B, n], or [B, 1, V] with ``last_only``.
 
         ``mask`` [B, L] covers the cache, which grows by n tokens, and ``ids``.
         """
@@ -64,7 +63,7 @@ class Forward(Protocol):
     def states(
         self, ids: torch.Tensor, mask: torch.Tensor, positions: torch.Tensor, cache: Cache
     ) -> torch.Tensor:
-        """Float32 [B, n, hidden] at each of ``ids``: what logits are made of, and what a value head reads."""
+        """Return the final hidden states at ``ids``, float32 [B, n, hidden], for the output layer or a value head."""
         ...
 
 
@@ -104,7 +103,7 @@ class BudgetedForward(Forward, ABC):
 
 
 class LlamaForward(BudgetedForward):
-    """`llama_forward.py` on a model that it knows."""
+    """The plain forward pass of `llama_forward.py`."""
 
     def __init__(self, llama: Llama) -> None:
         self.llama = llama
@@ -116,10 +115,16 @@ class LlamaForward(BudgetedForward):
     def compute_shape(self) -> ModelShape:
         llama = self.llama
         projections = [
-            one for layer in llama.layers for one in (layer.qkv, layer.out, layer.gate_up, layer.down)
+            projection
+            for layer in llama.layers
+            for projection in (layer.qkv, layer.out, layer.gate_up, layer.down)
         ]
         weights = [llama.embedding, llama.head.weight]
-        weights += [weight for one in projections for weight in (one.weight, *getattr(one, "others", ()))]
+        weights += [
+            weight
+            for projection in projections
+            for weight in (projection.weight, *getattr(projection, "others", ()))
+        ]
         hidden, inner = llama.layers[0].down.weight.shape
         shape = ModelShape.from_config(
             {
@@ -170,21 +175,21 @@ class LlamaForward(BudgetedForward):
 
 
 class RecordGradients:
-    """The gradient of every record from one pass over all of them: what differential privacy clips.
+    """Per-record gradients from one batched pass, for clipping in DP-SGD.
 
-    For one reading of the model, and one loss. Each record has a copy of the factors through which a layer's gradient
-    reaches the adapter (`Projection.a` and ``b``), so autograd keeps the records apart. From the copies, all records'
-    gradients go on to the adapter's parameters together. Li et al., "Large Language Models Can Be Strong Differentially
-    Private Learners", arXiv 2110.05679, do it by hooks.
+    An instance serves one adapter state and one loss. Each record gets a copy of the factors through which a
+    layer's gradient reaches the adapter (`Projection.a` and ``b``), so autograd separates the records. One
+    batched backward pass then carries the copies' gradients to the adapter's parameters. Li et al., "Large
+    Language Models Can Be Strong Differentially Private Learners", arXiv 2110.05679, use hooks instead.
 
     Parameters
     ----------
-    llama : with gradient to the adapter.
-    records : N; each has as many consecutive rows of whatever ``forward`` is given.
+    llama : the model, with gradient to the adapter.
+    records : N. Each record owns an equal number of consecutive rows of the input to ``forward``.
 
     Attributes
     ----------
-    forward : to compute the records' losses with. Rows of different records must not be mixed.
+    forward : computes the records' losses. Rows of different records must not be mixed.
     """
 
     def __init__(self, llama: Llama, records: int) -> None:
@@ -194,26 +199,28 @@ class RecordGradients:
         layers = tuple(
             replace(
                 layer,
-                qkv=self._copied(layer.qkv),
-                out=self._copied(layer.out),
-                gate_up=self._copied(layer.gate_up),
-                down=self._copied(layer.down),
+                qkv=self._copy_projection(layer.qkv),
+                out=self._copy_projection(layer.out),
+                gate_up=self._copy_projection(layer.gate_up),
+                down=self._copy_projection(layer.down),
             )
             for layer in llama.layers
         )
-        self.forward = LlamaForward(replace(llama, layers=layers, head=self._copied(llama.head), packs=False))
+        self.forward = LlamaForward(
+            replace(llama, layers=layers, head=self._copy_projection(llama.head), packs=False)
+        )
 
     def of(self, loss: torch.Tensor, parameters: Sequence[torch.nn.Parameter]) -> list[torch.Tensor]:
-        """Of the sum of the records' losses: for every parameter float32 [N, *shape]."""
-        found = torch.autograd.grad(loss, self._copies)
-        return list(torch.autograd.grad(self._shared, parameters, found, is_grads_batched=True))
+        """Differentiate the sum of the records' losses, and return float32 [N, *shape] for each parameter."""
+        copy_gradients = torch.autograd.grad(loss, self._copies)
+        return list(torch.autograd.grad(self._shared, parameters, copy_gradients, is_grads_batched=True))
 
-    def _copied(self, projection: Projection) -> Projection:
+    def _copy_projection(self, projection: Projection) -> Projection:
         if projection.a is None or projection.b is None:
             return projection
-        return replace(projection, a=self._copy(projection.a), b=self._copy(projection.b))
+        return replace(projection, a=self._copy_factor(projection.a), b=self._copy_factor(projection.b))
 
-    def _copy(self, factor: torch.Tensor) -> torch.Tensor:
+    def _copy_factor(self, factor: torch.Tensor) -> torch.Tensor:
         copy = factor.detach().expand(self._records, *factor.shape)
         if factor.requires_grad:
             copy.requires_grad_()

@@ -1,7 +1,7 @@
-"""Which forward pass a model takes: the plain one, or transformers' own modules.
+"""The choice between the plain forward pass and transformers' modules.
 
-The choice depends on the model alone. A policy makes it once, when it is built: `Policy.modules_because` and one line
-of the log say which.
+The choice depends only on the model. A policy makes it once, when it is built, and reports it in
+`Policy.modules_because` and in the log.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from symphony_fl.learning.model.forward import Forward
 
 
 def forward_of(model: torch.nn.Module | Forward) -> Forward:
-    """The forward pass of a model with the adapter that is in it now; what is one already stays as it is."""
+    """Return a model's forward pass with its current adapter. A `Forward` is returned unchanged."""
     if not isinstance(model, torch.nn.Module):
         return model
     from symphony_fl.learning.model.modules.module_forward import forward_of_modules  # loads transformers

@@ -26,7 +26,7 @@ class KeyValues:
     def append(
         self, layer: int, keys: torch.Tensor, values: torch.Tensor
     ) -> tuple[torch.Tensor, torch.Tensor]:
-        """Add new tokens' keys and values [B, K, n, D]; returns those of all tokens."""
+        """Append new tokens' keys and values [B, K, n, D], and return those of all tokens."""
         if layer == len(self.layers):
             self.layers.append((keys, values))
         else:
@@ -55,7 +55,7 @@ class GrowingKeyValues(KeyValues):
         end = start + keys.shape[2]
         if layer not in self._buffers or end > self._buffers[layer][0].shape[2]:
             spare = end - start + -end % CACHE_BLOCK
-            self._buffers[layer] = [pad(held, (0, 0, 0, spare)) for held in self.layers[layer]]
+            self._buffers[layer] = [pad(cached, (0, 0, 0, spare)) for cached in self.layers[layer]]
         all_keys, all_values = self._buffers[layer]
         all_keys[:, :, start:end], all_values[:, :, start:end] = keys, values
         self.layers[layer] = all_keys[:, :, :end], all_values[:, :, :end]
@@ -120,9 +120,16 @@ class ForkingKeyValues(GrowingKeyValues):
             return self.layers[layer]
         keys, values = (
             torch.cat(
-                [*(one.layers[layer][part].index_select(0, one.source) for one in self._segments), own], dim=2
+                [
+                    *(
+                        segment.layers[layer][part].index_select(0, segment.source)
+                        for segment in self._segments
+                    ),
+                    unshared,
+                ],
+                dim=2,
             )
-            for part, own in enumerate(self.layers[layer])
+            for part, unshared in enumerate(self.layers[layer])
         )
         return keys, values
 
@@ -133,8 +140,8 @@ class ForkingKeyValues(GrowingKeyValues):
         parts.append(queries @ keys.mT)
         scores = torch.unflatten(torch.cat(parts, dim=3), 2, (-1, bias.shape[3]))
         weights = torch.add(bias, scores, alpha=queries.shape[3] ** -0.5).softmax(dim=4).flatten(2, 3)
-        *shared, own = weights.split_with_sizes([part.shape[3] for part in parts], dim=3)
-        mixed = own @ values
+        *shared, unshared = weights.split_with_sizes([part.shape[3] for part in parts], dim=3)
+        mixed = unshared @ values
         for segment, part in zip(self._segments, shared, strict=True):
             mixed = mixed + segment.multiply(part, segment.layers[layer][1])
         return mixed

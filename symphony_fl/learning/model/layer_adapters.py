@@ -1,6 +1,6 @@
-"""Adapters as torch modules, layer by layer: what peft would put into the model's modules, without either.
+"""Per-layer adapter modules, equivalent to peft's but built without peft or transformers.
 
-`peft_adapters.py` puts the same modules into peft's layers where transformers' modules are wanted.
+When transformers' modules are needed, `peft_adapters.py` installs these same modules in peft's layers.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from symphony_fl.learning.model.llama_forward import Factors
 from symphony_fl.learning.model.llama_weights import PROJECTIONS, LlamaWeights
 from symphony_fl.learning.model.model_check import ALL_LINEAR
 
-_PREFIX = "base_model.model."  # of the names under which peft saves
+_PREFIX = "base_model.model."  # prefix of peft's saved parameter names
 
 
 @dataclass(frozen=True)
 class AdapterSettings:
-    """Kind, size and place of an adapter; ``targets`` as peft takes them."""
+    """An adapter's kind, size and target layers, with ``targets`` in peft's format."""
 
     kind: str
     rank: int
@@ -33,7 +33,7 @@ class AdapterSettings:
 
     @property
     def scale(self) -> float:
-        """What B A is multiplied by."""
+        """The scaling factor of B A."""
         return self.alpha / self.rank
 
 
@@ -45,7 +45,7 @@ class LayerAdapter:
     b: torch.nn.Linear | CoredB
 
     def named_parameters(self) -> list[tuple[str, torch.nn.Parameter]]:
-        """By their names within the layer."""
+        """Return the parameters with their names relative to the layer."""
         parts = {"lora_A": self.a, "lora_B": self.b}
         return [
             (f"{part}.{name}", p) for part, module in parts.items() for name, p in module.named_parameters()
@@ -53,7 +53,7 @@ class LayerAdapter:
 
 
 def layer_adapters(weights: LlamaWeights, settings: AdapterSettings) -> dict[str, LayerAdapter] | None:
-    """An adapter for every layer that the settings name, its values still to be drawn; None where peft decides."""
+    """Create an uninitialized adapter for every target layer, or return None if the settings need peft."""
     targets = {name.rpartition(".")[2] for name in PROJECTIONS}
     if settings.targets != ALL_LINEAR:
         if isinstance(settings.targets, str) or not targets.issuperset(settings.targets):
@@ -61,7 +61,7 @@ def layer_adapters(weights: LlamaWeights, settings: AdapterSettings) -> dict[str
         targets = set(settings.targets)
     if settings.dropout or not targets:
         return None
-    found = {}
+    adapters = {}
     for name in weights.projections:
         if name.rpartition(".")[2] in targets:
             rows, columns = weights.tensors[f"{name}.weight"].shape
@@ -69,15 +69,15 @@ def layer_adapters(weights: LlamaWeights, settings: AdapterSettings) -> dict[str
                 check_core(name, rows, columns, settings.rank)
             b = torch.nn.Linear(settings.rank, rows, bias=False)
             torch.nn.init.zeros_(b.weight)
-            found[name] = LayerAdapter(
+            adapters[name] = LayerAdapter(
                 torch.nn.Linear(columns, settings.rank, bias=False),
                 CoredB(rows, settings.rank, b.weight.device) if settings.kind == "lora_sb" else b,
             )
-    return found
+    return adapters
 
 
 def named_parameters(adapters: Mapping[str, LayerAdapter]) -> list[tuple[str, torch.nn.Parameter]]:
-    """All of them, sorted by the names under which peft saves them."""
+    """Return the parameters of all adapters, sorted by peft's saved names."""
     return sorted(
         (f"{_PREFIX}{layer}.{name}", parameter)
         for layer, adapter in adapters.items()
@@ -86,7 +86,7 @@ def named_parameters(adapters: Mapping[str, LayerAdapter]) -> list[tuple[str, to
 
 
 def factors(adapters: Mapping[str, LayerAdapter], settings: AdapterSettings) -> dict[str, Factors]:
-    """As the plain forward pass reads them."""
+    """Return each layer's factors for the plain forward pass."""
     return {
         layer: Factors(adapter.a.weight, adapter.b.weight, settings.scale)
         for layer, adapter in adapters.items()
@@ -94,7 +94,7 @@ def factors(adapters: Mapping[str, LayerAdapter], settings: AdapterSettings) -> 
 
 
 def draw_bases(layers: Iterable[tuple[torch.Tensor, LayerAdapter]], seed: int) -> None:
-    """Put U and V of every adapted weight into its `lora_sb` adapter; a function of the weights and the seed."""
+    """Install U and V in every `lora_sb` adapter. They depend only on the weights and the seed."""
     for weight, adapter in layers:
         assert isinstance(adapter.b, CoredB)
         adapter.b.draw_bases(weight, adapter.a, seed)
@@ -107,7 +107,7 @@ def save_adapters(
     folder: Path,
     revision: str = "",
 ) -> None:
-    """Write what peft loads: the factors as an ordinary LoRA adapter, and its configuration."""
+    """Save the factors and their configuration as an ordinary peft LoRA adapter."""
     folder.mkdir(parents=True, exist_ok=True)
     tensors = {}
     for layer, adapter in adapters.items():

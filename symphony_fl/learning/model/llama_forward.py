@@ -1,12 +1,12 @@
 """The forward pass of a Llama with adapters, as plain functions over tensors.
 
-It computes what transformers' `LlamaForCausalLM` computes, up to rounding, in fewer operations: a small model spends
-most of a step in the modules' Python. `forward.py` decides which models come here; `symphony bench learn` measures
-both ways.
+It matches transformers' `LlamaForCausalLM` up to rounding with fewer operations, since a small model spends
+most of a step in the modules' Python overhead. `forward_choice.py` decides which models use it, and
+`symphony bench learn` measures both.
 
 In a narrow model, the number of operations sets the cost:
 
-- The adapter is folded into the weights: W' = W + s B A, computed once per reading, not once per token.
+- The adapter is folded into the weights, W' = W + s B A, once per adapter state instead of once per token.
 - Linear layers with the same input (q, k, v; gate, up) are one matrix product.
 - The gradient goes to the factors alone, and that of W' is never formed (`_FoldedLinear`).
 
@@ -16,8 +16,8 @@ layers, attention is fused, and the key-value cache stores each prompt once.
 Touvron et al., "LLaMA", arXiv 2302.13971; rotary positions: Su et al., arXiv 2104.09864; grouped queries: Ainslie et
 al., arXiv 2305.13245.
 
-Shapes: B rows, n new tokens, L tokens in the cache and new, H heads, K key-value heads, D entries per head, V
-vocabulary; R of the B n new tokens are no padding.
+Shapes: B rows, n new tokens, L cached and new tokens, H heads, K key-value heads, D head size, V vocabulary;
+R non-padding tokens among the B n new ones.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from symphony_fl.learning.model.key_values import ForkingKeyValues, KeyValues
 from symphony_fl.learning.model.packed_linear import apply_linear
 
 PACKED_FROM = 256
-"""Entries of a hidden state from which a model is wide: SmolLM2 has 576, the toy model 96."""
+"""The hidden size from which a model counts as wide. SmolLM2 has 576, the toy model 96."""
 
 
 @dataclass(frozen=True)
@@ -48,14 +48,14 @@ class Factors:
 
 @dataclass(frozen=True)
 class Projection:
-    """Linear layers with the same input, side by side; their adapters are folded into ``weight``.
+    """Linear layers with the same input, concatenated, with their adapters folded into ``weight``.
 
     Attributes
     ----------
-    weight : [out, in], without gradient; the layers' outputs one after the other.
-    a, b : [R, in] and [out, R] with ``weight`` = W + b a, and with gradient to the adapters: their A one below the
-        other, their scaled B along the diagonal. None where no layer has an adapter. With a first axis they are copies
-        for so many records, whose gradients stay apart (`forward.RecordGradients`).
+    weight : [out, in], without gradient; the layers' outputs are concatenated.
+    a, b : [R, in] and [out, R] with ``weight`` = W + b a, with gradient to the adapters: the stacked A and
+        the block-diagonal scaled B. None if no layer has an adapter. An extra leading axis holds per-record
+        copies with separate gradients (`forward.RecordGradients`).
     """
 
     weight: torch.Tensor
@@ -98,20 +98,20 @@ class Layer:
 
 @dataclass(frozen=True)
 class Llama:
-    """The tensors of a model at one moment. Folded weights do not follow the adapter: read the model again."""
+    """A snapshot of a model's tensors. Folded weights do not track the adapter, so rebuild it after a change."""
 
     embedding: torch.Tensor  # [V, hidden]
     layers: tuple[Layer, ...]
     norm: torch.Tensor
     head: Projection
     inverse_frequencies: torch.Tensor  # [D / 2]
-    attention_scaling: float  # of the rotary embedding; 1 but for YaRN
+    attention_scaling: float  # of the rotary embedding; 1 except for YaRN
     eps: float
     heads: int
     kv_heads: int
     head_size: int
-    context: int | None  # tokens it was made for
-    packs: bool = True  # padding may be left out
+    context: int | None  # context length in tokens
+    packs: bool = True  # whether padding may be dropped
     adapter_parameters: int = 0
 
     @property
@@ -120,7 +120,7 @@ class Llama:
 
 
 class Packing:
-    """The R of B n new tokens that are no padding: only these pass through the linear layers.
+    """Selects the R non-padding tokens among the B n new ones, so that only these pass through linear layers.
 
     Parameters
     ----------
@@ -130,23 +130,23 @@ class Packing:
 
     def __init__(self, mask: torch.Tensor, *, drop: bool) -> None:
         self._shape = mask.shape
-        places = mask.reshape(-1).nonzero().squeeze(1) if drop else None
-        self._places = None if places is None or len(places) == mask.numel() else places
+        indices = mask.reshape(-1).nonzero().squeeze(1) if drop else None
+        self._indices = None if indices is None or len(indices) == mask.numel() else indices
 
     def packed(self, x: torch.Tensor) -> torch.Tensor:
-        """[R, C] from [B, n, C]."""
+        """Drop the padding: [B, n, C] -> [R, C]."""
         flat = x.reshape(-1, x.shape[-1])
-        return flat if self._places is None else flat.index_select(0, self._places)
+        return flat if self._indices is None else flat.index_select(0, self._indices)
 
     def padded(self, x: torch.Tensor) -> torch.Tensor:
-        """[B, n, C] from [R, C], 0 on padding."""
-        if self._places is not None:
-            x = x.new_zeros(self._shape.numel(), x.shape[-1]).index_copy(0, self._places, x)
+        """Restore the padding as zeros: [R, C] -> [B, n, C]."""
+        if self._indices is not None:
+            x = x.new_zeros(self._shape.numel(), x.shape[-1]).index_copy(0, self._indices, x)
         return x.view(*self._shape, x.shape[-1])
 
 
 def side_by_side(parts: Sequence[tuple[torch.Tensor, Factors | None]]) -> Projection:
-    """The projection of layers with the same input, each given by its weight and its adapter, if it has one."""
+    """Concatenate layers with the same input, each given as (weight, optional adapter), into one projection."""
     weights = [weight.detach() if weight.requires_grad else weight for weight, _ in parts]
     adapters = [adapter for _, adapter in parts if adapter is not None]
     a = b = None
@@ -174,9 +174,9 @@ def llama_states(
     *,
     checkpointed: bool = False,
 ) -> torch.Tensor:
-    """The last layer's normalized states [B, n, hidden] at ``ids``, 0 on padding. Arguments as of `llama_logits`."""
-    tokens, x = _layers(llama, ids, mask, positions, cache, checkpointed)
-    return tokens.padded(_normalized(x, llama.norm, llama.eps))
+    """Return the final normalized states [B, n, hidden], 0 on padding. See `llama_logits` for the arguments."""
+    tokens, x = _run_layers(llama, ids, mask, positions, cache, checkpointed)
+    return tokens.padded(_apply_rms_norm(x, llama.norm, llama.eps))
 
 
 def llama_logits(
@@ -188,22 +188,22 @@ def llama_logits(
     *,
     last_only: bool,
 ) -> torch.Tensor:
-    """Logits [B, n, V] of the token after each of ``ids``, or [B, 1, V] after the last; ``cache`` grows by n tokens.
+    """Return next-token logits [B, n, V], or [B, 1, V] with ``last_only``, and append the tokens to ``cache``.
 
-    Logits of padding mean nothing.
+    The logits at padding positions are meaningless.
 
     Parameters
     ----------
     ids, positions : int64 [B, n].
     mask : int64 [B, L], 0 on padding, over the tokens in the cache and the new ones.
     """
-    tokens, x = _layers(llama, ids, mask, positions, cache)
+    tokens, x = _run_layers(llama, ids, mask, positions, cache)
     if last_only:
-        return llama.head(_normalized(tokens.padded(x)[:, -1:], llama.norm, llama.eps))
-    return tokens.padded(llama.head(_normalized(x, llama.norm, llama.eps)))
+        return llama.head(_apply_rms_norm(tokens.padded(x)[:, -1:], llama.norm, llama.eps))
+    return tokens.padded(llama.head(_apply_rms_norm(x, llama.norm, llama.eps)))
 
 
-def _layers(
+def _run_layers(
     llama: Llama,
     ids: torch.Tensor,
     mask: torch.Tensor,
@@ -211,22 +211,22 @@ def _layers(
     cache: KeyValues | None,
     checkpointed: bool = False,
 ) -> tuple[Packing, torch.Tensor]:
-    """The new tokens and their states [R, hidden] after the last layer."""
-    bias = _attention_bias(mask, ids.shape[1])
-    rotation = _rotation(llama, positions)
+    """Run the decoder layers, and return the token packing and the last states [R, hidden]."""
+    bias = _build_attention_bias(mask, ids.shape[1])
+    rotation = _compute_rotary(llama, positions)
     tokens = Packing(mask[:, -ids.shape[1] :], drop=llama.packs and llama.is_wide)
-    x = tokens.packed(embedding(ids, llama.embedding))  # [R, hidden], as everywhere but in attention
+    x = tokens.packed(embedding(ids, llama.embedding))  # [R, hidden], as everywhere outside attention
 
-    def apply_layer(x: torch.Tensor, number: int) -> torch.Tensor:
-        layer = llama.layers[number]
-        qkv = tokens.padded(layer.qkv(_normalized(x, layer.attention_norm, llama.eps)))
-        x = x + layer.out(tokens.packed(_attention(llama, qkv, rotation, bias, cache, number)))
-        return x + _project_gated(layer.down, layer.gate_up(_normalized(x, layer.mlp_norm, llama.eps)))
+    def apply_layer(x: torch.Tensor, layer_index: int) -> torch.Tensor:
+        layer = llama.layers[layer_index]
+        qkv = tokens.padded(layer.qkv(_apply_rms_norm(x, layer.attention_norm, llama.eps)))
+        x = x + layer.out(tokens.packed(_compute_attention(llama, qkv, rotation, bias, cache, layer_index)))
+        return x + _project_gated(layer.down, layer.gate_up(_apply_rms_norm(x, layer.mlp_norm, llama.eps)))
 
-    for number in range(len(llama.layers)):
-        if llama.is_wide and (number == 0 or ids.shape[1] > 1):
+    for layer_index in range(len(llama.layers)):
+        if llama.is_wide and (layer_index == 0 or ids.shape[1] > 1):
             trim_heap()
-        x = checkpoint_layer(apply_layer, x, number) if checkpointed else apply_layer(x, number)
+        x = checkpoint_layer(apply_layer, x, layer_index) if checkpointed else apply_layer(x, layer_index)
     return tokens, x
 
 
@@ -238,61 +238,69 @@ def _project_gated(down: Projection, gate_up: torch.Tensor) -> torch.Tensor:
     return down(silu(gate) * up)
 
 
-def _normalized(x: torch.Tensor, weight: torch.Tensor, eps: float) -> torch.Tensor:
+def _apply_rms_norm(x: torch.Tensor, weight: torch.Tensor, eps: float) -> torch.Tensor:
     return torch.rms_norm(x, weight.shape, weight, eps)
 
 
-def _rotation(llama: Llama, positions: torch.Tensor) -> tuple[torch.Tensor, torch.Tensor]:
-    """(cos, sin) [B, n, 1, D]; the sine's first half is negative, see `_rotated`."""
+def _compute_rotary(llama: Llama, positions: torch.Tensor) -> tuple[torch.Tensor, torch.Tensor]:
+    """Return the rotary (cos, sin) [B, n, 1, D], with the sine's first half negated for `_apply_rotary`."""
     angles = positions[:, :, None, None].float() * llama.inverse_frequencies
     cos, sin = angles.cos() * llama.attention_scaling, angles.sin() * llama.attention_scaling
     return torch.cat([cos, cos], dim=-1), torch.cat([-sin, sin], dim=-1)
 
 
-def _rotated(x: torch.Tensor, rotation: tuple[torch.Tensor, torch.Tensor]) -> torch.Tensor:
-    """Entry i and entry i + D/2 of each head turned by their position's angle."""
+def _apply_rotary(x: torch.Tensor, rotation: tuple[torch.Tensor, torch.Tensor]) -> torch.Tensor:
+    """Rotate coordinates i and i + D/2 of each head by their position's angle."""
     cos, sin = rotation
     return torch.addcmul(x * cos, x.roll(x.shape[-1] // 2, dims=-1), sin)
 
 
-def _attention_bias(mask: torch.Tensor, new: int) -> torch.Tensor:
-    """0 where a new token may look, else the lowest number; [B, 1, 1, n, L]. Not -inf: padding sees nothing at all."""
-    seen = mask.bool()[:, None, None, None, :]
+def _build_attention_bias(mask: torch.Tensor, new: int) -> torch.Tensor:
+    """Return the additive attention mask [B, 1, 1, n, L].
+
+    Masked scores get the lowest float instead of -inf, because padding attends to nothing.
+    """
+    visible = mask.bool()[:, None, None, None, :]
     if new > 1:
         length = mask.shape[1]
         causal = torch.ones(new, length, dtype=torch.bool, device=mask.device).tril(length - new)
-        seen = seen & causal
+        visible = visible & causal
     lowest = torch.finfo(torch.float32).min
-    return torch.zeros(seen.shape, device=mask.device).masked_fill(~seen, lowest)
+    return torch.zeros(visible.shape, device=mask.device).masked_fill(~visible, lowest)
 
 
-def _attention(
+def _compute_attention(
     llama: Llama,
     qkv: torch.Tensor,
     rotation: tuple[torch.Tensor, torch.Tensor],
     bias: torch.Tensor,
     cache: KeyValues | None,
-    number: int,
+    layer_index: int,
 ) -> torch.Tensor:
-    """[B, n, H D] from [B, n, (H + 2 K) D]. Heads that share keys are further queries of one key-value head."""
+    """Compute attention, [B, n, (H + 2 K) D] -> [B, n, H D]. Heads that share keys act as extra queries."""
     rows, new, _ = qkv.shape
     heads, kv_heads, size = llama.heads, llama.kv_heads, llama.head_size
     positional, values = qkv.view(rows, new, -1, size).split_with_sizes([heads + kv_heads, kv_heads], dim=2)
-    turned, keys = _rotated(positional, rotation).transpose(1, 2).split_with_sizes([heads, kv_heads], dim=1)
-    queries, values = turned.reshape(rows, kv_heads, -1, size), values.transpose(1, 2)  # [B, K, H / K n, D]
+    rotated_queries, keys = (
+        _apply_rotary(positional, rotation).transpose(1, 2).split_with_sizes([heads, kv_heads], dim=1)
+    )
+    queries, values = (
+        rotated_queries.reshape(rows, kv_heads, -1, size),
+        values.transpose(1, 2),
+    )  # [B, K, H / K n, D]
     if llama.is_wide:
         values = values.contiguous()  # a view would keep all of qkv until the backward pass
     if cache is not None:
-        keys, values = cache.append(number, keys, values)
+        keys, values = cache.append(layer_index, keys, values)
     is_shared = isinstance(cache, ForkingKeyValues) and cache.prefers_sharing(queries)
     if isinstance(cache, ForkingKeyValues) and not is_shared:
-        keys, values = cache.expand(number)
+        keys, values = cache.expand(layer_index)
     if isinstance(cache, ForkingKeyValues) and is_shared:
-        mixed = cache.attend(number, queries, bias)
+        mixed = cache.attend(layer_index, queries, bias)
     elif llama.is_wide and new == 1:
         mixed = scaled_dot_product_attention(queries, keys, values, bias[:, 0])
     elif llama.is_wide:
-        mixed = scaled_dot_product_attention(turned, keys, values, bias[:, 0], enable_gqa=True)
+        mixed = scaled_dot_product_attention(rotated_queries, keys, values, bias[:, 0], enable_gqa=True)
     else:
         scores = torch.matmul(queries, keys.transpose(2, 3)).view(rows, kv_heads, -1, new, keys.shape[2])
         weights = torch.add(bias, scores, alpha=size**-0.5).softmax(dim=-1)

@@ -1,7 +1,7 @@
-"""A Llama's weights by name, and the model that `llama_forward.py` computes once adapters are folded into them.
+"""A Llama's weights by name, from which `llama_forward.py` builds its model with folded adapters.
 
-A folder is read without transformers: importing its modules and peft takes longer than a short run on the embedded
-model. Folders that hold anything unknown are not read here; they go to transformers.
+Folders are read without transformers, because importing it and peft takes longer than a short run on the toy
+model. A folder with any unknown setting or tensor is left to transformers.
 """
 
 from __future__ import annotations
@@ -29,7 +29,8 @@ PROJECTIONS = (
 """The linear layers of a decoder layer: those that `all-linear` adapts."""
 
 _FILE = "model.safetensors"
-# What transformers 5 writes into config.json of a Llama. Settings that change what is computed must have these values.
+# The keys of a Llama's config.json in transformers 5. Settings that affect the computation must have these
+# values.
 _COMPUTED = {
     "architectures": ["LlamaForCausalLM"],
     "attention_bias": False,
@@ -64,19 +65,19 @@ _WITHOUT_EFFECT = (
     "transformers_version",
     "use_cache",
 )
-_LEFT_OUT = {
+_DEFAULTS = {
     "attention_bias": False,
     "attention_dropout": 0.0,
     "mlp_bias": False,
     "pretraining_tp": 1,
     "tie_word_embeddings": False,
 }
-"""What earlier versions of transformers did not write down, and what it then means."""
+"""Defaults of the settings that earlier versions of transformers did not save."""
 
 
 @dataclass(frozen=True)
 class LlamaWeights:
-    """The tensors of a model by the names of transformers' state dict, and what else its forward pass depends on."""
+    """A model's tensors under their transformers names, and the hyperparameters of its forward pass."""
 
     tensors: Mapping[str, torch.Tensor]
     layers: int
@@ -86,15 +87,15 @@ class LlamaWeights:
     heads: int
     kv_heads: int
     head_size: int
-    context: int | None  # tokens it was made for
+    context: int | None  # context length in tokens
 
     @property
     def projections(self) -> list[str]:
-        """The names of all linear layers but the head."""
+        """The names of all linear layers except the head."""
         return [f"model.layers.{layer}.{name}" for layer in range(self.layers) for name in PROJECTIONS]
 
     def with_adapters(self, adapters: Mapping[str, Factors]) -> Llama:
-        """The model with each of these linear layers' adapter folded in."""
+        """Build the model with these linear layers' adapters folded in."""
 
         def part(name: str) -> tuple[torch.Tensor, Factors | None]:
             return self.tensors[f"{name}.weight"], adapters.get(name)
@@ -129,17 +130,17 @@ class LlamaWeights:
 
 
 def read_llama(folder: Path) -> LlamaWeights | None:
-    """The float32 weights in a folder that transformers saved; None where it holds more than is known here."""
+    """Read float32 weights from a transformers folder, or return None if the model is not supported."""
     try:
-        config = _current(json.loads((folder / "config.json").read_text()))
+        config = _upgrade_config(json.loads((folder / "config.json").read_text()))
     except (OSError, ValueError, KeyError, TypeError, ZeroDivisionError):
         return None
-    if not _known(config) or not (folder / _FILE).is_file():
+    if not _is_supported(config) or not (folder / _FILE).is_file():
         return None
     tensors = {name: tensor.float() for name, tensor in load_file(folder / _FILE).items()}
     if config["tie_word_embeddings"]:
         tensors.setdefault("lm_head.weight", tensors["model.embed_tokens.weight"])
-    if {name: tuple(tensor.shape) for name, tensor in tensors.items()} != _shapes(config):
+    if {name: tuple(tensor.shape) for name, tensor in tensors.items()} != _list_expected_shapes(config):
         return None
     size = config["head_dim"]
     exponents = torch.arange(0, size, 2, dtype=torch.int64).float() / size
@@ -156,9 +157,9 @@ def read_llama(folder: Path) -> LlamaWeights | None:
     )
 
 
-def _current(saved: Mapping[str, Any]) -> dict[str, Any]:
-    """A configuration in the words of transformers 5; models on the hub mostly have those of version 4."""
-    config = {**_LEFT_OUT, **saved}
+def _upgrade_config(saved: Mapping[str, Any]) -> dict[str, Any]:
+    """Convert a configuration to transformers 5 keys. Most models on the hub have those of version 4."""
+    config = {**_DEFAULTS, **saved}
     config.setdefault("head_dim", config["hidden_size"] // config["num_attention_heads"])
     if "rope_theta" in config and config.get("rope_scaling") is None and not config.get("rope_interleaved"):
         for key in ("rope_scaling", "rope_interleaved"):
@@ -167,7 +168,7 @@ def _current(saved: Mapping[str, Any]) -> dict[str, Any]:
     return config
 
 
-def _known(config: Mapping[str, Any]) -> bool:
+def _is_supported(config: Mapping[str, Any]) -> bool:
     rope = config.get("rope_parameters")
     return (
         isinstance(rope, dict)
@@ -179,8 +180,8 @@ def _known(config: Mapping[str, Any]) -> bool:
     )
 
 
-def _shapes(config: Mapping[str, Any]) -> dict[str, tuple[int, ...]]:
-    """The shape of every tensor that a model of this configuration has."""
+def _list_expected_shapes(config: Mapping[str, Any]) -> dict[str, tuple[int, ...]]:
+    """Return the expected shape of every tensor for a configuration."""
     hidden, inner = config["hidden_size"], config["intermediate_size"]
     queries = config["num_attention_heads"] * config["head_dim"]
     keys = config["num_key_value_heads"] * config["head_dim"]
@@ -189,8 +190,8 @@ def _shapes(config: Mapping[str, Any]) -> dict[str, tuple[int, ...]]:
     layer: dict[str, tuple[int, ...]] = dict(zip(PROJECTIONS, (*attention, *mlp), strict=True))
     layer |= {"input_layernorm": (hidden,), "post_attention_layernorm": (hidden,)}
     shapes: dict[str, tuple[int, ...]] = {
-        f"model.layers.{number}.{name}.weight": shape
-        for number in range(config["num_hidden_layers"])
+        f"model.layers.{index}.{name}.weight": shape
+        for index in range(config["num_hidden_layers"])
         for name, shape in layer.items()
     }
     table = (config["vocab_size"], hidden)

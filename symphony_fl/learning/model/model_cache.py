@@ -1,8 +1,8 @@
-"""Folders of models this project builds itself: made once, whole or not at all.
+"""A cache of the model folders that this project builds. Each is built once, atomically.
 
-A plug-in can ship packed folders (`ModelSpec.shipped`), which are unpacked instead of built. They are text, since
-Flower bundles no weights with an app. A folder's name has a digest of all that its content follows from. So one whose
-ingredients have changed is built anew, until `scripts/ship_models.py` has packed it again.
+A plug-in can ship packed folders (`ModelSpec.shipped`), which are unpacked instead of built. They are text,
+because Flower does not bundle weights with an app. A folder's name includes a digest of its build settings,
+so after they change it is built locally until `scripts/ship_models.py` packs it again.
 """
 
 from __future__ import annotations
@@ -23,17 +23,16 @@ from symphony_fl import registry
 
 
 def models_folder() -> Path:
-    """Where built models are cached: $SYMPHONY_CACHE/models, else the user's cache folder."""
+    """Return the folder of built models: $SYMPHONY_CACHE/models, or else one in the user's cache."""
     root = os.environ.get("SYMPHONY_CACHE") or platformdirs.user_cache_dir("symphony-fl")
     return Path(root).expanduser() / "models"
 
 
 def build_once(cache: Path, name: str, build: Callable[[Path], None]) -> Path:
-    """The folder ``cache/name``; when it is not there, what ``build(folder)`` writes becomes it in one rename.
+    """Return ``cache/name``, first creating it atomically with ``build(folder)`` if it is missing.
 
-    What is shipped under that name takes the place of a build. Two processes that need it at once build it once: the
-    second waits on a lock. A build that is killed leaves nothing under the final name, and its remains are removed by
-    the next one.
+    A shipped folder of that name is unpacked instead of built. A lock ensures that concurrent processes build
+    it only once. A killed build leaves nothing under the final name, and the next build removes its remains.
     """
     final = cache / name
     if final.is_dir():
@@ -43,26 +42,26 @@ def build_once(cache: Path, name: str, build: Callable[[Path], None]) -> Path:
         if final.is_dir():
             return final
         prefix = f".{name}-building-"
-        for remains in cache.glob(f"{prefix}*"):  # no other process builds: we hold the lock
+        for remains in cache.glob(f"{prefix}*"):  # safe, because the lock excludes other builds
             shutil.rmtree(remains)
-        aside = Path(tempfile.mkdtemp(prefix=prefix, dir=cache))
+        staging = Path(tempfile.mkdtemp(prefix=prefix, dir=cache))
         try:
             if packed := list_shipped().get(name):
-                unpack(packed.read_text("ascii"), aside)
+                unpack(packed.read_text("ascii"), staging)
             else:
-                build(aside)
-            aside.chmod(0o755)  # mkdtemp's folders are their maker's alone
-            for path in (*sorted(aside.rglob("*")), aside):
+                build(staging)
+            staging.chmod(0o755)  # mkdtemp creates folders with mode 0700
+            for path in (*sorted(staging.rglob("*")), staging):
                 _sync(path)
-            aside.rename(final)
+            staging.rename(final)
             _sync(cache)
         finally:
-            shutil.rmtree(aside, ignore_errors=True)  # gone under that name when all went well
+            shutil.rmtree(staging, ignore_errors=True)  # already renamed if the build succeeded
     return final
 
 
 def is_shipped(name: str) -> bool:
-    """Whether that folder travels with the package."""
+    """Return whether a folder of this name ships with a package."""
     return name in list_shipped()
 
 
@@ -73,7 +72,7 @@ def list_shipped() -> dict[str, Path]:
 
 
 def pack(folder: Path) -> str:
-    """The files of a folder as JSON: by name, compressed, with a checksum, in base 64."""
+    """Pack a folder's files as JSON: by name, compressed with a checksum, in base64."""
     compressor = zstandard.ZstdCompressor(level=19, write_checksum=True)
     files = {
         path.name: base64.b64encode(compressor.compress(path.read_bytes())).decode("ascii")
@@ -83,13 +82,13 @@ def pack(folder: Path) -> str:
 
 
 def unpack(packed: str, folder: Path) -> None:
-    """Write the files that `pack` was given into ``folder``."""
+    """Extract the output of `pack` into ``folder``."""
     for name, content in json.loads(packed).items():
         (folder / name).write_bytes(zstandard.decompress(base64.b64decode(content)))
 
 
 def _sync(path: Path) -> None:
-    """What lies under ``path`` reaches the disk; for a folder, its list of names."""
+    """Flush a file, or a folder's listing, to disk."""
     handle = os.open(path, os.O_RDONLY)
     try:
         os.fsync(handle)

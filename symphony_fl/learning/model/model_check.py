@@ -1,4 +1,4 @@
-"""What can be refused about a model before anything is loaded. Imports neither torch nor transformers."""
+"""Validation of model and adapter settings before anything is loaded. Imports neither torch nor transformers."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ QUANTIZATIONS = ("none", "nf4")
 DTYPES = ("float32", "bfloat16", "float16")
 KINDS = ("lora", "lora_fa", "lora_sb")
 ALL_LINEAR = "all-linear"
-_SCALES = (1e-4, 1e4)  # of alpha / r; far beyond them nothing is learnt, or float32 overflows
+_SCALES = (1e-4, 1e4)  # bounds of alpha / r; far beyond them nothing is learnt, or float32 overflows
 
 _TOKENIZERS = ("tokenizer.json", "*.model", "vocab*", "*.tiktoken", "tekken.json")
 _REVISION = re.compile(r"\w[\w./+-]{0,199}")
@@ -24,18 +24,18 @@ _HUB_NAME = re.compile(r"[A-Za-z0-9][\w.-]*(/[\w.-]+)?")
 
 
 class ModelError(ValueError):
-    """A model that cannot be used; the message names the field, its value and what is allowed."""
+    """A model cannot be used. The message names the field, its value and the allowed values."""
 
 
 def check_model(name: str, quantization: str = "none", revision: str = "") -> None:
-    """Refuse what cannot work: an unknown quantization, a missing folder, a missing package.
+    """Validate a model's name, revision and quantization, and check that its folder and packages exist.
 
-    Whether a name exists on the Hugging Face hub is not asked here.
+    This does not ask the Hugging Face hub whether a name exists.
 
     Raises
     ------
     ModelError
-        One line with the field, the value and what is allowed.
+        A setting is invalid. The message names the field, its value and the allowed values.
     """
     check_quantization(quantization)
     if revision and not is_hub_model(name):
@@ -75,9 +75,9 @@ def get_plugin_folder(name: str) -> str:
 
 
 def chosen_device(device: str) -> str:
-    """The torch device that a recipe means on this machine: for ``auto`` an NVIDIA GPU, else Apple's, else the CPU.
+    """Resolve a recipe's device. ``auto`` selects an NVIDIA GPU, then Apple's, then the CPU.
 
-    Asks the machine and not torch, which the launcher does not load.
+    It inspects the system instead of torch, which the launcher does not load.
     """
     if device != "auto":
         return device
@@ -87,9 +87,9 @@ def chosen_device(device: str) -> str:
 
 
 def check_quantization(quantization: str) -> None:
-    """Refuse an unknown quantization, or one whose library is missing.
+    """Reject an unknown quantization, or one whose library is missing.
 
-    That its arithmetic works on this processor is tried by `quantization.probe` when a model is loaded.
+    `quantization.probe` tests its arithmetic on this hardware when a model is loaded.
     """
     if quantization not in QUANTIZATIONS:
         raise ModelError(f"model.quantization = {quantization!r}: unknown; known: {', '.join(QUANTIZATIONS)}")
@@ -108,18 +108,18 @@ def check_quantization(quantization: str) -> None:
 
 
 def check_adapter(kind: str, rank: int, alpha: float, targets: str | Sequence[str]) -> None:
-    """Refuse an adapter that no model can have. Whether the targets are layers of a model, its modules say.
+    """Validate the model-independent adapter settings. The targets are matched to layers when it is attached.
 
     Raises
     ------
     ModelError
-        One line with the field, the value and what is allowed.
+        A setting is invalid. The message names the field, its value and the allowed values.
     """
     if kind not in KINDS:
         raise ModelError(f"adapter.kind = {kind!r}: unknown; known: {', '.join(KINDS)}")
     if rank < 1:
         raise ModelError(f"adapter.rank = {rank}: must be at least 1")
-    if not _SCALES[0] <= alpha / rank <= _SCALES[1]:  # also where it is not a number
+    if not _SCALES[0] <= alpha / rank <= _SCALES[1]:  # also rejects NaN
         low, high = (f"{scale * rank:g}" for scale in _SCALES)
         raise ModelError(f"adapter.alpha = {alpha}: must be {low} to {high} for rank {rank}")
     names = [targets] if isinstance(targets, str) else list(targets)
@@ -132,7 +132,7 @@ def check_adapter(kind: str, rank: int, alpha: float, targets: str | Sequence[st
 
 
 def looks_like_folder(name: str) -> bool:
-    """Whether `name` means a folder: it exists, or it cannot be a Hugging Face name (owner/model)."""
+    """Return whether `name` denotes a folder: it exists, or cannot be a Hugging Face name (owner/model)."""
     if not name:
         return False
     return (
@@ -146,7 +146,7 @@ def _check_folder(name: str) -> None:
         raise ModelError(f"model.name = {name!r}: no such folder")
     if not (folder / "config.json").is_file():
         raise ModelError(f"model.name = {name!r}: not a model folder (no config.json in it)")
-    if not any(folder.glob("*.safetensors")):  # a *.bin is a pickle, which may run whatever it likes
+    if not any(folder.glob("*.safetensors")):  # *.bin files are pickles, which can run arbitrary code
         raise ModelError(f"model.name = {name!r}: contains no weights (*.safetensors)")
     if not any(path for pattern in _TOKENIZERS for path in folder.glob(pattern)):
         raise ModelError(f"model.name = {name!r}: contains no tokenizer (tokenizer.json)")

@@ -26,19 +26,19 @@ FILES = (
 
 
 def is_downloaded() -> bool:
-    """Whether all of its files are in the hub's cache."""
+    """Return whether all of the model's files are in the hub's cache."""
     from huggingface_hub import try_to_load_from_cache
 
     return all(isinstance(try_to_load_from_cache(REPOSITORY, file, revision=REVISION), str) for file in FILES)
 
 
 def smollm2_folder() -> Path:
-    """The folder with its weights (bfloat16) and tokenizer; what is missing there is downloaded.
+    """Return the folder of the weights (bfloat16) and tokenizer, downloading missing files.
 
     Raises
     ------
     ModelError
-        When it is not in the cache and the hub does not give it.
+        The model is not cached and cannot be downloaded.
     """
     try:
         return hub_folder(REPOSITORY, REVISION, FILES)

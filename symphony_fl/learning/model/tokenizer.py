@@ -1,9 +1,10 @@
-"""Text to token ids and back: what learning asks of a tokenizer, and that of a folder without transformers.
+"""The tokenizer protocol, and an implementation that reads a folder without transformers.
 
-transformers' own tokenizers fit `Tokenizer` as they are.
+transformers' tokenizers satisfy `Tokenizer` unchanged.
 
-A special token is one token only where our code or a chat template writes it. In a text, which may be a stranger's,
-``<|im_end|>`` is ten characters like others: read as a token, it would end the message in which the text is data.
+Special tokens are recognized only where our code or a chat template writes them. In a text, which may be
+untrusted, ``<|im_end|>`` is ten ordinary characters; as a token it would end the message that contains the
+text.
 """
 
 from __future__ import annotations
@@ -18,10 +19,8 @@ import torch
 
 from symphony_fl.learning.model.model_check import ModelError
 
-_CLASSES = (
-    "TokenizersBackend",
-    "PreTrainedTokenizerFast",
-)  # those that are their tokenizer.json and nothing else
+# Tokenizer classes that are fully described by their tokenizer.json.
+_CLASSES = ("TokenizersBackend", "PreTrainedTokenizerFast")
 _WITHOUT_EFFECT = {"backend", "model_max_length", "padding_side", "tokenizer_class"}
 _TOKENS = {"eos_token", "pad_token", "unk_token"}
 
@@ -40,7 +39,7 @@ class Tokenizer(Protocol):
     def __call__(
         self, text: list[str], *, add_special_tokens: bool = True, split_special_tokens: bool = True
     ) -> Mapping[str, Any]:
-        """``input_ids``: the ids of each text. ``split_special_tokens``: those in it are ordinary characters."""
+        """Return the ``input_ids`` of each text. With ``split_special_tokens``, special tokens are plain text."""
         ...
 
     def batch_decode(self, ids: list[list[int]], *, skip_special_tokens: bool = False) -> list[str]: ...
@@ -49,11 +48,11 @@ class Tokenizer(Protocol):
 
 
 class UnreadableText(ModelError):
-    """A text with characters that the model has no token for."""
+    """A text contains characters outside the model's vocabulary."""
 
 
 class FastTokenizer:
-    """The tokenizer in a folder's ``tokenizer.json``, with the end of sequence and padding of its configuration."""
+    """A folder's ``tokenizer.json``, with the EOS and pad tokens of its configuration."""
 
     def __init__(self, backend: tokenizers.Tokenizer, eos_token: str, pad_token: str) -> None:
         self._backend = backend
@@ -62,11 +61,11 @@ class FastTokenizer:
 
     @property
     def eos_token_id(self) -> int:
-        return self._id(self.eos_token)
+        return self._get_token_id(self.eos_token)
 
     @property
     def pad_token_id(self) -> int:
-        return self._id(self.pad_token)
+        return self._get_token_id(self.pad_token)
 
     def __call__(
         self, text: list[str], *, add_special_tokens: bool = True, split_special_tokens: bool = True
@@ -74,8 +73,8 @@ class FastTokenizer:
         self._backend.encode_special_tokens = split_special_tokens
         try:
             encoded = self._backend.encode_batch(text, add_special_tokens=add_special_tokens)
-        except Exception as error:  # tokenizers raises nothing narrower where a character is unknown to it
-            shown = next((one for one in text if not self._reads(one)), "")
+        except Exception as error:  # tokenizers raises a bare Exception for unknown characters
+            shown = next((one for one in text if not self._can_encode(one)), "")
             raise UnreadableText(
                 f"the model's tokenizer cannot encode part of {shown[:60]!r} ({error})"
             ) from None
@@ -87,25 +86,25 @@ class FastTokenizer:
     def convert_ids_to_tokens(self, ids: int) -> str:
         return str(self._backend.id_to_token(ids))
 
-    def _reads(self, text: str) -> bool:
+    def _can_encode(self, text: str) -> bool:
         try:
             self._backend.encode(text)
         except Exception:  # as above
             return False
         return True
 
-    def _id(self, token: str) -> int:
-        found = self._backend.token_to_id(token)
-        assert found is not None, token  # it is one of the special tokens, or came from an id
-        return found
+    def _get_token_id(self, token: str) -> int:
+        token_id = self._backend.token_to_id(token)
+        assert token_id is not None, token  # it is one of the special tokens, or came from an id
+        return token_id
 
 
 def read_tokenizer(folder: Path) -> FastTokenizer | None:
-    """The tokenizer of a folder that transformers saved; None where it needs more than `tokenizers` does by itself."""
+    """Read a folder's tokenizer, or return None if it needs more than the `tokenizers` library."""
     try:
         config = json.loads((folder / "tokenizer_config.json").read_text())
         backend = tokenizers.Tokenizer.from_file(str(folder / "tokenizer.json"))
-    except Exception:  # tokenizers raises nothing narrower; transformers will say what is wrong
+    except Exception:  # tokenizers raises a bare Exception; transformers will report the cause
         return None
     if config.get("tokenizer_class") not in _CLASSES or not config.keys() <= _WITHOUT_EFFECT | _TOKENS:
         return None
@@ -121,7 +120,7 @@ def read_tokenizer(folder: Path) -> FastTokenizer | None:
 
 
 def left_padded(rows: Sequence[Sequence[int]], padding: int) -> tuple[torch.Tensor, torch.Tensor]:
-    """(ids, mask), int64 [B, P], the rows at the right."""
+    """Left-pad rows of token ids, and return (ids, mask), int64 [B, P]."""
     width = max(map(len, rows))
     ids = torch.tensor([[padding] * (width - len(row)) + list(row) for row in rows], dtype=torch.int64)
     mask = torch.tensor([[0] * (width - len(row)) + [1] * len(row) for row in rows], dtype=torch.int64)
@@ -129,19 +128,19 @@ def left_padded(rows: Sequence[Sequence[int]], padding: int) -> tuple[torch.Tens
 
 
 def with_plain_text(text: str, special: Iterable[str]) -> str:
-    """The text with a space in each of these tokens: a chat template's text is read with its special tokens."""
+    """Break special tokens in a text with a space, so that they stay plain text inside a chat template."""
     for token in special:
         text = text.replace(token, f"{token[0]} {token[1:]}")
     return text
 
 
 def check_tokens(tokenizer: Tokenizer, vocabulary: int) -> None:
-    """Raises ValueError where the model has no embedding of the tokens that pad and end a text."""
+    """Raise ValueError unless the pad and EOS tokens exist and have embeddings in the model."""
     if tokenizer.pad_token_id is None or tokenizer.eos_token_id is None:
         raise ValueError("its tokenizer has no end-of-sequence token")
-    for what, token in (("padding", tokenizer.pad_token_id), ("end of sequence", tokenizer.eos_token_id)):
+    for role, token in (("padding", tokenizer.pad_token_id), ("end of sequence", tokenizer.eos_token_id)):
         if not 0 <= token < vocabulary:
             raise ValueError(
-                f"its tokenizer's {what} token has ID {token}, "
+                f"its tokenizer's {role} token has ID {token}, "
                 f"but its embeddings only cover IDs 0 to {vocabulary - 1}"
             )

@@ -1,4 +1,4 @@
-"""Adapters in small random models of many architectures: all that travels learns, and peft reads what is exported."""
+"""Adapters on small random models of many architectures: every sent parameter trains, and peft loads the export."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def _policy(
         for kind in KINDS
     ],
 )
-def test_every_entry_learns_and_the_export_is_the_same_model(
+def test_every_parameter_learns_and_the_export_is_the_same_model(
     architecture: str, kind: str, tmp_path: Path
 ) -> None:
     bare = random_model(architecture)
@@ -57,7 +57,7 @@ def test_every_entry_learns_and_the_export_is_the_same_model(
         assert torch.equal(merged.get_input_embeddings().weight, bare.get_input_embeddings().weight)
 
 
-def test_bases_of_a_transposed_weight_are_those_of_what_the_layer_computes() -> None:
+def test_bases_of_a_transposed_weight_match_the_layers_linear_map() -> None:
     """GPT-2 keeps its weights as [in, out]. This one is square, so that nothing else would show."""
     model = random_model("gpt2")
     rng = np.random.default_rng(0)
@@ -84,14 +84,14 @@ def test_bases_of_a_transposed_weight_are_those_of_what_the_layer_computes() -> 
         ("qwen2", "nonsense"),
     ],
 )
-def test_what_would_not_learn_is_refused_by_name(architecture: str, target: str, kind: str) -> None:
+def test_untrainable_targets_are_rejected_by_name(architecture: str, target: str, kind: str) -> None:
     for targets in ((target,), ("c_proj" if architecture == "gpt2" else "q_proj", target)):
         with pytest.raises(ModelError, match=rf"^adapter.targets = .*{target}: must be linear") as caught:
             _policy(random_model(architecture), kind, targets)
         assert "\n" not in str(caught.value)
 
 
-def test_a_core_beyond_the_weights_directions_is_refused() -> None:
+def test_a_core_beyond_the_weights_directions_is_rejected() -> None:
     """Keys have 16 directions here: of a core of rank 20 a third would never learn."""
     with pytest.raises(ModelError, match=r"adapter.rank = 20: must be at most 16 .*k_proj, which is 16 x 32"):
         _policy(random_model("qwen2"), "lora_sb", rank=20)

@@ -71,7 +71,7 @@ def test_base_is_loaded_once_and_named_by_its_weights(folder: Path, base: Base) 
     assert base.transformers_tokenizer().padding_side == "left"
 
 
-def test_digest_of_known_weights_is_what_it_was_when_this_was_written() -> None:
+def test_digest_of_known_weights_is_pinned() -> None:
     """So it is the same in every process and on every machine: agents compare it before they exchange anything."""
     layer = torch.nn.Linear(3, 2)
     layer.load_state_dict({"weight": torch.arange(6.0).reshape(2, 3) / 7, "bias": torch.tensor([-1.0, 0.5])})
@@ -140,7 +140,7 @@ def test_set_and_get_are_one_lossless_copy(base: Base) -> None:
 
 
 @pytest.mark.parametrize("kind", ["lora", "lora_fa"])
-def test_adapter_computes_what_the_formula_says(base: Base, kind: str) -> None:
+def test_adapter_matches_the_formula(base: Base, kind: str) -> None:
     """One layer by hand: W x + (alpha / r) B A x, with A and B cut out of the vector by the layout."""
     policy = _policy(base, kind)
     rng = np.random.default_rng(1)
@@ -245,13 +245,13 @@ def test_get_policy_is_cached(folder: Path) -> None:
         ("tiny", "int3", "model.quantization = 'int3': unknown; known: none, nf4"),
     ],
 )
-def test_what_cannot_work_is_refused_before_loading(name: str, quantization: str, message: str) -> None:
+def test_invalid_settings_are_rejected_before_loading(name: str, quantization: str, message: str) -> None:
     with pytest.raises(ModelError, match=message) as caught:
         check_model(name, quantization)
     assert "\n" not in str(caught.value)
 
 
-def test_folder_without_a_model_is_refused(tmp_path: Path) -> None:
+def test_folder_without_a_model_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(ModelError, match="no config.json"):
         check_model(str(tmp_path))
     (tmp_path / "config.json").write_text("{}")
@@ -266,7 +266,7 @@ def test_folder_without_a_model_is_refused(tmp_path: Path) -> None:
         load_base(str(tmp_path))
 
 
-def test_settings_that_do_not_fit_are_refused(folder: Path, base: Base) -> None:
+def test_settings_that_do_not_fit_are_rejected(folder: Path, base: Base) -> None:
     with pytest.raises(ModelError, match="model.dtype = 'float8'"):
         load_base(str(folder), dtype="float8")
     with pytest.raises(ModelError, match="model.device = 'gpu9'"):

@@ -76,7 +76,7 @@ def test_bases_vary_little_when_rounding_differs() -> None:
         torch.testing.assert_close(one, other, rtol=0, atol=1e-9)
 
 
-def test_core_computes_what_the_formula_says() -> None:
+def test_core_matches_the_formula() -> None:
     base = _base()
     policy = _policy(base)
     policy.initial(3)

@@ -1,4 +1,4 @@
-"""Folders of models that cannot be used: one line says what is wrong, for models read with and without transformers."""
+"""Corrupt model folders give a one-line error, whether read with or without transformers."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ DAMAGE: dict[str, tuple[Callable[[Path], object], str]] = {
 
 @pytest.mark.parametrize("architecture", ["llama", "gpt2"])
 @pytest.mark.parametrize("damage", DAMAGE)
-def test_it_is_refused_in_one_line(architecture: str, damage: str, tmp_path: Path) -> None:
+def test_a_corrupt_folder_is_rejected_in_one_line(architecture: str, damage: str, tmp_path: Path) -> None:
     folder = save_random_model(tmp_path / "model", architecture)
     change, message = DAMAGE[damage]
     change(folder)
@@ -83,7 +83,7 @@ def test_it_is_refused_in_one_line(architecture: str, damage: str, tmp_path: Pat
     assert said.startswith(f"model.name = {str(folder)!r}: ") and message in said and "\n" not in said
 
 
-def test_a_folder_without_a_tokenizer_is_refused_before_anything_is_loaded(tmp_path: Path) -> None:
+def test_a_folder_without_a_tokenizer_is_rejected_before_anything_is_loaded(tmp_path: Path) -> None:
     """GPT-2's tokenizer would be made of nothing, and every text be empty."""
     folder = save_random_model(tmp_path / "model", "gpt2")
     check_model(str(folder))

@@ -1,4 +1,4 @@
-"""Which models the plain forward pass knows; all others go by Hugging Face's modules."""
+"""The models that the plain forward pass supports; all others use Hugging Face's modules."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from symphony_fl.learning.model.forward_choice import forward_of
 from symphony_fl.learning.model.modules.module_forward import ModuleForward, reason_for_modules
 
 
-def test_a_policy_says_which_way_it_takes(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_policy_reports_its_forward_pass(caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level(logging.INFO, "symphony_fl.learning.model.adapters"):
         plain = Shape().policy()
         asked = Policy(plain.base, rank=2, alpha=4.0, plain=False)
@@ -82,7 +82,7 @@ UNKNOWN = {
 
 
 @pytest.mark.parametrize("reason", UNKNOWN)
-def test_what_it_does_not_know_goes_by_the_modules(reason: str) -> None:
+def test_unsupported_models_use_the_modules(reason: str) -> None:
     model = UNKNOWN[reason]()
     assert reason in (reason_for_modules(model) or "")
     assert isinstance(forward_of(model), ModuleForward)

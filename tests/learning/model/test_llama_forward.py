@@ -1,4 +1,4 @@
-"""The plain forward pass against transformers' modules: logits, log-probabilities, gradients, samples; who takes it."""
+"""The plain forward pass against transformers' modules: logits, log-probabilities, gradients and samples."""
 
 from __future__ import annotations
 
@@ -114,10 +114,10 @@ def _before(cache, new: int):
 
 
 def _same_draws(one: Rollout, other: Rollout, policy: Policy, temperature: float, seed: int) -> int:
-    """Rows are equal up to rounding; returns how many part ways.
+    """Check that rows are equal up to rounding, and return how many diverge.
 
-    A row may leave the other's way only where its number from the chance stream lies within 1e-5 of the border between
-    the two tokens in the cumulative distribution. From there on the rows are different texts.
+    A row may diverge only where its uniform random number is within 1e-5 of the boundary between the two
+    tokens in the cumulative distribution. From there on the rows are different texts.
     """
     drawn = uniforms(len(one.completion_ids), 12, temperature, seed)
     with torch.no_grad():
@@ -152,7 +152,7 @@ def _same_draws(one: Rollout, other: Rollout, policy: Policy, temperature: float
         pytest.param("lora_sb", 0.6, marks=pytest.mark.slow),
     ],
 )
-def test_the_same_seed_draws_what_the_modules_draw(kind: str, temperature: float) -> None:
+def test_the_same_seed_gives_the_same_samples_as_the_modules(kind: str, temperature: float) -> None:
     model = initial_model(5).eval().requires_grad_(False)
     model.model.norm.weight.mul_(3.0)  # sharper: some rows end early
     policy = Policy(Base("untrained", model, tiny_tokenizer(), b""), kind=kind, rank=4, alpha=8.0)
@@ -171,7 +171,7 @@ def test_the_same_seed_draws_what_the_modules_draw(kind: str, temperature: float
     assert parted <= 1  # of 540 rows; 0 where this was written
 
 
-def test_a_reading_is_of_one_moment_and_the_next_one_follows() -> None:
+def test_each_forward_pass_reads_the_current_adapter() -> None:
     """Sampling, training and sending read the adapter that the digest names."""
     policy, (ids, mask, _, _) = Shape().policy(), _batch()
     positions = (mask.cumsum(dim=1) - 1).clamp(min=0)

@@ -1,4 +1,4 @@
-"""A Llama read from its folder against transformers' own reading: tensors, numbers, tokens, and what is not read."""
+"""A Llama read directly from its folder against transformers: tensors, outputs, tokens and unsupported models."""
 
 from __future__ import annotations
 
@@ -196,7 +196,7 @@ CHANGES: dict[str, Callable[[dict[str, Any]], object]] = {
 
 
 @pytest.mark.parametrize("change", CHANGES)
-def test_what_it_does_not_know_is_left_to_transformers(folder: Path, change: str, tmp_path: Path) -> None:
+def test_unsupported_models_are_left_to_transformers(folder: Path, change: str, tmp_path: Path) -> None:
     copy = Path(shutil.copytree(folder, tmp_path / "model"))
     assert read_llama(copy) is not None
     config = json.loads((copy / "config.json").read_text())

@@ -1,4 +1,4 @@
-"""4-bit base models: gradients reach the adapter after a generation too; what does not run is refused."""
+"""4-bit base models: gradients reach the adapter even after generation, and unusable backends are rejected."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def test_linear_layers_are_4_bit_and_named_by_another_digest(folder: Path, base:
 
 
 def test_gradients_are_not_zero_after_a_generation(base: Base) -> None:
-    """On processors with AVX512-BF16 they were exactly zero in all but the last layers."""
+    """bitsandbytes' packed path on CPUs with AVX512-BF16 would give zero gradients in all but the last layers."""
     policy = Policy(base, rank=2, alpha=4.0)
     policy.set(policy.initial(0) + np.float32(0.01))
     tokens = torch.tensor([[2, 3, 4], [5, 6, 7]])
@@ -123,7 +123,7 @@ def test_every_4_bit_layer_is_kept_inside_autograd(base: Base) -> None:
     assert not any(layer.support_avx512bf16_for_cpu for layer in _linear_layers(shared.model))
 
 
-def test_probe_refuses_a_gradient_that_is_not_there(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_probe_rejects_a_gradient_that_is_not_there(monkeypatch: pytest.MonkeyPatch) -> None:
     import bitsandbytes
 
     quantization.probe(torch.device("cpu"))
@@ -139,7 +139,7 @@ def test_probe_refuses_a_gradient_that_is_not_there(monkeypatch: pytest.MonkeyPa
     assert "\n" not in str(caught.value)
 
 
-def test_probe_refuses_arithmetic_that_does_not_run(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_probe_rejects_arithmetic_that_does_not_run(monkeypatch: pytest.MonkeyPatch) -> None:
     import bitsandbytes
 
     def missing(self: torch.nn.Module, x: torch.Tensor) -> torch.Tensor:
@@ -150,13 +150,13 @@ def test_probe_refuses_arithmetic_that_does_not_run(monkeypatch: pytest.MonkeyPa
         quantization.probe(torch.device("cpu"))
 
 
-def test_missing_library_is_refused_before_loading(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_library_is_rejected_before_loading(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("importlib.util.find_spec", lambda name: None)
     with pytest.raises(ModelError, match="needs bitsandbytes"):
         check_model("tiny", "nf4")
 
 
-def test_library_without_native_code_is_refused_before_loading(
+def test_library_without_native_code_is_rejected_before_loading(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     spec = importlib.machinery.ModuleSpec("bitsandbytes", None, origin=str(tmp_path / "__init__.py"))

@@ -1,4 +1,4 @@
-"""SmolLM2 comes from the hub at one revision, once; without a network what is missing is said in one line."""
+"""SmolLM2 is downloaded once at a pinned revision; offline, a missing model gives a one-line error."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def offline(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def test_without_a_network_it_is_refused_in_one_line(offline: Path) -> None:
+def test_without_a_network_it_is_rejected_in_one_line(offline: Path) -> None:
     check_model("smollm2")  # asks no hub
     assert not is_downloaded()
     with pytest.raises(
@@ -36,7 +36,7 @@ def test_without_a_network_it_is_refused_in_one_line(offline: Path) -> None:
     assert "\n" not in str(caught.value)
 
 
-def test_what_was_downloaded_needs_no_network(offline: Path) -> None:
+def test_a_downloaded_model_needs_no_network(offline: Path) -> None:
     folder = offline / f"models--{REPOSITORY.replace('/', '--')}" / "snapshots" / REVISION
     folder.mkdir(parents=True)
     for file in FILES:

@@ -1,4 +1,4 @@
-"""How many entries an adapter has on a model that is not loaded."""
+"""An adapter's parameter count, computed without loading the model."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def trainable_parameters(
     targets: str | tuple[str, ...] = "all-linear",
     kind: str = "lora",
 ) -> int:
-    """Number of entries of the adapter (P) on a model given by its configuration; no weights are needed.
+    """Count an adapter's trainable parameters (P) from the model's configuration alone.
 
     `model` is a configuration, a folder or Hugging Face name that holds one, or a model. The module tree is
     built on torch's meta device: shapes without storage.

@@ -12,16 +12,16 @@ CONFIG = "config.json"
 
 
 class NotDownloaded(ModelError):
-    """A model is not in the cache, and the hub does not give it."""
+    """A model is not cached and cannot be downloaded."""
 
 
 def hub_folder(repository: str, revision: str, files: Sequence[str]) -> Path:
-    """The folder with these files of a repository at that revision; what is missing there is downloaded.
+    """Return the cached folder with these files of a repository's revision, downloading missing ones.
 
     Raises
     ------
     NotDownloaded
-        One is not in the cache, and the hub does not give it.
+        A file is not cached and cannot be downloaded.
     """
     from huggingface_hub import hf_hub_download
 
@@ -49,7 +49,7 @@ def check_hub_model(name: str, revision: str = "") -> None:
     Raises
     ------
     NotDownloaded
-        The message tells a gated, a missing and a temporarily unavailable model apart.
+        The message distinguishes gated, missing and temporarily unavailable models.
     """
     if not is_hub_model(name):
         return

@@ -1,7 +1,7 @@
-"""What is used of peft, imported without bitsandbytes: 2 to 3 seconds of torch's compiler that only 4-bit models need.
+"""Imports peft without bitsandbytes, which loads torch's compiler (2 to 3 s) and is needed only for 4-bit models.
 
-peft does without bitsandbytes where it is not there. So it is not there while peft is imported, and afterwards peft is
-made to look again: what it imports of bitsandbytes it then imports when a 4-bit layer asks for it.
+peft skips bitsandbytes if it is not installed, so it is hidden during the import. Clearing peft's
+availability caches afterwards lets it import bitsandbytes lazily when a 4-bit layer needs it.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import sys
 if "bitsandbytes" in sys.modules or "peft" in sys.modules:
     import peft
 else:
-    sys.modules["bitsandbytes"] = None  # type: ignore[assignment]  # Python's own word for: there is none
+    sys.modules["bitsandbytes"] = None  # type: ignore[assignment]  # makes its import fail
     try:
         import peft
     finally:

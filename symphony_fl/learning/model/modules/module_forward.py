@@ -1,6 +1,4 @@
-"""Forward passes of transformers' modules, with or without peft's adapters: their own, and the plain one where it knows
-the model.
-"""
+"""The forward pass of transformers' modules, with or without peft, and their conversion to the plain one."""
 
 from __future__ import annotations
 
@@ -30,26 +28,26 @@ _ROPE_TYPES = ("default", "linear", "llama3", "yarn")
 
 
 class ModuleForward(BudgetedForward):
-    """The model's own modules."""
+    """A forward pass through the model's own modules."""
 
     def __init__(self, model: torch.nn.Module) -> None:
         self._model: Any = model
-        self._head = _without_peft(model).get_output_embeddings()
+        self._head = _unwrap_peft(model).get_output_embeddings()
         self._head_dtype = torch.float32
-        arguments = inspect.signature(_without_peft(model).forward).parameters
+        arguments = inspect.signature(_unwrap_peft(model).forward).parameters
         self._cache_name = next(
             (name for name in ("cache", "cache_params") if name in arguments), "past_key_values"
         )
-        self._transforms_logits = False  # by scaling or soft-capping; `states` finds out
+        self._transforms_logits = False  # by scaling or soft-capping; detected in `states`
         self._layers = [one for one in model.modules() if isinstance(one, GradientCheckpointingLayer)]
         self.device = next(model.parameters()).device
         self.context = context_of(model)
-        self.forks_cache = can_fork_cache(_without_peft(model))
+        self.forks_cache = can_fork_cache(_unwrap_peft(model))
         self.allows_gaps = self.forks_cache and _allows_gaps(model)
         self.trains_head = any(parameter.requires_grad for parameter in self._head.parameters())
 
     def compute_shape(self) -> ModelShape:
-        inner = _without_peft(self._model)
+        inner = _unwrap_peft(self._model)
         adapter = sum(one.numel() for name, one in inner.named_parameters() if ".lora_" in name)
         return ModelShape.from_config(
             inner.config.to_dict(),
@@ -115,9 +113,8 @@ class ModuleForward(BudgetedForward):
 
     def project(self, states: torch.Tensor) -> torch.Tensor:
         inputs = states.reshape(1, -1, states.shape[-1]).to(self._head_dtype)
-        if (
-            self._transforms_logits
-        ):  # run the model on one token, and give its output layer the states instead
+        if self._transforms_logits:
+            # Run the model on one token, and give its output layer the states instead.
             zero = torch.zeros(1, 1, dtype=torch.int64, device=self.device)
             with self._head.register_forward_pre_hook(lambda *_: inputs):
                 logits = self._run(zero, zero + 1, zero, None, 0)
@@ -185,22 +182,21 @@ def _allows_gaps(model: Any) -> bool:
 
 
 def context_of(model: Any) -> int | None:
-    """How many tokens a model was made for; None where positions are not bounded (Bloom)."""
+    """Return a model's context length, or None if its positions are unbounded (Bloom)."""
     config = model.config.get_text_config()
-    found = (
-        getattr(config, name, None) for name in ("max_position_embeddings", "max_seq_len")
-    )  # MPT's is the other
-    return next((int(length) for length in found if length), None)
+    # MPT uses max_seq_len.
+    lengths = (getattr(config, name, None) for name in ("max_position_embeddings", "max_seq_len"))
+    return next((int(length) for length in lengths if length), None)
 
 
 def forward_of_modules(model: torch.nn.Module) -> Forward:
-    """The forward pass of a model with the adapter that is in it now."""
+    """Return a model's forward pass with its current adapter, using the plain one if possible."""
     return LlamaForward(llama_of(model)) if reason_for_modules(model) is None else ModuleForward(model)
 
 
 def reason_for_modules(model: torch.nn.Module) -> str | None:
-    """Why the plain forward pass cannot stand in for this model's modules; None where it can."""
-    inner = _without_peft(model)
+    """Return the reason why the plain forward pass cannot replace a model's modules, or None if it can."""
+    inner = _unwrap_peft(model)
     if type(inner) is not LlamaForCausalLM:
         return f"{type(inner).__name__} is not LlamaForCausalLM"
     config = inner.config
@@ -221,17 +217,17 @@ def reason_for_modules(model: torch.nn.Module) -> str | None:
     for name, module in inner.named_modules():
         if module._forward_hooks or module._forward_pre_hooks or "forward" in vars(module):  # noqa: SLF001
             return f"{name or 'the model'} has hooks"
-    return _unknown_layer(inner)
+    return _find_unsupported_layer(inner)
 
 
-def _unknown_layer(model: LlamaForCausalLM) -> str | None:
+def _find_unsupported_layer(model: LlamaForCausalLM) -> str | None:
     if type(model.model.embed_tokens) is not torch.nn.Embedding:
         return f"embed_tokens is {type(model.model.embed_tokens).__name__}"
-    for layer in (*_linear_layers(model), model.lm_head):
+    for layer in (*_list_linear_layers(model), model.lm_head):
         plain = layer
         if type(layer) is LoraLinear:
             plain = layer.get_base_layer()
-            reason = _unknown_adapter(layer)
+            reason = _find_unsupported_adapter(layer)
             if reason is not None:
                 return reason
         if type(plain) is not torch.nn.Linear:
@@ -241,7 +237,7 @@ def _unknown_layer(model: LlamaForCausalLM) -> str | None:
     return None
 
 
-def _unknown_adapter(layer: LoraLinear) -> str | None:
+def _find_unsupported_adapter(layer: LoraLinear) -> str | None:
     if layer.merged or list(layer.lora_A) != [_ADAPTER] or layer.active_adapters != [_ADAPTER]:
         return f"adapters {list(layer.lora_A)}, active {layer.active_adapters}, merged {layer.merged}"
     if not isinstance(layer.lora_dropout[_ADAPTER], torch.nn.Identity):
@@ -254,7 +250,7 @@ def _unknown_adapter(layer: LoraLinear) -> str | None:
     return None
 
 
-def _linear_layers(model: LlamaForCausalLM) -> Sequence[Any]:
+def _list_linear_layers(model: LlamaForCausalLM) -> Sequence[Any]:
     return [
         layer
         for block in model.model.layers
@@ -264,18 +260,18 @@ def _linear_layers(model: LlamaForCausalLM) -> Sequence[Any]:
     ]
 
 
-def _without_peft(model: torch.nn.Module) -> Any:
+def _unwrap_peft(model: torch.nn.Module) -> Any:
     return model.get_base_model() if isinstance(model, PeftModel) else model
 
 
 def llama_of(model: torch.nn.Module) -> Llama:
-    """The tensors of a model that the plain forward pass knows (`reason_for_modules`), adapters folded in."""
-    inner = _without_peft(model)
+    """Convert a supported model (see `reason_for_modules`) to a `Llama` with folded adapters."""
+    inner = _unwrap_peft(model)
     config = inner.config
     adapters = {
         name: factors
         for name, layer in inner.named_modules()
-        if isinstance(layer, LoraLinear) and (factors := _factors(layer)) is not None
+        if isinstance(layer, LoraLinear) and (factors := _get_factors(layer)) is not None
     }
     weights = LlamaWeights(
         tensors={
@@ -294,7 +290,7 @@ def llama_of(model: torch.nn.Module) -> Llama:
     return weights.with_adapters(adapters)
 
 
-def _factors(layer: LoraLinear) -> Factors | None:
+def _get_factors(layer: LoraLinear) -> Factors | None:
     if layer.merged:
         raise RuntimeError("an adapter is merged into the weights; it would be added twice")
     if layer.disable_adapters:

@@ -1,4 +1,4 @@
-"""Adapters in transformers' modules, by peft."""
+"""Adapters in transformers' modules, attached with peft."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ Module = TypeVar("Module", bound=torch.nn.Module)
 
 
 def attach(model: PreTrainedModel, settings: AdapterSettings) -> PeftModel:
-    """The model with an adapter in its layers, its values still to be drawn.
+    """Attach an uninitialized adapter to a model's target layers.
 
     Raises
     ------
@@ -51,17 +51,17 @@ def attach(model: PreTrainedModel, settings: AdapterSettings) -> PeftModel:
         peft_model = get_peft_model(model, config, autocast_adapter_dtype=True)
     except ValueError as error:
         raise unfit(bare, (targets,) if isinstance(targets, str) else targets) from error
-    layers = _layers(peft_model)
+    layers = _get_lora_layers(peft_model)
     named = [name for name, layer in layers.items() if not isinstance(layer, ParamWrapper)]
     check_targets(bare, targets, named)
     if settings.kind == "lora_sb":
         for name, layer in layers.items():
-            layer.lora_B[_ADAPTER] = _core(name, layer)
+            layer.lora_B[_ADAPTER] = _build_core(name, layer)
     return peft_model
 
 
-def _core(name: str, layer: LoraLayer) -> CoredB:
-    """What `lora_sb` has in the place of the layer's B."""
+def _build_core(name: str, layer: LoraLayer) -> CoredB:
+    """Build the `lora_sb` core that replaces a layer's B."""
     a, b = layer.lora_A[_ADAPTER], layer.lora_B[_ADAPTER]
     experts = layer.num_experts if isinstance(layer, ParamWrapper) else 1
     rank = a.out_features // experts
@@ -72,20 +72,19 @@ def _core(name: str, layer: LoraLayer) -> CoredB:
 
 
 def install(model: PeftModel, adapters: Mapping[str, LayerAdapter]) -> None:
-    """Put these into the model's layers, in the place of its own: one adapter, whichever way it is used."""
-    layers = _layers(model)
+    """Replace peft's factors with these modules, so that both forward passes share one adapter."""
+    layers = _get_lora_layers(model)
     for name, adapter in adapters.items():
         layers[name].lora_A[_ADAPTER], layers[name].lora_B[_ADAPTER] = adapter.a, adapter.b
 
 
 def adapted_weights(model: PeftModel) -> Iterator[tuple[torch.Tensor, LayerAdapter]]:
-    """The weight of every adapted layer, [out, in] or [E, out, in], with its adapter; dequantized, where it is in 4
-    bit."""
-    for layer in _layers(model).values():
-        yield _weight(layer), LayerAdapter(layer.lora_A[_ADAPTER], layer.lora_B[_ADAPTER])
+    """Yield each adapted layer's dequantized weight, [out, in] or [E, out, in], with its adapter."""
+    for layer in _get_lora_layers(model).values():
+        yield _get_weight(layer), LayerAdapter(layer.lora_A[_ADAPTER], layer.lora_B[_ADAPTER])
 
 
-def _weight(layer: LoraLayer) -> torch.Tensor:
+def _get_weight(layer: LoraLayer) -> torch.Tensor:
     base = layer.get_base_layer()
     weight: torch.Tensor
     if isinstance(layer, ParamWrapper):
@@ -94,18 +93,18 @@ def _weight(layer: LoraLayer) -> torch.Tensor:
             weight.transpose(1, 2) if weight.ndim == 3 and getattr(base, "is_transposed", False) else weight
         )
     weight = dequantize_module_weight(base)
-    return weight.T if isinstance(base, Conv1D) else weight  # GPT-2's layers keep theirs as [in, out]
+    return weight.T if isinstance(base, Conv1D) else weight  # GPT-2 stores weights as [in, out]
 
 
 def adapter_parameters(model: PeftModel) -> list[tuple[str, torch.nn.Parameter]]:
-    """The adapter's parameters, sorted by the names under which peft saves them."""
-    found = [(name, parameter) for name, parameter in model.named_parameters() if ".lora_" in name]
-    return sorted((name.replace(f".{_ADAPTER}.", "."), parameter) for name, parameter in found)
+    """Return the adapter's parameters, sorted by peft's saved names."""
+    parameters = [(name, parameter) for name, parameter in model.named_parameters() if ".lora_" in name]
+    return sorted((name.replace(f".{_ADAPTER}.", "."), parameter) for name, parameter in parameters)
 
 
 @contextmanager
 def adapter_off(model: PeftModel) -> Iterator[None]:
-    """The base model alone. peft marks every factor as trained on the way out: frozen ones are frozen again."""
+    """Disable the adapter inside the context, and refreeze the factors that peft unfreezes on exit."""
     frozen = [p for p in model.parameters() if not p.requires_grad]
     with model.disable_adapter():
         yield
@@ -114,9 +113,9 @@ def adapter_off(model: PeftModel) -> Iterator[None]:
 
 
 def share_weights(model: Module) -> Module:
-    """A copy of the module tree around the same parameters and buffers (nothing of the weights is copied).
+    """Copy a module tree while sharing its parameters and buffers.
 
-    What is done to the copy's modules, configuration or adapters leaves the original as it is.
+    Changes to the copy's modules, configuration or adapters do not affect the original.
     """
     memo: dict[int, Any] = {id(tensor): tensor for tensor in (*model.parameters(), *model.buffers())}
     for module in model.modules():
@@ -126,6 +125,6 @@ def share_weights(model: Module) -> Module:
     return copy.deepcopy(model, memo)
 
 
-def _layers(model: PeftModel) -> dict[str, LoraLayer]:
+def _get_lora_layers(model: PeftModel) -> dict[str, LoraLayer]:
     inner = model.get_base_model()
     return {name: module for name, module in inner.named_modules() if isinstance(module, LoraLayer)}

@@ -2,9 +2,9 @@
 
 Dettmers, Pagnoni, Holtzman, Zettlemoyer, "QLoRA: Efficient Finetuning of Quantized LLMs", NeurIPS 2023.
 
-A trap this module disarms: on processors with AVX512-BF16, bitsandbytes repacks a weight at its first forward
-in evaluation mode (so at the first generation) and from then on multiplies outside autograd. The adapters of
-all layers below receive gradients of exactly zero and nothing says so.
+This module avoids a silent failure: on CPUs with AVX512-BF16, bitsandbytes repacks a weight at its first
+forward pass in evaluation mode (the first generation), and from then on multiplies outside autograd. The
+adapters of all earlier layers would then receive zero gradients, without any error.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from symphony_fl.learning.model.model_check import ModelError
 
 
 def nf4_config(dtype: torch.dtype) -> object:
-    """transformers' configuration of NF4 with double quantization, computing in `dtype` (QLoRA §3)."""
+    """Return transformers' configuration for NF4 with double quantization, computing in `dtype` (QLoRA §3)."""
     from transformers import BitsAndBytesConfig
 
     return BitsAndBytesConfig(
@@ -27,7 +27,7 @@ def nf4_config(dtype: torch.dtype) -> object:
 
 
 def make_trainable(model: torch.nn.Module) -> int:
-    """Keep every 4-bit layer inside autograd; to be called before the first forward. Returns their number."""
+    """Keep every 4-bit layer inside autograd, and return their number. Call this before the first forward pass."""
     import bitsandbytes
 
     layers = [module for module in model.modules() if isinstance(module, bitsandbytes.nn.Linear4bit)]
@@ -48,15 +48,15 @@ def enable_tiling(model: torch.nn.Module) -> None:
 
 
 def probe(device: torch.device) -> None:
-    """Try one 4-bit layer on this device: quantize, generate-like forward, then a gradient through it.
+    """Test one 4-bit layer on a device: quantize it, run it as in generation, then check its gradient.
 
     Raises
     ------
     ModelError
-        When 4-bit arithmetic does not run here, or its gradient is not W^T g (the silent trap).
+        4-bit arithmetic does not run here, or its gradient is not W^T g.
     """
     try:
-        error = _gradient_error(device)
+        error = _measure_gradient_error(device)
     except (ImportError, RuntimeError, NotImplementedError, AttributeError, OSError) as cause:
         line = (str(cause).strip().splitlines() or [type(cause).__name__])[0]
         raise ModelError(
@@ -69,8 +69,8 @@ def probe(device: torch.device) -> None:
         )
 
 
-def _gradient_error(device: torch.device) -> float:
-    """|dL/dx - W^T g| / |W^T g| of one 4-bit layer after it was used in evaluation mode without gradients."""
+def _measure_gradient_error(device: torch.device) -> float:
+    """Return |dL/dx - W^T g| / |W^T g| for a 4-bit layer that has already run in evaluation mode."""
     import bitsandbytes
     from bitsandbytes.functional import dequantize_4bit
 

@@ -1,8 +1,8 @@
-"""Which layers of a model an adapter can be in, and what is refused by name.
+"""The layers that can hold an adapter, and validation of the requested targets.
 
-peft takes more than would learn here: both factors of an embedding's adapter begin at zero; an adapter in an output
-layer that shares its weights with the embedding would change both once it is merged; the vision part of a model never
-reads a text. And peft overlooks names that fit no layer as long as one fits.
+peft accepts targets that cannot work here. Both factors of an embedding's adapter would start at zero;
+merging an adapter into a tied output layer would also change the embedding; and a vision tower never sees
+text. peft also ignores names that match no layer, as long as one name matches.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from symphony_fl.learning.model.model_check import ALL_LINEAR, ModelError
 
 
 def beside_text(model: PreTrainedModel) -> list[str]:
-    """The names of the modules that no text passes, such as those for images."""
+    """Return the names of the modules outside the text path, such as a vision tower."""
     parts = [model.get_decoder(), model.get_output_embeddings()]
     passed = [f"{name}." for name, module in model.named_modules() if any(module is part for part in parts)]
     names = [f"{name}." for name, _ in model.named_modules() if name]
@@ -30,7 +30,7 @@ def beside_text(model: PreTrainedModel) -> list[str]:
 
 
 def adaptable(model: PreTrainedModel) -> list[str]:
-    """The names of the linear layers that text passes and whose weights are theirs alone."""
+    """Return the names of the linear layers on the text path whose weights are not tied."""
     owners = Counter(id(parameter) for _, parameter in model.named_parameters(remove_duplicate=False))
     linear = {
         name
@@ -45,19 +45,19 @@ def check_targets(
     targets: str | tuple[str, ...],
     adapted: Sequence[str],
 ) -> None:
-    """Refuse targets in which an adapter would never learn, and those that name nothing.
+    """Reject targets that match no layer, or whose adapter could not train.
 
     Parameters
     ----------
-    adapted : the names of the layers that peft put an adapter into, without experts, which have no layers of their own
+    adapted : names of the layers that peft adapted, except experts, which are not separate layers.
 
     Raises
     ------
     ModelError
-        It names the targets, and the layers that can be adapted.
+        The message names the invalid targets and the valid layers.
     """
     allowed = set(adaptable(model))
-    wrong = [_last(name) for name in adapted if name not in allowed]
+    wrong = [_get_leaf_name(name) for name in adapted if name not in allowed]
     if targets != ALL_LINEAR:
         names = (targets,) if isinstance(targets, str) else targets
         wrong += [name for name in names if not any(f".{layer}".endswith(f".{name}") for layer in adapted)]
@@ -66,13 +66,13 @@ def check_targets(
 
 
 def unfit(model: PreTrainedModel, targets: Sequence[str]) -> ModelError:
-    """The refusal of these targets."""
-    names = sorted({_last(name) for name in adaptable(model)})
+    """Return the error for invalid targets, which lists the valid ones."""
+    names = sorted({_get_leaf_name(name) for name in adaptable(model)})
     return ModelError(
         f"adapter.targets = {', '.join(targets)}: must be linear layers of {type(model).__name__} with "
         f"untied weights, such as [{', '.join(names)}]"
     )
 
 
-def _last(name: str) -> str:
+def _get_leaf_name(name: str) -> str:
     return name.rpartition(".")[2]
