@@ -1,8 +1,7 @@
 """The metrics of a finished run as one JSON row, computed from its folder alone and without wall-clock times.
 
     scalars     name -> number, or None if it does not apply to the run
-    curves      name -> [[x, y], ...] over samples of the whole network ("accuracy/bytes": over kB sent per
-        agent;
+    curves      name -> [[x, y], ...] over samples of the whole network ("accuracy/bytes": over kB sent per agent;
                 "accuracy/seconds/<link>": over simulated seconds)
     agents      agent -> its own "accuracy" and "reward" curves
     matrices    similarity of the agents' last updates and of their total changes [N, N]; affinity [N, S]

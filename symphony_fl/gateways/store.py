@@ -107,7 +107,7 @@ class RequestStore:
         self._engine.dispose()
 
     def add(self, entry: Entry) -> None:
-        """Insert a request durably, and occasionally prune its author's to the newest `MOST_KEPT`."""
+        """Insert a request durably, and occasionally prune its author's oldest requests."""
         with self._engine.begin() as connection:
             connection.execute(_requests.insert().values(_to_row(entry)))
             if entry.id.endswith(_PRUNE_SUFFIX):
@@ -125,7 +125,7 @@ class RequestStore:
             connection.execute(_requests.update().where(_requests.c.id == entry.id).values(row))
 
     def reply(self, unclear: Entry, told: Entry) -> bool:
-        """Replace `unclear` with `told`, which has one more reply. Return False if another reply came first."""
+        """Store a request with one more reply than `unclear`. Return False if another reply came first."""
         asked = (_requests.c.id == unclear.id) & (_requests.c.said == _to_row(unclear)["said"])
         with self._engine.begin() as connection:
             changed = connection.execute(

@@ -5,8 +5,7 @@ request.py          a request and its limits
 skill_cards.py      user-facing descriptions of skills
 interpretation.py   parsed clauses, which become a graph of subtasks (task_graph.py)
 readers.py          the choice of an interpreter, and the plug-in interface of request parsers
-routing.py          the choice of a skill; skill_classifier.py: by embeddings; example_requests.py: its
-    examples
+routing.py          the choice of a skill; skill_classifier.py: by embeddings; example_requests.py: its examples
 planning.py         clarification and decomposition by planner_model.py (local) or planner_endpoint.py (HTTP)
 whole_text.py       requests for skills that take free text, which are not parsed
 encoder.py          the sentence encoder (loads torch); pretrained.py: its weights, from the hub

@@ -80,8 +80,7 @@ def own_site(request: Request) -> None:
 def visitor(request: Request, gateway: Gateway) -> Caller:
     """Authenticate the visitor by cookie.
 
-    Raises `SignedOut` without a valid token, `NotForYou` without any role, and `Refused` above the rate
-    limit.
+    Raises `SignedOut` without a valid token, `NotForYou` without any role, and fails with 429 above the rate limit.
     """
     try:
         caller = gateway.access.check(request.cookies.get(COOKIE, ""))

@@ -54,7 +54,7 @@ def format_question(text: str, choices: Sequence[str]) -> str:
 
 
 def read_outcome(entry: Entry, n: int) -> Outcome:
-    """Return the choices of an ended request. Raises Refused if no agent answered any step."""
+    """Return the choices of an ended request. Fail with 400 or 503 if no agent answered any step."""
     view = view_of(entry)
     answers = [one for step in view.steps for one in step.answers]
     text = (

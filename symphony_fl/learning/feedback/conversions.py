@@ -34,9 +34,7 @@ def rankings(contents: Iterable[Content]) -> list[Ranking]:
 
 
 def ratings(contents: Iterable[Content]) -> list[Reward]:
-    """Return the rewards among the records. An annotation counts as 0 if it reports a flaw, and as 1
-    otherwise.
-    """
+    """Return the records' rewards. An annotation counts as 0 if it reports a flaw, and otherwise as 1."""
     rewards = []
     for content in contents:
         if isinstance(content, Annotation):

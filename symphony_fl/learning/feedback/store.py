@@ -141,9 +141,7 @@ class FeedbackStore:
     def draw(
         self, kinds: Sequence[str], count: int, rng: np.random.Generator, *, held_out: bool = False
     ) -> list[Record]:
-        """Sample up to ``count`` distinct records of these kinds in random order, in proportion to each
-        kind's size.
-        """
+        """Sample up to ``count`` distinct records in random order, in proportion to each kind's size."""
         sizes = [self.count(kind, held_out=held_out) for kind in kinds]
         total = sum(sizes)
         if not total:
@@ -157,9 +155,7 @@ class FeedbackStore:
         return [records[index] for index in rng.permutation(len(records))]
 
     def compared(self, after: int) -> Iterator[tuple[int, str, str, str, str, str]]:
-        """Yield (id, prompt, chosen, rejected, giver, domain) for each training preference with an id above
-        ``after``.
-        """
+        """Yield (id, prompt, chosen, rejected, author, domain) of training preferences with id > ``after``."""
         query = (
             "SELECT id, content, giver, domain FROM record "
             "WHERE kind = 'preference' AND held_out = 0 AND id > ? ORDER BY id"
@@ -181,9 +177,7 @@ class FeedbackStore:
         return int(self._database.execute(query, (kind, held_out)).fetchone()[0])
 
     def stats(self) -> list[tuple[str, str, str, int, int, int]]:
-        """Return (kind, role, domain, records, signed records, records with consent), sorted by the first
-        three.
-        """
+        """Return sorted rows of (kind, role, domain, records, signed records, records with consent)."""
         query = (
             "SELECT kind, role, domain, count(*), sum(length(signature) > 0), sum(consent) FROM record "
             "GROUP BY kind, role, domain ORDER BY kind, role, domain"
@@ -191,10 +185,10 @@ class FeedbackStore:
         return list(self._database.execute(query))
 
     def guides(self, domain: str | None = None) -> Iterator[Record]:
-        """Yield the newest revision of each guide (by kind, name and author) in one or all domains, templates
-        first.
+        """Yield the newest revision of each guide in one domain or in all, templates first.
 
-        Guides are read lazily, because each one needs a signature check.
+        A guide is identified by its kind, name and author. Guides are read lazily, because each one needs a
+        signature check.
         """
         query = f"""
             WITH guide AS (

@@ -4,7 +4,7 @@ Imports run in batches of one transaction each, so memory use is constant. Repea
 resumes it, because stored records are skipped.
 
 Feedback leaves a device only through its owner's export, which includes only records whose authors consented.
-E-mail addresses and matches of the owner's patterns are redacted. Redaction invalidates and removes a
+Email addresses and matches of the owner's patterns are redacted. Redaction invalidates and removes a
 signature, and an unsigned record is exported without its author, since the attribution could not be verified.
 """
 

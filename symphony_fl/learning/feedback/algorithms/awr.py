@@ -4,8 +4,8 @@ Peng et al., "Advantage-Weighted Regression: Simple and Scalable Off-Policy Rein
 eq. 8: maximize log pi(a|s) exp(A / beta) with A = R - V(s). As in the authors' code advantages are normalized and no
 weight is above 20.
 
-Departure: a completion is one action of one step, so there is no return to estimate, and V is the mean reward of the
-completions of a round instead of a network's estimate. A round in which every reward is 0 is skipped.
+Departure: a completion is a single action in a one-step episode, so returns need no estimation, and V is the
+round's mean reward instead of a network's estimate. A round in which every reward is 0 is skipped.
 """
 
 from __future__ import annotations

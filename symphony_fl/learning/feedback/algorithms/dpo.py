@@ -58,9 +58,7 @@ class DPO:
         )
 
     def prefer(self, student: Student, pairs: Sequence[Preference], reference: np.ndarray) -> None:
-        """Train for one round on preference pairs, with the adapter ``reference`` (float32 [P]) as reference
-        policy.
-        """
+        """Train for one round on preference pairs, relative to the adapter ``reference``, float32 [P]."""
         count = len(pairs)
         rows = student.encoded(
             [(p.prompt, p.chosen) for p in pairs] + [(p.prompt, p.rejected) for p in pairs]

@@ -72,9 +72,7 @@ class Student:
             return torch.cat([part.logprobs(forward).sum(dim=1) for part in rows.split(forward, "score")])
 
     def sample(self, prompts: Sequence[str], samples: int, step: int) -> tuple[TextRows, Rollout]:
-        """Sample completions from the current policy, grouped by prompt. Return the training rows and the
-        rollout.
-        """
+        """Sample completions, grouped by prompt, and return them as training rows and as a rollout."""
         seed = int(np.random.SeedSequence([self.seed, _SAMPLES, step]).generate_state(1)[0])
         with self.meter.clock("generate"):
             rollout = self.gradient.sample([self._render_prompt(prompt) for prompt in prompts], samples, seed)
@@ -84,9 +82,7 @@ class Student:
         return rows, rollout
 
     def step(self, loss: torch.Tensor) -> None:
-        """Take an optimizer step on the loss plus the rehearsal term. Skip and count the step if either is
-        not finite.
-        """
+        """Step on the loss plus the rehearsal term. A non-finite step is skipped and counted."""
         with self.meter.skipping():
             self.gradient.step(self._iter_losses(loss), self.meter)
             self.meter.add("loss", float(loss.detach()))
