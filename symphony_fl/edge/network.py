@@ -5,8 +5,7 @@
                      nodes/*.pub               public keys of admitted devices: put a device's node.pub here
                      invitations/              digests of tokens that admit one device each (`invitations.py`)
                      flower.db                 the SuperLink's state, so that a run survives its restart
-                     credential, ...           SuperLink credentials of operators and the proxy
-                         (`credential.py`)
+                     credential, ...           SuperLink credentials of operators and the proxy (`credential.py`)
                      inner/                    the SuperLink's own certificate, for loopback
                      secret, flwr/, logs/      as on a device
 
