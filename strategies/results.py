@@ -22,7 +22,7 @@ from symphony_fl.learning.skills import SkillError
 from symphony_fl.learning.skills.datasets.sources import list_sample_skills
 from symphony_fl.metrics.capabilities import by_did, capability_vectors, network_figures, skill_scores
 from symphony_fl.metrics.history import History
-from symphony_fl.storage.completions import FILE as COMPLETIONS
+from symphony_fl.storage.completions import Completion, read_completions
 from symphony_fl.storage.folders import home_folder, write_json
 from symphony_fl.storage.versions import add_version
 from symphony_fl.tracking.tracker import Tracker
@@ -78,8 +78,9 @@ def publish(
     tracker.result(result)
     tracker.artifact(write_json(folder / "result.json", add_version(result, "result.json")))
     tracker.artifact(folder / "recipe.json")
-    if (completions := home_folder(folder, 0) / COMPLETIONS).is_file():  # on devices, they stay there
-        tracker.table(completions)
+    if completions := read_completions(home_folder(folder, 0)):  # on devices, they stay there
+        table = {"columns": Completion._fields, "data": completions}
+        tracker.table(write_json(folder / "completions.json", table))
     if history.rounds("evaluate"):
         if recipe.tracking.plots:
             from symphony_fl.reports.plots import plot_run  # loads matplotlib

@@ -63,14 +63,18 @@ class Answers:
         }
 
     def average_fields(self) -> dict[str, float]:
-        """Return the mean score of each field of structured answers. An unanswered row scores 0."""
+        """Return the mean score of each field of structured answers. An unanswered row scores 0.
+
+        The names reach the server. A rare name may be private data instead of a schema, and is left out.
+        """
         scores: dict[str, list[float]] = defaultdict(list)
         for index, task in enumerate(self.tasks):
             if isinstance(skill := get_skill(task.skill), PromptAnswer) and task.example is not None:
                 text = self.by_index[index].text if index in self.by_index else ""
                 for name, score in score_fields(skill.metric, task.example.answers, text).items():
                     scores[clean_metric_name(name)].append(score)
-        names = sorted(scores, key=lambda name: -len(scores[name]))[:MAX_FIELDS]
+        common = [name for name in scores if len(scores[name]) >= max(3, len(self.tasks) / 10)]
+        names = sorted(common, key=lambda name: -len(scores[name]))[:MAX_FIELDS]
         return {name: fmean(scores[name]) for name in names}
 
     def sample_completions(self, round: int, split: str, count: int) -> list[Completion]:

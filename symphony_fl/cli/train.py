@@ -49,7 +49,8 @@ def train(
         str,
         typer.Option(
             metavar="NAME",
-            help="exact, match, numeric, f1, contains, math, python, json, tool_calls, set or reward. Default: inferred.",
+            help="exact, match, numeric, f1, contains, math, python, json, tool_calls, set or reward. "
+            "Default: inferred.",
         ),
     ] = "",
     reward: Annotated[

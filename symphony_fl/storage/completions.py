@@ -32,13 +32,13 @@ def read_completions(folder: Path) -> list[Completion]:
     try:
         values = json.loads((folder / FILE).read_bytes())
         check_version(values, folder / FILE)
-        return [Completion(*row) for row in values["data"]]
+        return [Completion(*row) for row in values["completions"]]
     except (FileNotFoundError, ValueError, KeyError, TypeError):
         return []
 
 
 def store_completions(folder: Path, completions: Iterable[Completion]) -> None:
-    """Replace the sample of these completions' round and split. The file has the layout of an MLflow table."""
+    """Replace the sample of these completions' round and split."""
     new = [
         row._replace(
             prompt=row.prompt[-MAX_CHARACTERS:],
@@ -49,4 +49,4 @@ def store_completions(folder: Path, completions: Iterable[Completion]) -> None:
     ]
     replaced = {(row.round, row.split) for row in new}
     rows = [row for row in read_completions(folder) if (row.round, row.split) not in replaced] + new
-    write_json(folder / FILE, add_version({"columns": Completion._fields, "data": rows[-MAX_STORED:]}, FILE))
+    write_json(folder / FILE, add_version({"completions": rows[-MAX_STORED:]}, FILE))

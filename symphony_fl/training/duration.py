@@ -57,6 +57,7 @@ class Durations:
 def estimate_durations(recipe: Recipe, model: TextModel, *, on_devices: bool = False) -> Durations:
     """Estimate a checked recipe of `train` on this machine, or on one such machine per agent."""
     learner, device = recipe.learner, chosen_device(recipe.model.device).partition(":")[0]
+    threads: float
     at_once = recipe.agents if on_devices else count_concurrent_agents(recipe, count_cores())
     if device == "cpu":
         threads = choose_threads(recipe, 1 if on_devices else at_once) ** THREAD_SCALING
