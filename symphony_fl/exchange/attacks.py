@@ -1,16 +1,16 @@
-"""What a hostile agent sends in experiments on robustness; its envelope is well-formed and rightly signed.
+"""Byzantine attacks for robustness experiments. The attacker's envelope is well-formed and correctly signed.
 
-Every attack maps the movement an honest agent would tell of to another vector:
+Each attack transforms the update that an honest agent would send:
 
- - sign_flip: the opposite.
- - scale: `strength` times as much.
- - random: Gaussian noise of `strength` times its length, fresh every round.
- - collude: one direction common to all hostile agents and rounds, of `strength` times its length.
- - maximum: the opposite, every entry of magnitude `strength`, such as the largest that receivers take.
- - free_ride: nothing. The agent takes what the others teach and contributes no change of its own.
+- sign_flip: negate it.
+- scale: multiply it by `strength`.
+- random: send Gaussian noise of `strength` times its norm, resampled every round.
+- collude: send one direction shared by all attackers and rounds, with `strength` times its norm.
+- maximum: negate it and give every coordinate magnitude `strength`, such as the largest that receivers accept.
+- free_ride: send zeros, so the agent learns from the others without contributing.
 
-Two are no other vector: equivocate tells one neighbour the honest update and the others its opposite, silent tells
-nothing. What is told to whom is the agent's side of it (`clients/exchange/hostile.py`).
+Two attacks change delivery instead, in `clients/exchange/hostile.py`: equivocate sends the honest update to one
+neighbour and its negation to the others, and silent sends nothing.
 
 Li et al., "RSA: Byzantine-Robust Stochastic Aggregation Methods", AAAI 2019; Karimireddy, He and Jaggi,
 "Byzantine-Robust Learning on Heterogeneous Datasets via Bucketing", ICLR 2022.
@@ -21,23 +21,23 @@ from __future__ import annotations
 import numpy as np
 
 ATTACKS = ("none", "sign_flip", "scale", "random", "collude", "maximum", "free_ride", "equivocate", "silent")
-"""Every attack by its short name."""
+"""The names of all attacks."""
 
 
 def attack(name: str, movement: np.ndarray, strength: float, seed: int, agent: int, round: int) -> np.ndarray:
-    """The vector sent in place of `movement`, float32 [P] both.
+    """Return the vector that an attacker sends instead of the honest update `movement`. Both are float32 [P].
 
     Parameters
     ----------
     name : one of `ATTACKS`.
-    strength : above 0; of scale, random, collude and maximum.
-    seed : of the run.
-    agent, round : the sender's.
+    strength : above 0; used by scale, random, collude and maximum.
+    seed : the run's seed.
+    agent, round : the sender's index and round.
 
     Raises
     ------
     ValueError
-        An unknown name.
+        The name is unknown.
     """
     if name not in ATTACKS:
         raise ValueError(f"attack={name!r}: must be one of {', '.join(ATTACKS)}")
@@ -51,8 +51,8 @@ def attack(name: str, movement: np.ndarray, strength: float, seed: int, agent: i
     if name == "free_ride":
         return np.zeros_like(movement)
     if name == "scale":
-        longer: np.ndarray = np.float32(strength) * movement
-        return longer
+        scaled: np.ndarray = np.float32(strength) * movement
+        return scaled
     stream = [seed, 0] if name == "collude" else [seed, 1, agent, round]
     noise = np.random.default_rng(stream).standard_normal(movement.size, dtype=np.float32)
     length = strength * float(np.linalg.norm(movement)) / float(np.linalg.norm(noise))

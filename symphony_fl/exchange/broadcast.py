@@ -1,20 +1,20 @@
-"""From a trainer to its rollout workers: the weights of every step, or SPARTA's share of what changed (section 6.3).
+"""Weight broadcast from a trainer to its rollout workers, dense or as SPARTA's sparse differences (section 6.3).
 
-    changes:  d = theta - copy;  what the selection takes of d is coded, signed and sent;  copy <- copy + decoded
-    weights:  copy <- theta, whole
+    changes:  d = theta - copy;  d is sparsified, encoded, signed and sent;  copy <- copy + decoded
+    weights:  copy <- theta, dense
 
-The copy is public: every worker rebuilds it, to the last bit, from what was sent, and the trainer keeps it too. So the
-trainer can name exactly which weights generated, and what a change left out is still in the next distance: that is
-error feedback (CHOCO's, `rules/choco.py`). Each envelope carries the digest of the weights that a worker generates with
-after it, and a worker that comes to others says so instead of using them.
+Workers rebuild the public copy bit for bit from the messages, and the trainer tracks it too. The trainer therefore
+knows exactly which weights generated a rollout, and the unsent part of a change stays in the next difference: this is
+CHOCO's error feedback (`rules/choco.py`). Each envelope carries the digest of the resulting policy. A worker that
+computes different weights reports the mismatch instead of using them.
 
     policy <- momentum * policy + (1 - momentum) * copy      "momentum-based averaging", after each change; 0: the copy
 
-Changes build on one another. A worker that misses one for good, or is new, catches up with the next version that is
-sent whole, in float32, every so many versions.
+Changes are cumulative. A worker that is new or has lost one catches up with the next full version, which is sent
+periodically in float32.
 
-Where a link carries only so many bytes per step, the next version is made when the last has left: of the newest theta,
-so that no link ever holds what is out of date already. How old weights are then follows from their bytes.
+Under a bandwidth limit, the next version is built from the newest theta only after the previous one has been sent, so
+outdated weights never queue on a link. The workers' lag then follows from the size of a version.
 """
 
 from __future__ import annotations
@@ -35,21 +35,21 @@ from symphony_fl.exchange.messages.session import Expectation, Session, Update
 from symphony_fl.exchange.selection.selection import Dense
 
 WAITING = 128
-"""Whole versions a worker keeps until they are due; each was signed by the trainer."""
+"""The maximum number of complete, verified versions that a worker buffers until they are due."""
 
 
 class Copy:
-    """The public copy of the weights and what is generated with, the same at both ends.
+    """The public copy of the weights and the sampling policy, identical on the trainer and the workers.
 
     Parameters
     ----------
-    initial : float32 [P], what every agent of the run begins with: version 0.
-    momentum : of the averaging, in [0, 1).
+    initial : float32 [P], the run's initial adapter, which is version 0.
+    momentum : the policy's averaging momentum, in [0, 1).
 
     Attributes
     ----------
     public, policy : float32 [P].
-    version : of the last change applied.
+    version : the last version applied.
     """
 
     def __init__(self, initial: np.ndarray, momentum: float) -> None:
@@ -59,9 +59,9 @@ class Copy:
         self._momentum = np.float32(momentum)
 
     def apply(self, kind: str, version: int, indices: np.ndarray, values: np.ndarray) -> None:
-        """What a version brings, int64 [k] and float32 [k]. Arrays that were given out stay as they are.
+        """Apply a version's indices, int64 [k], and values, float32 [k], without modifying earlier arrays in place.
 
-        After whole weights nothing is left of what was before: the averaging begins anew.
+        Full weights reset the moving average.
         """
         self.public = self.public.copy()
         if kind == "values":
@@ -75,39 +75,39 @@ class Copy:
         self.version = version
 
     def clone(self) -> Copy:
-        """The same, to try a change on."""
+        """Return an independent copy."""
         other = Copy(self.public, float(self._momentum))
         other.policy, other.version = self.policy.copy(), self.version
         return other
 
     def arrays(self) -> dict[str, np.ndarray]:
-        """For the home."""
+        """Return the state as named arrays."""
         return {"public": self.public, "policy": self.policy, "version": np.array([self.version], np.int64)}
 
     def load(self, arrays: Mapping[str, np.ndarray]) -> None:
-        """Take back what `arrays` gave."""
+        """Restore the state returned by `arrays`."""
         self.public, self.policy = np.array(arrays["public"]), np.array(arrays["policy"])
         self.version = int(arrays["version"][0])
 
 
 def whole_terms(session: Session) -> Session:
-    """Those of a version that is sent whole: of any run, all entries in float32."""
+    """Return the session for full versions, which send all parameters in float32."""
     return replace(
         session, kind="values", selection=Dense(session.selection.size), codec=build_codec("float32")
     )
 
 
 class Publisher:
-    """The trainer's end.
+    """The trainer's side of the broadcast.
 
     Parameters
     ----------
-    session : of the run; kind "values" sends weights, "difference" changes.
+    session : the run's wire settings; kind "values" sends weights, "difference" changes.
     key : the trainer's Ed25519 private key, 32 raw bytes.
-    copy : at version 0, or loaded.
-    chunk : bytes of a piece.
-    bandwidth : bytes that leave per step, 0 for all.
-    whole_every : of so many versions one is sent whole, 0 for none.
+    copy : the public copy, at version 0 or restored.
+    chunk : the chunk size in bytes.
+    bandwidth : bytes sent per step; 0 is unlimited.
+    whole_every : the interval between full versions; 0 disables them.
     """
 
     def __init__(
@@ -125,21 +125,21 @@ class Publisher:
         self.chunk = chunk
         self.bandwidth = bandwidth
         self.whole_every = whole_every
-        self._made = 0  # versions
+        self._version_count = 0  # number of versions built
         self._key = key
         self._queue: deque[bytes] = deque()
         self._credit = 0
 
     def publish(self, theta: np.ndarray, version: int) -> list[bytes]:
-        """What leaves with this step: pieces of the version in transit, first of all of a new one if the link is free.
+        """Return the chunks to send in this step, starting a new version if none is in transit.
 
         Parameters
         ----------
         theta : float32 [P], the newest weights.
-        version : the step that made them.
+        version : the step that produced them.
         """
         if not self._queue:
-            self._queue.extend(self._new_version(theta, version))
+            self._queue.extend(self._build_version(theta, version))
         if not self.bandwidth:
             sent, self._queue = list(self._queue), deque()
             return sent
@@ -149,32 +149,32 @@ class Publisher:
             self._credit -= len(self._queue[0])
             sent.append(self._queue.popleft())
         if not self._queue:
-            self._credit = 0  # a link that stood idle does not carry more later
+            self._credit = 0  # an idle link does not accumulate bandwidth
         return sent
 
     def residual(self, theta: np.ndarray) -> float:
-        """Length of what the workers do not know yet."""
+        """Return the L2 norm of the change that has not been published yet."""
         return float(np.linalg.norm(theta - self.copy.public))
 
     def arrays(self) -> dict[str, np.ndarray]:
-        """For the home, with the copy's."""
-        queue = pack_bundle({str(number): piece for number, piece in enumerate(self._queue)})
+        """Return the state, including the copy's, as named arrays."""
+        queue = pack_bundle({str(index): chunk for index, chunk in enumerate(self._queue)})
         return self.copy.arrays() | {
             "queue": np.frombuffer(queue, np.uint8),
             "credit": np.array([self._credit], np.int64),
-            "made": np.array([self._made], np.int64),
+            "made": np.array([self._version_count], np.int64),
         }
 
     def load(self, arrays: Mapping[str, np.ndarray]) -> None:
-        """Take back what `arrays` gave."""
+        """Restore the state returned by `arrays`."""
         self.copy.load(arrays)
         self._queue = deque(unpack_bundle(arrays["queue"].tobytes(), MAX_COUNT).values())
-        self._credit, self._made = int(arrays["credit"][0]), int(arrays["made"][0])
+        self._credit, self._version_count = int(arrays["credit"][0]), int(arrays["made"][0])
 
-    def _new_version(self, theta: np.ndarray, version: int) -> list[bytes]:
-        self._made += 1
-        whole = self.whole_every > 0 and self._made % self.whole_every == 0
-        session = whole_terms(self.session) if whole else self.session
+    def _build_version(self, theta: np.ndarray, version: int) -> list[bytes]:
+        self._version_count += 1
+        is_full = self.whole_every > 0 and self._version_count % self.whole_every == 0
+        session = whole_terms(self.session) if is_full else self.session
         difference = theta - self.copy.public
         indices = session.selection.select(difference, version)
         values = (theta if session.kind == "values" else difference)[indices]
@@ -192,12 +192,12 @@ class Publisher:
 
 
 class Subscriber:
-    """A worker's end.
+    """A worker's side of the broadcast.
 
     Parameters
     ----------
-    session, chunk : the publisher's.
-    copy : at version 0, or loaded.
+    session, chunk : the same as the publisher's.
+    copy : the public copy, at version 0 or restored.
     last : the highest version a run can have.
     """
 
@@ -211,68 +211,68 @@ class Subscriber:
         self._waiting: dict[int, bytes] = {}  # version -> its envelope, signature checked
 
     def take(self, data: bytes, trainer: str) -> None:
-        """A piece of mail: a chunk, or a version that fits one. Returns if it is new, hence worth handing on.
+        """Verify and buffer a chunk, or an envelope that fits in one. Data that does not raise is new.
 
         Parameters
         ----------
-        trainer : the did:key whose weights these must be.
+        trainer : the did:key that must have signed the data.
 
         Raises
         ------
         Refusal
-            One of `refusal_order.CHUNK_REFUSALS`, those of an envelope, Replayed or NoRoom.
+            One of `refusal_order.CHUNK_REFUSALS`, an envelope's errors, Replayed or NoRoom.
         """
-        whole: bytes | None = data
+        envelope: bytes | None = data
         if is_chunk(data):
             chunk = open_chunk(data, self.session.run, trainer, self.chunk)
-            most = -(-max(self.session.max_bytes, self.whole.max_bytes) // self.chunk)
-            if chunk.count > most:
-                raise refusals.Oversized(f"the update has {chunk.count} chunks; the limit is {most}")
+            max_chunks = -(-max(self.session.max_bytes, self.whole.max_bytes) // self.chunk)
+            if chunk.count > max_chunks:
+                raise refusals.Oversized(f"the update has {chunk.count} chunks; the limit is {max_chunks}")
             if chunk.version <= self.copy.version or chunk.version in self._waiting:
                 raise refusals.Replayed(f"version {chunk.version} is a duplicate or outdated")
-            whole = self._assembly.add(chunk)
-        if whole is None:
+            envelope = self._assembly.add(chunk)
+        if envelope is None:
             return
-        update = self._open(whole, trainer)
+        update = self._open(envelope, trainer)
         if update.round in self._waiting:
             raise refusals.Replayed(f"version {update.round} is a duplicate or outdated")
         if len(self._waiting) >= WAITING:
             raise refusals.NoRoom(
                 f"cannot queue version {update.round}: {WAITING} other versions are already waiting"
             )
-        self._waiting[update.round] = whole
+        self._waiting[update.round] = envelope
 
     def advance(self, up_to: int, trainer: str) -> int:
-        """Bring the copy to the newest version that may be used: whole weights at once, changes one after the other.
+        """Advance the copy as far as version `up_to`: jump to the newest full version, then apply changes in order.
 
-        Returns the refusals on the way: changes that do not lead to the trainer's weights, kept until what is missing
-        before them has come.
+        Return the number of rejections. A change that does not reproduce the trainer's digest is rejected, but stays
+        buffered until its missing predecessors arrive.
         """
         due = [self._open(data, trainer) for version, data in self._waiting.items() if version <= up_to]
-        newest_whole = max((update.round for update in due if update.kind == "values"), default=0)
-        refused = 0
+        newest_full = max((update.round for update in due if update.kind == "values"), default=0)
+        rejections = 0
         for update in sorted(due, key=lambda update: update.round):
-            if update.round < newest_whole:
+            if update.round < newest_full:
                 continue
-            tried = self.copy.clone()
-            tried.apply(update.kind, update.round, update.indices, update.values)
-            if digest(tried.policy) != update.adapter:
-                refused += 1
+            candidate = self.copy.clone()
+            candidate.apply(update.kind, update.round, update.indices, update.values)
+            if digest(candidate.policy) != update.adapter:
+                rejections += 1
                 break
-            self.copy = tried
+            self.copy = candidate
         for version in [version for version in self._waiting if version <= self.copy.version]:
             del self._waiting[version]
         self._assembly.forget(self.copy.version)
-        return refused
+        return rejections
 
     def arrays(self) -> dict[str, np.ndarray]:
-        """For the home, with the copy's."""
+        """Return the state, including the copy's, as named arrays."""
         waiting = {f"waiting/{v}": np.frombuffer(data, np.uint8) for v, data in self._waiting.items()}
-        making = {f"chunk/{name}": piece for name, piece in self._assembly.arrays().items()}
-        return self.copy.arrays() | waiting | making
+        partial = {f"chunk/{name}": array for name, array in self._assembly.arrays().items()}
+        return self.copy.arrays() | waiting | partial
 
     def load(self, arrays: Mapping[str, np.ndarray]) -> None:
-        """Take back what `arrays` gave."""
+        """Restore the state returned by `arrays`."""
         self.copy.load(arrays)
         for name, array in arrays.items():
             if name.startswith("waiting/"):

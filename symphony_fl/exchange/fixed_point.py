@@ -1,9 +1,9 @@
-"""Sums that are the same in any order: fixed-point numbers of 64 bits.
+"""Order-independent sums in 64-bit fixed point.
 
-Floating-point addition is not associative, so agents that receive the same updates in different orders would end with
-different bits. On a grid of 2^-40, addition of int64 is exact and commutes. Agents with the same set of updates have
-the same sum, and in error feedback the part kept plus the part sent equals the original exactly.
-The grid is 1e-12 fine, and the range of 8e6 is far beyond any adapter.
+Floating-point addition is not associative, so agents that receive the same updates in a different order would end
+with different bits. On a grid of 2^-40, addition of int64 is exact and commutes. Agents with the same set of updates
+have the same sum, and in error feedback the residual plus the sent part equals the original exactly.
+The resolution is 1e-12, and the range of 8e6 is far beyond any adapter.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ import numpy as np
 FRACTION_BITS = 40
 UNIT = 2.0**-FRACTION_BITS
 LIMIT = 2.0**20
-"""Larger magnitudes are cut to this: a sum of 8 updates of a million each still fits, honest ones are below 1."""
+"""The clipping magnitude. A sum of 8 such updates still fits in int64; honest values are below 1."""
 
 
 def to_grid(values: np.ndarray) -> np.ndarray:
-    """The nearest grid points of finite values: int64, same shape. Exact for float32 of at least 2^-17 in magnitude."""
+    """Round finite values to int64 grid units. Exact for float32 of at least 2^-17 in magnitude."""
     wide = values.astype(np.float64)
     np.clip(wide, -LIMIT, LIMIT, out=wide)
     wide *= 2.0**FRACTION_BITS
@@ -25,12 +25,12 @@ def to_grid(values: np.ndarray) -> np.ndarray:
 
 
 def from_grid(units: np.ndarray) -> np.ndarray:
-    """The numbers that grid points stand for, rounded once to float32."""
+    """Convert grid units to float32, rounding once."""
     return (units.astype(np.float64) * UNIT).astype(np.float32)
 
 
 class Feedback:
-    """Error feedback (Seide et al. 2014; Stich et al. 2018, "Sparsified SGD with Memory"): what was not sent is kept.
+    """Error feedback (Seide et al. 2014; Stich et al. 2018, "Sparsified SGD with Memory"): accumulate unsent changes.
 
     residual: int64 [P], on the grid. After any number of rounds, sum of sent + residual = sum of changes, exactly.
     """
@@ -39,11 +39,11 @@ class Feedback:
         self.residual = np.zeros(size, dtype=np.int64)
 
     def offer(self, change: np.ndarray) -> np.ndarray:
-        """Adds a change [P] to what is owed, and gives what is owed now as float32 [P]."""
+        """Return the residual plus a change [P] as float32 [P], without modifying the residual."""
         return from_grid(self.residual + to_grid(change))
 
     def sent(self, change: np.ndarray, indices: np.ndarray, decoded: np.ndarray) -> np.ndarray:
-        """Keeps change + residual less what left the device; gives that on the grid, int64 [k]."""
+        """Add `change` to the residual and subtract the sent values. Return those in grid units, int64 [k]."""
         units = to_grid(decoded)
         self.residual += to_grid(change)
         self.residual[indices] -= units

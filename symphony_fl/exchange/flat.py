@@ -1,7 +1,7 @@
-"""Named arrays <-> one flat float32 vector: the only form in which an adapter travels or is merged.
+"""Conversion of named arrays to one flat float32 vector, the only form in which adapters are sent or merged.
 
-Every agent of a run must flatten alike, so the order is that of the sorted names and the layout has a digest
-that each envelope carries (phi of eq. 7, and what eq. 3 and 4 call theta, is one vector).
+All agents must flatten identically, so arrays are ordered by name and each envelope carries a digest of the layout.
+The vector is phi in eq. 7 and theta in eq. 3 and 4.
 """
 
 from __future__ import annotations
@@ -17,21 +17,21 @@ import numpy as np
 from numpy.typing import NDArray
 
 Vector = NDArray[np.float32]
-"""Values of an adapter or of selected entries of it: float32 [P] or [k]."""
+"""Values of an adapter or of selected coordinates of it: float32 [P] or [k]."""
 Indices = NDArray[np.int64]
-"""Places in such a vector: int64 [k], ascending and unique."""
+"""Indices into such a vector: int64 [k], ascending and unique."""
 
 DIGEST_BYTES = 16
-"""Bytes kept of a SHA-256: 128 bits, far beyond accidental collision."""
+"""The length of truncated SHA-256 digests: 128 bits, enough to rule out accidental collisions."""
 
 
 class LayoutError(ValueError):
-    """Arrays and layout do not fit each other; the message names the array."""
+    """Arrays do not match their layout. The message names the array."""
 
 
 @dataclass(frozen=True)
 class Layout:
-    """Which entries of the flat vector belong to which named array.
+    """The position of each named array in the flat vector.
 
     Attributes
     ----------
@@ -50,27 +50,27 @@ class Layout:
 
     @cached_property
     def size(self) -> int:
-        """P, the number of entries of the flat vector."""
+        """P, the number of coordinates of the flat vector."""
         return sum(math.prod(shape) for shape in self.shapes)
 
     @cached_property
     def digest(self) -> bytes:
-        """16 bytes that name this layout; equal exactly when names and shapes are."""
+        """A 16-byte digest of the names and shapes."""
         text = json.dumps([list(self.names), [list(shape) for shape in self.shapes]])
         return hashlib.sha256(b"symphony-fl/layout\0" + text.encode()).digest()[:DIGEST_BYTES]
 
     def slices(self) -> dict[str, slice]:
-        """Where each array lies in the flat vector."""
-        found: dict[str, slice] = {}
+        """Return each array's slice of the flat vector."""
+        slices: dict[str, slice] = {}
         start = 0
         for name, shape in zip(self.names, self.shapes, strict=True):
-            found[name] = slice(start, start + math.prod(shape))
+            slices[name] = slice(start, start + math.prod(shape))
             start += math.prod(shape)
-        return found
+        return slices
 
 
 def flatten(arrays: Mapping[str, np.ndarray]) -> tuple[Vector, Layout]:
-    """Lays named floating-point arrays end to end in the order of their sorted names.
+    """Concatenate named floating-point arrays in the order of their sorted names.
 
     Returns
     -------
@@ -92,5 +92,5 @@ def flatten(arrays: Mapping[str, np.ndarray]) -> tuple[Vector, Layout]:
 
 
 def digest(vector: Vector) -> bytes:
-    """16 bytes that name the exact bits of a vector [P], taken as little-endian float32 on every machine."""
+    """Return a 16-byte digest of a vector's exact bits, as little-endian float32 on every machine."""
     return hashlib.sha256(np.ascontiguousarray(vector, dtype="<f4").data).digest()[:DIGEST_BYTES]

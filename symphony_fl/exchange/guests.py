@@ -1,4 +1,4 @@
-"""Places for agents that join a running network: at the edge of its graph, so that absent guests change nothing."""
+"""Graph nodes for late joiners, attached at the periphery so that their absence changes nothing."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from symphony_fl.exchange.topology import Topology, TopologyError
 
 @lru_cache(maxsize=8)
 def with_guests(core: Topology, guests: int) -> Topology:
-    """The same graph with so many more agents, each a neighbour of two that are neighbours themselves.
+    """Extend the graph with late joiners, each connected to two adjacent agents.
 
-    No way between two others is shorter by a guest, so none of their mail goes through one. Two neighbours, so that one
-    of them may be away.
+    A late joiner shortens no path between other agents, so it never has to forward their messages. Its second
+    neighbour covers for an absent first one.
 
     Raises
     ------
@@ -24,8 +24,8 @@ def with_guests(core: Topology, guests: int) -> Topology:
     if core.diameter() is None:
         raise TopologyError(f"topology {core.name}: changes every round, so it does not support late joiners")
     graph = nx.Graph(core.graph(0))
-    for place in range(guests):
-        host = place % core.agents
+    for index in range(guests):
+        host = index % core.agents
         for neighbour in (host, core.neighbours(host, 0)[0]):
-            graph.add_edge(core.agents + place, neighbour)
+            graph.add_edge(core.agents + index, neighbour)
     return Topology(core.name, core.agents + guests, lambda round: graph, guests=guests)

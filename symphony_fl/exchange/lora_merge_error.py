@@ -1,8 +1,8 @@
-"""What is lost where the factors of LoRA are averaged apart: mean(B_i A_i) is not mean(B_i) mean(A_i).
+"""The error of averaging LoRA's factors separately: mean(B_i A_i) is not mean(B_i) mean(A_i).
 
 With dB_i = B_i - mean(B) and dA_i alike, the difference is exactly (1/n) sum_i dB_i dA_i, of rank at most n r. Its
-norm follows from Gram matrices of n r rows, without ever writing down a product of the weight's size.
-The problem: Sun et al., "Improving LoRA in Privacy-preserving Federated Learning", ICLR 2024.
+norm follows from Gram matrices of n r rows, without materializing a matrix of the weight's size. See Sun et al.,
+"Improving LoRA in Privacy-preserving Federated Learning", ICLR 2024.
 """
 
 from __future__ import annotations
@@ -17,11 +17,13 @@ _A, _B = ".lora_A.", ".lora_B."
 
 
 def lora_merge_error(layout: Layout, adapters: Sequence[np.ndarray]) -> float | None:
-    """|| mean(B_i A_i) - mean(B_i) mean(A_i) || / || mean(B_i A_i) ||, Frobenius, over all layers together.
+    """Return the relative error || mean(B_i A_i) - mean(B_i) mean(A_i) || / || mean(B_i A_i) ||.
+
+    The Frobenius norms are taken over all layers together.
 
     Parameters
     ----------
-    layout : of the adapters; A [r, in] and B [out, r] are found by peft's names.
+    layout : the adapters' layout; A [r, in] and B [out, r] are found by peft's names.
     adapters : float32 [P] each, at least one.
 
     Returns
@@ -33,21 +35,21 @@ def lora_merge_error(layout: Layout, adapters: Sequence[np.ndarray]) -> float | 
     pairs = [(name, name.replace(_A, _B)) for name in layout.names if _A in name]
     if not pairs:
         return None
-    lost = whole = 0.0
+    squared_error = squared_norm = 0.0
     for name_a, name_b in pairs:
-        a = _stack(adapters, slices[name_a], shapes[name_a])
-        b = _stack(adapters, slices[name_b], shapes[name_b])
-        lost += _square_of_mean_product(b - b.mean(axis=0), a - a.mean(axis=0))
-        whole += _square_of_mean_product(b, a)
-    return float(np.sqrt(lost / whole)) if whole > 0 else 0.0
+        a = _stack_factors(adapters, slices[name_a], shapes[name_a])
+        b = _stack_factors(adapters, slices[name_b], shapes[name_b])
+        squared_error += _square_of_mean_product(b - b.mean(axis=0), a - a.mean(axis=0))
+        squared_norm += _square_of_mean_product(b, a)
+    return float(np.sqrt(squared_error / squared_norm)) if squared_norm > 0 else 0.0
 
 
-def _stack(adapters: Sequence[np.ndarray], part: slice, shape: tuple[int, ...]) -> np.ndarray:
+def _stack_factors(adapters: Sequence[np.ndarray], part: slice, shape: tuple[int, ...]) -> np.ndarray:
     return np.stack([adapter[part].reshape(shape) for adapter in adapters]).astype(np.float64)
 
 
 def _square_of_mean_product(b: np.ndarray, a: np.ndarray) -> float:
-    """|| (1/n) sum_i B_i A_i ||_F^2 for B [n, out, r] and A [n, r, in]: tr((B^T B)(A A^T)) / n^2, factors stacked."""
+    """Return || (1/n) sum_i B_i A_i ||_F^2 for B [n, out, r] and A [n, r, in], as tr((B^T B)(A A^T)) / n^2."""
     count = a.shape[0]
     wide_b = b.transpose(1, 0, 2).reshape(b.shape[1], -1)  # [out, n r]
     tall_a = a.reshape(-1, a.shape[2])  # [n r, in]

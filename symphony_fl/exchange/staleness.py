@@ -1,9 +1,10 @@
-"""How stale an update is, and the weight it gets: for agents without a round barrier.
+"""The staleness of an update and its weight, for agents without a round barrier.
 
 Xie, Koyejo and Gupta 2019, "Asynchronous Federated Optimization" (FedAsync, arXiv 1903.03934, section 5.2): the
-polynomial weight (1 + s)^-a with s the number of model versions since the sender began. There a server counts versions;
-here every receiver counts its own rounds. It cannot see when a sender began. But an agent begins its next round when
-its last one is done, which is when its mail arrives. So work on an update began when the one before it arrived.
+polynomial weight (1 + s)^-a with s the number of model versions since the sender began. There a server counts
+versions; here every receiver counts its own rounds. It cannot see when a sender began. But an agent begins its next
+round when its last one is done, which is when its update arrives. So work on an update began when the one before it
+arrived.
 
     s = own rounds since the sender's previous update was merged - 1, at least 0
 
@@ -16,12 +17,12 @@ from __future__ import annotations
 
 
 def staleness(round: int, heard: int) -> int:
-    """s of an update at a receiver that has done `round` rounds, and `heard` when it last merged that sender's."""
+    """Return s at a receiver that has completed `round` rounds, `heard` of them at its last merge from this sender."""
     return max(0, round - heard - 1)
 
 
 def staleness_weight(stale: int, power: float, most: int) -> float:
-    """(1 + s)^-a, in (0, 1]; 0 beyond the bound.
+    """Return (1 + s)^-a, in (0, 1], or 0 beyond the bound.
 
     Parameters
     ----------

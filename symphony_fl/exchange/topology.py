@@ -1,8 +1,9 @@
 """The graph G = (A, E) over which agents gossip, fixed or changing with the round, and its mixing weights.
 
 Weights are Metropolis-Hastings on the graph of the round (Xiao, Boyd and Lall, "Distributed average consensus with
-time-varying Metropolis weights", 2006): w_ij = 1 / (1 + max(d_i, d_j)) on an edge, the rest on oneself. They are
-symmetric and doubly stochastic on any graph, need only the neighbours' degrees, and so preserve the network's mean.
+time-varying Metropolis weights", 2006): w_ij = 1 / (1 + max(d_i, d_j)) on an edge, the rest on the agent itself. They
+are symmetric and doubly stochastic on any graph, need only the neighbours' degrees, and so preserve the network's
+mean.
 """
 
 from __future__ import annotations
@@ -16,12 +17,12 @@ import networkx as nx
 import numpy as np
 
 _HORIZON = 64
-"""Rounds over which the gap of a graph drawn afresh each round is averaged."""
+"""The number of rounds over which the spectral gap of a graph resampled each round is averaged."""
 _MAX_ROUNDS = 1_000_000
 
 
 class TopologyError(ValueError):
-    """A graph that cannot be built; the message names the field, its value and what is allowed."""
+    """A graph that cannot be built; the message names the field, its value and the allowed values."""
 
 
 class Topology:
@@ -57,7 +58,7 @@ class Topology:
 
     def neighbours(self, agent: int, round: int) -> tuple[int, ...]:
         """Return an agent's neighbours in a round, in ascending order."""
-        return tuple(sorted(self.graph(round).neighbors(self._checked(agent))))
+        return tuple(sorted(self.graph(round).neighbors(self._check_agent(agent))))
 
     def children(self, agent: int, origin: int, round: int) -> tuple[int, ...]:
         """Return the neighbours to which `agent` forwards an update of `origin`.
@@ -65,7 +66,7 @@ class Topology:
         All agents derive the same breadth-first tree of the round's graph, so an update takes N - 1 messages, whereas
         flooding takes up to two per edge. Among possible parents, the lowest index is chosen.
         """
-        distance = nx.single_source_shortest_path_length(self.graph(round), self._checked(origin))
+        distance = nx.single_source_shortest_path_length(self.graph(round), self._check_agent(origin))
         if agent not in distance:
             return ()
 
@@ -86,10 +87,12 @@ class Topology:
     def weights(self, agent: int, round: int) -> dict[int, float]:
         """Return an agent's Metropolis-Hastings weights in a round. With its own, they sum to 1."""
         graph = self.graph(round)
-        mine = graph.degree[self._checked(agent)]
-        found = {other: 1.0 / (1 + max(mine, graph.degree[other])) for other in self.neighbours(agent, round)}
-        found[agent] = 1.0 - sum(found.values())
-        return found
+        degree = graph.degree[self._check_agent(agent)]
+        weights = {
+            other: 1.0 / (1 + max(degree, graph.degree[other])) for other in self.neighbours(agent, round)
+        }
+        weights[agent] = 1.0 - sum(weights.values())
+        return weights
 
     def matrix(self, round: int) -> np.ndarray:
         """Return a round's mixing matrix: float64 [N, N], symmetric and doubly stochastic."""
@@ -106,12 +109,12 @@ class Topology:
         (64 rounds if there is none), from the second singular value of the product. Exact consensus gives 1.0.
         """
         if self.period == 1:
-            return 1.0 - _contraction(self.matrix(0))
+            return 1.0 - _compute_contraction(self.matrix(0))
         rounds = self.period or _HORIZON
         product = np.eye(self.agents)
         for round in range(rounds):
             product = self.matrix(round) @ product
-        return float(1.0 - _contraction(product) ** (1.0 / rounds))
+        return float(1.0 - _compute_contraction(product) ** (1.0 / rounds))
 
     def rounds_to_agreement(self, factor: float = 1000.0) -> int:
         """Return the rounds of mixing that shrink any disagreement by `factor`.
@@ -124,26 +127,26 @@ class Topology:
         if not factor > 1:
             raise TopologyError(f"factor={factor}: must be above 1")
         if self.period == 1:
-            contraction = _contraction(self.matrix(0))
+            contraction = _compute_contraction(self.matrix(0))
             if contraction < 1e-12:
                 return 1
             return math.ceil(math.log(factor) / -math.log(contraction))
         product = np.eye(self.agents)
         for round in range(_MAX_ROUNDS):
             product = self.matrix(round) @ product
-            if _contraction(product) <= 1.0 / factor:
+            if _compute_contraction(product) <= 1.0 / factor:
                 return round + 1
-            if self.period is not None and round + 1 == self.period * 4 and not self._joined():
+            if self.period is not None and round + 1 == self.period * 4 and not self._is_union_connected():
                 break
         raise TopologyError(
             f"topology {self.name}: the agents do not reach consensus; check that the graph is connected"
         )
 
-    def _joined(self) -> bool:
+    def _is_union_connected(self) -> bool:
         union = nx.compose_all([self.graph(round) for round in range(self.period or _HORIZON)])
         return bool(nx.is_connected(union))
 
-    def _checked(self, agent: int) -> int:
+    def _check_agent(self, agent: int) -> int:
         if not 0 <= agent < self.agents:
             raise TopologyError(f"agent={agent}: must be 0 .. {self.agents - 1}")
         return agent
@@ -156,14 +159,14 @@ class Topology:
         )
 
 
-def _contraction(matrix: np.ndarray) -> float:
-    """The largest singular value off the direction of agreement: || W - 1 1^T / N ||_2, at most 1."""
+def _compute_contraction(matrix: np.ndarray) -> float:
+    """Return the largest singular value orthogonal to consensus: || W - 1 1^T / N ||_2, at most 1."""
     count = matrix.shape[0]
     value = float(np.linalg.norm(matrix - np.full((count, count), 1.0 / count), ord=2))
     return 0.0 if value < 1e-12 else min(value, 1.0)
 
 
-def _torus(agents: int) -> nx.Graph:
+def _build_torus(agents: int) -> nx.Graph:
     rows = next((n for n in range(math.isqrt(agents), 1, -1) if agents % n == 0), 1)
     if rows == 1:
         raise TopologyError(f"topology torus: agents={agents} must be a product of two numbers of at least 2")
@@ -171,14 +174,14 @@ def _torus(agents: int) -> nx.Graph:
     return nx.convert_node_labels_to_integers(grid, ordering="sorted")
 
 
-def _hypercube(agents: int) -> nx.Graph:
+def _build_hypercube(agents: int) -> nx.Graph:
     if agents & (agents - 1):
         raise TopologyError(f"topology hypercube: agents={agents} must be a power of two (2, 4, 8, ...)")
     return nx.convert_node_labels_to_integers(nx.hypercube_graph(agents.bit_length() - 1), ordering="sorted")
 
 
-def _regular(agents: int, degree: int, seed: int) -> nx.Graph:
-    """A connected random k-regular graph; drawn again (seed + 1, ...) where the draw falls apart."""
+def _build_regular(agents: int, degree: int, seed: int) -> nx.Graph:
+    """Sample a random k-regular graph, retrying with the next seed until it is connected."""
     if not 1 <= degree < agents or agents * degree % 2:
         raise TopologyError(
             f"topology k_regular: degree={degree} with agents={agents}: must be 1 .. {agents - 1}, "
@@ -195,14 +198,14 @@ def _regular(agents: int, degree: int, seed: int) -> nx.Graph:
     raise TopologyError(f"topology k_regular: no connected graph found for degree={degree}, agents={agents}")
 
 
-def _exponential(agents: int) -> nx.Graph:
-    """Each agent meets those at distance 1, 2, 4, ... on the circle (Assran et al. 2019, made undirected)."""
+def _build_exponential(agents: int) -> nx.Graph:
+    """Connect each agent to those at distance 1, 2, 4, ... on the circle (Assran et al. 2019, made undirected)."""
     hops = [1 << power for power in range(max(1, (agents - 1).bit_length()))]
     return nx.circulant_graph(agents, [hop for hop in hops if hop < agents])
 
 
-def _one_peer(agents: int, round: int) -> nx.Graph:
-    """One partner per round: even i meets i + 2^(t+1) - 1 in round t of ceil(log2 N).
+def _build_one_peer(agents: int, round: int) -> nx.Graph:
+    """Pair each even agent i with i + 2^(t+1) - 1 in round t of ceil(log2 N).
 
     The undirected, pairwise form of the one-peer exponential graph (Ying et al. 2021, "Exponential Graph is Provably
     Efficient"; the pairing is that of Lian et al. 2018, AD-PSGD). After t rounds even i holds the mean of [i, i + 2^t -
@@ -221,8 +224,8 @@ def _one_peer_period(agents: int) -> int:
     return max(1, (agents - 1).bit_length())
 
 
-def _random_pairs(agents: int, seed: int, round: int) -> nx.Graph:
-    """A fresh random matching each round (NoLoCo's pairs); with odd N one agent sits out."""
+def _build_random_pairs(agents: int, seed: int, round: int) -> nx.Graph:
+    """Sample a round's random matching (NoLoCo's pairs); with odd N one agent sits out."""
     order = list(range(agents))
     # Python's generator: its shuffle of a string seed is stable across versions, numpy's streams need not be.
     random.Random(f"symphony-fl/pairs/{seed}/{round}").shuffle(order)
@@ -231,7 +234,7 @@ def _random_pairs(agents: int, seed: int, round: int) -> nx.Graph:
     return graph
 
 
-def _small_world(agents: int, degree: int, probability: float, seed: int) -> nx.Graph:
+def _build_small_world(agents: int, degree: int, probability: float, seed: int) -> nx.Graph:
     if not 2 <= degree < agents:
         raise TopologyError(f"topology small_world: degree={degree} must be 2 .. {agents - 1}")
     if not 0.0 <= probability <= 1.0:
@@ -239,7 +242,7 @@ def _small_world(agents: int, degree: int, probability: float, seed: int) -> nx.
     return nx.connected_watts_strogatz_graph(agents, degree, probability, tries=1000, seed=seed)
 
 
-def _from_edges(agents: int, edges: Sequence[Sequence[int]] | None) -> nx.Graph:
+def _build_from_edges(agents: int, edges: Sequence[Sequence[int]] | None) -> nx.Graph:
     if not edges:
         raise TopologyError("topology edges: needs a list of pairs of agents, such as [[0, 1], [1, 2]]")
     graph = nx.empty_graph(agents)
@@ -269,7 +272,7 @@ TOPOLOGIES = (
     "small_world",
     "edges",
 )
-"""Every name that `build_topology` knows."""
+"""The names that `build_topology` accepts."""
 
 
 def build_topology(
@@ -281,15 +284,15 @@ def build_topology(
     probability: float = 0.2,
     edges: Sequence[Sequence[int]] | None = None,
 ) -> Topology:
-    """The topology of a run; the same arguments give the same graphs on every agent.
+    """Build a topology by name; the same arguments give the same graphs on every agent.
 
     Parameters
     ----------
     name : one of `TOPOLOGIES`.
     agents : N, at least 2.
-    seed : of the random graphs.
-    degree : of k_regular, fresh_k_regular (a new graph each round) and small_world.
-    probability : of rewiring, small_world only.
+    seed : the seed of random graphs.
+    degree : the degree of k_regular, fresh_k_regular (a new graph each round) and small_world.
+    probability : the rewiring probability, small_world only.
     edges : pairs of agents, for `edges` only.
 
     Raises
@@ -302,21 +305,23 @@ def build_topology(
     if agents < 2:
         raise TopologyError(f"agents={agents}: gossip needs at least 2")
     if name == "one_peer_exponential":
-        return Topology(name, agents, lambda round: _one_peer(agents, round), _one_peer_period(agents))
+        return Topology(name, agents, lambda round: _build_one_peer(agents, round), _one_peer_period(agents))
     if name == "random_pairs":
-        return Topology(name, agents, lambda round: _random_pairs(agents, seed, round), None)
+        return Topology(name, agents, lambda round: _build_random_pairs(agents, seed, round), None)
     if name == "fresh_k_regular":
-        _regular(agents, degree, seed)  # refuse wrong arguments now, not in some later round
-        return Topology(name, agents, lambda round: _regular(agents, degree, seed * 1_000_003 + round), None)
+        _build_regular(agents, degree, seed)  # validate the arguments now, not in a later round
+        return Topology(
+            name, agents, lambda round: _build_regular(agents, degree, seed * 1_000_003 + round), None
+        )
     fixed: dict[str, Callable[[], nx.Graph]] = {
         "ring": lambda: nx.cycle_graph(agents),
         "full": lambda: nx.complete_graph(agents),
-        "torus": lambda: _torus(agents),
-        "hypercube": lambda: _hypercube(agents),
-        "k_regular": lambda: _regular(agents, degree, seed),
-        "exponential": lambda: _exponential(agents),
-        "small_world": lambda: _small_world(agents, degree, probability, seed),
-        "edges": lambda: _from_edges(agents, edges),
+        "torus": lambda: _build_torus(agents),
+        "hypercube": lambda: _build_hypercube(agents),
+        "k_regular": lambda: _build_regular(agents, degree, seed),
+        "exponential": lambda: _build_exponential(agents),
+        "small_world": lambda: _build_small_world(agents, degree, probability, seed),
+        "edges": lambda: _build_from_edges(agents, edges),
     }
     graph = fixed[name]()
     return Topology(name, agents, lambda round: graph)

@@ -208,7 +208,7 @@ def test_a_round_without_a_quorum_is_closed_without_effect_and_stops_nothing() -
     assert theta.tolist() == [4.0]
     found = [rule.merge(theta, [_one(0, round, [4.0])], round).tolist() for round in range(2, 12)]
     assert found == [[4.0]] * 8 + [[5.0], [6.0]]
-    assert sorted(rule._pool.open) == [7, 8, 9, 10, 11]  # type: ignore[attr-defined]
+    assert sorted(rule._combiner.open) == [7, 8, 9, 10, 11]  # type: ignore[attr-defined]
 
 
 @given(st.lists(st.tuples(st.integers(0, 3), st.integers(1, 6)), unique=True), st.data())

@@ -1,4 +1,4 @@
-"""The aggregation tree of a round. Every agent derives it from the round's number, so there is no fixed root."""
+"""The aggregation tree of a round. Every agent derives it from the round's number, so the root is not fixed."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ class Tree:
 
     def find_parent(self, agent: int, members: Collection[int]) -> int | None:
         """Return the nearest ancestor among `members`, else their acting root; None for the acting root itself."""
-        parent = next((one for one in self.list_ancestors(agent) if one in members), None)
+        parent = next((ancestor for ancestor in self.list_ancestors(agent) if ancestor in members), None)
         if parent is None:
             parent = min(members, key=self.locate)
         return None if parent == agent else parent

@@ -1,5 +1,5 @@
-"""Values and indices as bytes.
+"""Encodings of values and indices.
 
-codec.py             a value's coding by short name, 32 to 1 bits: floats.py, quantised.py
-indices.py           ascending indices near their entropy; golomb.py
+codec.py             value codecs by name, 32 to 1 bits: floats.py, quantised.py
+indices.py           entropy coding of ascending indices; golomb.py
 """

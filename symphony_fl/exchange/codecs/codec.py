@@ -1,10 +1,9 @@
-"""How a value travels: 32, 16, 8, 4, 2 or 1 bits, with a stated error bound.
+"""Value codecs with 32, 16, 8, 4, 2 or 1 bits per value, each with a stated error bound.
 
-Every codec maps k float32 values to exactly `nbytes(k)` bytes and back, whatever the values, so a receiver knows
-before it decompresses how much may come. `decode(encode(x))` is what the receiver sees, and the sender keeps that
-same vector: rules put the difference into error feedback rather than lose it.
-The scaled codecs share one scale per block of entries, stored as bfloat16, which has float32's range.
-Value bytes are then compressed by zstandard where that makes them smaller (`envelope.py`).
+Every codec maps any k float32 values to exactly `nbytes(k)` bytes, so a receiver knows the size before it
+decompresses. The sender also computes `decode(encode(x))`, which lets merge rules add the rounding error to their
+error feedback. The scaled codecs store one scale per block as bfloat16, which has float32's range. The encoded bytes
+are then compressed with zstandard if that makes them smaller (`envelope.py`).
 """
 
 from __future__ import annotations
@@ -64,11 +63,11 @@ CODECS: dict[str, type[Codec]] = {
     "int2": Int2,
     "sign": Sign,
 }
-"""Every value coding by its short name."""
+"""Value codecs by name."""
 
 
 def build_codec(name: str, block: int = BLOCK) -> Codec:
-    """The codec of a run; `block` is ignored by the codecs that have no scales.
+    """Build a codec by name. Codecs without scales ignore `block`.
 
     Raises
     ------

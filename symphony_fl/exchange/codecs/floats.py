@@ -1,4 +1,4 @@
-"""Float codings of values: float32 (exact), bfloat16, float16; and what all codings check alike."""
+"""Floating-point codecs (float32, bfloat16, float16) and the validation shared by all codecs."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ import numpy as np
 
 
 class CodingError(ValueError):
-    """Values that cannot be coded (not finite, out of range), or bytes that no encoder writes."""
+    """Values are non-finite or out of range, or bytes are not a valid encoding."""
 
 
 class NotFiniteError(CodingError):
-    """NaN or infinity, in values or in the scales of a code."""
+    """A value or a scale is NaN or infinite."""
 
 
 class Float32:
@@ -23,10 +23,10 @@ class Float32:
         return 4 * count
 
     def encode(self, values: np.ndarray, rng: np.random.Generator | None = None) -> bytes:
-        return _planes(finite(values).view(np.uint32).astype("<u4"))
+        return _split_planes(finite(values).view(np.uint32).astype("<u4"))
 
     def decode(self, data: bytes, count: int) -> np.ndarray:
-        return _joined(sized(data, self.nbytes(count)), count, "<u4").astype(np.uint32).view(np.float32)
+        return _join_planes(sized(data, self.nbytes(count)), count, "<u4").astype(np.uint32).view(np.float32)
 
     def bound(self, values: np.ndarray) -> np.ndarray:
         return np.zeros(values.shape, dtype=np.float32)
@@ -50,10 +50,10 @@ class BFloat16:
         halves = (rounded >> np.uint32(16)).astype("<u2")
         if np.any((halves & 0x7F80) == 0x7F80):
             raise CodingError("a value is beyond bfloat16's range")
-        return _planes(halves)
+        return _split_planes(halves)
 
     def decode(self, data: bytes, count: int) -> np.ndarray:
-        halves = _joined(sized(data, self.nbytes(count)), count, "<u2")
+        halves = _join_planes(sized(data, self.nbytes(count)), count, "<u2")
         return (halves.astype(np.uint32) << np.uint32(16)).view(np.float32)
 
     def bound(self, values: np.ndarray) -> np.ndarray:
@@ -73,10 +73,10 @@ class Float16:
     def encode(self, values: np.ndarray, rng: np.random.Generator | None = None) -> bytes:
         if np.any(np.abs(finite(values)) > 65504.0):
             raise CodingError("a value is beyond float16's range of 65504")
-        return _planes(values.astype("<f2").view("<u2"))
+        return _split_planes(values.astype("<f2").view("<u2"))
 
     def decode(self, data: bytes, count: int) -> np.ndarray:
-        halves = _joined(sized(data, self.nbytes(count)), count, "<u2")
+        halves = _join_planes(sized(data, self.nbytes(count)), count, "<u2")
         return halves.astype(np.uint16).view(np.float16).astype(np.float32)
 
     def bound(self, values: np.ndarray) -> np.ndarray:
@@ -85,7 +85,7 @@ class Float16:
 
 
 def finite(values: np.ndarray) -> np.ndarray:
-    """The values, contiguous, once they are known to be float32 [k], k >= 1, and finite; else CodingError."""
+    """Return the values as a contiguous array. Raises CodingError unless they are finite float32 [k], k >= 1."""
     if values.dtype != np.float32 or values.ndim != 1 or values.size == 0:
         raise CodingError(f"values are {values.dtype} {values.shape}, expected float32 [k], k >= 1")
     if not np.isfinite(values).all():
@@ -94,17 +94,17 @@ def finite(values: np.ndarray) -> np.ndarray:
 
 
 def sized(data: bytes, expected: int) -> bytes:
-    """The data, once its length is known to be as expected; else CodingError."""
+    """Return `data`. Raises CodingError unless it has `expected` bytes."""
     if len(data) != expected:
         raise CodingError(f"{len(data)} bytes of values, expected {expected}")
     return data
 
 
-def _planes(words: np.ndarray) -> bytes:
-    """All first bytes, then all second bytes, ...: exponents lie together and compress."""
+def _split_planes(words: np.ndarray) -> bytes:
+    """Group bytes by their position in the word, so that exponents are adjacent and compress well."""
     return np.ascontiguousarray(words.view(np.uint8).reshape(words.size, -1).T).tobytes()
 
 
-def _joined(data: bytes, count: int, dtype: str) -> np.ndarray:
+def _join_planes(data: bytes, count: int, dtype: str) -> np.ndarray:
     planes = np.frombuffer(data, dtype=np.uint8).reshape(-1, count)
     return np.ascontiguousarray(planes.T).reshape(-1).view(dtype)

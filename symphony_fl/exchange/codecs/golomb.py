@@ -1,4 +1,4 @@
-"""Golomb's code of non-negative whole numbers, a few passes of numpy over them in both directions.
+"""Vectorized Golomb coding of non-negative integers.
 
 Layout: a byte, 0 for one parameter and 1 for one per block of 256; the parameters' codes, a byte each; one bit stream.
 The stream holds the quotients in unary (zeros, then a one). The heads of the remainders follow as bit planes from the
@@ -15,11 +15,11 @@ import numpy as np
 _BLOCK = 256
 _SINGLE, _PER_BLOCK = 0, 1
 _TABLE = np.unique(np.floor(2.0 ** (np.arange(125) / 4) + 0.5).astype(np.int64))
-"""The parameters m, four per octave up to 2^31; a code is a place in this table."""
+"""The Golomb parameters m, four per octave up to 2^31. A parameter's code is its index in this table."""
 
 
 class CodeError(ValueError):
-    """Bytes that the encoder does not write."""
+    """The bytes are not a valid encoding."""
 
 
 @dataclass(frozen=True)
@@ -35,15 +35,15 @@ class _Plan:
 
 
 def golomb_length(numbers: np.ndarray) -> int:
-    """The length of `golomb_encode(numbers)` in bytes, at a fraction of its cost."""
-    return _plan(numbers).nbytes
+    """Return the length of `golomb_encode(numbers)` in bytes, at a fraction of its cost."""
+    return _plan_encoding(numbers).nbytes
 
 
 def golomb_encode(numbers: np.ndarray) -> bytes:
-    """Codes int64 [k], k >= 1, each in 0 .. 2^31."""
-    plan = _plan(numbers)
-    parameters = _spread(plan.codes, numbers.size)
-    quotients, values, widths, longer = _split(numbers, parameters)
+    """Encode int64 [k], k >= 1, with each number in 0 .. 2^31."""
+    plan = _plan_encoding(numbers)
+    parameters = _expand_codes(plan.codes, numbers.size)
+    quotients, values, widths, longer = _split_numbers(numbers, parameters)
     ends = np.cumsum(quotients + 1)
     stream = np.zeros(8 * ((plan.bits + 7) // 8), dtype=np.uint8)
     stream[ends - 1] = 1
@@ -60,13 +60,13 @@ def golomb_encode(numbers: np.ndarray) -> bytes:
 
 
 def golomb_decode(data: bytes, count: int, limit: int) -> np.ndarray:
-    """The inverse: int64 [count], not yet checked against any range but small enough to be summed.
+    """Decode to int64 [count]. The numbers are not range-checked, but are small enough to be summed.
 
     Parameters
     ----------
     data : at least one byte.
     count : k, at least 1.
-    limit : no parameter may exceed twice this, which no encoder of numbers up to `limit` needs.
+    limit : the largest expected number; a valid encoding needs no parameter above twice this.
 
     Raises
     ------
@@ -82,7 +82,7 @@ def golomb_decode(data: bytes, count: int, limit: int) -> np.ndarray:
         raise CodeError("golomb: too short, or an unknown parameter")
     if int(_TABLE[codes].max()) > 2 * limit:
         raise CodeError("golomb: a parameter is out of range")
-    parameters = _spread(codes, count)
+    parameters = _expand_codes(codes, count)
     stream = np.unpackbits(np.frombuffer(data, dtype=np.uint8, offset=heads_at))
     ends = np.flatnonzero(stream)[:count]
     if ends.size < count:
@@ -96,76 +96,76 @@ def golomb_decode(data: bytes, count: int, limit: int) -> np.ndarray:
 
 
 def _read_remainders(stream: np.ndarray, start: int, parameters: np.ndarray) -> tuple[np.ndarray, int]:
-    """The remainders, int64 [k], and where the stream ends."""
-    widths, shorts = _shape(parameters)
+    """Return the remainders, int64 [k], and the bit offset after them."""
+    widths, shorts = _measure_remainders(parameters)
     heads = np.zeros(parameters.size, dtype=np.uint32)
     for plane in range(int(widths.max()) - 1, -1, -1):
         if widths.min() > plane:
-            bits = _take(stream, start, heads.size)
+            bits = _read_bits(stream, start, heads.size)
             heads |= bits.astype(np.uint32) << np.uint32(plane)
         else:
             chosen = np.flatnonzero(widths > plane)
-            bits = _take(stream, start, chosen.size)
+            bits = _read_bits(stream, start, chosen.size)
             heads[chosen] |= bits.astype(np.uint32) << np.uint32(plane)
         start += bits.size
     values = heads.astype(np.int64)
     longer = np.flatnonzero((values >= shorts) & (parameters > 1))
-    tails = _take(stream, start, longer.size)
+    tails = _read_bits(stream, start, longer.size)
     values[longer] = (values[longer] << 1 | tails) - shorts[longer]
     return values, start + longer.size
 
 
-def _take(stream: np.ndarray, start: int, count: int) -> np.ndarray:
+def _read_bits(stream: np.ndarray, start: int, count: int) -> np.ndarray:
     if start + count > stream.size:
         raise CodeError("golomb: too short")
     return stream[start : start + count]
 
 
-def _plan(numbers: np.ndarray) -> _Plan:
-    """One parameter for all, or one per block, whichever is shorter."""
-    single = _best_codes(np.array([numbers.mean()]))
-    plan = _Plan(single, _bits(numbers, _spread(single, numbers.size)))
+def _plan_encoding(numbers: np.ndarray) -> _Plan:
+    """Choose one global parameter or one per block, whichever encodes shorter."""
+    single = _choose_codes(np.array([numbers.mean()]))
+    plan = _Plan(single, _count_bits(numbers, _expand_codes(single, numbers.size)))
     if numbers.size > _BLOCK:
         starts = np.arange(0, numbers.size, _BLOCK)
         sizes = np.minimum(_BLOCK, numbers.size - starts)
-        codes = _best_codes(np.add.reduceat(numbers, starts) / sizes)
-        blocks = _Plan(codes, _bits(numbers, _spread(codes, numbers.size)))
+        codes = _choose_codes(np.add.reduceat(numbers, starts) / sizes)
+        blocks = _Plan(codes, _count_bits(numbers, _expand_codes(codes, numbers.size)))
         plan = min(plan, blocks, key=lambda candidate: candidate.nbytes)
     return plan
 
 
-def _best_codes(means: np.ndarray) -> np.ndarray:
-    """For geometric numbers of these means: m = ceil(-log(1 + r) / log r), r = mean / (1 + mean); uint8."""
+def _choose_codes(means: np.ndarray) -> np.ndarray:
+    """Return uint8 codes for geometric numbers: m = ceil(-log(1 + r) / log r), r = mean / (1 + mean)."""
     ratio = np.maximum(means, 1e-3) / (1.0 + np.maximum(means, 1e-3))
-    wanted = np.maximum(1.0, -np.log1p(ratio) / np.log(ratio))
-    places = np.searchsorted(_TABLE, wanted)
-    below, above = _TABLE[np.maximum(places - 1, 0)], _TABLE[np.minimum(places, _TABLE.size - 1)]
-    nearer: np.ndarray = np.where(wanted - below < above - wanted, places - 1, places)
+    optimal = np.maximum(1.0, -np.log1p(ratio) / np.log(ratio))
+    positions = np.searchsorted(_TABLE, optimal)
+    below, above = _TABLE[np.maximum(positions - 1, 0)], _TABLE[np.minimum(positions, _TABLE.size - 1)]
+    nearer: np.ndarray = np.where(optimal - below < above - optimal, positions - 1, positions)
     return nearer.clip(0, _TABLE.size - 1).astype(np.uint8)
 
 
-def _bits(numbers: np.ndarray, parameters: np.ndarray) -> int:
-    quotients, _, widths, longer = _split(numbers, parameters)
+def _count_bits(numbers: np.ndarray, parameters: np.ndarray) -> int:
+    quotients, _, widths, longer = _split_numbers(numbers, parameters)
     return int(quotients.sum()) + numbers.size + int(widths.sum()) + int(longer.sum())
 
 
-def _split(
+def _split_numbers(
     numbers: np.ndarray, parameters: np.ndarray
 ) -> tuple[np.ndarray, np.ndarray, np.ndarray, np.ndarray]:
-    """Quotients, remainders as truncated binary wants them, widths of the heads, and which have a last bit."""
+    """Return the quotients, truncated-binary remainders, head widths, and a mask of remainders with a last bit."""
     quotients, remainders = np.divmod(numbers, parameters)
-    widths, shorts = _shape(parameters)
+    widths, shorts = _measure_remainders(parameters)
     longer = (remainders >= shorts) & (parameters > 1)
     return quotients, np.where(longer, remainders + shorts, remainders), widths, longer
 
 
-def _shape(parameters: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
-    """Per parameter the bits of a head, and the number of remainders that have no last bit."""
+def _measure_remainders(parameters: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
+    """Return each parameter's head width in bits and its number of remainders without a last bit."""
     bits = np.ceil(np.log2(parameters)).astype(np.int64)
     return np.maximum(bits - 1, 0), (np.int64(1) << bits) - parameters
 
 
-def _spread(codes: np.ndarray, count: int) -> np.ndarray:
-    """Each number's parameter, int64 [count]."""
+def _expand_codes(codes: np.ndarray, count: int) -> np.ndarray:
+    """Return each number's parameter, int64 [count]."""
     parameters = _TABLE[codes]
     return np.full(count, parameters[0]) if codes.size == 1 else np.repeat(parameters, _BLOCK)[:count]

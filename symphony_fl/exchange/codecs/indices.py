@@ -1,11 +1,11 @@
-"""Indices of a data-dependent selection: the gaps between them, coded near their entropy.
+"""Entropy coding of the gaps between the indices of a data-dependent selection.
 
-Two coders, the shorter result travels:
+The shorter of two encodings is sent:
  - Golomb's code (1966), the best prefix code for the geometric gaps of a random subset (Gallager and van Voorhis 1975).
    It is at most 0.04 bits per index above the entropy, with one parameter for all or one per block of 256 gaps. Its
    header is tiny, so it wins on short lists, and on long ones whose density changes with the layer.
  - pcodec (numbers binned by tANS), which wins on long lists of less regular gaps.
-Decoding accepts only what an encoder writes: exact lengths, zero padding, ascending indices below P.
+Decoding accepts only well-formed input: exact lengths, zero padding, ascending indices below P.
 """
 
 from __future__ import annotations
@@ -16,26 +16,26 @@ from pcodec import ChunkConfig, DeltaSpec, ModeSpec, PagingSpec, wrapped
 from symphony_fl.exchange.codecs.golomb import CodeError, golomb_decode, golomb_encode, golomb_length
 
 _PCO_16, _PCO_32 = 2, 3
-"""First byte of a pcodec list, by the width of its gaps; smaller ones are Golomb's."""
+"""The first byte of a pcodec list, by the width of its gaps. Smaller values mark Golomb's code."""
 _PCO_TYPES: dict[int, np.dtype] = {_PCO_16: np.dtype(np.uint16), _PCO_32: np.dtype(np.uint32)}
 _PCO_LEVEL = 8
-_PCO_MOST = 1 << 24
-"""Numbers in one chunk of pcodec, its own limit."""
+_PCO_MAX_COUNT = 1 << 24
+"""The maximum number of values in one pcodec chunk."""
 MAX_SIZE = 1 << 31
 """P must stay below this."""
 
 
 class IndicesError(ValueError):
-    """Bytes that are no list of `count` ascending, unique indices below P."""
+    """The input is not a list of `count` ascending, unique indices below P."""
 
 
 def encode_indices(indices: np.ndarray, size: int) -> bytes:
-    """Codes int64 [k], ascending and unique, each in 0 .. size-1, k >= 1.
+    """Encode int64 [k], ascending and unique, each in 0 .. size-1, k >= 1.
 
     Raises
     ------
     IndicesError
-        They are not.
+        The indices violate these conditions.
     """
     if indices.size == 0 or size > MAX_SIZE or int(indices[0]) < 0 or int(indices[-1]) >= size:
         raise IndicesError(f"indices must be 1 or more of 0 .. {size - 1}")
@@ -49,12 +49,12 @@ def encode_indices(indices: np.ndarray, size: int) -> bytes:
 
 
 def decode_indices(data: bytes, count: int, size: int) -> np.ndarray:
-    """The inverse: int64 [count]. Memory is bounded by the data's length and `count`.
+    """Decode to int64 [count]. Memory is bounded by the data's length and `count`.
 
     Raises
     ------
     IndicesError
-        The bytes are not what `encode_indices` writes for `count` indices below `size`.
+        The bytes are not an encoding of `count` indices below `size`.
     """
     if not data or not 1 <= count <= size <= MAX_SIZE:
         raise IndicesError("the indices are empty, or their count is out of range")
@@ -70,7 +70,7 @@ def decode_indices(data: bytes, count: int, size: int) -> np.ndarray:
 
 
 def _pco_encode(gaps: np.ndarray) -> bytes | None:
-    if gaps.size > _PCO_MOST:
+    if gaps.size > _PCO_MAX_COUNT:
         return None
     kind = _PCO_16 if int(gaps.max()) < 1 << 16 else _PCO_32
     config = ChunkConfig(
@@ -94,7 +94,7 @@ def _pco_decode(data: bytes, count: int, kind: np.dtype) -> np.ndarray:
     except (RuntimeError, TypeError, ValueError, OverflowError) as error:
         raise CodeError(f"pcodec: {error}") from None
     except BaseException as error:
-        # A panic of the Rust library is no Exception. A peer must not end a round with one.
+        # A Rust panic does not derive from Exception, and a peer must not be able to end a round with one.
         if type(error).__name__ != "PanicException":
             raise
         raise CodeError("pcodec: panic") from None

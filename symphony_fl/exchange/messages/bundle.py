@@ -1,7 +1,7 @@
-"""Several pieces of mail as one sequence of bytes: each label and each envelope with its length before it.
+"""Bundles: several labelled messages packed into one byte string, each field prefixed with its length.
 
-Every array of its own costs a Flower message some 300 bytes; where several small updates wait for the same neighbour
-they travel together at 2 to 4 bytes each. Every envelope stays as its sender signed it.
+A separate array costs a Flower message about 300 bytes. Bundling the small updates for one neighbour reduces that to
+2 to 4 bytes each. Envelopes are not modified, so their signatures stay valid.
 """
 
 from __future__ import annotations
@@ -11,26 +11,26 @@ from collections.abc import Mapping
 from symphony_fl.refusals import Malformed, Oversized, Truncated
 
 _CONTINUED = 0x80
-_MOST_LENGTH_BYTES = 5
-_MOST_LABEL_BYTES = 1024
+_MAX_LENGTH_BYTES = 5
+_MAX_LABEL_BYTES = 1024
 
 
 def pack_bundle(envelopes: Mapping[str, bytes]) -> bytes:
-    """Label, envelope, label, envelope, ...; each after its length in base 128 (low digits first)."""
+    """Pack alternating labels and envelopes, each prefixed with its length as a little-endian base-128 varint."""
     parts: list[bytes] = []
     for label, data in envelopes.items():
-        named = label.encode()
-        parts += [_length(len(named)), named, _length(len(data)), data]
+        label_bytes = label.encode()
+        parts += [_encode_length(len(label_bytes)), label_bytes, _encode_length(len(data)), data]
     return b"".join(parts)
 
 
 def unpack_bundle(data: bytes, most: int) -> dict[str, bytes]:
-    """Label -> envelope, unopened, in the order of the bundle.
+    """Return a bundle's unverified envelopes by label, in order.
 
     Parameters
     ----------
-    data : of a bundle.
-    most : envelopes that may be in it.
+    data : the packed bundle.
+    most : the maximum number of envelopes.
 
     Raises
     ------
@@ -39,19 +39,19 @@ def unpack_bundle(data: bytes, most: int) -> dict[str, bytes]:
     Truncated
         Shorter than announced.
     Malformed
-        A length not in its shortest form, a label that is no text or comes twice.
+        A length is not in its shortest form, or a label is invalid UTF-8 or repeated.
     """
     envelopes: dict[str, bytes] = {}
     start = 0
     while start < len(data):
         if len(envelopes) == most:
             raise Oversized(f"more than {most} envelopes in a bundle")
-        named, start = _read_piece(data, start)
-        if len(named) > _MOST_LABEL_BYTES:
-            raise Oversized(f"a label in the bundle is too long ({len(named)} bytes)")
-        envelope, start = _read_piece(data, start)
+        label_bytes, start = _read_field(data, start)
+        if len(label_bytes) > _MAX_LABEL_BYTES:
+            raise Oversized(f"a label in the bundle is too long ({len(label_bytes)} bytes)")
+        envelope, start = _read_field(data, start)
         try:
-            label = named.decode()
+            label = label_bytes.decode()
         except UnicodeDecodeError:
             raise Malformed("a bundle's label is not valid text") from None
         if label in envelopes:
@@ -60,14 +60,14 @@ def unpack_bundle(data: bytes, most: int) -> dict[str, bytes]:
     return envelopes
 
 
-def _read_piece(data: bytes, start: int) -> tuple[bytes, int]:
+def _read_field(data: bytes, start: int) -> tuple[bytes, int]:
     size, start = _read_length(data, start)
     if size > len(data) - start:
         raise Truncated("the bundle is truncated")
     return data[start : start + size], start + size
 
 
-def _length(size: int) -> bytes:
+def _encode_length(size: int) -> bytes:
     digits = bytearray()
     while True:
         size, digit = size >> 7, size & 0x7F
@@ -78,13 +78,13 @@ def _length(size: int) -> bytes:
 
 def _read_length(data: bytes, start: int) -> tuple[int, int]:
     size = 0
-    for place in range(_MOST_LENGTH_BYTES):
-        if start + place >= len(data):
+    for index in range(_MAX_LENGTH_BYTES):
+        if start + index >= len(data):
             raise Truncated("the bundle is truncated inside a length field")
-        digit = data[start + place]
-        size |= (digit & 0x7F) << (7 * place)
+        digit = data[start + index]
+        size |= (digit & 0x7F) << (7 * index)
         if not digit & _CONTINUED:
-            if digit == 0 and place:
+            if digit == 0 and index:
                 raise Malformed("a bundle's length is not in its shortest form")
-            return size, start + place + 1
+            return size, start + index + 1
     raise Malformed("a bundle's length is too long")

@@ -1,9 +1,9 @@
-"""An envelope that is passed on late, with the signatures of agents that passed it on.
+"""A late envelope with the signatures of agents that forwarded it.
 
     message = mark (4 bytes) | count (1 byte) | count times: sender hint (8 bytes), signature (64 bytes) | envelope
 
-Each Ed25519 signature is over a domain separator, the full digest of the run, and what the envelope's author signed.
-What the signatures are for is in `clients/exchange/forwarding.py`.
+Each Ed25519 signature is over a domain separator, the full digest of the run, and the bytes that the envelope's
+author signed. `clients/exchange/forwarding.py` explains their purpose.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from symphony_fl.identity.signatures import (
 
 MARK = b"SFTS"
 MOST = 2
-"""Signatures of others that an envelope carries; more change nothing."""
+"""The maximum number of countersignatures. More would have no effect."""
 
 _DOMAIN = b"symphony-fl/countersignature/1\0"
 _HEAD = len(MARK) + 1
@@ -31,14 +31,14 @@ _ENTRY = SENDER_HINT_BYTES + SIGNATURE_BYTES
 
 
 class Countersigned(NamedTuple):
-    """An envelope, unopened, and the did:keys of the agents that countersigned it."""
+    """An unverified envelope and the did:keys of the agents that countersigned it."""
 
     envelope: bytes
     by: frozenset[str]
 
 
 def countersign(data: bytes, run: bytes, private_key: bytes) -> bytes:
-    """Adds a signature, unless it is there already or `MOST` others are.
+    """Add a countersignature, unless the envelope already has this agent's or `MOST` others.
 
     Parameters
     ----------
@@ -46,29 +46,29 @@ def countersign(data: bytes, run: bytes, private_key: bytes) -> bytes:
     run : 16-byte digest of the run.
     private_key : 32 raw bytes.
     """
-    entries, envelope = _split(data)
+    entries, envelope = _split_signatures(data)
     hint = sender_hint(public_key_of(private_key))
     if len(entries) == MOST or any(entry.startswith(hint) for entry in entries):
         return data
-    entries.append(hint + load_private_key(private_key).sign(_signed(run, envelope)))
+    entries.append(hint + load_private_key(private_key).sign(_build_signed_message(run, envelope)))
     return MARK + bytes([len(entries)]) + b"".join(entries) + envelope
 
 
 def open_countersigned(data: bytes, run: bytes, senders: Collection[str]) -> Countersigned:
-    """The envelope inside, or `data` itself if it carries nothing but its author's signature.
+    """Verify the countersignatures and return the envelope. A plain envelope is returned with no signers.
 
     Parameters
     ----------
     run : 16-byte digest of the run.
-    senders : did:keys whose signatures are taken.
+    senders : did:keys whose signatures are accepted.
 
     Raises
     ------
-    Refusal
-        Truncated, Malformed, UnknownSender or BadSignature, looked for in that order.
+    Truncated, Malformed, UnknownSender, BadSignature
+        Checked in this order.
     """
-    entries, envelope = _split(data)
-    message = _signed(run, envelope) if entries else b""
+    entries, envelope = _split_signatures(data)
+    message = _build_signed_message(run, envelope) if entries else b""
     signers = [
         known_signer(senders, entry[:SENDER_HINT_BYTES], entry[SENDER_HINT_BYTES:], message)
         for entry in entries
@@ -78,7 +78,7 @@ def open_countersigned(data: bytes, run: bytes, senders: Collection[str]) -> Cou
     return Countersigned(envelope, frozenset(signers))
 
 
-def _split(data: bytes) -> tuple[list[bytes], bytes]:
+def _split_signatures(data: bytes) -> tuple[list[bytes], bytes]:
     if not data.startswith(MARK):
         return [], data
     count = data[len(MARK)] if len(data) > len(MARK) else 0
@@ -87,8 +87,8 @@ def _split(data: bytes) -> tuple[list[bytes], bytes]:
         raise refusals.Truncated(f"{len(data)} bytes are too few for {count} countersignatures")
     if not 1 <= count <= MOST:
         raise refusals.Malformed(f"{count} countersignatures, must be 1 to {MOST}")
-    return [data[place : place + _ENTRY] for place in range(_HEAD, start, _ENTRY)], data[start:]
+    return [data[offset : offset + _ENTRY] for offset in range(_HEAD, start, _ENTRY)], data[start:]
 
 
-def _signed(run: bytes, envelope: bytes) -> bytes:
+def _build_signed_message(run: bytes, envelope: bytes) -> bytes:
     return signed_message(_DOMAIN, run, envelope[:-SIGNATURE_BYTES])

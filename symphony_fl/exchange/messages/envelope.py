@@ -1,12 +1,12 @@
-"""Update <-> envelope: what one agent tells its neighbours after a round, as signed bytes.
+"""Envelopes: the signed wire format of the update that an agent sends after a round.
 
     envelope = length of the header (2 bytes, big-endian) | header (msgpack) | indices | values | signature (64 bytes)
 
-No index bytes where the selection is shared. Values are compressed by zstandard where that is shorter. The Ed25519
-signature covers a domain separator, the full digest of the run, and every byte before it: an envelope of another run
-cannot be passed off here even where the header's short hints collide.
-`open_envelope` looks for each reason to refuse in the order of `refusal_order.REFUSALS`; nothing is decompressed before
-the signature holds, and nothing is allocated from a length that a peer chose.
+A shared selection sends no indices. Values are compressed by zstandard where that is shorter. The Ed25519 signature
+covers a domain separator, the full digest of the run, and every byte before it: an envelope of another run cannot be
+passed off here even where the header's short hints collide.
+`open_envelope` runs its checks in the order of `REFUSALS`; nothing is decompressed before the signature
+is verified, and nothing is allocated from a length that a peer chose.
 """
 
 from __future__ import annotations
@@ -48,11 +48,11 @@ from symphony_fl.identity.signatures import SIGNATURE_BYTES, known_signer, sende
 _DOMAIN = b"symphony-fl/envelope/1\0"
 _ZSTD_LEVEL = 3
 _FORMAT = zstandard.FORMAT_ZSTD1_MAGICLESS
-_NONE = np.zeros(0, np.int64), np.zeros(0, np.float32)
+_EMPTY_UPDATE = np.zeros(0, np.int64), np.zeros(0, np.float32)
 
 
 class Sealed(NamedTuple):
-    """An envelope, and the update exactly as a receiver will see it (`Rule.record` needs that)."""
+    """An envelope, and the update exactly as receivers decode it, for `Rule.record`."""
 
     data: bytes
     update: Update
@@ -71,26 +71,26 @@ def seal(
     heard: int = 0,
     rng: np.random.Generator | None = None,
 ) -> Sealed:
-    """Codes, compresses and signs one update.
+    """Encode, compress and sign an update.
 
     Parameters
     ----------
-    session : of the run.
+    session : the run's wire settings.
     private_key : 32 raw bytes.
-    round : of the sender, 0 .. 2^31 - 1.
-    indices : int64 [k] as the session's selection gave them for this round.
+    round : the sender's round, 0 .. 2^31 - 1.
+    indices : int64 [k] chosen by the session's selection for this round.
     values : float32 [k], finite.
     adapter : 16-byte digest of the adapter the values come from.
     rewards : at most 64 reports.
-    heard : as of `Update`.
+    heard : see `Update`.
     rng : for stochastic rounding; None rounds to the nearest.
 
     Raises
     ------
     CodingError, IndicesError
-        Values or indices that cannot travel.
+        Values or indices cannot be encoded.
     ValueError
-        Lengths that do not fit, a round or report out of range.
+        Lengths do not match, or the round or a report is out of range.
     """
     if indices.shape != values.shape or not 0 <= round < ROUND_LIMIT or len(adapter) != DIGEST_BYTES:
         raise ValueError(f"invalid update: indices {indices.shape}, values {values.shape}, round {round}")
@@ -135,29 +135,29 @@ def seal(
 
 
 def open_envelope(data: bytes, expectation: Expectation) -> Update:
-    """The update inside an envelope, once every check has passed.
+    """Verify an envelope and decode its update.
 
     Raises
     ------
     Refusal
-        One of its subclasses in `refusals`, whatever the bytes; nothing else.
+        The subclass names the failed check. No input raises anything else.
     """
     session = expectation.session
-    header, payload = _split(data, session.max_bytes)
+    header, payload = _split_envelope(data, session.max_bytes)
     if header.run != session.run[:HINT_BYTES]:
         raise refusals.WrongRun("the message belongs to another run")
-    sender = _verified_sender(data, header, expectation)
+    sender = _verify_sender(data, header, expectation)
     _check_round(header.round, sender, expectation)
-    ours = session.base[:HINT_BYTES], session.layout[:HINT_BYTES]
-    if expectation.mixed and (header.base, header.layout) != ours:
+    expected_hints = session.base[:HINT_BYTES], session.layout[:HINT_BYTES]
+    if expectation.mixed and (header.base, header.layout) != expected_hints:
         return Update(
-            sender, header.round, session.kind, *_NONE, header.adapter, header.rewards, header.heard
+            sender, header.round, session.kind, *_EMPTY_UPDATE, header.adapter, header.rewards, header.heard
         )
     if header.base != session.base[:HINT_BYTES]:
         raise refusals.WrongBase("the update is for another base model")
     if header.layout != session.layout[:HINT_BYTES]:
         raise refusals.WrongLayout("the update is for another parameter layout")
-    _check_terms(header, session)
+    _check_session(header, session)
     indices = _read_indices(header, payload[: header.index_bytes], session.selection)
     values = _read_values(header, payload[header.index_bytes :], session.codec)
     return Update(
@@ -166,21 +166,21 @@ def open_envelope(data: bytes, expectation: Expectation) -> Update:
 
 
 def read_again(data: bytes, session: Session) -> tuple[np.ndarray, np.ndarray]:
-    """Indices int64 [k] and values float32 [k] of an envelope that was opened before; none of another layout."""
-    header, payload = _split(data, session.max_bytes)
+    """Decode a verified envelope to indices, int64 [k], and values, float32 [k]. Empty for another model or layout."""
+    header, payload = _split_envelope(data, session.max_bytes)
     if (header.base, header.layout) != (session.base[:HINT_BYTES], session.layout[:HINT_BYTES]):
-        return _NONE
+        return _EMPTY_UPDATE
     indices = _read_indices(header, payload[: header.index_bytes], session.selection)
     return indices, _read_values(header, payload[header.index_bytes :], session.codec)
 
 
 def said_by(data: bytes) -> tuple[bytes, int]:
-    """(hint of the key that signed, round) of an envelope whose signature was checked before."""
-    header = _split(data, len(data))[0]
+    """Return the signer's key hint and the round of an envelope that was verified before."""
+    header = _split_envelope(data, len(data))[0]
     return header.sender, header.round
 
 
-def _split(data: bytes, max_bytes: int) -> tuple[Header, memoryview]:
+def _split_envelope(data: bytes, max_bytes: int) -> tuple[Header, memoryview]:
     if len(data) > max_bytes:
         raise refusals.Oversized(f"the message has {len(data)} bytes; the limit is {max_bytes}")
     if len(data) < LENGTH_BYTES + SIGNATURE_BYTES:
@@ -197,8 +197,8 @@ def _split(data: bytes, max_bytes: int) -> tuple[Header, memoryview]:
     return header, memoryview(data)[start:end]
 
 
-def _verified_sender(data: bytes, header: Header, expectation: Expectation) -> str:
-    """The present did of the known sender whose key signed these bytes."""
+def _verify_sender(data: bytes, header: Header, expectation: Expectation) -> str:
+    """Verify the signature and return the sender's current did:key."""
     message = _signed(expectation.session, data[:-SIGNATURE_BYTES])
     signer = known_signer(expectation.senders, header.sender, data[-SIGNATURE_BYTES:], message)
     sender, newest = expectation.replaced.get(signer, (signer, header.round))
@@ -218,7 +218,7 @@ def _check_round(round: int, sender: str, expectation: Expectation) -> None:
         raise refusals.Replayed(f"round {round} from {sender} is a duplicate or outdated")
 
 
-def _check_terms(header: Header, session: Session) -> None:
+def _check_session(header: Header, session: Session) -> None:
     if header.kind != KINDS[session.kind]:
         raise refusals.WrongKind(f"kind {header.kind}, expected {session.kind}")
     selection = session.selection
@@ -264,24 +264,26 @@ def _read_values(header: Header, data: memoryview, codec: Codec) -> np.ndarray:
 
 
 def compress(plain: bytes) -> bytes:
-    """For `decompress`."""
+    """Compress bytes into a zstandard frame for `decompress`."""
     return zstandard.ZstdCompressor(compression_params=_zstd_parameters()).compress(plain)
 
 
 def decompress(data: memoryview, expected: int) -> bytes:
-    """Exactly `expected` bytes; a frame that announces another size is refused before anything is allocated.
+    """Decompress to exactly `expected` bytes, rejecting any other announced size before allocating.
 
     Raises
     ------
-    Refusal
-        Bomb or Malformed.
+    Bomb
+        The frame announces another size.
+    Malformed
+        The frame is invalid.
     """
     try:
         announced = zstandard.get_frame_parameters(data, format=_FORMAT).content_size
         if announced != expected:
             raise refusals.Bomb(f"the values have {announced} bytes, expected {expected}")
-        reader = zstandard.ZstdDecompressor(format=_FORMAT)
-        return reader.decompress(data, max_output_size=expected, allow_extra_data=False)
+        decompressor = zstandard.ZstdDecompressor(format=_FORMAT)
+        return decompressor.decompress(data, max_output_size=expected, allow_extra_data=False)
     except zstandard.ZstdError as error:
         raise refusals.Malformed(f"zstandard: {str(error)[:80]}") from None
 
@@ -293,9 +295,9 @@ def _zstd_parameters() -> zstandard.ZstdCompressionParameters:
 
 
 def _signed(session: Session, body: bytes) -> bytes:
-    """What is signed.
+    """Return the bytes to sign, which include the run's full digest.
 
-    The full digest of the run is part of it. Base model and layout are bound by the header's hints: an agent that
-    holds others is told so by name, not accused of a bad signature.
+    The base model and layout are bound only through the header's hints, so a mismatch is reported as such rather than
+    as a bad signature.
     """
     return signed_message(_DOMAIN, session.run, body)

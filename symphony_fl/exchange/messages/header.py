@@ -1,7 +1,7 @@
 """The header of an envelope: a positional msgpack array in canonical form, about 65 bytes.
 
-At 5 kB an envelope's header matters, so run, base model, layout and sender travel as the first bytes of their digests:
-enough to name a mismatch. The signature covers all bytes of the run's (`envelope.py`).
+Header size matters in a 5 kB envelope, so the run, base model, layout and sender are sent as digest prefixes (hints),
+which suffice to diagnose a mismatch. The signature covers the run's full digest (`envelope.py`).
 """
 
 from __future__ import annotations
@@ -18,16 +18,18 @@ from symphony_fl.identity.signatures import SENDER_HINT_BYTES
 from symphony_fl.refusals import Malformed, NotFinite
 
 VERSION = 2
-_VERSION_1 = b"\x9e\x01"  # 14 fields, without `heard`; interrupted runs of release 0.1 hold such envelopes
+_VERSION_1 = (
+    b"\x9e\x01"  # 14 fields, without the last one; interrupted runs of release 0.1 hold such envelopes
+)
 HINT_BYTES = 4
 HEADER_LIMIT = 4096
-"""Bytes; a header with the most reports fits."""
+"""The maximum header size in bytes, enough for `MAX_REPORTS` reports."""
 MAX_REPORTS = 64
 MAX_REPORT_NAME = 32
 ROUND_LIMIT = 1 << 31
 
 KINDS = {"values": 0, "deltas": 1, "difference": 2}
-"""What the values of an update are: entries of the adapter, of its change, or of its distance to a public copy."""
+"""Payload types: the adapter's values, its change, or its difference from a public copy."""
 SELECTION_CODES = {"dense": 0, "random": 1, "cyclic": 2, "topk": 3, "threshold": 4}
 CODING_CODES = {
     "float32": 0,
@@ -39,20 +41,22 @@ CODING_CODES = {
     "sign": 6,
 }
 
-_OTHERS_FROM = 128
+_FIRST_PLUGIN_CODE = 128
 
 
 def code_of(name: str, codes: Mapping[str, int]) -> int:
-    """How a header names a selection or a coding: by its code, else, of a plug-in, by a byte of its name's hash. Both
-    ends know which one the run has; the code only shows where they disagree."""
+    """Return the wire code of a selection or codec.
+
+    A plug-in's code is a byte of its name's hash. Both ends know the run's choice, so the code only detects a mismatch.
+    """
     if name in codes:
         return codes[name]
-    return _OTHERS_FROM + hashlib.sha256(name.encode()).digest()[0] % _OTHERS_FROM
+    return _FIRST_PLUGIN_CODE + hashlib.sha256(name.encode()).digest()[0] % _FIRST_PLUGIN_CODE
 
 
 @dataclass(frozen=True)
 class RewardReport:
-    """What a sender says it earned: `mean` over `count` tasks, under a name such as a skill's."""
+    """A sender's self-reported reward: `mean` over `count` tasks, under a name such as a skill's."""
 
     name: str
     mean: float
@@ -79,11 +83,11 @@ class Header:
     heard: int = 0
 
     def pack(self) -> bytes:
-        """The canonical bytes."""
-        return _pack(self)
+        """Serialize to canonical bytes."""
+        return _pack_header(self)
 
 
-def _pack(header: Header) -> bytes:
+def _pack_header(header: Header) -> bytes:
     reports = [[report.name, report.mean, report.count] for report in header.rewards]
     fields = [
         VERSION,
@@ -106,25 +110,25 @@ def _pack(header: Header) -> bytes:
 
 
 def unpack_header(data: bytes) -> Header:
-    """The header behind canonical bytes.
+    """Parse and validate a header.
 
     Raises
     ------
     WrongVersion
         It announces another version.
     Malformed
-        Anything else but the bytes that `pack` writes.
+        The bytes are not canonical output of `pack`.
     NotFinite
-        A reported reward is.
+        A reported reward is NaN or infinite.
     """
     fields = [*unpack(data, "header", 1), 0] if data[:2] == _VERSION_1 else unpack(data, "header", VERSION)
-    header = _checked(fields)
+    header = _parse_fields(fields)
     if not all(math.isfinite(report.mean) for report in header.rewards):
         raise NotFinite("a reported reward is not finite")
     return header
 
 
-def _checked(fields: list[Any]) -> Header:
+def _parse_fields(fields: list[Any]) -> Header:
     if len(fields) != 15:
         raise Malformed(f"header: {len(fields)} fields, expected 15")
     (
@@ -142,7 +146,7 @@ def _checked(fields: list[Any]) -> Header:
         compressed,
         adapter,
         rewards,
-        heard,
+        view_digest,
     ) = fields
     for value, length in (
         (run, HINT_BYTES),
@@ -161,7 +165,7 @@ def _checked(fields: list[Any]) -> Header:
         (count, 1 << 31),
         (index_bytes, 1 << 40),
         (compressed, 2),
-        (heard, 1 << 32),
+        (view_digest, 1 << 32),
     ):
         if type(value) is not int or not 0 <= value < limit:
             raise Malformed("header: a number is out of range")
@@ -178,26 +182,26 @@ def _checked(fields: list[Any]) -> Header:
         index_bytes,
         compressed,
         adapter,
-        _reports(rewards),
-        heard,
+        _parse_reports(rewards),
+        view_digest,
     )
 
 
-def _reports(rewards: Any) -> tuple[RewardReport, ...]:
+def _parse_reports(rewards: Any) -> tuple[RewardReport, ...]:
     if not isinstance(rewards, list) or len(rewards) > MAX_REPORTS:
         raise Malformed(f"header: the reports must be a list of at most {MAX_REPORTS}")
-    found = []
+    reports = []
     for entry in rewards:
         if not isinstance(entry, list) or [type(part) for part in entry] != [str, float, int]:
             raise Malformed("header: a report is not (name, mean, count)")
         if len(entry[0]) > MAX_REPORT_NAME or not 0 <= entry[2] < 1 << 31:
             raise Malformed("header: a report's name or count is out of range")
-        found.append(RewardReport(*entry))
-    return tuple(found)
+        reports.append(RewardReport(*entry))
+    return tuple(reports)
 
 
 def check_reports(rewards: Sequence[RewardReport]) -> tuple[RewardReport, ...]:
-    """The reports as a sender may send them; raises ValueError for too many, too long names or non-finite means."""
+    """Validate and normalize reports. Raises ValueError for too many, a long name or a non-finite mean."""
     if len(rewards) > MAX_REPORTS:
         raise ValueError(f"{len(rewards)} reward reports, at most {MAX_REPORTS} fit an envelope")
     for report in rewards:

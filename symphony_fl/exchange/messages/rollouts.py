@@ -1,11 +1,10 @@
-"""Rollouts <-> signed bytes: what a worker sampled for the tasks it was dealt, with the log-probabilities it sampled
-with and the version of the weights (section 6.2).
+"""The signed wire format of a worker's completions, their log-probabilities and the weights' version (section 6.2).
 
     rollouts = mark (4 bytes) | body (msgpack) | signature (64 bytes)
     body     = [format, run hint, sender hint, step, part, version, digest of the weights, lengths, token ids, logprobs]
 
-Lengths are 2 bytes a completion, ids 2 or 4 bytes a token by the size of the vocabulary, log-probabilities float32; all
-little-endian. No task, no text and no reward travels: the trainer knows the tasks and judges the tokens itself.
+Lengths are 2 bytes a completion, ids 2 or 4 bytes a token by the size of the vocabulary, log-probabilities float32;
+all little-endian. Tasks, text and rewards are not sent: the trainer knows the tasks and scores the tokens itself.
 """
 
 from __future__ import annotations
@@ -33,7 +32,7 @@ FORMAT = 1
 MARK = b"SFTR"
 
 _DOMAIN = b"symphony-fl/rollouts/1\0"
-_HEAD = 96  # bytes of a body without its arrays, at most
+_HEAD = 96  # maximum body size in bytes, without the arrays
 
 
 @dataclass(frozen=True)
@@ -42,11 +41,11 @@ class Rollouts:
 
     Attributes
     ----------
-    step, part : whose tasks.
-    version : of the weights that generated;
+    step, part : the step and the part of its tasks.
+    version : the version of the sampling weights.
     policy : their digest, 16 bytes.
     lengths : int64 [R].
-    ids : int64 [S], completion after completion.
+    ids : int64 [S], the concatenated completions.
     logprobs : float32 [S].
     """
 
@@ -61,15 +60,15 @@ class Rollouts:
 
 @dataclass(frozen=True)
 class Form:
-    """What rollouts of a run can look like.
+    """The limits that a run's rollouts must satisfy.
 
     Attributes
     ----------
     run : 16-byte digest of the run.
-    vocabulary : tokens of the model;
-    ends : those that end a completion.
-    longest : tokens of a completion, at most.
-    rows : completions of a part, at most.
+    vocabulary : the vocabulary size.
+    ends : the end-of-sequence token ids.
+    longest : the maximum completion length in tokens.
+    rows : the maximum number of completions in a part.
     """
 
     run: bytes
@@ -84,13 +83,13 @@ class Form:
 
     @property
     def max_bytes(self) -> int:
-        """No rollouts of this form are longer."""
+        """The maximum size of a rollout message."""
         tokens = self.rows * self.longest
         return len(MARK) + _HEAD + SIGNATURE_BYTES + 2 * self.rows + (4 + self.id_type.itemsize) * tokens
 
 
 def seal_rollouts(form: Form, private_key: bytes, rollouts: Rollouts) -> bytes:
-    """Signs rollouts for the trainer."""
+    """Serialize and sign rollouts for the trainer."""
     fields = [
         FORMAT,
         form.run[:HINT_BYTES],
@@ -108,12 +107,12 @@ def seal_rollouts(form: Form, private_key: bytes, rollouts: Rollouts) -> bytes:
 
 
 def open_rollouts(data: bytes, form: Form, senders: Collection[str]) -> tuple[str, Rollouts]:
-    """(the sender's did:key, its rollouts) once they are whole and signed; what they say is still to be checked.
+    """Verify the format and signature, and return (sender's did:key, rollouts). The content is not checked yet.
 
     Raises
     ------
     Refusal
-        One of the first seven of `refusal_order.ROLLOUT_REFUSALS`, whatever the bytes; nothing else.
+        One of the first seven of `ROLLOUT_REFUSALS`, whatever the bytes; nothing else.
     """
     if len(data) > form.max_bytes:
         raise refusals.Oversized(f"the message has {len(data)} bytes; the limit is {form.max_bytes}")
@@ -121,7 +120,7 @@ def open_rollouts(data: bytes, form: Form, senders: Collection[str]) -> tuple[st
         raise refusals.Truncated(f"the message is too short ({len(data)} bytes)")
     if not data.startswith(MARK):
         raise refusals.Malformed("not a rollout message: wrong magic bytes")
-    run, hint, rollouts = _read(data[len(MARK) : -SIGNATURE_BYTES], form)
+    run, hint, rollouts = _parse_body(data[len(MARK) : -SIGNATURE_BYTES], form)
     if run != form.run[:HINT_BYTES]:
         raise refusals.WrongRun("the message belongs to another run")
     message = signed_message(_DOMAIN, form.run, data[:-SIGNATURE_BYTES])
@@ -129,17 +128,18 @@ def open_rollouts(data: bytes, form: Form, senders: Collection[str]) -> tuple[st
 
 
 def check_completions(rollouts: Rollouts, form: Form, rows: int) -> None:
-    """That these are `rows` completions that sampling can give, as far as numbers tell. Whether one ends too early
-    takes a tokenizer: `learning/rl/rollouts.py`.
+    """Check that the rollouts hold `rows` well-formed completions.
+
+    Detecting a completion that ends too early needs a tokenizer; see `learning/rl/rollouts.py`.
 
     Raises
     ------
     WrongTask
-        Another number of completions.
+        The number of completions differs.
     BadTokens
-        A token the model does not have, or a completion that goes on after its end.
+        A token is outside the vocabulary, or a completion continues after its end.
     NotFinite
-        A log-probability is no number, or above 0.
+        A log-probability is not finite, or is above 0.
     """
     lengths, ids = rollouts.lengths, rollouts.ids
     if lengths.size != rows:
@@ -148,7 +148,7 @@ def check_completions(rollouts: Rollouts, form: Form, rows: int) -> None:
         raise refusals.BadTokens(
             f"token {int(ids.max())} is outside the model's vocabulary of {form.vocabulary}"
         )
-    last = np.cumsum(lengths) - 1  # where completions end
+    last = np.cumsum(lengths) - 1  # index of each completion's last token
     ends = np.isin(ids, form.ends)
     if int(ends.sum()) != int(ends[last].sum()):
         raise refusals.BadTokens("a completion continues after its end token")
@@ -156,18 +156,18 @@ def check_completions(rollouts: Rollouts, form: Form, rows: int) -> None:
         raise refusals.NotFinite("a log-probability is not finite, or above 0")
 
 
-def _read(body: bytes, form: Form) -> tuple[bytes, bytes, Rollouts]:
-    """(run hint, sender hint, rollouts) behind canonical bytes."""
+def _parse_body(body: bytes, form: Form) -> tuple[bytes, bytes, Rollouts]:
+    """Parse a canonical body into (run hint, sender hint, rollouts)."""
     fields = unpack(body, "rollouts", FORMAT)
     if [type(field) for field in fields[1:]] != [bytes, bytes, int, int, int, bytes, bytes, bytes, bytes]:
         raise refusals.Malformed("rollouts: a field is missing or has the wrong type")
     _, run, sender, step, part, version, policy, lengths, ids, logprobs = fields
-    for what, length in ((run, HINT_BYTES), (sender, SENDER_HINT_BYTES), (policy, DIGEST_BYTES)):
-        if len(what) != length:
+    for digest, length in ((run, HINT_BYTES), (sender, SENDER_HINT_BYTES), (policy, DIGEST_BYTES)):
+        if len(digest) != length:
             raise refusals.Malformed(f"rollouts: a digest is not {length} bytes")
-    if not all(0 <= number < ROUND_LIMIT for number in (step, part, version)):
+    if not all(0 <= value < ROUND_LIMIT for value in (step, part, version)):
         raise refusals.Malformed("rollouts: a number is out of range")
-    arrays = [_array(*pair) for pair in ((lengths, "<u2"), (ids, form.id_type), (logprobs, "<f4"))]
+    arrays = [_parse_array(*pair) for pair in ((lengths, "<u2"), (ids, form.id_type), (logprobs, "<f4"))]
     counts = arrays[0].astype(np.int64)
     if not counts.size or not (1 <= counts.min() and counts.max() <= form.longest):
         raise refusals.Malformed(f"rollouts: a completion must have 1 to {form.longest} tokens")
@@ -177,7 +177,7 @@ def _read(body: bytes, form: Form) -> tuple[bytes, bytes, Rollouts]:
     return run, sender, Rollouts(step, part, version, policy, counts, tokens, arrays[2].astype(np.float32))
 
 
-def _array(data: bytes, kind: Any) -> np.ndarray:
+def _parse_array(data: bytes, kind: Any) -> np.ndarray:
     if len(data) % np.dtype(kind).itemsize:
         raise refusals.Malformed("rollouts: an array is truncated")
     return np.frombuffer(data, kind)

@@ -1,7 +1,7 @@
-"""Pieces of mail <-> sealed box: all that one agent has for one neighbour, encrypted so that no carrier can read it.
+"""Sealed boxes: an agent's messages for one neighbour, encrypted end to end.
 
     box = version (1 byte) | hint of the recipient (4) | nonce: sequence (4, big-endian), random (8)
-        | pieces, encrypted by ChaCha20-Poly1305 | tag (16)
+        | messages, encrypted by ChaCha20-Poly1305 | tag (16)
 
 The key is HKDF-SHA256 of the X25519 secret of the two agents (`key_agreement.py`) with the run, the sender and the
 recipient as its context. A box of another run or another sender, for another recipient, or sent back along its own
@@ -9,9 +9,9 @@ edge is under another key. The sequence number is part of the nonce, so the tag 
 it to tell which boxes are new. Relabelling, repeating or reordering boxes changes nothing. The box does not name its
 sender: the carrier's label says whose key to try, and a wrong label fails as a forgery does.
 
-A box holds envelopes and task messages as their authors signed them, so a neighbour that forwards one cannot change it
-either. Overhead: 33 bytes per box, and 3 to 5 per piece. Keys last as long as the identities: there is no forward
-secrecy beyond `rotation.py`. A carrier still sees who sends how many bytes to whom, and when.
+A box holds envelopes and task messages as their authors signed them, so a neighbour that forwards one cannot change
+it either. Overhead: 33 bytes per box, and 3 to 5 per message. Keys last as long as the identities: only rotating them
+(`rotation.py`) gives forward secrecy. A carrier still sees the sender, recipient, size and time of each box.
 """
 
 from __future__ import annotations
@@ -43,13 +43,13 @@ TAG_BYTES = 16
 HEAD_BYTES = 1 + HINT_BYTES
 OVERHEAD = HEAD_BYTES + NONCE_BYTES + TAG_BYTES
 MAX_PIECES = 4096
-PARCEL_LIMIT = 256 << 20  # bytes, what a mailbox takes
+PARCEL_LIMIT = 256 << 20  # maximum size in bytes, equal to the mailbox's limit
 
 _DOMAIN = b"symphony-fl/parcel/1\0"
 
 
 class SealedBoxes:
-    """Seals for neighbours and opens what they sealed.
+    """Encrypt messages for neighbours and decrypt theirs.
 
     Parameters
     ----------
@@ -63,12 +63,10 @@ class SealedBoxes:
         self._run = run
         self._private_key = private_key
         self._public_key = public_key_of(private_key)
-        self._secrets: dict[
-            bytes, bytes
-        ] = {}  # public key -> X25519 secret: an elliptic-curve operation each
+        self._secrets: dict[bytes, bytes] = {}  # cache of X25519 secrets by public key
 
     def seal(self, recipient: str, sequence: int, pieces: Sequence[bytes]) -> bytes:
-        """One sealed box for one neighbour.
+        """Encrypt messages for one neighbour.
 
         Parameters
         ----------
@@ -81,36 +79,36 @@ class SealedBoxes:
         IdentityError
             No key agreement with that recipient is possible.
         ValueError
-            A sequence out of range, too many pieces or bytes.
+            The sequence number is out of range, or there are too many messages or bytes.
         """
         if not 0 <= sequence < ROUND_LIMIT or len(pieces) > MAX_PIECES:
             raise ValueError(
                 f"the sequence number ({sequence}) or message count ({len(pieces)}) is out of range"
             )
-        theirs = public_key_from_did(recipient)
-        plain = pack_bundle({str(place): piece for place, piece in enumerate(pieces)})
+        peer_key = public_key_from_did(recipient)
+        plain = pack_bundle({str(index): message for index, message in enumerate(pieces)})
         if len(plain) + OVERHEAD > PARCEL_LIMIT:
             raise ValueError(
                 f"the encrypted message has {len(plain) + OVERHEAD} bytes; the limit is {PARCEL_LIMIT}"
             )
-        head = bytes([VERSION]) + _hint(theirs)
-        # A round that was killed and is sealed again has the same number: eight random bytes keep nonces apart.
+        head = bytes([VERSION]) + _hash_recipient(peer_key)
+        # An interrupted round is sealed again with the same sequence number, so eight random bytes keep nonces unique.
         nonce = sequence.to_bytes(SEQUENCE_BYTES, "big") + os.urandom(NONCE_BYTES - SEQUENCE_BYTES)
-        cipher = self._cipher(theirs, sender=self._public_key, recipient=theirs)
+        cipher = self._derive_cipher(peer_key, sender=self._public_key, recipient=peer_key)
         return head + nonce + cipher.encrypt(nonce, plain, head)
 
     def open(self, data: bytes, sender: str, most: int) -> tuple[int, list[bytes]]:
-        """(sequence, pieces) of a box that `sender` sealed for this agent. The caller checks whether it is new.
+        """Decrypt a box from `sender` to (sequence number, messages). The caller must check for replays.
 
         Parameters
         ----------
-        sender : did:key of the neighbour it is said to come from.
-        most : the highest sequence there can be.
+        sender : the claimed sender's did:key.
+        most : the highest valid sequence number.
 
         Raises
         ------
         Refusal
-            One of `refusal_order.SEALED_BOX_REFUSALS`, whatever the bytes; nothing else.
+            One of `SEALED_BOX_REFUSALS`, whatever the bytes; nothing else.
         """
         if len(data) > PARCEL_LIMIT:
             raise refusals.Oversized(f"the message has {len(data)} bytes; the limit is {PARCEL_LIMIT}")
@@ -123,11 +121,11 @@ class SealedBoxes:
         if len(data) < OVERHEAD:
             raise refusals.Truncated(f"the message is too short ({len(data)} bytes)")
         head, nonce = data[:HEAD_BYTES], data[HEAD_BYTES : HEAD_BYTES + NONCE_BYTES]
-        if head[1:] != _hint(self._public_key):
+        if head[1:] != _hash_recipient(self._public_key):
             raise refusals.Misdirected("the message is encrypted for another agent")
         try:
-            theirs = public_key_from_did(sender)
-            cipher = self._cipher(theirs, sender=theirs, recipient=self._public_key)
+            peer_key = public_key_from_did(sender)
+            cipher = self._derive_cipher(peer_key, sender=peer_key, recipient=self._public_key)
             plain = cipher.decrypt(nonce, data[HEAD_BYTES + NONCE_BYTES :], head)
         except IdentityError as error:
             raise refusals.WrongPeer(str(error)) from None
@@ -142,14 +140,14 @@ class SealedBoxes:
             )
         return sequence, list(unpack_bundle(plain, MAX_PIECES).values())
 
-    def _cipher(self, theirs: bytes, *, sender: bytes, recipient: bytes) -> ChaCha20Poly1305:
-        secret = self._secrets.get(theirs)
+    def _derive_cipher(self, peer_key: bytes, *, sender: bytes, recipient: bytes) -> ChaCha20Poly1305:
+        secret = self._secrets.get(peer_key)
         if secret is None:
-            secret = self._secrets[theirs] = shared_secret(self._private_key, theirs)
+            secret = self._secrets[peer_key] = shared_secret(self._private_key, peer_key)
         context = _DOMAIN + self._run + sender + recipient
         return ChaCha20Poly1305(HKDF(SHA256(), length=32, salt=None, info=context).derive(secret))
 
 
-def _hint(public_key: bytes) -> bytes:
-    """Tells a misdirected box from a forged one; it is trusted for nothing else."""
+def _hash_recipient(public_key: bytes) -> bytes:
+    """Return a key hint, which is trusted only to distinguish a misdirected box from a forged one."""
     return hashlib.sha256(public_key).digest()[:HINT_BYTES]

@@ -1,4 +1,4 @@
-"""What both ends of an edge agree on, what a receiver is ready to open, and what comes out."""
+"""A run's wire settings, a receiver's acceptance criteria, and the decoded update."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ def hash_run(name: str, identity: str) -> bytes:
 
 @dataclass(frozen=True)
 class Session:
-    """What both ends of an edge agree on before anything travels; the same on every agent of a run.
+    """The wire settings shared by all agents of a run.
 
     Attributes
     ----------
     run, base, layout : 16-byte digests of the run, of the base model's weights, of the adapter's layout.
     kind : a key of `header.KINDS`; a rule's `kind`.
-    selection : which entries travel; knows P.
-    codec : how values travel.
+    selection : the sparsifier, which also holds P.
+    codec : the value codec.
     """
 
     run: bytes
@@ -51,7 +51,7 @@ class Session:
 
     @property
     def max_bytes(self) -> int:
-        """No envelope under these terms is longer."""
+        """The maximum size of an envelope in this session."""
         size = self.selection.size
         indices = 0 if self.selection.shared else 5 * size + 64
         return LENGTH_BYTES + HEADER_LIMIT + SIGNATURE_BYTES + indices + self.codec.nbytes(size)
@@ -60,18 +60,18 @@ class Session:
 @accept_old_keyword("terms", "session")
 @dataclass(frozen=True)
 class Expectation:
-    """What an agent is ready to open.
+    """The criteria by which a receiver accepts envelopes.
 
     Attributes
     ----------
-    session : of the run.
+    session : the run's wire settings.
     senders : the did:keys of the agents from whom updates may come.
-    newest : per sender the newest round that was accepted; none yet where absent.
+    newest : per sender the newest round that was accepted; absent before the first.
     missing : per sender older rounds that may still come, for rules that forward (empty for the others).
     max_round : the highest round that the run can have reached.
-    mixed : the run has adapters of other shapes; their updates are read for what their senders report, without entries.
-    replaced : did:key that its holder has replaced -> (the present one, the newest round of which the old one counts);
-        among `senders`, too.
+    mixed : whether the run has adapters of other shapes, whose updates are read for their reports only.
+    replaced : rotated did:key -> (current did:key, last round in which the old key is valid). Old keys are also in
+        `senders`.
     """
 
     session: Session
@@ -89,7 +89,7 @@ class Expectation:
         return self.session
 
     def accepted(self, update: Update) -> None:
-        """Note an update that is not among the newest yet: older ones of its sender may follow in the same mail."""
+        """Record an accepted update in `missing`, so that its sender's earlier rounds can follow in this batch."""
         missing = self.missing.get(update.sender)
         if missing is not None:
             missing.update(range(self.newest.get(update.sender, -1) + 1, update.round))
@@ -98,18 +98,18 @@ class Expectation:
 
 @dataclass(frozen=True)
 class Update:
-    """What an agent shares after a round, as everyone sees it.
+    """An agent's update after a round, as receivers decode it.
 
     Attributes
     ----------
-    sender : did:key, the present one.
-    round : the sender's.
+    sender : the sender's current did:key.
+    round : the sender's round.
     kind : a key of `header.KINDS`.
     indices : int64 [k], ascending.
     values : float32 [k], after coding and decoding.
     adapter : 16-byte digest of the sender's adapter when it sealed.
-    rewards : what the sender reports to have earned.
-    heard : 4 bytes of a digest over what the sender had heard of an earlier round; 0 for none.
+    rewards : the sender's self-reported rewards.
+    heard : 4 bytes of a digest of the updates that the sender received for an earlier round; 0 for none.
     """
 
     sender: str

@@ -1,4 +1,4 @@
-"""theta_0 <-> signed bytes: what an agent begins with, for one whose processor rounded its own copy differently.
+"""The signed wire format of the initial adapter theta_0, for an agent whose CPU rounded its own copy differently.
 
     message = sender hint (8 bytes) | float32 [P], little-endian | signature (64 bytes)
 
@@ -26,11 +26,11 @@ _ENTRY = np.dtype("<f4")
 
 
 def seal_start(bound: bytes, private_key: bytes, start: np.ndarray) -> bytes:
-    """Signs an adapter, float32 [P].
+    """Serialize and sign an adapter, float32 [P].
 
     Parameters
     ----------
-    bound : what the signature is bound to: the digests of run, base model and layout, one after the other.
+    bound : the signature's context: the concatenated digests of the run, base model and layout.
     private_key : 32 raw bytes.
     """
     body = sender_hint(public_key_of(private_key)) + start.astype(_ENTRY).tobytes()
@@ -38,23 +38,23 @@ def seal_start(bound: bytes, private_key: bytes, start: np.ndarray) -> bytes:
 
 
 def open_start(data: bytes, bound: bytes, size: int, senders: Collection[str]) -> np.ndarray:
-    """The adapter inside, float32 [P], once every check has passed.
+    """Verify a message and return its adapter, float32 [P].
 
     Parameters
     ----------
-    bound : as of `seal_start`.
-    size : P.
-    senders : did:keys from which one is taken.
+    bound : see `seal_start`.
+    size : the number of parameters, P.
+    senders : the accepted did:keys.
 
     Raises
     ------
-    Refusal
-        Oversized, Truncated, UnknownSender, BadSignature or NotFinite, looked for in that order.
+    Oversized, Truncated, UnknownSender, BadSignature, NotFinite
+        Checked in this order.
     """
     expected = SENDER_HINT_BYTES + _ENTRY.itemsize * size + SIGNATURE_BYTES
     if len(data) != expected:
-        wrong = refusals.Oversized if len(data) > expected else refusals.Truncated
-        raise wrong(f"the initial adapter has {len(data)} bytes, expected {expected}")
+        error_type = refusals.Oversized if len(data) > expected else refusals.Truncated
+        raise error_type(f"the initial adapter has {len(data)} bytes, expected {expected}")
     body, signature = data[:-SIGNATURE_BYTES], data[-SIGNATURE_BYTES:]
     known_signer(senders, body[:SENDER_HINT_BYTES], signature, signed_message(_DOMAIN, bound, body))
     start = np.frombuffer(body[SENDER_HINT_BYTES:], _ENTRY).astype(np.float32)

@@ -1,11 +1,11 @@
-"""The shared state of `epidemic` <-> bytes, for an agent that joins a running network, and what others say of it.
+"""The wire formats of `epidemic`'s shared state, sent to late joiners, and of other agents' confirmations of it.
 
-    state = [version, head, total]       not signed: it counts where most agents vouch for its digest
+    state = [version, head, total]       not signed: accepted if most agents vouch for its digest
     head  = [version, round, excluded, missing]
     vouch = a signed statement of [version, run, round, digest]
 
-`total` is the sum of all updates, int64 [P], sorted by the weight of its bytes (all lowest ones first) and compressed
-by zstandard. Nothing of a state is read before its digest holds, and nothing is allocated from a length that a peer
+`total` is the sum of all updates, int64 [P], split into byte planes (least significant first) and compressed by
+zstandard. A state is parsed only after its digest is confirmed, and nothing is allocated from a length that a peer
 chose.
 """
 
@@ -32,12 +32,12 @@ _VERSION = 1
 
 @dataclass(frozen=True)
 class SharedState:
-    """What all agents have in common as of a round.
+    """The state that all agents share after a round.
 
     Attributes
     ----------
-    round : all updates of rounds up to this one are in it, those after it are not
-    excluded : (author, did:key, round) of who said two things of one round; see `clients/exchange/equivocation.py`
+    round : the last round whose updates are included
+    excluded : (author, did:key, round) of each equivocating agent; see `clients/exchange/equivocation.py`
     missing : (author, round) of updates that may still come
     total : int64 [P], on the grid of `fixed_point.py`
     """
@@ -49,48 +49,48 @@ class SharedState:
 
     @cached_property
     def head(self) -> bytes:
-        """All but the total."""
+        """The serialized fields other than `total`."""
         return pack(
             [_VERSION, self.round, [list(one) for one in self.excluded], [list(one) for one in self.missing]]
         )
 
     @cached_property
     def digest(self) -> bytes:
-        """32 bytes over everything."""
-        return _digest(self.head, _planes(self.total))
+        """A 32-byte digest of all fields."""
+        return _hash_state(self.head, _split_planes(self.total))
 
     def to_bytes(self) -> bytes:
-        return pack([_VERSION, self.head, compress(_planes(self.total))])
+        return pack([_VERSION, self.head, compress(_split_planes(self.total))])
 
 
 def read_digest(data: bytes, size: int) -> tuple[bytes, bytes, bytes]:
-    """(digest, head, total) of a state in a peer's message, for `read_state` once the digest is known to be right.
+    """Return a peer's state as (digest, head, total). Pass the last two to `read_state` once the digest is confirmed.
 
     Parameters
     ----------
-    size : P
+    size : the number of parameters, P.
 
     Raises
     ------
-    Refusal
-        Oversized, WrongVersion, Malformed or Bomb.
+    Oversized, WrongVersion, Malformed, Bomb
+        The corresponding check failed.
     """
-    most = _HEAD_BYTES + 2 * size * _TOTAL.itemsize
-    if len(data) > most:
-        raise Oversized(f"the state has {len(data)} bytes; the limit is {most}")
+    max_bytes = _HEAD_BYTES + 2 * size * _TOTAL.itemsize
+    if len(data) > max_bytes:
+        raise Oversized(f"the state has {len(data)} bytes; the limit is {max_bytes}")
     fields = unpack(data, "state", _VERSION)
     if len(fields) != 3 or any(type(field) is not bytes for field in fields[1:]):
         raise Malformed("state: must contain a header and the summed updates")
     _, head, packed = fields
     total = decompress(memoryview(packed), size * _TOTAL.itemsize)
-    return _digest(head, total), head, total
+    return _hash_state(head, total), head, total
 
 
 def read_state(head: bytes, total: bytes) -> SharedState:
-    """The state behind bytes that most agents vouch for. Raises Malformed or WrongVersion."""
+    """Parse a state that most agents have confirmed. Raises Malformed or WrongVersion."""
     try:
         _, round, excluded, missing = unpack(head, "state", _VERSION)
-        found = SharedState(
+        state = SharedState(
             int(round),
             tuple((int(author), str(did), int(first)) for author, did, first in excluded),
             tuple((int(author), int(old)) for author, old in missing),
@@ -98,21 +98,23 @@ def read_state(head: bytes, total: bytes) -> SharedState:
         )
     except (TypeError, ValueError) as error:
         raise Malformed(f"state: {error}") from None
-    return found
+    return state
 
 
 def seal_vouch(private_key: bytes, run: bytes, round: int, digest: bytes) -> bytes:
-    """Say that the shared state of a run has that digest; `round`: the last one that is finished."""
+    """Sign a confirmation that a run's shared state has `digest` after the completed `round`."""
     return seal_statement(_DOMAIN, private_key, [_VERSION, run, round, digest])
 
 
 def open_vouch(data: bytes, run: bytes, round: int) -> tuple[str, bytes]:
-    """(did:key of the author, digest) of what was said of this run after that round.
+    """Verify a confirmation for this run and round, and return (author's did:key, state digest).
 
     Raises
     ------
-    Refusal
-        Oversized, Truncated, WrongVersion, Malformed, BadSignature, or WrongRun where it is of another run or round.
+    Oversized, Truncated, WrongVersion, Malformed, BadSignature
+        The corresponding check failed.
+    WrongRun
+        The confirmation is for another run or round.
     """
     did, fields = open_statement(_DOMAIN, data, "vouch", _VERSION, VOUCH_BYTES)
     if len(fields) != 4 or type(fields[3]) is not bytes or len(fields[3]) != DIGEST_BYTES:
@@ -122,11 +124,11 @@ def open_vouch(data: bytes, run: bytes, round: int) -> tuple[str, bytes]:
     return did, fields[3]
 
 
-def _planes(total: np.ndarray) -> bytes:
-    """The lowest bytes of all entries, then the next ones: the highest are nearly all alike."""
+def _split_planes(total: np.ndarray) -> bytes:
+    """Group bytes by significance, lowest first. The high bytes are nearly all equal and compress well."""
     octets = np.ascontiguousarray(total, _TOTAL).view(np.uint8).reshape(-1, _TOTAL.itemsize)
     return octets.T.tobytes()
 
 
-def _digest(head: bytes, total: bytes) -> bytes:
+def _hash_state(head: bytes, total: bytes) -> bytes:
     return hashlib.sha256(hashlib.sha256(head).digest() + total).digest()

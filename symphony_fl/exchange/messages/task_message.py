@@ -1,11 +1,12 @@
-"""Tasks <-> task message: tasks of one agent's own making for its neighbours, as signed bytes (section 5.1,
-"broadcasting selected tasks or evaluations to peers, allowing for cooperative benchmarking").
+"""The signed wire format of self-proposed tasks that an agent shares with its neighbours.
+
+Section 5.1: "broadcasting selected tasks or evaluations to peers, allowing for cooperative benchmarking".
 
     message = mark (4 bytes) | body (msgpack) | signature (64 bytes)
     body    = [version, run hint, sender hint, round, [[skill, difficulty, text, success rate, attempts], ...]]
 
-A task travels as the text that its sender's model wrote, never with an answer: the receiver reads the text with an
-executor of its own. Only the canonical encoding is accepted. The Ed25519 signature is over a domain separator, the full
+A task is sent as the text that its sender's model wrote, never with an answer: the receiver evaluates the text with
+its own executor. Only the canonical encoding is accepted. The Ed25519 signature is over a domain separator, the full
 digest of the run and every byte before it. So no task message passes for an envelope or for another run's.
 """
 
@@ -30,28 +31,28 @@ from symphony_fl.identity.signatures import (
 
 VERSION = 1
 MARK = b"SFTL"
-"""The first bytes of a task message. As the length of an envelope's header they would be out of range."""
+"""The magic bytes of a task message. Read as an envelope's header length, they are out of range."""
 MAX_TASKS = 32
 MAX_TEXT = 512  # bytes of UTF-8
 MAX_SKILL = 32  # bytes of UTF-8
 MAX_DIFFICULTY = 255
 MAX_ATTEMPTS = (1 << 16) - 1
-LETTER_LIMIT = 16 << 10  # bytes in all
+LETTER_LIMIT = 16 << 10  # maximum message size in bytes
 
 _DOMAIN = b"symphony-fl/letter/1\0"
-_AROUND = len(MARK) + SIGNATURE_BYTES
-_HEAD = 32  # bytes of a body without its tasks, at most
+_OVERHEAD = len(MARK) + SIGNATURE_BYTES
+_HEAD = 32  # maximum body size in bytes, without the tasks
 
 
 @dataclass(frozen=True)
 class SharedTask:
-    """A task as its sender's model wrote it, and how the sender fared with it: the evaluation is its word alone.
+    """A task as its sender's model wrote it, with the sender's unverified success rate.
 
     Attributes
     ----------
     skill : short name.
     difficulty : 0..255.
-    text : of the proposal, at most 512 bytes of UTF-8.
+    text : the proposal, at most 512 bytes of UTF-8.
     success : the sender's mean reward in [0, 1], over attempts, 1..65535.
     """
 
@@ -64,7 +65,7 @@ class SharedTask:
 
 @dataclass(frozen=True)
 class TaskMessage:
-    """A task message that was opened. sender: did:key. round: the sender's. tasks: in its order."""
+    """A verified task message: the sender's did:key, its round, and its tasks in order."""
 
     sender: str
     round: int
@@ -72,44 +73,44 @@ class TaskMessage:
 
 
 def is_task_message(data: bytes) -> bool:
-    """Whether these bytes claim to be a task message, and so are no envelope."""
+    """Return whether unverified bytes are marked as a task message rather than an envelope."""
     return data.startswith(MARK)
 
 
 def fitting(tasks: Sequence[SharedTask]) -> list[SharedTask]:
-    """The tasks that fit one message, in their order, without tasks that are too long and those after the limit."""
-    room = LETTER_LIMIT - _AROUND - _HEAD
-    kept: list[SharedTask] = []
+    """Return the leading tasks that fit in one message, skipping any whose text is too long."""
+    bytes_left = LETTER_LIMIT - _OVERHEAD - _HEAD
+    selected: list[SharedTask] = []
     for task in tasks:
         if len(task.text.encode()) > MAX_TEXT:
             continue
-        room -= len(pack(astuple(task)))
-        if room < 0 or len(kept) == MAX_TASKS:
+        bytes_left -= len(pack(astuple(task)))
+        if bytes_left < 0 or len(selected) == MAX_TASKS:
             break
-        kept.append(task)
-    return kept
+        selected.append(task)
+    return selected
 
 
 def seal_task_message(run: bytes, private_key: bytes, round: int, tasks: Sequence[SharedTask]) -> bytes:
-    """Signs tasks for the neighbours.
+    """Serialize and sign tasks for the neighbours.
 
     Parameters
     ----------
     run : 16-byte digest of the run.
     private_key : 32 raw bytes.
-    round : of the sender, 0 .. 2^31 - 1.
-    tasks : such as `fitting` gives.
+    round : the sender's round, 0 .. 2^31 - 1.
+    tasks : tasks that fit in one message; see `fitting`.
 
     Raises
     ------
     ValueError
-        A round or a task that no receiver would read; the message names it.
+        Receivers would reject the round or a task; the message names it.
     """
     if not 0 <= round < ROUND_LIMIT:
         raise ValueError(f"round {round}: must be 0 to {ROUND_LIMIT - 1}")
     rows = [list(astuple(task)) for task in tasks]
     try:
-        _tasks(rows)
+        _parse_tasks(rows)
     except refusals.Refusal as error:
         raise ValueError(f"invalid tasks in a message: {error}") from None
     sender = sender_hint(public_key_of(private_key))
@@ -125,27 +126,27 @@ def seal_task_message(run: bytes, private_key: bytes, round: int, tasks: Sequenc
 def open_task_message(
     data: bytes, run: bytes, senders: Collection[str], newest: Mapping[str, int], max_round: int
 ) -> TaskMessage:
-    """The tasks inside a message, once every check has passed. An executor still has to read what they ask.
+    """Verify and parse a task message. An executor must still validate the tasks themselves.
 
     Parameters
     ----------
     run : 16-byte digest of the run.
     senders : did:keys from which task messages are accepted.
     newest : per sender the newest round of which a task message was opened.
-    max_round : the highest the run can have reached.
+    max_round : the highest round that the run can have reached.
 
     Raises
     ------
     Refusal
-        One of `refusal_order.TASK_MESSAGE_REFUSALS`, looked for in that order, whatever the bytes; nothing else.
+        One of `TASK_MESSAGE_REFUSALS`, checked in that order, whatever the bytes; nothing else.
     """
     if len(data) > LETTER_LIMIT:
         raise refusals.Oversized(f"the message has {len(data)} bytes; the limit is {LETTER_LIMIT}")
-    if len(data) <= _AROUND:
-        raise refusals.Truncated(f"the message has {len(data)} bytes, expected more than {_AROUND}")
+    if len(data) <= _OVERHEAD:
+        raise refusals.Truncated(f"the message has {len(data)} bytes, expected more than {_OVERHEAD}")
     if not is_task_message(data):
         raise refusals.Malformed("not a task message: wrong magic bytes")
-    head, round, tasks = _read(data[len(MARK) : -SIGNATURE_BYTES])
+    head, round, tasks = _parse_body(data[len(MARK) : -SIGNATURE_BYTES])
     if head[0] != run[:HINT_BYTES]:
         raise refusals.WrongRun("the message belongs to another run")
     message = signed_message(_DOMAIN, run, data[:-SIGNATURE_BYTES])
@@ -157,8 +158,8 @@ def open_task_message(
     return TaskMessage(sender, round, tasks)
 
 
-def _read(body: bytes) -> tuple[tuple[bytes, bytes], int, tuple[SharedTask, ...]]:
-    """((run hint, sender hint), round, tasks) behind canonical bytes."""
+def _parse_body(body: bytes) -> tuple[tuple[bytes, bytes], int, tuple[SharedTask, ...]]:
+    """Parse a canonical body into ((run hint, sender hint), round, tasks)."""
     fields = unpack(body, "task message", VERSION)
     if len(fields) != 5:
         raise refusals.Malformed(f"task message: {len(fields)} fields, expected 5")
@@ -168,24 +169,24 @@ def _read(body: bytes) -> tuple[tuple[bytes, bytes], int, tuple[SharedTask, ...]
             raise refusals.Malformed(f"task message: a hint is not {length} bytes")
     if type(round) is not int or not 0 <= round < ROUND_LIMIT:
         raise refusals.Malformed("task message: the round is out of range")
-    return (run, sender), round, _tasks(rows)
+    return (run, sender), round, _parse_tasks(rows)
 
 
-def _tasks(rows: Any) -> tuple[SharedTask, ...]:
+def _parse_tasks(rows: Any) -> tuple[SharedTask, ...]:
     if not isinstance(rows, list):
         raise refusals.Malformed("task message: the tasks must be a list")
     if len(rows) > MAX_TASKS:
         raise refusals.TooMany(f"the message has {len(rows)} tasks; the limit is {MAX_TASKS}")
-    return tuple(map(_task, rows))
+    return tuple(map(_parse_task, rows))
 
 
-def _task(row: Any) -> SharedTask:
+def _parse_task(row: Any) -> SharedTask:
     if not isinstance(row, list) or [type(part) for part in row] != [str, int, str, float, int]:
         raise refusals.Malformed("task message: a task is not (skill, difficulty, text, success, attempts)")
     skill, difficulty, text, success, attempts = row
-    for what, value, most in (("skill", skill, MAX_SKILL), ("text", text, MAX_TEXT)):
-        if len(value.encode()) > most:
-            raise refusals.TooLong(f"{what} has {len(value.encode())} bytes; the limit is {most}")
+    for field, value, max_bytes in (("skill", skill, MAX_SKILL), ("text", text, MAX_TEXT)):
+        if len(value.encode()) > max_bytes:
+            raise refusals.TooLong(f"{field} has {len(value.encode())} bytes; the limit is {max_bytes}")
     if not math.isfinite(success):
         raise refusals.NotFinite(f"success = {success}")
     if not (0 <= difficulty <= MAX_DIFFICULTY and 0 <= success <= 1 and 1 <= attempts <= MAX_ATTEMPTS):

@@ -25,12 +25,12 @@ class Checkpoint:
 
     @classmethod
     def parse(cls, data: bytes, size: int) -> Checkpoint:
-        """Validate a checkpoint for an adapter of `size` parameters. Raises Refusal."""
+        """Validate a checkpoint for an adapter of `size` parameters. Raises Malformed or WrongVersion."""
         fields = unpack(data, "checkpoint", VERSION)
         if list(map(type, fields)) != [int, int, int, bytes, bytes, bytes]:
             raise Malformed("checkpoint: unexpected fields")
-        _, round, updates, parent, heard, total = fields
-        if len(total) != 8 * size or len(heard) % 16:
+        _, round, updates, parent, senders, total = fields
+        if len(total) != 8 * size or len(senders) % 16:
             raise Malformed(f"checkpoint: must hold {size} parameters")
         return cls(CheckpointInfo(round, updates, hash_blob(data), parent), data)
 
@@ -41,8 +41,8 @@ class Checkpoint:
         return Checkpoint.parse(data, state[TOTAL].size)
 
     def read_arrays(self) -> dict[str, np.ndarray]:
-        """Return the entries of `Epidemic.state` that the checkpoint sets."""
+        """Return the arrays of `Epidemic.state` that the checkpoint sets."""
         if not self.data:
             return {}
-        heard, total = unpack(self.data, "checkpoint", VERSION)[-2:]
-        return {HEARD: np.frombuffer(heard, "<i8").reshape(-1, 2), TOTAL: np.frombuffer(total, "<i8")}
+        senders, total = unpack(self.data, "checkpoint", VERSION)[-2:]
+        return {HEARD: np.frombuffer(senders, "<i8").reshape(-1, 2), TOTAL: np.frombuffer(total, "<i8")}

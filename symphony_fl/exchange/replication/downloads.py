@@ -27,7 +27,7 @@ class Downloads:
 
         Raises
         ------
-        Refusal
+        Oversized, WrongState
             The blob exceeds `limit` bytes or does not match its digest. Its download starts over.
         """
         path, end = self._locate(chunk.blob), chunk.offset + len(chunk.data)

@@ -1,7 +1,7 @@
 """An agent's view of the other agents, from gossiped heartbeats.
 
 An agent is alive while the counter in its signed status keeps rising, whichever path the status takes. No clocks are
-compared. For the first timeout, agents that have not been heard are presumed alive.
+compared. For the first timeout, agents without a heartbeat are presumed alive.
 """
 
 from __future__ import annotations

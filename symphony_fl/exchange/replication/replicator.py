@@ -113,12 +113,12 @@ class Replicator:
         return self.members.list_alive(self.roster.keys() - {self.members.number}, now)
 
     def elect(self, now: float) -> CheckpointInfo:
-        """Return the network's checkpoint. The vote waits until each agent was heard or has timed out."""
-        own, alive = self.status.checkpoint, self.list_alive(now)
+        """Return the network's checkpoint. The vote waits until each agent has sent a heartbeat or has timed out."""
+        local, alive = self.status.checkpoint, self.list_alive(now)
         if alive.keys() - self.members.heartbeats.keys():
-            return own
+            return local
         infos = [status.checkpoint for status in alive.values()]
-        return elect_checkpoint(own, [info for info in infos if info.blob not in self._rejected])
+        return elect_checkpoint(local, [info for info in infos if info.blob not in self._rejected])
 
     def list_missing(self, now: float) -> set[BlobId]:
         """Return the blobs that reachable peers offer and this agent needs."""
@@ -138,28 +138,28 @@ class Replicator:
 
     def receive(self, data: bytes, now: float) -> int | None:
         """Process a packet and return its sender, or None if it was rejected."""
-        numbers = {did: agent for agent, did in self.roster.items()}
+        agent_ids = {did: agent for agent, did in self.roster.items()}
         try:
             did, packet = packets.open_packet(data, self.terms.run)
-            if numbers.get(did) in (None, self.members.number):
+            if agent_ids.get(did) in (None, self.members.number):
                 raise UnknownSender(f"{did} is not a peer in this run")
             if packet.recipient != self.members.number:
                 raise Misdirected(f"the packet is addressed to agent {packet.recipient}")
-            peer = self._peers.setdefault(numbers[did], _Peer())
-            self.members.contacts[numbers[did]] = now
+            peer = self._peers.setdefault(agent_ids[did], _Peer())
+            self.members.contacts[agent_ids[did]] = now
             self._read_inventory(peer, packet)
-            self._read_statuses(peer, packet, numbers, now)
+            self._read_statuses(peer, packet, agent_ids, now)
             if packet.subscribe:
                 peer.subscribed_until = now + self.members.timeout
             if packet.stop and not self.stop:
                 self.accept_stop(packet.stop)
             if packet.requests:
-                peer.response = self._cut_chunks(numbers[did], packet)
+                peer.response = self._cut_chunks(agent_ids[did], packet)
             self._read_chunks(peer, packet.chunks, now)
         except Refusal as error:
             self.rejections[error.name] += 1
             return None
-        return numbers[did]
+        return agent_ids[did]
 
     def poll(self, now: float) -> dict[int, bytes]:
         """Return the packets that are due, by recipient."""
@@ -170,7 +170,7 @@ class Replicator:
         requests, due = self._assign_requests(now), {}
         for agent, peer in self._peers.items():
             if agent in selected or now < peer.subscribed_until or peer.response or agent in requests:
-                packet = self._compose(agent, peer, agent in selected, requests.get(agent, []), now)
+                packet = self._build_packet(agent, peer, agent in selected, requests.get(agent, []), now)
                 if packet is not None:
                     due[agent] = packets.seal_packet(self._key, self.terms.run, packet)
         return due
@@ -184,10 +184,10 @@ class Replicator:
         if packet.resend:
             peer.announced, peer.counters = None, {}
 
-    def _read_statuses(self, peer: _Peer, packet: Packet, numbers: Mapping[str, int], now: float) -> None:
+    def _read_statuses(self, peer: _Peer, packet: Packet, agent_ids: Mapping[str, int], now: float) -> None:
         for signed in packet.statuses:
             did, status = packets.open_status(signed, self.terms.run)
-            agent = numbers.get(did)  # the peer may know of a newer roster
+            agent = agent_ids.get(did)  # the peer may know of a newer roster
             if agent is not None and agent != self.members.number:
                 self.members.record(agent, status, signed, now)
                 peer.counters[agent] = max(status.counter, peer.counters.get(agent, 0))
@@ -257,10 +257,10 @@ class Replicator:
             self.members.number, status, packets.seal_status(self._key, self.terms.run, status), now
         )
 
-    def _compose(
+    def _build_packet(
         self, agent: int, peer: _Peer, subscribe: bool, requests: list[tuple[BlobId, int]], now: float
     ) -> Packet | None:
-        """Build the next packet for a peer, or None if there is no news. An unreachable peer gets only heartbeats."""
+        """Build the next packet for a peer, or None if nothing changed. An unreachable peer gets only heartbeats."""
         reachable = self.members.is_reachable(agent, now)
         beats = [
             (author, beat)

@@ -1,11 +1,11 @@
-"""A(.) and alpha of eq. 4: how received updates change an adapter. `RULES` lists the short names. In reading order:
+"""Merge rules, A(.) and alpha of eq. 4, registered by name in `RULES`. In reading order:
 
-rule.py              the protocol of a rule, and what rules share
+rule.py              the protocol of a rule, and common helpers
 average.py           eq. 4 on values; delta.py: on changes; choco.py: on distances to a public copy
 epidemic.py          a state that all agents rebuild; combiners.py: how updates of one round are averaged
 tree_sum.py          the same state from one sum per round; outer_step.py: the step size of both
 noloco.py            a random partner and outer momentum
-robust.py            limits on hostile updates; robust_combiners.py: the same for epidemic
+robust.py            limits on Byzantine updates; robust_combiners.py: the same for epidemic
 """
 
 from __future__ import annotations
@@ -28,10 +28,10 @@ RULES: dict[str, type] = {
     "noloco": NoLoCo,
     "tree": TreeSum,
 }
-"""Every exchange rule by its short name."""
+"""Merge rules by name."""
 
 ROBUST = ("none", "clip", "median", "trimmed")
-"""What limits received updates: see `robust.py`, and `robust_combiners.py` for epidemic."""
+"""The defences against Byzantine updates; see `robust.py`, and `robust_combiners.py` for epidemic."""
 
 
 def build_rule(
@@ -62,8 +62,8 @@ def build_rule(
     Parameters
     ----------
     name : a key of `RULES`.
-    size : P.
-    number, agents : the agent's own number and N (epidemic).
+    size : the number of parameters, P.
+    number, agents : the agent's index and N (epidemic).
     alpha : mixing factor (average, delta).
     scaling : mixing or sum (delta).
     momentum : of delta's average and of noloco's outer step.

@@ -1,16 +1,16 @@
 """`average`: sparse parameter averaging over the graph (SPARTA, with neighbours in place of an all-reduce).
 
-Values of the adapter travel, at a mask that both ends share. With q_i what agent i's values became after coding,
+Agents send their adapter's values under a shared mask. With q_i the decoded values of agent i,
 
-    theta_i <- theta_i + alpha * sum over neighbours j of w_ij (q_j - q_i)      at the entries of the mask.
+    theta_i <- theta_i + alpha * sum over neighbours j of w_ij (q_j - q_i)      at the coordinates of the mask.
 
 Departures from the plain average sum_j w_ij theta_j, and why:
- - q_i, not theta_i, is subtracted: what j gains from i is exactly what i loses to j. So with symmetric weights any
-   coding preserves the network's mean (Carli et al. 2010, "Gossip consensus algorithms via quantized communication").
-   The coding's error stays on its own agent.
- - An absent neighbour's term is left out: its weight stays on oneself, and the sum still keeps the mean as long as the
-   absence is mutual.
- - Where j's mask is not one's own (other rounds, data-dependent selections) theta_i stands in for q_i: still
+ - q_i, not theta_i, is subtracted: j's step towards i is exactly the opposite of i's step towards j. So with
+   symmetric weights any coding preserves the network's mean (Carli et al. 2010, "Gossip consensus algorithms via
+   quantized communication"). The coding's error stays on its own agent.
+ - An absent neighbour's term is left out: its weight stays on the agent itself, and the sum still keeps the mean as
+   long as the absence is mutual.
+ - Where j's mask differs from i's (other rounds, data-dependent selections) theta_i stands in for q_i: still
    contracting, no longer mean-preserving.
 
 The sum's order is fixed, so that a hand computation gives the same bits: over neighbours in ascending order,
@@ -31,12 +31,12 @@ class Average:
 
     Parameters
     ----------
-    size : P.
+    size : the number of parameters, P.
     alpha : mixing factor of eq. 4, in (0, 1].
 
     State:
-        public: float32 [P], the values that left the device last, entry by entry; what neighbours know.
-        mask: uint8 [ceil(P/8)], the bits of the entries sent last. round: int64 [1], the round of that, -1 before.
+        public: float32 [P], the last value sent for each coordinate. mask: uint8 [ceil(P/8)], the bits of the
+        coordinates sent last. round: int64 [1], that update's round, or -1.
     """
 
     kind = "values"
@@ -60,7 +60,7 @@ class Average:
         return theta
 
     def offer(self, theta: np.ndarray) -> Offer:
-        """The adapter itself; ranked by how far each entry is from what neighbours saw last."""
+        """Offer the adapter's values, scored by their change since they were last sent."""
         return Offer(values=theta, score=theta - self.state["public"])
 
     def record(self, theta: np.ndarray, indices: np.ndarray, decoded: np.ndarray, round: int) -> np.ndarray:
@@ -75,9 +75,9 @@ class Average:
         move = np.zeros(self.size, dtype=np.float32)
         sent = np.unpackbits(self.state["mask"], count=self.size).view(np.bool_)
         for update in newest_per_sender(received):
-            own = theta[update.indices]
+            local = theta[update.indices]
             if update.round == int(self.state["round"][0]):
-                own = np.where(sent[update.indices], self.state["public"][update.indices], own)
-            move[update.indices] += np.float32(self.alpha * update.weight) * (update.values - own)
+                local = np.where(sent[update.indices], self.state["public"][update.indices], local)
+            move[update.indices] += np.float32(self.alpha * update.weight) * (update.values - local)
         merged: np.ndarray = theta + move
         return merged

@@ -1,19 +1,20 @@
 """`choco`: CHOCO-SGD (Koloskova, Stich and Jaggi 2019, "Decentralized Stochastic Optimization and Gossip Algorithms
 with Compressed Communication", algorithm 2).
 
-Every agent keeps a public copy of itself and of each neighbour. Only the compressed difference to one's own public
-copy travels, so compression errors are corrected later instead of lost:
+Every agent keeps a public copy of itself and of each neighbour. Only the compressed difference to its own public copy
+is sent, so compression errors are corrected later instead of lost:
 
     q_i = C(theta_i - pub_i);    pub_i += q_i at i and at its neighbours;
     theta_i <- theta_i + gamma * sum over j of w_ij (pub_j - pub_i)
 
-It reaches the exact mean for any contracting C (top-k, sign, few bits), if gamma is small enough: in prototypes at
-5 % gamma 0.5 learns and 1.0 collapses. With symmetric weights the network's mean is kept whatever C does.
+It reaches the exact mean for any contracting C (top-k, sign, few bits), if gamma is small enough: in prototypes at 5
+% gamma 0.5 learns and 1.0 collapses. With symmetric weights the network's mean is preserved for any C.
 
-Departures: weights are those of the round's graph, so each neighbour's copy is kept by itself rather than their
+Departures: weights are those of the round's graph, so each neighbour's copy is stored separately instead of their
 weighted sum. Copies agree only if every difference arrives once and in order: neighbours must stay the same, and late
-mail is applied when it comes. Lost mail leaves a neighbour's copy wrong by its content, so the mailbox must keep what
-it could not deliver. With masks gamma must be about the density: a copy is as old as its entry's last visit.
+updates are applied on arrival. A lost update leaves a permanent error in a neighbour's copy, so the mailbox must
+retain undelivered messages. With masks gamma must be about the density: a copy is as old as its coordinate's last
+visit.
 """
 
 from __future__ import annotations
@@ -32,12 +33,12 @@ class Choco:
 
     Parameters
     ----------
-    size : P.
+    size : the number of parameters, P.
     gamma : consensus step size, in (0, 1].
 
     State:
         anchor: float32 [P], the adapter all agents began with; every public copy starts there. begun: uint8 [1].
-        public: float32 [P], one's own public copy. neighbour/<j>: float32 [P], that of agent j.
+        public: float32 [P], the agent's own public copy. neighbour/<j>: float32 [P], that of agent j.
     """
 
     kind = "difference"
@@ -56,27 +57,27 @@ class Choco:
 
     def load_state(self, state: Mapping[str, np.ndarray]) -> None:
         for name, array in state.items():
-            known = self.state.get(name)
-            if known is None and not name.startswith(_NEIGHBOUR):
+            current = self.state.get(name)
+            if current is None and not name.startswith(_NEIGHBOUR):
                 raise MergeError(f"state {name!r}: unexpected key for choco")
-            if array.shape != ((self.size,) if known is None else known.shape):
+            if array.shape != ((self.size,) if current is None else current.shape):
                 raise MergeError(f"state {name!r} has shape {array.shape}")
         if not set(self.state) <= set(state):
             raise MergeError(f"state has {sorted(state)}, expected {sorted(self.state)} at least")
         self.state = {name: np.array(array) for name, array in state.items()}
 
-    def _begin(self, theta: np.ndarray) -> None:
-        """The first adapter the rule sees is the one that all agents of a run begin with."""
+    def _initialize(self, theta: np.ndarray) -> None:
+        """Initialize the public copy from the first adapter, which all agents of a run share."""
         if not self.state["begun"][0]:
             self.state["anchor"], self.state["public"] = theta.copy(), theta.copy()
             self.state["begun"][0] = 1
 
     def start(self, theta: np.ndarray) -> np.ndarray:
-        self._begin(theta)
+        self._initialize(theta)
         return theta
 
     def offer(self, theta: np.ndarray) -> Offer:
-        self._begin(theta)
+        self._initialize(theta)
         difference = theta - self.state["public"]
         return Offer(values=difference, score=difference)
 
@@ -85,7 +86,7 @@ class Choco:
         return theta
 
     def merge(self, theta: np.ndarray, received: Sequence[Received], round: int) -> np.ndarray:
-        self._begin(theta)
+        self._initialize(theta)
         weights: dict[int, float] = {}
         for update in in_order(received):
             copy = self.state.setdefault(f"{_NEIGHBOUR}{update.sender}", self.state["anchor"].copy())

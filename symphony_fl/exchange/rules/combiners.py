@@ -1,17 +1,17 @@
-"""How `epidemic` turns a set of updates into one change of the shared state, alike on every agent.
+"""Combiners, which reduce `epidemic`'s updates to one change of the shared state, identically on every agent.
 
-A pool takes updates on the grid of `fixed_point.py` in any order and gives a view that depends on the set of what it
-took alone, to the last bit.
+A combiner accepts updates on the grid of `fixed_point.py` in any order. Its result depends only on the set of
+updates, bit for bit.
 
- - agents: sum of all updates / N. Nothing has to wait; late updates count whenever they come. With an outer step
-   of 1.5 the better one at every density measured on the embedded model (top 5 % at 1 bit: 0.911 against 0.792).
- - senders: per round and entry, the sum divided by the number of agents that sent that entry: an entry that one
-   agent moved keeps its whole move.
+- agents: the sum of all updates / N. Nothing waits, and late updates count on arrival. With an outer step of 1.5, it
+  was better at every density measured on the bundled toy model (top 5 % at 1 bit: 0.911 against 0.792).
+- senders: per round and coordinate, the sum divided by the number of agents that sent it, so a change by a single
+  agent is not diluted.
 
-The robust pools are in `robust_combiners.py`.
+The robust combiners are in `robust_combiners.py`.
 
-Rounds stay open until all N agents were heard or they are older than the window; closed ones are summed up. Two
-agents agree exactly as soon as they have had the same updates, none of them later than the window.
+A round stays open until all N updates have arrived or it leaves the window, and is then added to the total. Two
+agents agree exactly once they have received the same updates, all within the window.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ import numpy as np
 
 
 class Taken(NamedTuple):
-    """One update. sender: agent number. indices, units: int64 [k] each, on the grid."""
+    """One update: the sender's index, and int64 [k] indices and values in grid units."""
 
     sender: int
     indices: np.ndarray
@@ -32,22 +32,22 @@ class Taken(NamedTuple):
 
 
 class Combiner(Protocol):
-    """A set of updates and what follows from it."""
+    """An order-independent aggregate of updates."""
 
     def add(self, round: int, update: Taken) -> None:
-        """Takes one update. Never twice the same; the caller sees to that."""
+        """Add an update. The caller must not add the same one twice."""
         ...
 
     def replace(self, round: int, before: Sequence[Taken], after: Sequence[Taken]) -> None:
-        """Lets a round hold some of its updates only. `before`: all that were taken of it."""
+        """Replace a round's updates `before`, which must be all that were added, with the subset `after`."""
         ...
 
     def close(self, before: int) -> None:
-        """Sums up open rounds older than `before`."""
+        """Fold the open rounds older than `before` into the total."""
         ...
 
     def view(self) -> np.ndarray:
-        """The change of the shared state in grid units, float64 [P]."""
+        """Return the change of the shared state in grid units, float64 [P]."""
         ...
 
     def state(self) -> dict[str, np.ndarray]: ...
@@ -56,7 +56,7 @@ class Combiner(Protocol):
 
 
 class MeanOfAgents:
-    """Everything is summed at once and divided by N at the end."""
+    """The sum of all updates, divided by N."""
 
     def __init__(self, size: int, agents: int) -> None:
         self.agents = agents
@@ -84,8 +84,8 @@ class MeanOfAgents:
 
 
 @dataclass
-class _Open:
-    """A round that may still receive: sum and number of senders per entry, and how many agents were heard."""
+class _OpenRound:
+    """An open round: the sum and sender count of each coordinate, and the number of updates received."""
 
     sums: np.ndarray
     counts: np.ndarray
@@ -98,67 +98,67 @@ class _Open:
 
 
 class MeanOfSenders:
-    """Per round and entry the mean over those who sent it."""
+    """The mean over the agents that sent a coordinate, per round."""
 
     def __init__(self, size: int, agents: int) -> None:
         self.size = size
         self.agents = agents
         self.total = np.zeros(size, dtype=np.int64)
-        self.open: dict[int, _Open] = {}
+        self.open: dict[int, _OpenRound] = {}
 
     def add(self, round: int, update: Taken) -> None:
-        entry = self.open.setdefault(round, self._of([]))
-        entry.add(update)
-        if entry.heard == self.agents:
-            self.total += _mean(self.open.pop(round))
+        open_round = self.open.setdefault(round, self._accumulate([]))
+        open_round.add(update)
+        if open_round.heard == self.agents:
+            self.total += _average_round(self.open.pop(round))
 
     def replace(self, round: int, before: Sequence[Taken], after: Sequence[Taken]) -> None:
         if round in self.open:
-            self.open[round] = self._of(after)
+            self.open[round] = self._accumulate(after)
         else:
-            self.total += _mean(self._of(after)) - _mean(self._of(before))
+            self.total += _average_round(self._accumulate(after)) - _average_round(self._accumulate(before))
 
-    def _of(self, updates: Sequence[Taken]) -> _Open:
-        entry = _Open(np.zeros(self.size, dtype=np.int64), np.zeros(self.size, dtype=np.int32))
+    def _accumulate(self, updates: Sequence[Taken]) -> _OpenRound:
+        open_round = _OpenRound(np.zeros(self.size, dtype=np.int64), np.zeros(self.size, dtype=np.int32))
         for update in updates:
-            entry.add(update)
-        return entry
+            open_round.add(update)
+        return open_round
 
     def close(self, before: int) -> None:
         for round in [round for round in self.open if round < before]:
-            self.total += _mean(self.open.pop(round))
+            self.total += _average_round(self.open.pop(round))
 
     def view(self) -> np.ndarray:
-        whole = self.total.copy()
-        for entry in self.open.values():
-            whole += _mean(entry)
-        return whole.astype(np.float64)
+        total = self.total.copy()
+        for open_round in self.open.values():
+            total += _average_round(open_round)
+        return total.astype(np.float64)
 
     def state(self) -> dict[str, np.ndarray]:
         rounds = sorted(self.open)
         return {
             "total": self.total,
             "open_rounds": np.array([(n, self.open[n].heard) for n in rounds], dtype=np.int64).reshape(-1, 2),
-            "open_sums": _stacked([self.open[n].sums for n in rounds], self.size, np.dtype(np.int64)),
-            "open_counts": _stacked([self.open[n].counts for n in rounds], self.size, np.dtype(np.int32)),
+            "open_sums": _stack_rows([self.open[n].sums for n in rounds], self.size, np.dtype(np.int64)),
+            "open_counts": _stack_rows([self.open[n].counts for n in rounds], self.size, np.dtype(np.int32)),
         }
 
     def load_state(self, state: Mapping[str, np.ndarray]) -> None:
         self.total = np.array(state["total"])
         self.open = {
-            int(round): _Open(
-                np.array(state["open_sums"][place]), np.array(state["open_counts"][place]), int(heard)
+            int(round): _OpenRound(
+                np.array(state["open_sums"][index]), np.array(state["open_counts"][index]), int(received)
             )
-            for place, (round, heard) in enumerate(state["open_rounds"])
+            for index, (round, received) in enumerate(state["open_rounds"])
         }
 
 
-def _mean(entry: _Open) -> np.ndarray:
-    """Sum over count where an agent sent, rounded to the grid; integer arithmetic, so the same on every machine."""
-    counts = np.maximum(entry.counts, 1)
-    mean: np.ndarray = (entry.sums + counts // 2) // counts
+def _average_round(open_round: _OpenRound) -> np.ndarray:
+    """Return each coordinate's mean over its senders. Integer arithmetic makes it machine-independent."""
+    counts = np.maximum(open_round.counts, 1)
+    mean: np.ndarray = (open_round.sums + counts // 2) // counts
     return mean
 
 
-def _stacked(rows: list[np.ndarray], size: int, dtype: np.dtype) -> np.ndarray:
+def _stack_rows(rows: list[np.ndarray], size: int, dtype: np.dtype) -> np.ndarray:
     return np.stack(rows).astype(dtype) if rows else np.zeros((0, size), dtype=dtype)

@@ -1,10 +1,10 @@
 """`delta`: eq. 4 of the paper, with the scaling that keeps it stable and the momentum of section 6.3.
 
-Each agent sends the change of its last round (what was not sent before included: error feedback), and
+Each agent sends the change of its last round (plus the error-feedback residual), and
 
     theta_i <- theta_i + alpha * m_i,    m_i <- beta m_i + (1 - beta) sum over j of s_ij C(Delta_j)
 
- - scaling "mixing" (default): s_ij = w_ij, so that the neighbours' changes weigh less than one's own together.
+ - scaling "mixing" (default): s_ij = w_ij, so that the neighbours' changes weigh less than the agent's own in total.
  - scaling "sum": s_ij = 1, eq. 4 as written with A = identity and alpha = 1. Where d neighbours move alike an agent
    takes d + 1 steps at once: a local step that contracts an error by 1 - h then multiplies it by 1 - (d + 1) h,
    which diverges for h > 2 / (d + 1). It is here to show that.
@@ -28,17 +28,17 @@ SCALINGS = ("mixing", "sum")
 
 
 class Delta:
-    """Neighbours' changes, added.
+    """Add the neighbours' changes to the adapter.
 
     Parameters
     ----------
-    size : P.
+    size : the number of parameters, P.
     alpha : mixing factor of eq. 4, above 0.
     scaling : one of `SCALINGS`.
     momentum : beta, 0 for none.
 
     State:
-        start: float32 [P], what the round started from. residual: int64 [P], see `ledger.Feedback`.
+        start: float32 [P], the adapter at the round's start. residual: int64 [P], see `fixed_point.Feedback`.
         momentum: float32 [P]. begun: uint8 [1], 1 once a round has started.
     """
 
@@ -79,15 +79,15 @@ class Delta:
         self._begun[0] = 1
         return theta
 
-    def _change(self, theta: np.ndarray) -> np.ndarray:
+    def _compute_change(self, theta: np.ndarray) -> np.ndarray:
         return theta.astype(np.float64) - self._start if self._begun[0] else np.zeros(theta.shape)
 
     def offer(self, theta: np.ndarray) -> Offer:
-        owed = self._feedback.offer(self._change(theta))
-        return Offer(values=owed, score=owed)
+        pending = self._feedback.offer(self._compute_change(theta))
+        return Offer(values=pending, score=pending)
 
     def record(self, theta: np.ndarray, indices: np.ndarray, decoded: np.ndarray, round: int) -> np.ndarray:
-        self._feedback.sent(self._change(theta), indices, decoded)
+        self._feedback.sent(self._compute_change(theta), indices, decoded)
         self._start = theta.copy()
         return theta
 

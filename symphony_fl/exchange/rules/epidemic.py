@@ -1,19 +1,19 @@
-"""`epidemic`: a shared state that every agent rebuilds for itself, from sparse changes spread through the graph.
+"""`epidemic`: a shared state that every agent rebuilds from sparse changes forwarded through the graph.
 
 Shared state with error feedback (as DoubleSqueeze, Tang et al. 2019, and SparseLoCo, Sarfi et al. 2025, do with a
 server or an all-reduce), without either. In every round agent i
 
-    starts from        S_i = theta_0 + eta * pool of all updates received       (see `combiners.py`)
-    learns             theta_i, and owes    o_i = (theta_i - S_i) + residual_i
-    sends              q_i = C(o_i) at the selected entries, and keeps residual_i = o_i - q_i
+    starts from        S_i = theta_0 + eta * combination of all updates received      (see `combiners.py`)
+    trains             theta_i, and offers o_i = (theta_i - S_i) + residual_i
+    sends              q_i = C(o_i) at the selected coordinates, and keeps residual_i = o_i - q_i
 
-and forwards, unchanged, the signed envelopes it had not seen. Each is one round older with every hop, so a hop limit is
-an age limit: no envelope is forwarded that is `hops` rounds old. Sums are exact integers (`fixed_point.py`): two agents
-that have received the same updates hold the same S to the last bit, in any order. That also holds after a partition of
-the graph shorter than the window. An update that comes twice counts once.
+and forwards new signed envelopes unchanged. Each hop takes one round, so the hop limit is an age limit: envelopes
+that are `hops` rounds old are not forwarded. Sums are exact integers (`fixed_point.py`), so two agents that received
+the same updates in any order hold a bit-identical S. This also holds after a network partition shorter than the
+window. Duplicates count once.
 
-What an agent did not send stays its own: with `keep` k it starts from S_i + k residual_i, and so specialises.
-Bytes per agent grow with N, since every agent receives every update; with the neighbour rules they do not.
+The residual stays local: with `keep` k an agent starts from S_i + k residual_i, and so specialises. Bytes per agent
+grow with N, since every agent receives every update; with the neighbour rules they do not.
 """
 
 from __future__ import annotations
@@ -31,23 +31,23 @@ _POOL = "pool/"
 
 
 class Epidemic:
-    """Forwarded changes of a shared state.
+    """Merge forwarded updates into a state that all agents share.
 
     Parameters
     ----------
-    size : P.
-    number : the agent's own number; its updates count like every other agent's. pool: how updates become one change
-        (`combiners.py`, `robust_combiners.py`), fresh.
-    eta : outer step size, above 0; 1 takes the pool as it is.
+    size : the number of parameters, P.
+    number : the agent's index; its updates count like every other agent's.
+    combiner : an empty combiner that reduces the updates to one change (`combiners.py`, `robust_combiners.py`).
+    eta : outer step size, above 0; 1 applies the combined change unscaled.
     keep : share of the residual that rounds start with, in [0, 1].
     window : rounds for which an update may be late.
-    hops : rounds for which an update is passed on; at least the graph's diameter, at most the window.
+    hops : rounds for which an update is forwarded; at least the graph's diameter, at most the window.
     decay : share of the residual that is dropped after each round. In a short run, old changes are stale when they
         are finally sent.
 
     State:
-        anchor: float32 [P], theta_0. start: float32 [P], what the round started from. begun: uint8 [1].
-        residual: int64 [P], on the grid. seen: int64 [n, 2]. pool/...: of the pool.
+        anchor: float32 [P], theta_0. start: float32 [P], the adapter at the round's start. begun: uint8 [1].
+        residual: int64 [P], on the grid. seen: int64 [n, 2]. pool/...: the combiner's state.
     """
 
     kind = "deltas"
@@ -78,7 +78,7 @@ class Epidemic:
         self.decay = decay
         self.hops = hops
         self.seen = ReplayWindow(window)
-        self._pool = combiner
+        self._combiner = combiner
         self._feedback = Feedback(size)
         self._anchor = np.zeros(size, dtype=np.float32)
         self._start = np.zeros(size, dtype=np.float32)
@@ -86,104 +86,106 @@ class Epidemic:
 
     @property
     def state(self) -> dict[str, np.ndarray]:
-        own: dict[str, np.ndarray] = {
+        arrays: dict[str, np.ndarray] = {
             "anchor": self._anchor,
             "start": self._start,
             "begun": self._begun,
             "residual": self._feedback.residual,
             "seen": self.seen.state(),
         }
-        return own | {_POOL + name: array for name, array in self._pool.state().items()}
+        return arrays | {_POOL + name: array for name, array in self._combiner.state().items()}
 
     def load_state(self, state: Mapping[str, np.ndarray]) -> None:
-        mine = self.state
-        if sorted(mine) != sorted(state):
-            raise MergeError(f"state has {sorted(state)}, expected {sorted(mine)}")
+        current = self.state
+        if sorted(current) != sorted(state):
+            raise MergeError(f"state has {sorted(state)}, expected {sorted(current)}")
         for name in ("anchor", "start", "residual", "pool/total"):
-            if state[name].shape != mine[name].shape or state[name].dtype != mine[name].dtype:
+            if state[name].shape != current[name].shape or state[name].dtype != current[name].dtype:
                 raise MergeError(f"state {name!r} is {state[name].dtype} {state[name].shape}")
         self._anchor, self._start = np.array(state["anchor"]), np.array(state["start"])
         self._begun, self._feedback.residual = np.array(state["begun"]), np.array(state["residual"])
         self.seen.load_state(state["seen"])
-        self._pool.load_state(
+        self._combiner.load_state(
             {name.removeprefix(_POOL): array for name, array in state.items() if name.startswith(_POOL)}
         )
 
     def shared(self) -> np.ndarray:
-        """S, float32 [P]: the same bits on all agents that have had the same updates."""
-        change = self._pool.view() * (UNIT * self.eta)
+        """Return the shared state S, float32 [P], which is bit-identical on agents with the same updates."""
+        change = self._combiner.view() * (UNIT * self.eta)
         state: np.ndarray = self._anchor.astype(np.float64) + change
         return state.astype(np.float32)
 
     def total(self, later: Sequence[Received]) -> np.ndarray:
-        """The sum of all updates but these, int64 [P]; of the pool `agents`, which has nothing else to remember."""
-        total = np.array(self._pool.state()["total"])
-        for update in _taken(later):
+        """Return the sum of all updates except `later`, int64 [P]. Requires the `agents` combiner."""
+        total = np.array(self._combiner.state()["total"])
+        for update in _convert_to_grid(later):
             total[update.indices] -= update.units
         return total
 
     def go_on_from(self, total: np.ndarray, newest: int, missing: Mapping[int, set[int]]) -> None:
-        """Take others' sum for one's own. `missing`: author -> rounds up to `newest` that may still come."""
-        self._pool.load_state({"total": total})
+        """Replace the local sum with a peer's. `missing` maps authors to their outstanding rounds up to `newest`."""
+        self._combiner.load_state({"total": total})
         self.seen.newest = dict.fromkeys(missing, newest)
         self.seen.missing = {author: set(rounds) for author, rounds in missing.items()}
 
-    def _begin(self, theta: np.ndarray) -> None:
+    def _initialize(self, theta: np.ndarray) -> None:
         if not self._begun[0]:
             self._anchor, self._begun[0] = theta.copy(), 1
 
-    def _beginning(self) -> np.ndarray:
+    def _compute_start(self) -> np.ndarray:
         shared = self.shared()
         return shared + np.float32(self.keep) * from_grid(self._feedback.residual) if self.keep else shared
 
     def start(self, theta: np.ndarray) -> np.ndarray:
-        self._begin(theta)
-        self._start = self._beginning()
+        self._initialize(theta)
+        self._start = self._compute_start()
         return self._start.copy()
 
-    def _change(self, theta: np.ndarray) -> np.ndarray:
+    def _compute_change(self, theta: np.ndarray) -> np.ndarray:
         return theta.astype(np.float64) - self._start
 
     def offer(self, theta: np.ndarray) -> Offer:
-        owed = self._feedback.offer(self._change(theta))
-        return Offer(values=owed, score=owed)
+        pending = self._feedback.offer(self._compute_change(theta))
+        return Offer(values=pending, score=pending)
 
     def record(self, theta: np.ndarray, indices: np.ndarray, decoded: np.ndarray, round: int) -> np.ndarray:
-        units = self._feedback.sent(self._change(theta), indices, decoded)
+        units = self._feedback.sent(self._compute_change(theta), indices, decoded)
         if self.decay:
             self._feedback.residual = (self._feedback.residual * (1 - self.decay)).astype(np.int64)
-        self._take_own(round, indices, units)
-        self._start = self._beginning()
+        self._add_own_update(round, indices, units)
+        self._start = self._compute_start()
         return self._start.copy()
 
     def merge(self, theta: np.ndarray, received: Iterable[Received], round: int) -> np.ndarray:
-        self._begin(theta)
+        self._initialize(theta)
         for update in received:
-            self._take(update.sender, update.round, update.indices, to_grid(update.values))
-        return self._beginning()
+            self._add_update(update.sender, update.round, update.indices, to_grid(update.values))
+        return self._compute_start()
 
-    def _take_own(self, round: int, indices: np.ndarray, units: np.ndarray) -> None:
-        self._take(self.number, round, indices, units)
+    def _add_own_update(self, round: int, indices: np.ndarray, units: np.ndarray) -> None:
+        self._add_update(self.number, round, indices, units)
 
-    def _take(self, sender: int, round: int, indices: np.ndarray, units: np.ndarray) -> None:
-        """Counts an update once; those beyond the window are closed, which bounds memory. One without entries is of an
-        adapter of another shape."""
+    def _add_update(self, sender: int, round: int, indices: np.ndarray, units: np.ndarray) -> None:
+        """Add an update unless it is a duplicate, and close the rounds beyond the window to bound memory.
+
+        An empty update comes from an adapter of another shape.
+        """
         if self.seen.add(sender, round) and indices.size:
-            self._pool.add(round, Taken(sender, indices, units))
-            self._pool.close(max(self.seen.newest.values()) - self.seen.window)
+            self._combiner.add(round, Taken(sender, indices, units))
+            self._combiner.close(max(self.seen.newest.values()) - self.seen.window)
 
     def close_rounds(self, before: int) -> None:
         """Finalize the rounds before `before`, even if updates are missing."""
-        self._pool.close(before)
+        self._combiner.close(before)
 
     def passes_on(self, update_round: int, round: int) -> bool:
-        """Whether an update that was new to this agent goes on to its neighbours."""
+        """Return whether a new update is still recent enough to be forwarded."""
         return round - update_round < self.hops
 
     def replace(self, round: int, before: Sequence[Received], after: Sequence[Received]) -> None:
-        """Let a round's change follow from some of its updates only. `before`: all that count until now."""
-        self._pool.replace(round, _taken(before), _taken(after))
+        """Recombine a round from the subset `after` of its updates. `before` holds all that have counted so far."""
+        self._combiner.replace(round, _convert_to_grid(before), _convert_to_grid(after))
 
 
-def _taken(updates: Sequence[Received]) -> list[Taken]:
+def _convert_to_grid(updates: Sequence[Received]) -> list[Taken]:
     return [Taken(update.sender, update.indices, to_grid(update.values)) for update in updates]

@@ -6,13 +6,13 @@ means):
 
     delta_i <- a delta_i + b mean_j Delta_j - g (phi_i - mean_j phi_j);    phi_i <- phi_i + delta_i
 
-Only one vector has to travel for that. With v = phi + (b / g) Delta and weights w_ij in place of 1/2,
+Only one vector has to be sent. With v = phi + (b / g) Delta and weights w_ij in place of 1/2,
 
     delta_i <- a delta_i + b Delta_i + g sum over j of w_ij (v_j - v_i)
 
-and with q, what v became after coding, on both sides of the difference, the network's mean of phi moves by b mean
-Delta exactly, as in the paper. Meant for topology `random_pairs`. An agent without a partner in a round takes the
-step alone.
+and with the decoded value q of v on both sides of the difference, the network's mean of phi moves by b mean Delta
+exactly, as in the paper. Meant for topology `random_pairs`. An agent without a partner in a round takes the step
+alone.
 """
 
 from __future__ import annotations
@@ -29,14 +29,14 @@ class NoLoCo:
 
     Parameters
     ----------
-    size : P.
+    size : the number of parameters, P.
     momentum : a, in [0, 1).
     step : b, above 0; 1 takes the whole progress of a round.
     pull : g, above 0; how hard partners are pulled together.
 
     State:
-        slow: float32 [P], phi. velocity: float32 [P], delta. change: float32 [P], the progress not yet applied.
-        sent: float32 [P], v as it left the device, and mask: uint8 [ceil(P/8)], where it did.
+        slow: float32 [P], phi. velocity: float32 [P], delta. change: float32 [P], the progress not yet applied. sent:
+        float32 [P], v as last sent. mask: uint8 [ceil(P/8)], the coordinates sent last.
         flags: int64 [2], begun and whether a step is still to be taken.
     """
 
@@ -66,7 +66,7 @@ class NoLoCo:
             self.state["slow"] = theta.copy()
             self.state["flags"][0] = 1
         if self.state["flags"][1]:
-            self._apply(np.zeros(self.size, dtype=np.float32))
+            self._apply_outer_step(np.zeros(self.size, dtype=np.float32))
         return self.state["slow"].copy()
 
     def offer(self, theta: np.ndarray) -> Offer:
@@ -85,17 +85,17 @@ class NoLoCo:
 
     def merge(self, theta: np.ndarray, received: Sequence[Received], round: int) -> np.ndarray:
         if not self.state["flags"][1]:
-            return theta.copy()  # mail without a step of one's own: v_i of that round is gone
+            return theta.copy()  # no local step is pending, so v_i of that round is gone
         sent = np.unpackbits(self.state["mask"], count=self.size).view(np.bool_)
         move = np.zeros(self.size, dtype=np.float32)
         for update in newest_per_sender(received):
             common = sent[update.indices]
-            places = update.indices[common]
-            move[places] += np.float32(update.weight) * (update.values[common] - self.state["sent"][places])
-        self._apply(move)
+            indices = update.indices[common]
+            move[indices] += np.float32(update.weight) * (update.values[common] - self.state["sent"][indices])
+        self._apply_outer_step(move)
         return self.state["slow"].copy()
 
-    def _apply(self, move: np.ndarray) -> None:
+    def _apply_outer_step(self, move: np.ndarray) -> None:
         self.state["velocity"] = (
             np.float32(self.momentum) * self.state["velocity"]
             + np.float32(self.step) * self.state["change"]

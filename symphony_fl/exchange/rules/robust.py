@@ -1,15 +1,16 @@
-"""Robust variants: wrappers around a neighbour rule that limit what received updates can do.
+"""Robust wrappers that limit the influence of received updates on a neighbour rule.
 
  - `Clipped`: ClippedGossip (He, Karimireddy and Jaggi 2022, "Byzantine-Robust Decentralized Learning via
-   ClippedGossip"): each neighbour's distance to oneself is clipped to a radius tau before the rule sees it, so that
-   no sender moves the receiver by more than w_ij tau. The paper's tau needs the honest neighbours' variance. Here
-   it is `factor` times the larger of one's own last move and the lower median of the neighbours' distances, which a
-   minority cannot raise. So it needs all mail of a round at once.
- - `Middle`: coordinate-wise median or trimmed mean over oneself and the neighbours (Yin et al. 2018,
-   "Byzantine-Robust Distributed Learning"). With two neighbours the median of three tolerates one hostile.
+   ClippedGossip"): each neighbour's distance to the receiver is clipped to a radius tau before the rule sees it, so
+   that no sender moves the receiver by more than w_ij tau. The paper's tau needs the honest neighbours' variance.
+   Here it is `factor` times the larger of the receiver's last step and the lower median of the neighbours' distances,
+   which a minority cannot raise. So it needs all updates of a round at once.
+ - `Middle`: coordinate-wise median or trimmed mean over the receiver and the neighbours (Yin et al. 2018,
+   "Byzantine-Robust Distributed Learning"). With two neighbours the median of three tolerates one Byzantine agent.
 
-Both give up the exact mean for safety. Not for rules that keep public copies (`choco`: clipping would make the copies
-differ) nor for those that forward (`epidemic` has `median` and `trimmed` of its own, alike on every agent).
+Both give up the exact mean for safety. They do not support rules that keep public copies (`choco`: clipping would
+make the copies differ) or rules that forward (`epidemic` has `median` and `trimmed` of its own, identical on every
+agent).
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ _PREFIX = "rule/"
 
 
 class _Wrapper:
-    """Hands everything but `merge` on to a rule, and keeps what the round started from.
+    """Base class that delegates everything but `merge` to a rule, and records the adapter at the round's start.
 
     State: the rule's under rule/..., and start: float32 [P].
     """
@@ -64,19 +65,19 @@ class _Wrapper:
     def record(self, theta: np.ndarray, indices: np.ndarray, decoded: np.ndarray, round: int) -> np.ndarray:
         return self.rule.record(theta, indices, decoded, round)
 
-    def _reference(self, theta: np.ndarray, update: Received) -> np.ndarray:
-        """What an update that changes nothing would hold, float32 [k]."""
+    def _get_reference(self, theta: np.ndarray, update: Received) -> np.ndarray:
+        """Return the values that a no-op update would hold, float32 [k]."""
         return theta[update.indices] if self.kind == "values" else np.zeros_like(update.values)
 
 
 class Clipped(_Wrapper):
-    """Each neighbour's distance clipped to a radius.
+    """Clip each neighbour's distance to a radius.
 
     Parameters
     ----------
-    rule : of kind values or deltas.
-    size : P.
-    factor : of the radius, above 0.
+    rule : a rule of kind values or deltas.
+    size : the number of parameters, P.
+    factor : the radius multiplier, above 0.
     """
 
     def __init__(self, rule: Rule, size: int, factor: float = 1.0) -> None:
@@ -88,17 +89,17 @@ class Clipped(_Wrapper):
     def merge(self, theta: np.ndarray, received: Sequence[Received], round: int) -> np.ndarray:
         if not received:
             return self.rule.merge(theta, received, round)
-        references = [self._reference(theta, update) for update in received]
+        references = [self._get_reference(theta, update) for update in received]
         distances = [
-            _norm(update.values.astype(np.float64) - own)
-            for update, own in zip(received, references, strict=True)
+            _norm(update.values.astype(np.float64) - reference)
+            for update, reference in zip(received, references, strict=True)
         ]
         moved = theta.astype(np.float64) - self._start
         own_move = max(_norm(moved[update.indices]) for update in received)
         radius = self.factor * max(own_move, sorted(distances)[(len(distances) - 1) // 2])
         clipped = [
-            update if distance <= radius else _shrunk(update, own, radius / distance)
-            for update, own, distance in zip(received, references, distances, strict=True)
+            update if distance <= radius else _shrink_update(update, reference, radius / distance)
+            for update, reference, distance in zip(received, references, distances, strict=True)
         ]
         return self.rule.merge(theta, clipped, round)
 
@@ -108,9 +109,9 @@ class Middle(_Wrapper):
 
     Parameters
     ----------
-    rule : `average` or `delta`, which merge by such a sum alone. Another rule's merge would be left out: agents with
-        `noloco` never heard of each other.
-    size : P.
+    rule : `average` or `delta`, whose merge is only such a sum. Another rule's merge would be skipped: `noloco`
+        agents would never mix.
+    size : the number of parameters, P.
     trim : share of the rows dropped at each end, at least one row; None for the median.
     """
 
@@ -126,29 +127,31 @@ class Middle(_Wrapper):
         updates = newest_per_sender(received)
         if not updates:
             return theta.copy()
-        own = [np.zeros_like(theta)] if self.kind == "values" else []
-        rows = own + [_row(theta.size, update, self._reference(theta, update)) for update in updates]
-        # For values the row of zeros is oneself; deltas are added with the weight the neighbours have together.
+        local_rows = [np.zeros_like(theta)] if self.kind == "values" else []
+        rows = local_rows + [
+            _densify(theta.size, update, self._get_reference(theta, update)) for update in updates
+        ]
+        # For values, the zero row is the receiver. Deltas are scaled by the neighbours' total weight.
         weight = 1.0 if self.kind == "values" else sum(update.weight for update in updates)
-        merged: np.ndarray = theta + np.float32(weight) * _middle(np.stack(rows), self.trim)
+        merged: np.ndarray = theta + np.float32(weight) * _compute_trimmed_mean(np.stack(rows), self.trim)
         return merged
 
 
-def _row(size: int, update: Received, reference: np.ndarray) -> np.ndarray:
+def _densify(size: int, update: Received, reference: np.ndarray) -> np.ndarray:
     row = np.zeros(size, dtype=np.float32)
     row[update.indices] = update.values - reference
     return row
 
 
-def _middle(rows: np.ndarray, trim: float | None) -> np.ndarray:
-    """Median or trimmed mean of [n, P] over n, float32 [P]."""
+def _compute_trimmed_mean(rows: np.ndarray, trim: float | None) -> np.ndarray:
+    """Return the median or trimmed mean of [n, P] over n, float32 [P]."""
     count = rows.shape[0]
     cut = (count - 1) // 2 if trim is None else min(max(1, int(trim * count)), (count - 1) // 2)
     middle: np.ndarray = np.sort(rows, axis=0)[cut : count - cut].mean(axis=0, dtype=np.float64)
     return middle.astype(np.float32)
 
 
-def _shrunk(update: Received, reference: np.ndarray, share: float) -> Received:
+def _shrink_update(update: Received, reference: np.ndarray, share: float) -> Received:
     values = reference + np.float32(share) * (update.values - reference)
     return replace(update, values=values.astype(np.float32))
 

@@ -1,21 +1,20 @@
-"""Pools for `epidemic` that no hostile minority can pull far (what a pool is: `combiners.py`).
+"""Combiners for `epidemic` that bound the influence of a Byzantine minority (see `combiners.py`).
 
-A round counts once a quorum was heard: more than a third of the agents heard in it or in the `RECENT` rounds before,
-and at least two where there were two. So a sender that is alone in a round is not its own median, and silent agents
-stop nothing. A round that is older than the window is closed: with its updates, or without effect if it has no quorum.
+A round counts once it has a quorum: more than a third of the agents that sent an update in it or in the previous
+`RECENT` rounds, and at least two if there were two. So a lone sender is not its own median, and silent agents block
+nothing. A round that leaves the window is closed, and has no effect if it lacks a quorum.
 
-- clip: as agents, once every update longer than `clip` times the round's lower median length is cut to that, so that
-  one sender cannot outweigh the others (norm clipping, Sun et al. 2019, "Can You Really Backdoor Federated Learning?";
-  the median as in ClippedGossip's adaptive radius, see `robust.py`). Agents need not move the same entries.
-  Then a sign test between every two updates: on the entries that both moved, how much more often their signs agree than
-  a fair coin's would, in its standard deviations. What agrees with the median one of the others by less than
-  `agreement` does not count in that round. The median, since hostile agents that send the same agree perfectly with
-  one another. Flipped signs are as long as honest ones, and only this finds them. Where all agents learn the same,
-  honest updates agree, and 0 leaves out whatever does not. Agents that learn different things agree as often as not,
-  and late in a run contradict one another: only what is below -3 is left out then. Of more than `COMPARED` others as
-  many are drawn, alike on every agent, so that the cost of a round grows with N and not with its square.
-- median, trimmed: per round and entry over the agents heard from, an entry not sent counting as 0; one hostile
-  agent in four cannot move the median far. Hidden minorities lose too: what only one agent moved is dropped.
+- clip: like `agents`, after clipping each update to `clip` times the round's lower median norm, so that one sender
+  cannot outweigh the others (norm clipping, Sun et al. 2019, "Can You Really Backdoor Federated Learning?"; the
+  median as in ClippedGossip's adaptive radius, see `robust.py`). Agents need not change the same coordinates.
+  Clipping cannot detect flipped signs, so a pairwise sign test follows. It gives the z-score, against a fair coin, of
+  two updates' sign agreement on their common coordinates. An update whose median score is below `agreement` is
+  dropped from that round. The median is used because colluding agents agree perfectly with each other. If all agents
+  learn the same task, honest updates agree, and a threshold of 0 drops the rest. Agents with different tasks agree at
+  random, and conflict late in a run, so their threshold is -3. Each update is compared with at most `COMPARED` others,
+  sampled identically on every agent, which makes a round's cost linear rather than quadratic in N.
+- median, trimmed: per round and coordinate over the updates received, with unsent coordinates as 0. One Byzantine
+  agent in four cannot move the median far. Honest minorities lose too: a change by a single agent is dropped.
 """
 
 from __future__ import annotations
@@ -32,17 +31,17 @@ from symphony_fl.exchange.rules.combiners import Combiner, MeanOfAgents, MeanOfS
 from symphony_fl.exchange.rules.rule import MergeError
 
 RECENT = 8
-"""Rounds before one in which an agent must have been heard to count for the quorum."""
+"""The number of earlier rounds whose senders determine the quorum."""
 
 COMPARED = 16
-"""Others an update is compared with."""
+"""The maximum number of updates that each update is compared with."""
 
-_STREAM = 0x434C4950  # separates the draw of those from others
+_STREAM = 0x434C4950  # separates this sampling from other random streams
 
 
 @dataclass
 class _Update:
-    """One update of an open round and its length."""
+    """One update of an open round and its L2 norm."""
 
     sender: int
     indices: np.ndarray
@@ -50,28 +49,28 @@ class _Update:
 
     @cached_property
     def length(self) -> float:
-        return _length(self.units)
+        return _compute_norm(self.units)
 
 
 @dataclass
 class _Round:
-    """The updates of an open round; so many of them, from the first on, are in the total."""
+    """The updates of an open round, of which the first `counted` are in the total."""
 
     updates: list[_Update] = field(default_factory=list)
     counted: int = 0
 
 
 class _OpenRounds(ABC):
-    """A pool that compares the updates of a round: keeps them until all N agents were heard or it is closed.
+    """Base class of combiners that compare a round's updates, and so buffer them until all N arrive or it closes.
 
-    State: total int64 [P], of all that counts; open_sizes int64 [n, 4], of each open update: round, sender, entries,
-    and whether it is in the total; open_indices and open_units: theirs, one after the other; heard int64 [m, 2]: round
-    and sender, of the rounds a quorum may need.
+    State: `total` int64 [P], the sum of all counted rounds. `open_sizes` int64 [n, 4], each buffered update's round,
+    sender, size and whether it is counted. `open_indices` and `open_units`, their concatenated contents. `heard`
+    int64 [m, 2], the (round, sender) pairs needed for quorums.
 
     Parameters
     ----------
-    size : P.
-    agents : N.
+    size : the number of parameters, P.
+    agents : the number of agents, N.
     """
 
     def __init__(self, size: int, agents: int) -> None:
@@ -82,76 +81,76 @@ class _OpenRounds(ABC):
         self.heard: dict[int, set[int]] = {}
 
     @abstractmethod
-    def _change(self, updates: Sequence[_Update], round: int) -> np.ndarray:
-        """What a round's updates come to, int64 [P]; depends on the set of them, not on their order."""
+    def _combine(self, updates: Sequence[_Update], round: int) -> np.ndarray:
+        """Combine a round's updates into int64 [P], independently of their order."""
 
     def add(self, round: int, update: Taken) -> None:
-        entry = self.open.setdefault(round, _Round())
-        entry.updates.append(_Update(*update))
+        open_round = self.open.setdefault(round, _Round())
+        open_round.updates.append(_Update(*update))
         self.heard.setdefault(round, set()).add(update.sender)
-        if len(entry.updates) == self.agents:
-            self._count(round)
+        if len(open_round.updates) == self.agents:
+            self._update_total(round)
             del self.open[round]
 
     def replace(self, round: int, before: Sequence[Taken], after: Sequence[Taken]) -> None:
-        entry = self.open.get(round)
-        if entry is None:  # closed: all of it counts, or nothing
-            entry = _Round([_Update(*update) for update in before])
-            entry.counted = self._due(round, entry.updates)
-        left = [_Update(*update) for update in after]
-        self.total -= self._effect(round, entry.updates[: entry.counted])
-        self.total += self._effect(round, left[: self._due(round, left)])
+        open_round = self.open.get(round)
+        if open_round is None:  # a closed round counts entirely or not at all
+            open_round = _Round([_Update(*update) for update in before])
+            open_round.counted = self._count_eligible(round, open_round.updates)
+        remaining = [_Update(*update) for update in after]
+        self.total -= self._compute_contribution(round, open_round.updates[: open_round.counted])
+        self.total += self._compute_contribution(round, remaining[: self._count_eligible(round, remaining)])
         if round in self.open:
-            self.open[round] = _Round(left, self._due(round, left))
+            self.open[round] = _Round(remaining, self._count_eligible(round, remaining))
 
     def close(self, before: int) -> None:
         for round in [round for round in self.open if round < before]:
-            self._count(round)
+            self._update_total(round)
             del self.open[round]
         for round in [round for round in self.heard if round < before - RECENT]:
             del self.heard[round]
 
     def quorum(self, round: int) -> int:
-        """How many updates a round needs to count."""
+        """Return the number of updates that a round needs in order to count."""
         recent = len(set().union(*(self.heard.get(n, ()) for n in range(round - RECENT, round + 1))))
         return min(recent, max(2, recent // 3 + 1))
 
     def view(self) -> np.ndarray:
         for round in self.open:
-            self._count(round)
+            self._update_total(round)
         return self.total.astype(np.float64)
 
-    def _count(self, round: int) -> None:
-        """Bring the total in line with what was heard of an open round."""
-        entry = self.open[round]
-        due = self._due(round, entry.updates)
-        if due != entry.counted:
-            self.total -= self._effect(round, entry.updates[: entry.counted])
-            self.total += self._effect(round, entry.updates[:due])
-            entry.counted = due
+    def _update_total(self, round: int) -> None:
+        """Update the total with the updates received for an open round."""
+        open_round = self.open[round]
+        due = self._count_eligible(round, open_round.updates)
+        if due != open_round.counted:
+            self.total -= self._compute_contribution(round, open_round.updates[: open_round.counted])
+            self.total += self._compute_contribution(round, open_round.updates[:due])
+            open_round.counted = due
 
-    def _due(self, round: int, updates: Sequence[_Update]) -> int:
-        """How many of a round's updates count: all, or none below the quorum."""
+    def _count_eligible(self, round: int, updates: Sequence[_Update]) -> int:
+        """Return how many of a round's updates count: all, or none below the quorum."""
         return len(updates) if len(updates) >= self.quorum(round) else 0
 
-    def _effect(self, round: int, updates: Sequence[_Update]) -> np.ndarray | int:
-        return self._change(updates, round) if updates else 0
+    def _compute_contribution(self, round: int, updates: Sequence[_Update]) -> np.ndarray | int:
+        return self._combine(updates, round) if updates else 0
 
     def state(self) -> dict[str, np.ndarray]:
         sizes, updates = [], []
-        for round, entry in sorted(self.open.items()):
-            updates += entry.updates
+        for round, open_round in sorted(self.open.items()):
+            updates += open_round.updates
             sizes += [
-                (round, update.sender, update.indices.size, place < entry.counted)
-                for place, update in enumerate(entry.updates)
+                (round, update.sender, update.indices.size, index < open_round.counted)
+                for index, update in enumerate(open_round.updates)
             ]
-        heard = [
+        round_senders = [
             (round, sender) for round, senders in sorted(self.heard.items()) for sender in sorted(senders)
         ]
         empty = np.zeros(0, dtype=np.int64)
         return {
             "total": self.total,
-            "heard": np.array(heard, dtype=np.int64).reshape(-1, 2),
+            "heard": np.array(round_senders, dtype=np.int64).reshape(-1, 2),
             "open_sizes": np.array(sizes, dtype=np.int64).reshape(-1, 4),
             "open_indices": np.concatenate([empty, *(update.indices for update in updates)]),
             "open_units": np.concatenate([empty, *(update.units for update in updates)]),
@@ -163,24 +162,23 @@ class _OpenRounds(ABC):
         for round, sender, size, counted in state["open_sizes"].tolist():
             part = slice(start, start + size)
             indices, units = np.array(state["open_indices"][part]), np.array(state["open_units"][part])
-            entry = self.open.setdefault(round, _Round())
-            entry.updates.append(_Update(sender, indices, units))
-            entry.counted += counted
+            open_round = self.open.setdefault(round, _Round())
+            open_round.updates.append(_Update(sender, indices, units))
+            open_round.counted += counted
             start += size
         for round, sender in state["heard"].tolist():
             self.heard.setdefault(round, set()).add(sender)
 
 
 class Clip(_OpenRounds):
-    """The mean over all agents of updates that do not contradict the others, none longer than `factor` times the
-    round's lower median one.
+    """The mean over all agents of norm-clipped updates that pass the sign test.
 
     Parameters
     ----------
-    size : P.
-    agents : N.
-    factor : above 0.
-    agreement : least agreement with the others, in standard deviations of a fair coin.
+    size : the number of parameters, P.
+    agents : the number of agents, N.
+    factor : the clipping norm as a multiple of the round's lower median norm, above 0.
+    agreement : the minimum sign agreement with the others, in standard deviations of a fair coin.
     """
 
     def __init__(self, size: int, agents: int, factor: float, agreement: float = -3.0) -> None:
@@ -194,36 +192,39 @@ class Clip(_OpenRounds):
         mean: np.ndarray = super().view() / self.agents
         return mean
 
-    def _change(self, updates: Sequence[_Update], round: int) -> np.ndarray:
-        """The sum of a round's updates, the long ones cut. Alike everywhere: lengths are sums of whole numbers, and
-        square roots, quotients and products are rounded as IEEE 754 says."""
+    def _combine(self, updates: Sequence[_Update], round: int) -> np.ndarray:
+        """Sum a round's clipped updates.
+
+        The result is machine-independent: norms are integer sums, and IEEE 754 fixes the rounding of square roots,
+        quotients and products.
+        """
         ordered = sorted(update.length for update in updates)
-        most = self.factor * ordered[(len(ordered) - 1) // 2]
-        cut = [
+        max_norm = self.factor * ordered[(len(ordered) - 1) // 2]
+        clipped = [
             update.units
-            if update.length <= most
-            else np.rint(update.units * (most / update.length)).astype(np.int64)
+            if update.length <= max_norm
+            else np.rint(update.units * (max_norm / update.length)).astype(np.int64)
             for update in updates
         ]
-        agreements = _agreements(self.size, updates, round)
+        agreements = _compute_agreements(self.size, updates, round)
         counted = [
             (update, units)
-            for update, units, found in zip(updates, cut, agreements, strict=True)
-            if len(updates) < 3 or found >= self.agreement
+            for update, units, score in zip(updates, clipped, agreements, strict=True)
+            if len(updates) < 3 or score >= self.agreement
         ]
         total = np.zeros(self.size, dtype=np.int64)
-        for update, units in counted:  # those who count stand in for those who do not
+        for update, units in counted:  # rescale to make up for the dropped updates
             total[update.indices] += np.rint(units * (len(updates) / len(counted))).astype(np.int64)
         return total
 
 
 class Robust(_OpenRounds):
-    """Per round and entry the median, or the mean without the lowest and highest `trim` of the agents.
+    """The coordinate-wise median or trimmed mean of each round.
 
     Parameters
     ----------
-    size : P.
-    agents : N.
+    size : the number of parameters, P.
+    agents : the number of agents, N.
     trim : share of the agents dropped at each end, at least one; None for the median.
     """
 
@@ -233,8 +234,8 @@ class Robust(_OpenRounds):
         super().__init__(size, agents)
         self.trim = trim
 
-    def _change(self, updates: Sequence[_Update], round: int) -> np.ndarray:
-        """The middle of the updates as rows [n, P], an entry not sent counting as 0."""
+    def _combine(self, updates: Sequence[_Update], round: int) -> np.ndarray:
+        """Return the coordinate-wise median or trimmed mean, with unsent coordinates as 0."""
         count = len(updates)
         rows = np.zeros((count, self.size), dtype=np.int64)
         for row, update in zip(rows, updates, strict=True):
@@ -243,37 +244,41 @@ class Robust(_OpenRounds):
         cut = (count - 1) // 2 if self.trim is None else max(1, int(self.trim * count))
         if 2 * cut >= count:
             cut = (count - 1) // 2
-        kept = ordered[cut : count - cut]
-        middle: np.ndarray = kept.sum(axis=0) // kept.shape[0]
+        trimmed = ordered[cut : count - cut]
+        middle: np.ndarray = trimmed.sum(axis=0) // trimmed.shape[0]
         return middle
 
 
-def _agreements(size: int, updates: Sequence[_Update], round: int) -> list[float]:
-    """Of each update, its sign agreement with the median one of those it is compared to (the upper, of an even number);
-    0 where there is none."""
+def _compute_agreements(size: int, updates: Sequence[_Update], round: int) -> list[float]:
+    """Return each update's upper median sign agreement with the others, or 0 if there are none."""
     signs = [np.sign(update.units).astype(np.int8) for update in updates]
-    by_sender = sorted(range(len(updates)), key=lambda place: updates[place].sender)
-    found = []
+    by_sender = sorted(range(len(updates)), key=lambda index: updates[index].sender)
+    medians = []
     for row, update in enumerate(updates):
-        here = np.zeros(size, dtype=np.int8)
-        here[update.indices] = signs[row]
-        others = [place for place in by_sender if place != row]
+        dense_signs = np.zeros(size, dtype=np.int8)
+        dense_signs[update.indices] = signs[row]
+        others = [index for index in by_sender if index != row]
         if len(others) > COMPARED:
             rng = np.random.default_rng([_STREAM, round, update.sender])
-            others = [others[place] for place in rng.choice(len(others), COMPARED, replace=False)]
-        agreed = sorted(_agreement(here[updates[place].indices] * signs[place]) for place in others)
-        found.append(agreed[len(agreed) // 2] if agreed else 0.0)
-    return found
+            others = [others[index] for index in rng.choice(len(others), COMPARED, replace=False)]
+        scores = sorted(
+            _score_agreement(dense_signs[updates[index].indices] * signs[index]) for index in others
+        )
+        medians.append(scores[len(scores) // 2] if scores else 0.0)
+    return medians
 
 
-def _agreement(products: np.ndarray) -> float:
+def _score_agreement(products: np.ndarray) -> float:
     compared = int(np.count_nonzero(products))
     return int(products.sum()) / math.sqrt(compared) if compared else 0.0
 
 
-def _length(units: np.ndarray) -> float:
-    """The Euclidean length, alike on every machine: the 19 leading bits of the largest entry and what others have in
-    their places are squared and summed as whole numbers (2^24 squares fit 63 bits), whatever the order of sums."""
+def _compute_norm(units: np.ndarray) -> float:
+    """Return a machine-independent L2 norm.
+
+    Values are truncated to the 19 leading bits of the largest, then squared and summed as integers (2^24 squares fit
+    in 63 bits), so the order of summation does not matter.
+    """
     magnitudes = np.abs(units)
     shift = max(0, int(magnitudes.max(initial=0)).bit_length() - 19)
     coarse = magnitudes >> shift
@@ -283,7 +288,7 @@ def _length(units: np.ndarray) -> float:
 def build_combiner(
     name: str, size: int, agents: int, trim: float = 0.25, clip: float = 1.5, agreement: float = -3.0
 ) -> Combiner:
-    """The pool by its short name: agents, senders, clip, median or trimmed. Raises MergeError for another."""
+    """Build a combiner by name: agents, senders, clip, median or trimmed. Raises MergeError for any other."""
     if name == "agents":
         return MeanOfAgents(size, agents)
     if name == "senders":

@@ -4,7 +4,7 @@
     ... local learning ...
     offer = rule.offer(theta)                                  the dense update and its ranking scores
     indices = selection.select(offer.score, round)
-    sealed = seal(terms, key, round=round, indices=indices, values=offer.values[indices], ...)
+    sealed = seal(session, key, round=round, indices=indices, values=offer.values[indices], ...)
     theta = rule.record(theta, indices, sealed.update.values, round)    the sent values, after lossy coding
     theta = rule.merge(theta, received, round)                 only if updates arrived
 
@@ -24,7 +24,7 @@ from symphony_fl.exchange.flat import Indices, Vector
 
 
 class MergeError(ValueError):
-    """A rule that cannot be built, or arrays that do not fit it."""
+    """A rule's arguments are invalid, or arrays do not match its state."""
 
 
 @dataclass(frozen=True)
@@ -37,12 +37,12 @@ class Offer:
 
 @dataclass(frozen=True)
 class Received:
-    """One opened update at its receiver.
+    """A verified update, with its receiver's mixing weight.
 
     Attributes
     ----------
-    sender : agent number.
-    round : the sender's.
+    sender : the sender's index.
+    round : the sender's round.
     weight : w_ij of the topology for this edge and round.
     indices : int64 [k], ascending.
     values : float32 [k].
@@ -93,7 +93,7 @@ class Rule(Protocol):
 
 
 def checked_state(kept: Mapping[str, np.ndarray], loaded: Mapping[str, np.ndarray]) -> dict[str, np.ndarray]:
-    """Copies of the loaded arrays, once names, shapes and types are those of `kept`; else MergeError."""
+    """Return copies of the loaded arrays. Raises MergeError unless names, shapes and dtypes match the current ones."""
     if sorted(kept) != sorted(loaded):
         raise MergeError(f"state has {sorted(loaded)}, expected {sorted(kept)}")
     for name, array in kept.items():
@@ -105,7 +105,7 @@ def checked_state(kept: Mapping[str, np.ndarray], loaded: Mapping[str, np.ndarra
 
 
 def newest_per_sender(received: Sequence[Received]) -> list[Received]:
-    """One update per sender, its newest, in the order of the senders' numbers: the order of every sum."""
+    """Return each sender's newest update, sorted by sender to fix the order of summation."""
     newest: dict[int, Received] = {}
     for update in received:
         if update.sender not in newest or newest[update.sender].round < update.round:
@@ -114,5 +114,5 @@ def newest_per_sender(received: Sequence[Received]) -> list[Received]:
 
 
 def in_order(received: Sequence[Received]) -> list[Received]:
-    """All updates, by round and then by sender: the order of every sum of changes."""
+    """Sort updates by round and then by sender, to fix the order of summation."""
     return sorted(received, key=lambda update: (update.round, update.sender))

@@ -25,5 +25,5 @@ class TreeSum(Epidemic):
         """Add values to the changes that are still to be sent."""
         self._feedback.residual[indices] += to_grid(values)
 
-    def _take_own(self, round: int, indices: np.ndarray, units: np.ndarray) -> None:
-        """The agent's own update counts only as part of a result."""
+    def _add_own_update(self, round: int, indices: np.ndarray, units: np.ndarray) -> None:
+        """Do nothing, because the agent's own update counts only as part of a result."""

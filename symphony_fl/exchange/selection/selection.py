@@ -18,7 +18,7 @@ from symphony_fl.exchange.selection.topk import above_threshold, largest
 
 
 class SelectionError(ValueError):
-    """A selection that cannot be built or applied; the message names the field, its value and what is allowed."""
+    """A selection that cannot be built or applied; the message names the field, its value and the allowed values."""
 
 
 class Selection(Protocol):
@@ -55,16 +55,16 @@ class Selection(Protocol):
 
 
 class Dense:
-    """Every entry, every round."""
+    """Every coordinate, every round."""
 
     name = "dense"
     shared = True
 
     def __init__(self, size: int) -> None:
-        self.size = _size(size)
+        self.size = _check_size(size)
 
     def select(self, change: Vector, round: int) -> Indices:
-        _fits(change, self.size)
+        _check_shape(change, self.size)
         return self.indices(round, self.size)
 
     def count(self, round: int) -> int | None:
@@ -77,7 +77,7 @@ class Dense:
 
 
 class Random:
-    """k entries drawn without replacement from (run seed, round): SPARTA's mask, with no index on the wire.
+    """k coordinates drawn without replacement from (run seed, round): SPARTA's mask, with no index on the wire.
 
     The first k images of a keyed permutation: a smaller mask of the same round is part of a larger one, so agents
     whose densities differ still share the smaller mask.
@@ -87,12 +87,12 @@ class Random:
     shared = True
 
     def __init__(self, size: int, density: Density, seed: int) -> None:
-        self.size = _size(size)
+        self.size = _check_size(size)
         self.density = density
         self.seed = seed
 
     def select(self, change: Vector, round: int) -> Indices:
-        _fits(change, self.size)
+        _check_shape(change, self.size)
         return self.indices(round, count_of(self.density.at(round), self.size))
 
     def count(self, round: int) -> int | None:
@@ -104,7 +104,7 @@ class Random:
 
 
 class Cyclic:
-    """A seeded permutation cut into 1/p chunks taken in turn: every entry travels once per 1/p rounds.
+    """A seeded permutation cut into 1/p chunks taken in turn: every coordinate is sent once per 1/p rounds.
 
     The chunk of round t starts where that of t-1 ended, so a schedule of densities works too.
     """
@@ -115,13 +115,13 @@ class Cyclic:
     def __init__(self, size: int, density: Density, seed: int) -> None:
         if not density.scheduled:
             raise SelectionError("cyclic: needs a density that depends only on the round")
-        self.size = _size(size)
+        self.size = _check_size(size)
         self.density = density
         self.seed = seed
         self._starts = [0]
 
     def select(self, change: Vector, round: int) -> Indices:
-        _fits(change, self.size)
+        _check_shape(change, self.size)
         return self.indices(round, self._count(round))
 
     def count(self, round: int) -> int | None:
@@ -132,14 +132,14 @@ class Cyclic:
             raise SelectionError(
                 f"cyclic: got {count} parameters, but round {round} selects {self._count(round)}"
             )
-        start = self._start(round)
+        start = self._compute_offset(round)
         positions = (np.arange(start, start + count, dtype=np.int64)) % self.size
         return np.sort(permute(positions, self.size, permutation_key(self.seed, 2)))
 
     def _count(self, round: int) -> int:
         return count_of(self.density.at(round), self.size)
 
-    def _start(self, round: int) -> int:
+    def _compute_offset(self, round: int) -> int:
         if isinstance(self.density, Constant):
             return round * self._count(0) % self.size
         while len(self._starts) <= round:
@@ -148,31 +148,31 @@ class Cyclic:
 
 
 class TopK:
-    """The k entries of largest magnitude; of equal ones the lowest index.
+    """The k coordinates of largest magnitude. Ties go to the lowest index.
 
     Parameters
     ----------
-    size : P.
-    density : share of the entries (of each layer, if parts are given).
-    parts : slices of the layers for a selection per layer, None for one over all entries.
+    size : the number of parameters, P.
+    density : share of the coordinates (of each layer, if parts are given).
+    parts : slices of the layers for a selection per layer, None for one over all coordinates.
     """
 
     name = "topk"
     shared = False
 
     def __init__(self, size: int, density: Density, parts: tuple[slice, ...] | None = None) -> None:
-        self.size = _size(size)
+        self.size = _check_size(size)
         self.density = density
         self.parts = parts or (slice(0, size),)
 
     def select(self, change: Vector, round: int) -> Indices:
-        _fits(change, self.size)
+        _check_shape(change, self.size)
         density = self.density.at(round)
-        found = [
+        indices = [
             part.start + largest(change[part], count_of(density, part.stop - part.start))
             for part in self.parts
         ]
-        return found[0] if len(found) == 1 else np.concatenate(found)
+        return indices[0] if len(indices) == 1 else np.concatenate(indices)
 
     def count(self, round: int) -> int | None:
         if not self.density.scheduled:
@@ -185,10 +185,10 @@ class TopK:
 
 
 class Threshold:
-    """Every entry whose magnitude is at least `factor` times the root mean square (of its layer, if parts are given).
+    """All coordinates whose magnitude is at least `factor` times the root mean square (per layer, given `parts`).
 
-    How many travel depends on the data: few when a round moved little out of proportion, many when it moved much
-    ("sparse gradient thresholding", section 6.3). At most `density` of the entries, at least one.
+    This is "sparse gradient thresholding" (section 6.3). The count depends on how many coordinates stand out, but is
+    at least one and at most a fraction `density`.
     """
 
     name = "threshold"
@@ -199,24 +199,24 @@ class Threshold:
     ) -> None:
         if not factor > 0:
             raise SelectionError(f"threshold: factor={factor}: must be above 0")
-        self.size = _size(size)
+        self.size = _check_size(size)
         self.density = density
         self.factor = factor
         self.parts = parts or (slice(0, size),)
 
     def select(self, change: Vector, round: int) -> Indices:
-        _fits(change, self.size)
+        _check_shape(change, self.size)
         density = self.density.at(round)
-        found = []
+        indices = []
         for part in self.parts:
             values = change[part]
             bound = self.factor * float(np.sqrt(np.mean(np.square(values, dtype=np.float64))))
-            most = count_of(density, values.size)
+            max_count = count_of(density, values.size)
             chosen = above_threshold(values, bound) if bound > 0 else np.empty(0, dtype=np.int64)
-            if not 1 <= chosen.size <= most:
-                chosen = largest(values, most if chosen.size else 1)
-            found.append(part.start + chosen)
-        return np.concatenate(found)
+            if not 1 <= chosen.size <= max_count:
+                chosen = largest(values, max_count if chosen.size else 1)
+            indices.append(part.start + chosen)
+        return np.concatenate(indices)
 
     def count(self, round: int) -> int | None:
         return None
@@ -232,7 +232,7 @@ SELECTIONS: dict[str, type[Selection]] = {
     "topk": TopK,
     "threshold": Threshold,
 }
-"""Every selection by its short name."""
+"""Selections by name."""
 
 
 def build_selection(
@@ -244,21 +244,21 @@ def build_selection(
     per_layer: bool = False,
     factor: float = 2.0,
 ) -> Selection:
-    """The selection of a run.
+    """Build a selection by name.
 
     Parameters
     ----------
     name : a key of `SELECTIONS`.
-    layout : of the adapter; its slices are the layers.
+    layout : the adapter's layout; its slices are the layers.
     density : a schedule, or a number in (0, 1] for a constant one; ignored by dense.
-    seed : of the run; the same on every agent (random, cyclic).
+    seed : the run's seed, the same on every agent (random, cyclic).
     per_layer : rank within each named array rather than over all (topk, threshold).
     factor : multiple of the root mean square (threshold).
 
     Raises
     ------
     SelectionError
-        Unknown name;
+        Unknown name.
     DensityError
         Density outside (0, 1].
     """
@@ -277,12 +277,12 @@ def build_selection(
     return Threshold(layout.size, schedule, factor, parts)
 
 
-def _size(size: int) -> int:
+def _check_size(size: int) -> int:
     if size < 1:
         raise SelectionError(f"size={size}: an adapter must have at least one parameter")
     return size
 
 
-def _fits(change: Vector, size: int) -> None:
+def _check_shape(change: Vector, size: int) -> None:
     if change.shape != (size,):
         raise SelectionError(f"change has shape {change.shape}, expected ({size},)")

@@ -90,7 +90,7 @@ def test_an_edge_carries_a_parcel_one_way() -> None:
 
 
 def test_a_neighbour_with_a_key_can_seal_nonsense_and_no_more() -> None:
-    inside = EDGES[0]._cipher(
+    inside = EDGES[0]._derive_cipher(
         public_key_of(KEYS[1]), sender=public_key_of(KEYS[0]), recipient=public_key_of(KEYS[1])
     )
     head, nonce = PARCEL[:HEAD_BYTES], bytes(NONCE_BYTES)
