@@ -1,14 +1,14 @@
-"""An agent's side of the exchange: from an adapter to signed mail and back. In reading order:
+"""An agent's side of the exchange: sending its adapter's updates and merging its neighbours'. In reading order:
 
-exchange.py          what is shared after a round, and what is made of the neighbours' mail
+exchange.py          sealing an update after a round, and merging received ones
 replicated.py        the exchange of autonomous runs
 tree.py              the exchange with in-network aggregation; replicated_tree.py: the same in autonomous runs
-bounds.py            how new and how large an update can be, by what the receiver knows itself
-forwarding.py        updates that are passed on, and how agents notice that they have not heard the same
-authors.py           whose an envelope is, also where an agent has changed its key
-equivocation.py      two different updates of one author for one round, and what follows
-joining.py           the state that all have in common, for an agent that joins them
-drift.py             how far agents are apart
-edge_encryption.py   mail that only its recipient can read (`exchange.encryption=edge`)
-hostile.py           what hostile agents of experiments do in place of honest ones
+bounds.py            limits on an update's magnitude, derived from the recipe
+forwarding.py        forwarding of updates, and anti-entropy between neighbours
+authors.py           mapping of signing keys to agents, across key rotations
+equivocation.py      exclusion of authors that sign two updates for one round
+joining.py           transfer of the shared state to a late joiner
+drift.py             metrics of the divergence between agents
+edge_encryption.py   end-to-end encryption between neighbours (`exchange.encryption=edge`)
+hostile.py           Byzantine agents for experiments
 """

@@ -1,7 +1,8 @@
-"""Which agent's an envelope is. Agents change their keys in the middle of a run (`identity/rotation.py`), and what the
-earlier key signed is still under way then: some agents have it, others would refuse it and never share a state again.
+"""Mapping of signing keys to agents.
 
-So a replaced key counts for the rounds that were finished when this agent heard of the new one, and for none after it.
+An agent can rotate its key during a run (`identity/rotation.py`) while envelopes signed with the old key are still in
+transit. If some agents accepted them and others did not, their shared states would diverge permanently. So an old key
+stays valid for the rounds that were complete when this agent learned of the new one, and for no later round.
 """
 
 from __future__ import annotations
@@ -10,23 +11,23 @@ from clients.home.state_file import State
 
 
 def authors(state: State) -> dict[str, int]:
-    """did:key -> agent number, of all keys that may have signed something that counts."""
-    earlier = {did: int(number) for did, (number, _) in state.earlier.items()}
-    return earlier | {did: int(number) for number, did in state.roster.items()}
+    """Map every current or rotated did:key to its agent's index."""
+    earlier = {did: int(agent_id) for did, (agent_id, _) in state.earlier.items()}
+    return earlier | {did: int(agent_id) for agent_id, did in state.roster.items()}
 
 
 def replaced(state: State) -> dict[str, tuple[str, int]]:
-    """Replaced did:key -> (the present one, the newest round of which the replaced one counts)."""
-    present = set(state.roster.values())
+    """Map each rotated did:key to (current did:key, last round in which the old key is valid)."""
+    current = set(state.roster.values())
     return {
-        did: (state.roster[str(number)], newest)
-        for did, (number, newest) in state.earlier.items()
-        if did not in present and str(number) in state.roster
+        did: (state.roster[str(agent_id)], newest)
+        for did, (agent_id, newest) in state.earlier.items()
+        if did not in current and str(agent_id) in state.roster
     }
 
 
 def keys_of(state: State, author: int) -> list[str]:
-    """All did:keys of an agent, the present one last."""
-    present = state.roster[str(author)]
-    earlier = [did for did, (number, _) in state.earlier.items() if number == author and did != present]
-    return [*earlier, present]
+    """Return all did:keys of an agent, with the current one last."""
+    current = state.roster[str(author)]
+    earlier = [did for did, (agent_id, _) in state.earlier.items() if agent_id == author and did != current]
+    return [*earlier, current]

@@ -1,8 +1,8 @@
-"""How large an update can be, whatever its sender says.
+"""Limits on the magnitude of an update, independent of its sender's claims.
 
-A signature says who sent an update, not that it is honest. The bound follows from the recipe alone and not from what
-the receiver trained, so all agents refuse the same updates and go on sharing one state. Senders keep to it: error
-feedback keeps what is above it for the next round.
+A signature proves an update's origin, not its honesty. The bound depends only on the recipe, not on the receiver's
+training, so all agents reject the same updates and keep one shared state. Senders clip to the bound, and error
+feedback carries the excess to the next round.
 """
 
 from __future__ import annotations
@@ -19,19 +19,19 @@ from symphony_fl.exchange.rules.rule import Offer
 from symphony_fl.refusals import TooLarge
 
 OWED = 8
-"""Rounds of training of which a change may tell at once: what was not sent before travels later."""
+"""The rounds of training that one update may carry, since error feedback delays unsent changes."""
 ROUNDING = 0.01
-"""Codecs change a value by less than this share of the largest one."""
+"""An upper bound on a codec's error, relative to the largest value."""
 
 
 class Bounds:
-    """Of the entries of a run's updates.
+    """Per-coordinate limits on a run's updates.
 
     Parameters
     ----------
-    recipe : of the run.
-    initial : the adapter all agents begin with, float32 [P].
-    kind : what travels, a key of `header.KINDS`.
+    recipe : the run's recipe.
+    initial : the initial adapter, float32 [P].
+    kind : the payload type, a key of `header.KINDS`.
     """
 
     def __init__(self, recipe: Recipe, initial: np.ndarray, kind: str) -> None:
@@ -50,25 +50,25 @@ class Bounds:
         )
 
     def largest(self, round: int) -> float:
-        """How far an entry of an update of this round may be from where it would be without training."""
+        """Return the most that training can have changed a coordinate in an update of this round."""
         return self.bootstrap + self.step * (max(OWED, round) if self.values else self.owed)
 
     def kept(self, offer: Offer, round: int) -> Offer:
-        """The offer itself, or with the entries beyond the bound at the bound."""
-        most = np.float32(self.largest(round))
-        still = self.initial if self.values else np.float32(0.0)
-        moved = offer.values - still
-        if np.abs(moved).max(initial=0.0) <= most:
+        """Return the offer with its values clipped to the bound."""
+        limit = np.float32(self.largest(round))
+        baseline = self.initial if self.values else np.float32(0.0)
+        change = offer.values - baseline
+        if np.abs(change).max(initial=0.0) <= limit:
             return offer
-        return Offer(still + np.clip(moved, -most, most), offer.score)
+        return Offer(baseline + np.clip(change, -limit, limit), offer.score)
 
     def check(self, update: Update) -> None:
-        """Refuse what no honest sender sends. Raises TooLarge."""
-        still = self.initial[update.indices] if self.values else np.float32(0.0)
-        found = float(np.abs(update.values - still).max(initial=0.0))
-        most = self.largest(update.round)
-        most += ROUNDING * (most + float(np.abs(still).max(initial=0.0)))
-        if not found <= most:
+        """Raise TooLarge if an update exceeds the bound, allowing for codec error."""
+        baseline = self.initial[update.indices] if self.values else np.float32(0.0)
+        max_change = float(np.abs(update.values - baseline).max(initial=0.0))
+        limit = self.largest(update.round)
+        limit += ROUNDING * (limit + float(np.abs(baseline).max(initial=0.0)))
+        if not max_change <= limit:
             raise TooLarge(
-                f"a parameter changed by {found:.3g}; the limit is {most:.3g} in round {update.round}"
+                f"a parameter changed by {max_change:.3g}; the limit is {limit:.3g} in round {update.round}"
             )

@@ -1,4 +1,4 @@
-"""How far agents are apart (section 6.4, RQ3)."""
+"""Metrics of the divergence between agents (section 6.4, RQ3)."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from symphony_fl.exchange.rules.rule import Received
 
 
 def drift(distance: float, adapter: np.ndarray, initial: np.ndarray) -> dict[str, float]:
-    """``distance`` over the distance moved since the start; nothing before an agent has moved.
+    """Return the drift metric: `distance` over the distance from the initial adapter, or no metric if that is 0.
 
-    Where values travel it is the distance to the neighbours' entries, else the length of what the neighbours do not
-    know yet of what this agent has to tell.
+    For rules that send values, `distance` is the distance to the neighbours. Otherwise it is the norm of the unsent
+    change.
     """
     moved = float(np.linalg.norm(adapter - initial))
     return {"drift": distance / moved} if moved else {}
@@ -24,20 +24,22 @@ def drift(distance: float, adapter: np.ndarray, initial: np.ndarray) -> dict[str
 def distances(
     layout: Layout, adapter: np.ndarray, initial: np.ndarray, received: Sequence[Received]
 ) -> dict[str, float]:
-    """Where values travel: drift; on the entries that travelled, the similarity of what moved; and what averaging the
-    factors of LoRA apart loses."""
-    apart, cosines, adapters = [], [], [adapter]
+    """Return the drift, the cosine similarity on the received coordinates, and the LoRA merge error.
+
+    The updates must hold values, not changes.
+    """
+    gaps, cosines, adapters = [], [], [adapter]
     for update in received:
-        ours = adapter[update.indices] - initial[update.indices]
-        theirs = update.values - initial[update.indices]
-        lengths = float(np.linalg.norm(ours)) * float(np.linalg.norm(theirs))
-        if lengths:
-            cosines.append(float(ours @ theirs) / lengths)
+        local_change = adapter[update.indices] - initial[update.indices]
+        peer_change = update.values - initial[update.indices]
+        norm_product = float(np.linalg.norm(local_change)) * float(np.linalg.norm(peer_change))
+        if norm_product:
+            cosines.append(float(local_change @ peer_change) / norm_product)
         adapters.append(adapter.copy())
         adapters[-1][update.indices] = update.values
-        apart.append(float(np.linalg.norm(adapters[-1] - adapter)))
-    metrics = drift(float(np.mean(apart)), adapter, initial)
+        gaps.append(float(np.linalg.norm(adapters[-1] - adapter)))
+    metrics = drift(float(np.mean(gaps)), adapter, initial)
     if cosines:
         metrics["similarity"] = float(np.mean(cosines))
-    lost = lora_merge_error(layout, adapters)
-    return metrics if lost is None else metrics | {"merge_error": lost}
+    merge_error = lora_merge_error(layout, adapters)
+    return metrics if merge_error is None else metrics | {"merge_error": merge_error}

@@ -1,17 +1,17 @@
-"""Two different updates of one author for one round: proof that its key is at fault, and what follows.
+"""Detection and exclusion of equivocation: an author signing two different updates for one round.
 
-Both envelopes are signed, so any agent of the run can check them and none can forge them. They are kept in the home as
-evidence and passed on. From the round they are for, nothing counts that this key signed: every agent takes back the
-same updates, so the shared states agree again to the last bit. What the author said before stays, since others built
-on it. A key that its author has replaced since is found all the same (`authors.py`), and an author that signs one
-thing with the old key and another with the new one loses both.
+Both envelopes are signed, so any agent can verify them and none can forge them. They are persisted as evidence and
+forwarded. From that round on, nothing signed by the key counts. Every agent reverts the same updates, so the shared
+states become bit-identical again. Earlier updates stay, since others built on them. A key that was rotated since is
+still detected (`authors.py`), and an author that signs one update with its old key and another with its new key loses
+both keys.
 
-Two updates that are held back and told late, each to another agent, are found as well: `forwarding.py` says why all
-agents hear of both or of neither.
+Two updates that are withheld and then sent late to different agents are also detected: `forwarding.py` explains why
+all agents receive both or neither.
 
-It happens without ill will where a key is used on two devices, or where a device's folder is restored from a backup.
-The way back is a new key, `symphony key DIR --rotate`. It counts as soon as all agents can know of the evidence,
-`settled` rounds after the round in question. Until then the agent learns and says nothing.
+Equivocation can be accidental, when a key is used on two devices or a device's directory is restored from a backup.
+The remedy is a new key: `symphony key DIR --rotate`. It counts once the evidence can have reached all agents,
+`settled` rounds after the round in question. Until then the agent trains but sends no updates.
 """
 
 from __future__ import annotations
@@ -24,45 +24,43 @@ from symphony_fl.identity.signatures import SIGNATURE_BYTES, sender_hint
 
 
 def contradict(one: bytes, other: bytes) -> bool:
-    """Whether two envelopes of one author and round say different things. A second signature under the same words is
-    no contradiction."""
+    """Return whether two envelopes of one author and round differ in more than their signatures."""
     return one[:-SIGNATURE_BYTES] != other[:-SIGNATURE_BYTES]
 
 
 def counts(state: State, author: int, round: int, signer: bytes, settled: int) -> bool:
-    """Whether what an agent said of a round counts.
+    """Return whether an author's update for a round counts, given the recorded exclusions.
 
     Parameters
     ----------
     signer : the hint of the key that signed it
-    settled : rounds after which all agents know of evidence
+    settled : rounds after which evidence has reached all agents
     """
-    for did, (number, first) in state.excluded.items():
-        if number != author or round < first:
+    for did, (agent_id, first) in state.excluded.items():
+        if agent_id != author or round < first:
             continue
         keys = keys_of(state, author)
-        until = keys[: keys.index(did) + 1] if did in keys else [did]
-        if round < first + settled or signer in map(_hint, until):
+        excluded_keys = keys[: keys.index(did) + 1] if did in keys else [did]
+        if round < first + settled or signer in map(_compute_hint, excluded_keys):
             return False
     return True
 
 
 def held_counts(state: State, author: int, round: int, data: bytes, settled: int) -> bool:
-    """The same of an envelope."""
+    """Apply `counts` to a verified envelope."""
     return not state.excluded or counts(state, author, round, said_by(data)[0], settled)
 
 
 def exclude(state: State, author: int, round: int, both: tuple[bytes, bytes]) -> bool:
-    """Keep the evidence, and count nothing from that round on. False where that was known, of this round or an earlier
-    one."""
+    """Store the evidence and exclude the key from `round` on. Return False if it was already excluded by then."""
     signers = {said_by(data)[0] for data in both}
-    did = [key for key in keys_of(state, author) if _hint(key) in signers][-1]
+    did = [key for key in keys_of(state, author) if _compute_hint(key) in signers][-1]
     if did in state.excluded and state.excluded[did][1] <= round:
         return False
     state.excluded[did] = [author, round]
-    state.evidence |= {f"{did}/{place}": data for place, data in enumerate(both)}
+    state.evidence |= {f"{did}/{index}": data for index, data in enumerate(both)}
     return True
 
 
-def _hint(did: str) -> bytes:
+def _compute_hint(did: str) -> bytes:
     return sender_hint(public_key_from_did(did))

@@ -1,4 +1,4 @@
-"""What an agent shares after a round, and what it makes of its neighbours' mail."""
+"""Sealing of an agent's update after a round, and merging of its neighbours' updates."""
 
 from __future__ import annotations
 
@@ -40,14 +40,21 @@ from symphony_fl.identity.did_key import did_from_public_key, public_key_of
 from symphony_fl.identity.signatures import Signers, sender_hint
 from symphony_fl.refusals import Refusal, Replayed, TooStale
 
-PREFIX = "rule/"  # of the rule's arrays in the home
-DENSITY = "density"  # the array of an adaptive density
+PREFIX = "rule/"  # prefix of the rule's arrays in the persisted state
+DENSITY = "density"  # name of an adaptive density's array
 
 
 @dataclass(frozen=True)
 class Outcome:
-    """The adapter after a merge or a sealing, float32 [P], figures about it, labelled envelopes to send, and
-    the rewards others reported: (sender, its round, reports)."""
+    """The result of merging or sealing.
+
+    Attributes
+    ----------
+    adapter : the resulting adapter, float32 [P]
+    metrics : metrics by name
+    outbox : the envelopes to send, by label
+    rewards : the rewards that others reported, as (sender, its round, reports)
+    """
 
     adapter: np.ndarray
     metrics: dict[str, float]
@@ -56,17 +63,17 @@ class Outcome:
 
 
 class Exchange:
-    """Rule, selection, coding and keys of one agent, set up from the run's recipe.
+    """One agent's merge rule, selection, codec and keys, built from the run's recipe.
 
     Parameters
     ----------
     key : the agent's Ed25519 private key, 32 raw bytes
-    number : the agent's number
+    number : the agent's index
     run : the run's name, which every envelope is bound to
     base : 16-byte digest of the base model
-    layout : of the adapter
-    initial : the adapter all agents of the run begin with, float32 [P]
-    arrays : the home's arrays; those under "rule/" and "density" bring the state of both back
+    layout : the adapter's layout
+    initial : the run's initial adapter, float32 [P]
+    arrays : the persisted arrays, from which "rule/..." and "density" are restored
     """
 
     def __init__(
@@ -115,35 +122,43 @@ class Exchange:
         self.hostile = hostile_agent(recipe, number, self.session, key, self.bounds)
 
     def restore(self, arrays: Mapping[str, np.ndarray]) -> None:
-        """Go on from what `arrays` once gave; without any, from the beginning."""
+        """Restore the state returned by `arrays`, or reset it if there is none."""
         self.rule = self.new_rule()
-        kept = {name.removeprefix(PREFIX): array for name, array in arrays.items() if name.startswith(PREFIX)}
-        if kept:
+        rule_state = {
+            name.removeprefix(PREFIX): array for name, array in arrays.items() if name.startswith(PREFIX)
+        }
+        if rule_state:
             self.rule.load_state(
-                {name: self.initial if _stands_for_initial(array) else array for name, array in kept.items()}
+                {
+                    name: self.initial if _is_initial_placeholder(array) else array
+                    for name, array in rule_state.items()
+                }
             )
         if isinstance(self.density, Adaptive) and DENSITY in arrays:
             self.density.value = arrays[DENSITY].copy()
 
     def arrays(self) -> dict[str, np.ndarray]:
-        """The rule's state, to be committed with everything else. An array that is the adapter all agents begin with,
-        as it follows from the recipe, is kept without its entries."""
-        kept = {
-            PREFIX + name: array[:0] if _same_bits(array, self.initial) else array
+        """Return the state to commit. Copies of the initial adapter, which the recipe determines, are stored empty."""
+        rule_state = {
+            PREFIX + name: array[:0] if _is_bit_identical(array, self.initial) else array
             for name, array in self.rule.state.items()
         }
-        return kept | {DENSITY: self.density.value} if isinstance(self.density, Adaptive) else kept
+        return (
+            rule_state | {DENSITY: self.density.value} if isinstance(self.density, Adaptive) else rule_state
+        )
 
     def start(self, adapter: np.ndarray) -> np.ndarray:
-        """What a round of learning starts from, float32 [P]; for an agent that learns alone its adapter as it is."""
+        """Return the adapter that a round trains from, float32 [P]. Without a topology it is unchanged."""
         return adapter if self.topology is None else self.rule.start(adapter)
 
     def seal(self, state: State, round: int, rewards: Sequence[RewardReport] = ()) -> Outcome:
-        """Select, code and sign what this round shares (eq. 3): one envelope, the same for every neighbour, and
-        the envelopes of others that are to be passed on."""
+        """Select, encode and sign the round's update (eq. 3).
+
+        The outbox holds one envelope for all neighbours, and the envelopes to forward.
+        """
         if self.topology is None:
             return Outcome(state.adapter, {})
-        if not self.topology.neighbours(self.number, round):  # nothing leaves; the rule keeps what was learnt
+        if not self.topology.neighbours(self.number, round):  # send nothing; the rule retains the change
             nothing = np.zeros(0, np.int64), np.zeros(0, np.float32)
             return Outcome(self.rule.record(state.adapter, *nothing, round), {})
         if self.forwarding is not None and self.hostile is None:
@@ -165,27 +180,27 @@ class Exchange:
         adapter = self.rule.record(state.adapter, indices, sealed.update.values, round)
         metrics = self._measure_update(indices, sealed.data)
         if self.rule.kind != "values":
-            unknown = offer.values.copy()
-            unknown[indices] -= sealed.update.values
-            metrics |= self._followed(drift(float(np.linalg.norm(unknown)), state.adapter, self.initial))
-        told = {label_for(0): sealed.data}
+            unsent = offer.values.copy()
+            unsent[indices] -= sealed.update.values
+            metrics |= self._adapt_density(drift(float(np.linalg.norm(unsent)), state.adapter, self.initial))
+        outbox = {label_for(0): sealed.data}
         if self.hostile is not None:
-            told = self.hostile.told(offer, sealed, self.topology.neighbours(self.number, round), round)
-        if self.forwarding is not None and told:
+            outbox = self.hostile.told(offer, sealed, self.topology.neighbours(self.number, round), round)
+        if self.forwarding is not None and outbox:
             state.last_seen[self.did] = round
-            self.forwarding.hold(state, self.number, round, next(iter(told.values())))
+            self.forwarding.hold(state, self.number, round, next(iter(outbox.values())))
         relayed = state.relay if self.forwarding is None else self.forwarding.relayed(state, round)
-        return Outcome(adapter, metrics, told | relayed)
+        return Outcome(adapter, metrics, outbox | relayed)
 
     def merge(self, state: State, mail: Mapping[str, bytes], newest: int | None = None) -> Outcome:
-        """Open and merge the mail (eq. 4).
+        """Verify and merge the received envelopes (eq. 4).
+
+        Records each sender's newest round in `state.last_seen`, and the envelopes to forward in `state.relay`.
 
         Parameters
         ----------
-        newest : the highest round that an agent can have finished by now; see `newest_round`. A sender's word is not
-            taken for how far the run is: a post-dated update would be there before the others it is compared with.
-
-        Newest rounds per sender go into `state.last_seen`, what is to be passed on into `state.relay`.
+        newest : the highest round that an agent can have finished; see `newest_round`. Senders are not trusted on
+            this, because a post-dated update would arrive before those it must be compared with.
         """
         if not mail:
             return Outcome(state.adapter, {"merged": 0.0})
@@ -193,60 +208,60 @@ class Exchange:
         received: list[Received] = []
         updates: list[tuple[int, Update]] = []
         ages: list[int] = []
-        numbers = authors(state)
-        near = set() if self.forwarding is not None else {numbers[did] for did in self.near(state)}
-        signers = Signers(did for did, n in numbers.items() if self.forwarding is not None or n in near)
-        expected = self._expectation(state, numbers, signers, self.newest_round(state, newest))
+        agent_ids = authors(state)
+        near = set() if self.forwarding is not None else {agent_ids[did] for did in self.near(state)}
+        signers = Signers(did for did, n in agent_ids.items() if self.forwarding is not None or n in near)
+        expected = self._build_expectation(state, agent_ids, signers, self.newest_round(state, newest))
         contradictions = Contradictions(state)
-        for label, piece in mail.items():
+        for label, data in mail.items():
             try:
-                envelope, others = open_countersigned(piece, self.session.run, signers)
-                came = Came(label, piece, envelope, frozenset(numbers[did] for did in others))
-                update = open_envelope(came.envelope, expected)
-                author = numbers[update.sender]
+                envelope, countersigners = open_countersigned(data, self.session.run, signers)
+                arrival = Came(label, data, envelope, frozenset(agent_ids[did] for did in countersigners))
+                update = open_envelope(arrival.envelope, expected)
+                author = agent_ids[update.sender]
                 self.bounds.check(update)
                 if self.forwarding is not None:
-                    self.forwarding.take(state, author, update.round, came, contradictions)
-                ages.append(self._age(state, update))
+                    self.forwarding.take(state, author, update.round, arrival, contradictions)
+                ages.append(self._measure_staleness(state, update))
             except Refusal as error:
                 name = f"refused/{error.name}"
                 if self.forwarding is not None and isinstance(error, Replayed):
-                    name = "duplicates"  # several neighbours pass the same envelope on
-                    signer, round = said_by(came.envelope)
-                    author = numbers[signers.named(signer)[0]]
-                    self.forwarding.look(state, author, round, came, contradictions)
+                    name = "duplicates"  # several neighbours forward the same envelope
+                    signer, round = said_by(arrival.envelope)
+                    author = agent_ids[signers.named(signer)[0]]
+                    self.forwarding.look(state, author, round, arrival, contradictions)
                 counts[name] += 1
                 continue
             expected.accepted(update)
             state.last_seen[update.sender] = max(update.round, state.last_seen.get(update.sender, 0))
-            received.append(self._weighed(author, update, ages[-1]))
+            received.append(self._weigh_update(author, update, ages[-1]))
             updates.append((author, update))
-            if self.forwarding is not None and self._passes_on(state, update):
-                self.forwarding.pass_on(state, author, update.round, came, newest)
-        apart = sum(not update.indices.size for update in received)  # of another shape: heard, not merged
-        metrics = dict(counts) | {"merged": float(len(received) - apart)}
-        if apart:
-            metrics["unlike"] = float(apart)
+            if self.forwarding is not None and self._should_forward(state, update):
+                self.forwarding.pass_on(state, author, update.round, arrival, newest)
+        mismatched = sum(not update.indices.size for update in received)  # another shape: reports only
+        metrics = dict(counts) | {"merged": float(len(received) - mismatched)}
+        if mismatched:
+            metrics["unlike"] = float(mismatched)
         adapter = state.adapter
         if received:
             metrics["staleness"] = float(np.mean(ages))
             if self.rule.kind == "values":
-                metrics |= self._followed(distances(self.layout, adapter, self.initial, received))
+                metrics |= self._adapt_density(distances(self.layout, adapter, self.initial, received))
             adapter = self.rule.merge(adapter, received, state.round)
         if self.forwarding is not None:
             if self.forwarding.exclude(state, self.rule, contradictions):
                 adapter = self.rule.merge(adapter, [], state.round)
             metrics |= self.forwarding.compare(state, updates)
-        heard = [(author, update.round, update.rewards) for author, update in updates]
-        return Outcome(adapter, metrics, rewards=heard)
+        rewards = [(author, update.round, update.rewards) for author, update in updates]
+        return Outcome(adapter, metrics, rewards=rewards)
 
     def newest_round(self, state: State, newest: int | None) -> int:
-        """The highest round of which an update is taken.
+        """Return the highest round for which an update is accepted.
 
         Parameters
         ----------
-        newest : as the message says that brought the mail; None: the one after the agent's own where all are in step,
-            else any of the run
+        newest : the limit stated by the delivering message. None means the agent's next round in synchronous runs,
+            and the run's last round otherwise.
         """
         if newest is None:
             newest = state.round + 1 if self.in_step else self.last_round
@@ -259,21 +274,23 @@ class Exchange:
             "envelope_bytes": float(len(data)),
         }
 
-    def _expectation(
-        self, state: State, numbers: Mapping[str, int], signers: Signers, newest: int
+    def _build_expectation(
+        self, state: State, agent_ids: Mapping[str, int], signers: Signers, newest: int
     ) -> Expectation:
-        """Whose updates are taken, and which rounds; it follows `state.last_seen` as that grows."""
+        """Build the accepted senders and rounds. The result tracks later changes to `state.last_seen`."""
         missing: dict[str, set[int]] = {}
         if isinstance(self.rule, Epidemic):
-            missing = {did: set(self.rule.seen.missing.get(number, ())) for did, number in numbers.items()}
+            missing = {
+                did: set(self.rule.seen.missing.get(agent_id, ())) for did, agent_id in agent_ids.items()
+            }
         return Expectation(
             self.session, signers, state.last_seen, missing, newest, self.mixed, replaced(state)
         )
 
-    def _age(self, state: State, update: Update) -> int:
-        """How many rounds late an update is.
+    def _measure_staleness(self, state: State, update: Update) -> int:
+        """Return an update's staleness in rounds.
 
-        With a round barrier: the receiver's round less the sender's. Without one: see `staleness.py`.
+        With a round barrier, this is the receiver's round minus the sender's. Otherwise see `staleness.py`.
 
         Raises
         ------
@@ -291,40 +308,40 @@ class Exchange:
             raise TooStale(f"the update is {age} rounds old; the limit is {self.max_staleness}")
         return age
 
-    def _passes_on(self, state: State, update: Update) -> bool:
-        """Whether an update goes on: its age is told by the receiver's round, or by the newest round of its sender."""
+    def _should_forward(self, state: State, update: Update) -> bool:
+        """Return whether to forward an update, measuring its age by the receiver's round or its sender's newest."""
         reached = state.round if self.in_step else max(update.round, state.last_seen[update.sender])
         return isinstance(self.rule, Epidemic) and self.rule.passes_on(update.round, reached)
 
     def near(self, state: State) -> list[str]:
-        """The did:keys of those who may send to this agent: its neighbours of this round and the next."""
+        """Return the did:keys that may send to this agent: its neighbours in this round and the next."""
         if self.topology is None:
             return []
         rounds = (state.round, state.round + 1)
-        numbers = {n for round in rounds for n in self.topology.neighbours(self.number, round)}
-        return [did for number, did in state.roster.items() if int(number) in numbers]
+        neighbours = {n for round in rounds for n in self.topology.neighbours(self.number, round)}
+        return [did for agent_id, did in state.roster.items() if int(agent_id) in neighbours]
 
     def heeded(self, state: State) -> list[str]:
-        """Those of them whose word is taken."""
+        """Return the did:keys from `near` that are not excluded."""
         return [did for did in self.near(state) if did not in state.excluded]
 
-    def _weighed(self, sender: int, update: Update, age: int) -> Received:
+    def _weigh_update(self, sender: int, update: Update, age: int) -> Received:
         assert self.topology is not None
         weight = self.topology.weights(self.number, update.round).get(sender, 0.0)
         if not self.in_step:
             weight *= staleness_weight(age, self.staleness_power, self.max_staleness)
         return Received(sender, weight, update.round, update.indices, update.values)
 
-    def _followed(self, metrics: dict[str, float]) -> dict[str, float]:
-        """An adaptive density follows the drift."""
+    def _adapt_density(self, metrics: dict[str, float]) -> dict[str, float]:
+        """Feed the drift to an adaptive density, and return the metrics unchanged."""
         if isinstance(self.density, Adaptive) and "drift" in metrics:
             self.density.observe(metrics["drift"])
         return metrics
 
 
-def _same_bits(one: np.ndarray, other: np.ndarray) -> bool:
+def _is_bit_identical(one: np.ndarray, other: np.ndarray) -> bool:
     return one.dtype == other.dtype and one.shape == other.shape and one.tobytes() == other.tobytes()
 
 
-def _stands_for_initial(array: np.ndarray) -> bool:
+def _is_initial_placeholder(array: np.ndarray) -> bool:
     return array.dtype == np.float32 and array.shape == (0,)

@@ -1,4 +1,4 @@
-"""What a hostile agent of an experiment does in place of an honest one; the vectors it sends are in `attacks.py`."""
+"""The behaviour of a Byzantine agent in experiments. `attacks.py` computes the vectors that it sends."""
 
 from __future__ import annotations
 
@@ -16,18 +16,18 @@ from symphony_fl.exchange.messages.envelope import Sealed, seal
 from symphony_fl.exchange.messages.session import Session, Update
 from symphony_fl.exchange.rules.rule import Offer
 
-_OTHERS = 1 << 20  # the label of the second of two envelopes; relayed ones are numbered from 1
+_SECOND_LABEL = 1 << 20  # the label of the second of two envelopes; relayed ones are numbered from 1
 
 
 class Hostile:
-    """One hostile agent. Its key is one of the run's, and its envelopes are well formed.
+    """A Byzantine agent, with a valid key and well-formed envelopes.
 
     Parameters
     ----------
-    recipe : of the run; its adversary names an attack.
-    number : the agent's.
-    session, key : as of `Exchange`.
-    bounds : what receivers take.
+    recipe : the run's recipe, whose adversary names an attack.
+    number : the agent's index.
+    session, key : see `Exchange`.
+    bounds : the limits that receivers enforce.
     """
 
     def __init__(self, recipe: Recipe, number: int, session: Session, key: bytes, bounds: Bounds) -> None:
@@ -43,9 +43,9 @@ class Hostile:
         self.bounds = bounds
 
     def told(self, offer: Offer, honest: Sealed, neighbours: Sequence[int], round: int) -> dict[str, bytes]:
-        """Label -> envelope: what goes to which neighbour in place of an honest agent's envelope.
+        """Return the labelled envelopes to send instead of the honest one.
 
-        The agent itself goes on as if it had told the truth, so what it learns stays as long as an honest change.
+        The agent's own state continues as if it had sent the honest update, so its changes keep an honest magnitude.
         """
         if self.rounds and round not in self.rounds:
             return {label_for(0): honest.data}
@@ -53,28 +53,31 @@ class Hostile:
             case "silent":
                 return {}
             case "equivocate":
-                other = self._sealed(-offer.values, offer.values, honest.update, round)
-                return {label_for(0, neighbours[:1]): honest.data, label_for(_OTHERS, neighbours[1:]): other}
-        still = self.bounds.initial if self.bounds.values else 0.0 * offer.values
-        moved = self._moved(offer.values - still, round)
+                negated = self._seal_values(-offer.values, offer.values, honest.update, round)
+                return {
+                    label_for(0, neighbours[:1]): honest.data,
+                    label_for(_SECOND_LABEL, neighbours[1:]): negated,
+                }
+        baseline = self.bounds.initial if self.bounds.values else 0.0 * offer.values
+        change = self._apply_attack(offer.values - baseline, round)
         dated = min(round + self.ahead, self.last_round)
-        return {label_for(0): self._sealed(still + moved, moved, honest.update, dated)}
+        return {label_for(0): self._seal_values(baseline + change, change, honest.update, dated)}
 
     def corrupt(self, values: np.ndarray, round: int) -> np.ndarray | None:
         """Return the values that replace an update or a sum under the `tree` rule; None to send nothing."""
         if self.rounds and round not in self.rounds:
             return values
-        return None if self.attack.name == "silent" else self._moved(values, round)
+        return None if self.attack.name == "silent" else self._apply_attack(values, round)
 
-    def _moved(self, movement: np.ndarray, round: int) -> np.ndarray:
+    def _apply_attack(self, movement: np.ndarray, round: int) -> np.ndarray:
         options = self.attack
         strength = self.bounds.largest(round)
         if isinstance(options, ScaleOptions | RandomAttackOptions | ColludeOptions):
             strength = options.strength
         return attack(options.name, movement, strength, self.seed, self.number, round)
 
-    def _sealed(self, values: np.ndarray, score: np.ndarray, honest: Update, dated: int) -> bytes:
-        """An envelope with these values, float32 [P], where the scores are highest."""
+    def _seal_values(self, values: np.ndarray, score: np.ndarray, honest: Update, dated: int) -> bytes:
+        """Seal the values, float32 [P], at the coordinates with the highest scores, dated to round `dated`."""
         indices = self.session.selection.select(score, dated)
         return seal(
             self.session,
@@ -91,6 +94,6 @@ class Hostile:
 def hostile_agent(
     recipe: Recipe, number: int, session: Session, key: bytes, bounds: Bounds
 ) -> Hostile | None:
-    """The hostile part of agent ``number``; None of an honest one."""
+    """Return agent `number`'s Byzantine behaviour, or None if it is honest."""
     honest = number not in recipe.adversary.agents or isinstance(recipe.adversary.attack, NoAttackOptions)
     return None if honest else Hostile(recipe, number, session, key, bounds)

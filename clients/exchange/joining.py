@@ -1,7 +1,7 @@
-"""The state that agents of a running network share, for one that joins them (`epidemic` with the pool `agents`).
+"""Transfer of the shared state to a late joiner (`epidemic` with the `agents` combiner).
 
-What was said up to `settled` rounds ago has reached all agents, so up to there all of them have the same state, to the
-last bit. What was said since travels as it was signed, and the newcomer opens it like any mail.
+Updates up to the settled round have reached all agents, whose states are bit-identical up to there. Later updates are
+sent as signed envelopes, which the late joiner verifies and merges as usual.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ from symphony_fl.refusals import TooLarge
 
 
 def shared_state(exchange: Exchange, state: State) -> tuple[SharedState, list[bytes]]:
-    """(what all agents have in common, the envelopes that came since) after the agent's last round."""
-    rule, settled = exchange.rule, _settled(exchange, state.round)
-    assert isinstance(rule, Epidemic) and exchange.forwarding is not None  # check_recipe sees to it
+    """Return the state that all agents share after this agent's last round, and the envelopes of later rounds."""
+    rule, settled = exchange.rule, _find_settled_round(exchange, state.round)
+    assert isinstance(rule, Epidemic) and exchange.forwarding is not None  # ensured by check_recipe
     later, counted = [], []
     for name, data in state.held.items():
         round, author = map(int, name.split("/"))
@@ -30,7 +30,7 @@ def shared_state(exchange: Exchange, state: State) -> tuple[SharedState, list[by
                 counted.append(Received(author, 0.0, round, *read_again(data, exchange.session)))
     excluded = tuple(sorted((author, did, first) for did, (author, first) in state.excluded.items()))
     silent = {
-        (author, round)  # nothing of these rounds counts, whichever agent heard it
+        (author, round)  # these rounds count for no agent, received or not
         for author, _, first in excluded
         for round in range(first, first + exchange.forwarding.settled)
     }
@@ -44,22 +44,22 @@ def shared_state(exchange: Exchange, state: State) -> tuple[SharedState, list[by
 
 
 def go_on_from(exchange: Exchange, state: State, shared: SharedState, round: int) -> None:
-    """Take the network's state for one's own, as of a round that the others have finished.
+    """Replace the local state with the network's, as of a round that the others have finished.
 
     Raises
     ------
     TooLarge
-        An entry is beyond what so many rounds of training can change.
+        A coordinate changed more than that many rounds of training allow.
     """
     rule = exchange.rule
     assert isinstance(rule, Epidemic) and exchange.forwarding is not None
-    places = exchange.forwarding.topology.agents
-    most = places * max(1, shared.round) * exchange.bounds.largest(0) / UNIT
-    if max(-float(shared.total.min()), float(shared.total.max())) > 1.01 * most:
+    agents = exchange.forwarding.topology.agents
+    limit = agents * max(1, shared.round) * exchange.bounds.largest(0) / UNIT
+    if max(-float(shared.total.min()), float(shared.total.max())) > 1.01 * limit:
         raise TooLarge(
-            f"a parameter of the shared state exceeds {most * UNIT:.3g}, the limit after {shared.round} rounds"
+            f"a parameter of the shared state exceeds {limit * UNIT:.3g}, the limit after {shared.round} rounds"
         )
-    missing: dict[int, set[int]] = {author: set() for author in range(places)}
+    missing: dict[int, set[int]] = {author: set() for author in range(agents)}
     for author, old in shared.missing:
         missing.get(author, set()).add(old)
     rule.go_on_from(shared.total, shared.round, missing)
@@ -70,8 +70,10 @@ def go_on_from(exchange: Exchange, state: State, shared: SharedState, round: int
     state.adapter = rule.merge(state.adapter, [], round)
 
 
-def _settled(exchange: Exchange, round: int) -> int:
-    """The newest round of which all agents have heard everything, once this one is finished; one less than that, since
-    neighbours compare what they have heard of the newest."""
+def _find_settled_round(exchange: Exchange, round: int) -> int:
+    """Return the last round that all agents have fully received after `round`, minus one.
+
+    The newest such round is left out because neighbours still compare their digests of it.
+    """
     assert exchange.forwarding is not None and exchange.forwarding.lag is not None
     return max(0, round - exchange.forwarding.lag - 1)

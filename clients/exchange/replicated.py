@@ -68,9 +68,9 @@ class ReplicatedExchange(Exchange):
         return sealed
 
     def merge(self, state: State, mail: Mapping[str, bytes], newest: int | None = None) -> Outcome:
-        numbers = authors(state)
+        agent_ids = authors(state)
         expected = Expectation(
-            self.session, Signers(numbers), max_round=self.newest_round(state), replaced=replaced(state)
+            self.session, Signers(agent_ids), max_round=self.newest_round(state), replaced=replaced(state)
         )
         counts: Counter[str] = Counter()
         received, rewards = [], []
@@ -80,8 +80,8 @@ class ReplicatedExchange(Exchange):
                 self.bounds.check(update)
                 if update.round <= self.checkpoint.info.round:
                     raise TooStale(f"round {update.round} is already part of the checkpoint")
-                blob = BlobId(update.round, numbers[update.sender], hash_blob(data))
-                if _name(blob) in state.held:
+                blob = BlobId(update.round, agent_ids[update.sender], hash_blob(data))
+                if _format_key(blob) in state.held:
                     counts["duplicates"] += 1
                     continue
                 if not store_update(state, blob, data):
@@ -124,7 +124,9 @@ class ReplicatedExchange(Exchange):
         """Drop the updates outside the span, and recompute the shared state."""
         first, last = self.checkpoint.info.round, self.newest_round(state)
         state.held = {
-            _name(blob): data for blob, data in list_updates(state).items() if first < blob.round <= last
+            _format_key(blob): data
+            for blob, data in list_updates(state).items()
+            if first < blob.round <= last
         }
         self.rule, _ = self._replay(state, last)
         state.adapter = self.rule.merge(self.initial, [], state.round)
@@ -162,13 +164,13 @@ def list_updates(state: State) -> dict[BlobId, bytes]:
     }
 
 
-def _name(blob: BlobId) -> str:
+def _format_key(blob: BlobId) -> str:
     return f"{blob.round}/{blob.author}/{blob.digest.hex()}"
 
 
 def store_update(state: State, blob: BlobId, data: bytes) -> bool:
     """Store an update; return False if its author signed another for that round. The two lowest digests stay."""
-    state.held[_name(blob)] = data
+    state.held[_format_key(blob)] = data
     prefix = f"{blob.round}/{blob.author}/"
     variants = sorted(name for name in state.held if name.startswith(prefix))
     for name in variants[2:]:

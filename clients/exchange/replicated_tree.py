@@ -62,7 +62,12 @@ class ReplicatedTreeExchange(TreeExchange, ReplicatedExchange):
         covered: defaultdict[int, set[int]] = defaultdict(set)
         signed = set()
         for blob in sorted(
-            stored, key=lambda one: (one.round, self.build_tree(one.round).locate(one.author), one)
+            stored,
+            key=lambda blob_id: (
+                blob_id.round,
+                self.build_tree(blob_id.round).locate(blob_id.author),
+                blob_id,
+            ),
         ):
             contributors = self.format.read_contributors(stored[blob])
             if blob[:2] not in signed and not contributors & covered[blob.round]:
