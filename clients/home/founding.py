@@ -1,4 +1,4 @@
-"""What a home was founded for: one run and one recipe, which its state would be misread under any other.
+"""The binding of a state directory to one run and recipe. Any other recipe would misread its state.
 
 founding.json = {"run": its name, "recipe_json": the recipe received, "sha256": of both, "version": of the format}
 
@@ -26,35 +26,35 @@ AGAIN = "restore it from a backup, or delete the state directory to restart this
 
 
 class HomeError(LocalError, RuntimeError):
-    """A home that cannot be opened; the message names the file and what is wrong."""
+    """A state directory cannot be opened. The message names the file and the problem."""
 
 
 def found(folder: Path, run: str, recipe_json: str, *, has_state: bool, pinned: str = "") -> None:
-    """Bind a home to a run and its recipe, or update the recipe if `Recipe.can_resume` allows it.
+    """Bind a state directory to a run and its recipe, or update the recipe if `Recipe.can_resume` allows it.
 
     `pinned` is the owner's pin, which the caller has checked. It stays valid for the updated recipe.
 
     Raises
     ------
     HomeError
-        It was founded for another run or recipe, or has a state and what it was founded for is lost.
+        The directory belongs to another run or recipe, or has saved state but lost its binding.
     """
     path = folder / FOUNDING
     founding = {"run": run, "recipe_json": recipe_json}
     if not os.path.lexists(path):
         if has_state:
             raise HomeError(f"{path}: missing, but the directory has saved state; {AGAIN}")
-    elif (ours := read_founding(folder)) == founding:
+    elif (stored := read_founding(folder)) == founding:
         return
-    elif ours["run"] != run or not _can_resume(recipe_json, ours["recipe_json"]):
-        what = "another recipe" if ours["run"] == run else f"run {ours['run']!r}"
+    elif stored["run"] != run or not _can_resume(recipe_json, stored["recipe_json"]):
+        owner = "another recipe" if stored["run"] == run else f"run {stored['run']!r}"
         raise HomeError(
-            f"{path}: this state directory belongs to {what}, not to {run!r} with the received recipe",
+            f"{path}: this state directory belongs to {owner}, not to {run!r} with the received recipe",
             "run: the agent's state directory with that name belongs to another run or recipe",
         )
-    elif _is_translation(recipe_json, ours["recipe_json"]):
+    elif _is_translation(recipe_json, stored["recipe_json"]):
         return  # the owner may have pinned the digest of the original text
-    values = add_version(founding | {"sha256": _checksum(founding)}, FOUNDING)
+    values = add_version(founding | {"sha256": _compute_checksum(founding)}, FOUNDING)
     if pinned and path.exists():
         values["pinned"] = pinned
     write_atomically(path, json.dumps(values, indent=1).encode())
@@ -65,7 +65,7 @@ def _is_translation(received: str, stored: str) -> bool:
 
 
 def continues_pinned_recipe(folder: Path, digest: str, recipe_json: str) -> bool:
-    """Return whether a recipe resumes this home's run, and the owner approved that run by pinning `digest`."""
+    """Return whether a recipe resumes this directory's run, and the owner approved that run by pinning `digest`."""
     if not digest or not os.path.lexists(folder / FOUNDING):
         return False
     stored = read_founding(folder)["recipe_json"]
@@ -84,12 +84,12 @@ def _can_resume(received: str, stored: str) -> bool:
 
 
 def read_founding(folder: Path) -> dict[str, str]:
-    """{"run": its name, "recipe_json": the resolved recipe}.
+    """Return the binding: {"run": its name, "recipe_json": the resolved recipe}.
 
     Raises
     ------
     HomeError
-        There is none, or it is not what was written.
+        The file is missing or corrupt.
     """
     path = folder / FOUNDING
     if not os.path.lexists(path):
@@ -99,12 +99,12 @@ def read_founding(folder: Path) -> dict[str, str]:
         check_version(values, path, error=HomeError)
         founding = {name: str(values[name]) for name in ("run", "recipe_json")}
         is_legacy = "sha256" not in values and compute_legacy_digest(founding["recipe_json"])
-        if not is_legacy and values["sha256"] != _checksum(founding):
+        if not is_legacy and values["sha256"] != _compute_checksum(founding):
             raise ValueError("checksum mismatch")
     except (OSError, ValueError, KeyError, TypeError, RecursionError) as error:
         raise HomeError(f"{path}: corrupt ({error}); {AGAIN}") from None
     return founding
 
 
-def _checksum(founding: Mapping[str, str]) -> str:
+def _compute_checksum(founding: Mapping[str, str]) -> str:
     return hashlib.sha256(json.dumps(founding, sort_keys=True).encode()).hexdigest()

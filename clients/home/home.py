@@ -1,24 +1,26 @@
-"""The agent's home: a folder that outlives processes, opened at a whole round after `kill -9` at any instant.
+"""An agent's state directory, which reopens at a complete round after `kill -9` at any instant.
 
     home/
       key                     Ed25519 private key, mode 0600: the agent's identity (`symphony_fl/identity/key_file.py`)
-      peers.json              optional: what the run must hold, first of all every agent's did:key (`pins.py`)
-      founding.json           the recipe this home was founded for, and the run's name
+      peers.json              optional: requirements for the run, above all every agent's did:key (`pins.py`)
+      founding.json           the name and recipe of the directory's run
       state.safetensors       the last commit: adapter, optimizer and exchange state, outbox, counters
-      state.copy.safetensors  a second copy: damage to one file loses nothing
-      mail.safetensors        mail that was merged and confirmed since; merged again when the home is opened
+      state.copy.safetensors  a second copy, so that one corrupt file loses nothing
+      mail.safetensors        journal of the messages merged and acknowledged since; replayed on opening
       mail.copy.safetensors   a second copy
-      home.lock               held while a process works in the home
+      home.lock               held while a process uses the directory
 
-A device has one home per run; key and peers.json lie beside the homes and serve all of them.
+A device has one directory per run, and one key and peers.json outside them for all runs.
 
-All state of an agent is one file, so one rename commits it: write both files aside, fsync them, rename one and then
-the other, fsync the folder. A round is one commit. Mail that comes without a round, as with an evaluation, is confirmed
-by the answer, so it must be on disk by then. It is stored as received, in a hundredth of the bytes of a commit.
+An agent's whole state is one file, so one rename commits it: write both copies under temporary names, fsync them,
+rename one and then the other, and fsync the directory. Each round is one commit. Messages that arrive without a
+round, as with an evaluation, are acknowledged by the reply and must be on disk by then. They are journaled as
+received, in about a hundredth of the bytes of a commit.
 
-A damaged file is replaced by its copy. That never undoes what other agents have seen: no message leaves before both
-copies of the commit are on disk (`open` ensures this after a kill in between). An older state would undo it: confirmed
-mail is not delivered again, and a repeated round with other mail makes another update of the same number.
+A corrupt file is restored from its copy. This never rolls back state that other agents have seen, because nothing is
+sent before both copies of a commit are on disk (`open` ensures this after a kill in between). An older state would be
+unsafe: acknowledged messages are not redelivered, and repeating a round with other messages would sign a second
+update for it.
 """
 
 from __future__ import annotations
@@ -39,19 +41,19 @@ from symphony_fl.config.options import Recipe
 from symphony_fl.identity.key_file import KEY_FILE, check_pins, open_key_file
 from symphony_fl.storage.folders import locked
 
-GONE = ".gone-"  # begins the name of a home that is being removed; no run is called so
+GONE = ".gone-"  # name prefix of a directory being deleted; not a valid run name
 STATE, COPY = "state.safetensors", "state.copy.safetensors"
 MAIL, MAIL_COPY = "mail.safetensors", "mail.copy.safetensors"
 
 
 class Home:
-    """One agent's folder. Use `locked()`, or `acquire()` and `release()`, around every read-change-commit.
+    """One agent's state directory. Hold `locked()`, or `acquire()` until `release()`, from reading to committing.
 
     Parameters
     ----------
-    folder : made if it is not there
-    identity : where key and pins lie, if not in the home itself
-    room : where the folder is to be made by `make` only: called before, to see to it that there is room for one more
+    folder : the directory, created if it is missing
+    identity : the directory of the key and pins; `folder` by default
+    room : called to free capacity before the directory is created. If given, only `make` creates it.
     """
 
     def __init__(
@@ -59,37 +61,37 @@ class Home:
     ) -> None:
         self.folder = folder
         self.identity = identity or folder
-        self._room = room
-        self._held = ExitStack()
+        self._free_capacity = room
+        self._lock_stack = ExitStack()
         self._state = ReplicatedFile(folder / STATE, folder / COPY, read_state)
-        self._mail = ReplicatedFile(folder / MAIL, folder / MAIL_COPY, read_mail)
+        self._journal = ReplicatedFile(folder / MAIL, folder / MAIL_COPY, read_mail)
         self._committed = ""  # checksum of the last commit
         if room is None:
             self.make()
 
     def make(self) -> bool:
-        """Make the folder; False where it is there. Raises HomeError where there is no room for it."""
+        """Create the directory and return True, or False if it exists. Raises HomeError if the device is full."""
         if self.folder.is_dir():
             return False
-        if self._room is not None:
-            self._room()
+        if self._free_capacity is not None:
+            self._free_capacity()
         self.folder.mkdir(parents=True, exist_ok=True, mode=0o700)
         return True
 
     def discard(self) -> None:
-        """Remove a home that no other agent knows of yet. A kill meanwhile leaves no home that looks whole."""
+        """Delete a directory that no other agent knows of yet. A kill cannot leave a partial one under its name."""
         gone = self.folder.with_name(f"{GONE}{self.folder.name}")
         os.replace(self.folder, gone)
         shutil.rmtree(gone)
 
     @contextmanager
     def locked(self, timeout: float = 60.0) -> Iterator[None]:
-        """Keep other processes out.
+        """Lock the directory against other processes.
 
         Raises
         ------
         HomeError
-            There is no home, or another process still holds it after `timeout` seconds.
+            The directory does not exist, or another process still holds it after `timeout` seconds.
         """
         if not self.folder.is_dir():
             raise HomeError(f"{self.folder}: no such state directory", NOT_GREETED)
@@ -101,34 +103,34 @@ class Home:
             yield
 
     def acquire(self) -> None:
-        """Keep other processes out until `release`, or until this process ends. Raises HomeError as `locked` does."""
-        self._held.enter_context(self.locked())
+        """Lock the directory until `release` or the end of this process. Raises HomeError as `locked` does."""
+        self._lock_stack.enter_context(self.locked())
 
     def release(self) -> None:
-        """Let other processes in."""
-        self._held.close()
+        """Release the lock taken by `acquire`."""
+        self._lock_stack.close()
 
     def key(self) -> bytes:
-        """The 32 raw bytes of the agent's Ed25519 private key, made at the first call.
+        """Return the agent's Ed25519 private key, 32 raw bytes, generating it on first use.
 
         Raises
         ------
         KeyFileError
-            The file holds no key, or others than its owner may read it or replace it.
+            The file holds no key, or other users can read or replace it.
         """
         return open_key_file(self.identity / KEY_FILE).private_key
 
     def rotations(self) -> bytes:
-        """Every key rotation this agent has made, as its neighbours read them (`identity/rotation.py`)."""
+        """Return this agent's key rotations in their wire format (`identity/rotation.py`)."""
         return open_key_file(self.identity / KEY_FILE).rotations
 
     def pins(self) -> Pins | None:
-        """What the device's owner demands of a run, if anything.
+        """Return the device owner's requirements for a run, if any.
 
         Raises
         ------
         PinsError
-            The file cannot be read, or there was one and is none any more.
+            The file cannot be read, or it existed and has been removed.
         """
         check_pins(self.identity, PinsError)
         return read_pins(self.identity)
@@ -143,77 +145,86 @@ class Home:
         return pins.recipe
 
     def check(self, recipe: Recipe) -> None:
-        """What can be refused of a recipe before there is a home: that it is not what the owner demands, and that the
-        agent's identity is not whole. Raises PinsError, KeyFileError."""
+        """Check the recipe against the pins, and the key file, before the directory exists.
+
+        Raises PinsError or KeyFileError.
+        """
         self._check_pins(recipe.to_json())
         self.key()
 
     def found(self, run: str, recipe_json: str) -> None:
-        """Bind the home to a run and its recipe.
+        """Bind the directory to a run and its recipe.
 
         Raises
         ------
         HomeError
-            The home was founded for another run or another recipe: its adapter would be misread.
+            The directory belongs to another run or recipe, so its adapter would be misread.
         PinsError
-            The recipe does not hold what the home's pins demand.
+            The recipe violates the pins.
         """
         pinned = self._check_pins(recipe_json)
-        state = any(os.path.lexists(self.folder / name) for name in (STATE, COPY))
-        found(self.folder, run, recipe_json, has_state=state, pinned=pinned)
+        has_state = any(os.path.lexists(self.folder / name) for name in (STATE, COPY))
+        found(self.folder, run, recipe_json, has_state=has_state, pinned=pinned)
 
     def founding(self) -> dict[str, str]:
-        """{"run": its name, "recipe_json": the resolved recipe}.
+        """Return the binding: {"run": its name, "recipe_json": the resolved recipe}.
 
         Raises
         ------
         HomeError
-            There is none, or it is not what was written.
+            The file is missing or corrupt.
         """
         return read_founding(self.folder)
 
     def load(self) -> State | None:
-        """The last commit, or None in a new home. Changes nothing, needs no lock.
+        """Return the last commit, or None if there is none. Read-only, so it needs no lock.
 
         Raises
         ------
         HomeError
-            Neither file parses and has the checksum it was committed with.
+            Both copies are corrupt.
         """
-        found = self._state.load()
-        return None if found is None else found.value[0]
+        loaded = self._state.load()
+        return None if loaded is None else loaded.value[0]
 
     def open(self) -> tuple[State | None, str]:
-        """The last commit, once both files hold it, and what was wrong with a file that had to be replaced ("" for
-        nothing). The home must be held. Raises HomeError as `load` does."""
-        found = self._state.open()
-        if found is None:
+        """Load the last commit and repair its copies.
+
+        Return the state, or None, and a description of any corruption that was repaired. The caller must hold the
+        lock. Raises HomeError as `load` does.
+        """
+        loaded = self._state.open()
+        if loaded is None:
             return None, ""
-        state, self._committed = found.value
-        return state, found.damage
+        state, self._committed = loaded.value
+        return state, loaded.damage
 
     def commit(self, state: State, outboxes: int = SYNCHRONOUS_OUTBOXES) -> None:
-        """Make `state` the home's content, atomically, durably and twice, with outboxes and reports of that many
-        rounds."""
+        """Persist `state` atomically and durably in both copies, with the last `outboxes` outboxes and reports."""
         for by_round in (state.outbox, state.reports):
-            for number in sorted(by_round)[:-outboxes]:
-                del by_round[number]
+            for round in sorted(by_round)[:-outboxes]:
+                del by_round[round]
         data, checksum = packed(state)
         self._state.write(data)
         self._committed = checksum
-        self._mail.remove()
+        self._journal.remove()
 
     def keep_mail(self, kept: KeptMail) -> None:
-        """Keep mail that was merged after the last commit, durably and twice, in place of a commit. It is merged anew
-        when the home is opened, which comes to the same."""
-        self._mail.write(packed_mail(kept, self._committed))
+        """Journal the messages merged since the last commit, durably and in two copies, instead of committing.
+
+        Replaying them when the directory is opened gives the same state.
+        """
+        self._journal.write(packed_mail(kept, self._committed))
 
     def kept_mail(self) -> tuple[KeptMail | None, str]:
-        """(what `keep_mail` was given since the last commit, once both files hold it; what was wrong with one of them).
-        `open` comes first. Raises HomeError as `load` does."""
-        found = self._mail.open()
-        if found is None:
+        """Load the journal and repair its copies.
+
+        Return the messages journaled since the last commit, or None, and a description of any corruption. Call `open`
+        first. Raises HomeError as `load` does.
+        """
+        loaded = self._journal.open()
+        if loaded is None:
             return None, ""
-        kept, after = found.value
-        # What a kill between a commit and the removal leaves is in that commit.
-        return kept if after == self._committed else None, found.damage
+        journal, after = loaded.value
+        # A journal left by a kill right after a commit is already part of that commit.
+        return journal if after == self._committed else None, loaded.damage

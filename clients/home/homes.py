@@ -1,8 +1,8 @@
-"""The homes of a device: one per run it takes part in, as many as a server may make it keep.
+"""A device's state directories, one per run, with a limit on how many a server can create.
 
-A home without a finished round gives its place to the next run, the oldest first. Every greeting makes a home, so a
-server could otherwise fill the disk with homes or take up every place. Only the owner removes a home with a finished
-round: a stranger's greeting never deletes an adapter.
+Every handshake creates a directory, so a server could otherwise fill the disk or use up every slot. At the limit,
+directories without a finished round are evicted, oldest first. Only the owner deletes one with a finished round, so a
+stranger's handshake never deletes an adapter.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from clients.home.home import GONE, Home
 from clients.protocol.greeting import check_run_name
 from symphony_fl.storage.folders import made
 
-MAX_HOMES = 64  # runs a device keeps until its owner removes some; bounds what a server can fill
+MAX_HOMES = 64  # stored runs per device; bounds the disk space that a server can use
 
 
 def locate_node_home(node: Path, run: str) -> Home:
@@ -33,39 +33,39 @@ def locate_node_home(node: Path, run: str) -> Home:
 
 
 class Homes:
-    """A device's homes, by the names of runs, which come from the network.
+    """A device's state directories by run name. The names come from the network and are untrusted.
 
     Parameters
     ----------
-    device : its folder; key and pins lie there, once for all homes
+    device : the device's directory, which holds the key and pins for all runs
     """
 
     def __init__(self, device: Path) -> None:
         self.device = device
         self.folder = device / "homes"
-        self._trained: set[str] = set()  # what was found to hold a finished round; it always will
+        self._trained: set[str] = set()  # cache of directories with a finished round, which never lose it
 
     def home_of(self, run: str) -> Home:
-        """The home of a run. Nothing is made before `Home.make`.
+        """Return a run's state directory, which is not created before `Home.make`.
 
         Raises
         ------
         MessageError
-            The name is none.
+            The run name is invalid.
         """
-        return Home(self.folder / check_run_name(run), self.device, room=self._make_room)
+        return Home(self.folder / check_run_name(run), self.device, room=self._free_slot)
 
-    def _make_room(self) -> None:
-        """A place for one more home.
+    def _free_slot(self) -> None:
+        """Evict untrained directories until one more fits.
 
         Raises
         ------
         HomeError
-            Every place is taken by a home that was trained in.
+            Every slot holds a trained run.
         """
-        for remains in self.folder.glob(f"{GONE}*"):  # of a removal that was killed
+        for remains in self.folder.glob(f"{GONE}*"):  # left by an interrupted deletion
             shutil.rmtree(remains, ignore_errors=True)
-        homes = sorted(self._all(), key=lambda path: path.lstat().st_mtime)
+        homes = sorted(self._list_directories(), key=lambda path: path.lstat().st_mtime)
         surplus = len(homes) - MAX_HOMES + 1
         for path in homes:
             if surplus <= 0:
@@ -87,11 +87,11 @@ class Homes:
                 "run: this device has reached its limit of stored runs; its owner must remove some",
             )
 
-    def _all(self) -> Iterator[Path]:
+    def _list_directories(self) -> Iterator[Path]:
         return self.folder.iterdir() if self.folder.is_dir() else iter(())
 
     def _is_trained(self, path: Path) -> bool:
-        """Whether a home holds a finished round; one that cannot be read is not taken for empty."""
+        """Return whether a directory holds a finished round. An unreadable one counts as trained."""
         if not path.is_dir() or path.is_symlink():
             return True
         try:

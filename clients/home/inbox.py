@@ -1,10 +1,10 @@
-"""Mail that neighbours delivered directly, on disk from the moment it is accepted until it is merged.
+"""Directly delivered messages, stored on disk from their acceptance until they are merged.
 
     home/inbox/<agent>-<round>      the body of one delivery (`symphony_fl/exchange/messages/direct_message.py`)
 
-Accepted mail must survive a kill: its sender has the receiver's acknowledgement and sends it no other way. Every sender
-has its own share of the space, so a sender that floods crowds out only its own mail. The endpoint's thread writes here,
-the agent's thread reads.
+Accepted messages must survive a kill, because the sender has its acknowledgement and will not resend them. Each
+sender has its own quota, so a flood displaces only that sender's messages. The endpoint's thread writes, and the
+agent's thread reads.
 """
 
 from __future__ import annotations
@@ -17,20 +17,20 @@ from pathlib import Path
 from symphony_fl.refusals import NoRoom
 from symphony_fl.storage.folders import write_atomically
 
-INBOX_BYTES = 1 << 30  # of all senders together, what a mailbox keeps for one recipient
-INBOX_ROUNDS = 64  # that wait of one sender
+INBOX_BYTES = 1 << 30  # total over all senders, equal to the mailbox's limit per recipient
+INBOX_ROUNDS = 64  # maximum pending rounds per sender
 _NAME = re.compile(r"(0|[1-9]\d{0,9})-([1-9]\d{0,9})")
 
 Name = tuple[int, int]
-"""Agent that delivered it, its round."""
+"""A delivery's sender and round."""
 
 
 class Inbox:
-    """The deliveries that wait.
+    """The deliveries that have not been merged yet.
 
     Parameters
     ----------
-    folder : made if it is not there
+    folder : the directory, created if it is missing
     """
 
     def __init__(self, folder: Path) -> None:
@@ -46,7 +46,7 @@ class Inbox:
                 path.unlink()  # a temporary file of a killed process: never acknowledged
 
     def room(self, sender: int, round: int, share: int) -> int:
-        """Bytes that `sender`, who may have `share` in all, may still deliver with this round's mail."""
+        """Return the bytes that `sender` may deliver for this round, given its total quota `share`."""
         with self._lock:
             waiting = {name: size for name, size in self._sizes.items() if name[0] == sender}
             if len(waiting.keys() - {(sender, round)}) >= INBOX_ROUNDS:
@@ -54,12 +54,12 @@ class Inbox:
             return share - sum(waiting.values()) + waiting.get((sender, round), 0)
 
     def put(self, sender: int, round: int, body: bytes, share: int) -> None:
-        """Keep a body; a second one of the same sender and round takes the place of the first.
+        """Store a delivery's body, replacing any earlier one of the same sender and round.
 
         Raises
         ------
         NoRoom
-            The sender's share, or the disk, is full.
+            The sender's quota, or the disk, is full.
         """
         if len(body) > self.room(sender, round, share):
             raise NoRoom(f"the inbox quota for agent {sender} is used up")
@@ -71,16 +71,16 @@ class Inbox:
             self._sizes[sender, round] = len(body)
 
     def names(self, before: int) -> list[Name]:
-        """What waits of rounds below `before`, by round and agent."""
+        """List the pending deliveries of rounds below `before`, sorted by round and sender."""
         with self._lock:
-            found = [name for name in self._sizes if name[1] < before]
-        return sorted(found, key=lambda name: (name[1], name[0]))
+            pending = [name for name in self._sizes if name[1] < before]
+        return sorted(pending, key=lambda name: (name[1], name[0]))
 
     def body(self, name: Name) -> bytes:
         return (self._folder / f"{name[0]}-{name[1]}").read_bytes()
 
     def forget(self, names: Iterable[Name]) -> None:
-        """These are merged, or cannot be read."""
+        """Delete deliveries that were merged or are unreadable."""
         for sender, round in names:
             (self._folder / f"{sender}-{round}").unlink(missing_ok=True)
             with self._lock:

@@ -1,12 +1,12 @@
-"""What the owner of a device demands of any run its agent takes part in: `peers.json` in the agent's home.
+"""The device owner's requirements for every run, stored in `peers.json`.
 
     {"agents": {"0": "did:key:z6Mk...", "1": "did:key:z6Mk..."},    every agent's did:key, its own included
-     "version": 1,                                                 optional: of this format
-     "encryption": "edge",                                         optional: runs without it are refused
-     "recipe": "0123456789abcdef"}                                 optional: digest of the only recipe that is obeyed
+     "version": 1,                                                 optional: the format's version
+     "encryption": "edge",                                         optional: runs without it are rejected
+     "recipe": "0123456789abcdef"}                                 optional: digest of the only recipe that is accepted
 
-Recipe and roster come through the SuperLink, so its operator could substitute them, but cannot reach this file. Without
-the file, the first key heard for an agent number is kept.
+Recipe and roster come through the SuperLink, so its operator could substitute them, but cannot reach this file.
+Without the file, the first key received for each agent is pinned.
 """
 
 from __future__ import annotations
@@ -29,12 +29,12 @@ _KEYS = {"agents", "encryption", "recipe", "version"}
 
 
 class PinsError(LocalError, RuntimeError):
-    """Pins that cannot be read, or a run that does not hold them; the message names the field and what is wrong."""
+    """The pins are unreadable, or a run violates them. The message names the field and the problem."""
 
 
 @dataclass(frozen=True)
 class Pins:
-    """agents: number -> did:key. encryption, recipe: what the recipe must be; empty for no demand."""
+    """The pinned did:keys by agent, and the required encryption and recipe digest (empty if not pinned)."""
 
     agents: dict[int, str]
     encryption: str
@@ -42,7 +42,7 @@ class Pins:
     source: str
 
     def check(self, recipe_json: str) -> None:
-        """Raises PinsError where a recipe received is not what the pins demand."""
+        """Raise PinsError if a received recipe violates the pins."""
         recipe = recipe_from_json(recipe_json)
         if self.encryption and recipe.exchange.encryption != self.encryption:
             raise PinsError(
@@ -59,12 +59,12 @@ class Pins:
 
 
 def read_pins(home: Path) -> Pins | None:
-    """The pins of a home, or None where it has none.
+    """Read a directory's pins, or return None if it has none.
 
     Raises
     ------
     PinsError
-        The file is damaged, or holds what it must not.
+        The file is unreadable or invalid.
     """
     path = home / PINS_FILE
     if not os.path.lexists(path):
@@ -85,19 +85,19 @@ def read_pins(home: Path) -> Pins | None:
         raise PinsError(f"{path}: encryption = {encryption!r}: must be 'edge' or left out")
     if not isinstance(recipe, str):
         raise PinsError(f"{path}: recipe = {recipe!r}: must be the digest of a recipe, 16 hex digits")
-    return Pins(_agents(path, values["agents"]), encryption, recipe, str(path))
+    return Pins(_parse_agents(path, values["agents"]), encryption, recipe, str(path))
 
 
-def _agents(path: Path, values: Any) -> dict[int, str]:
+def _parse_agents(path: Path, values: Any) -> dict[int, str]:
     if not isinstance(values, dict):
         raise PinsError(f"{path}: agents: must map agent numbers to did:keys")
     agents: dict[int, str] = {}
-    for number, did in values.items():
+    for agent_id, did in values.items():
         try:
             agreement_public_key(public_key_from_did(str(did)))
-            agents[int(number)] = str(did)
+            agents[int(agent_id)] = str(did)
         except (IdentityError, ValueError) as error:
-            raise PinsError(f"{path}: agents.{number}: {error}") from None
+            raise PinsError(f"{path}: agents.{agent_id}: {error}") from None
     if len(set(agents.values())) != len(values):
         raise PinsError(f"{path}: agents: contains a duplicate number or key")
     return agents

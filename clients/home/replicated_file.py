@@ -1,4 +1,4 @@
-"""A file that lies in its folder twice: what a disk does to one of the two costs nothing."""
+"""A file stored in two copies, so that the corruption of one loses nothing."""
 
 from __future__ import annotations
 
@@ -16,8 +16,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True)
 class Found(Generic[T]):
-    """What was read, the file it was read from, what is wrong with the other ("" for nothing), and whether both hold
-    the same."""
+    """A loaded value, its source file, the other file's corruption ("" if none), and whether both are identical."""
 
     value: T
     source: Path
@@ -26,12 +25,12 @@ class Found(Generic[T]):
 
 
 class ReplicatedFile(Generic[T]):
-    """The two files of one content.
+    """Two copies of one file.
 
     Parameters
     ----------
-    main, copy : in one folder; they are replaced in this order
-    read : reads one of them; raises DamagedError where it does not hold what was written
+    main, copy : paths in one directory, replaced in this order
+    read : parses one copy, and raises DamagedError if it is corrupt
     """
 
     def __init__(self, main: Path, copy: Path, read: Callable[[Path], T]) -> None:
@@ -39,21 +38,21 @@ class ReplicatedFile(Generic[T]):
         self._read = read
 
     def write(self, data: bytes) -> None:
-        """Both hold `data`, durably, when this returns."""
+        """Write `data` durably to both copies."""
         write_all_atomically([self.main, self.copy], data)
 
     def remove(self) -> None:
-        """Neither is there; not durably: what comes back after a power cut must do no harm."""
+        """Delete both copies. This is not durable, so a file that reappears after a power cut must be harmless."""
         for path in (self.main, self.copy):
             path.unlink(missing_ok=True)
 
     def load(self) -> Found[T] | None:
-        """The newest content that is whole, or None where neither file is there. Changes nothing.
+        """Return the newest intact copy, or None if neither exists. Read-only.
 
         Raises
         ------
         DamagedError
-            Neither file is whole.
+            Neither copy is intact.
         """
         if not os.path.lexists(self.main) and not os.path.lexists(self.copy):
             return None
@@ -66,10 +65,10 @@ class ReplicatedFile(Generic[T]):
                 return Found(self._read(self.copy), self.copy, str(error))
             except DamagedError as worse:
                 raise DamagedError(f"{error}; {worse}") from None
-        if self._same():
+        if self._are_identical():
             return Found(value, self.main, "", same=True)
         try:
-            # A copy that is one write behind is what a kill leaves; one that is damaged is worth telling.
+            # A copy that is one write behind is normal after a kill, but a corrupt one should be reported.
             if os.path.lexists(self.copy):
                 self._read(self.copy)
         except DamagedError as error:
@@ -77,14 +76,14 @@ class ReplicatedFile(Generic[T]):
         return Found(value, self.main, "")
 
     def open(self) -> Found[T] | None:
-        """As `load`, once both files hold what was found."""
-        found = self.load()
-        if found is not None and not found.same:
-            other = self.copy if found.source == self.main else self.main
+        """Load the newest intact copy, and repair the other from it."""
+        loaded = self.load()
+        if loaded is not None and not loaded.same:
+            other = self.copy if loaded.source == self.main else self.main
             if other.is_dir():
                 raise DamagedError(f"{other}: is a folder; remove it")
-            write_atomically(other, found.source.read_bytes())
-        return found
+            write_atomically(other, loaded.source.read_bytes())
+        return loaded
 
-    def _same(self) -> bool:
+    def _are_identical(self) -> bool:
         return self.copy.is_file() and self.main.read_bytes() == self.copy.read_bytes()

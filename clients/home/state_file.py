@@ -1,10 +1,10 @@
-"""An agent's state as one safetensors file, with a checksum, in few bytes.
+"""An agent's state as one compact, checksummed safetensors file.
 
-- Arrays that hold the same bits are stored once: a round starts from the adapter, unless mail came since.
-- Every integer of an array takes as many bytes as its largest needs. On the grid of `exchange/fixed_point.py` that is
-  five or six of eight for any adapter, since the grid's range is far beyond what adapters reach.
+- Identical arrays are stored once. A round's starting point equals the adapter unless updates arrived since.
+- Integer arrays use only as many bytes per element as their largest needs. On the grid of `exchange/fixed_point.py`
+  that is five or six of eight, since the grid's range is far beyond any adapter.
 
-Both restore every bit. Each array of a loaded state is its own copy: changing one changes no other.
+Both are lossless. The arrays of a loaded state do not share memory.
 """
 
 from __future__ import annotations
@@ -35,12 +35,12 @@ ENVELOPES = ("relay", "held", "evidence")
 
 
 class DamagedError(HomeError):
-    """A file of the home that does not hold what was once committed."""
+    """A state file is corrupt."""
 
 
 @dataclass
 class State:
-    """Everything of an agent that must survive, as of a whole round.
+    """An agent's persistent state after a complete round.
 
     Attributes
     ----------
@@ -51,15 +51,15 @@ class State:
     round : rounds of local improvement finished
     last_seen : did:key -> newest round merged from that sender
     heard : did:key -> this agent's round when it last merged that sender's (agents without a round barrier)
-    roster : agent number -> did:key, pinned when first heard
-    tasks : JSON objects of the neighbours' tasks taken for the next round (`clients/agents/task_sharing.py`)
+    roster : agent number -> did:key, pinned when first received
+    tasks : JSON objects of the neighbours' tasks accepted for the next round (`clients/agents/task_sharing.py`)
     letters : did:key -> newest round of which a task message was opened
     debts : did:key -> [this agent's round, seconds]: executor time its tasks used
     held : "round/agent" -> the envelope, of the last rounds (`clients/exchange/forwarding.py`)
-    excluded : did:key -> [agent number, the round from which on nothing counts that it signed]
-    earlier : did:key that was replaced -> [agent number, the newest round of which it counts], the first ones first
+    excluded : did:key -> [agent number, the first round whose updates do not count]
+    earlier : did:key that was rotated -> [agent number, the last round in which it is valid], oldest first
     evidence : "did:key/0" and "/1" -> two envelopes that contradict each other
-    reports : round -> its reply, given (again) when that round is asked for; the last rounds only
+    reports : round -> its reply, resent if that round is requested again; the last rounds only
     """
 
     adapter: np.ndarray
@@ -81,22 +81,22 @@ class State:
 
 
 def packed(state: State) -> tuple[bytes, str]:
-    """(the content of a file, its checksum)."""
+    """Serialize a state to (file content, checksum)."""
     tensors: dict[str, np.ndarray] = {
         "adapter": np.ascontiguousarray(state.adapter, np.float32),
         **state.arrays,
     }
-    for number, envelopes in state.outbox.items():
-        tensors |= _texts(f"outbox/{number}/", envelopes)
+    for round, envelopes in state.outbox.items():
+        tensors |= _wrap_envelopes(f"outbox/{round}/", envelopes)
     for name in ENVELOPES:
-        tensors |= _texts(f"{name}/", getattr(state, name))
+        tensors |= _wrap_envelopes(f"{name}/", getattr(state, name))
     meta: dict[str, Any] = {
-        "outbox": {str(number): list(envelopes) for number, envelopes in state.outbox.items()},
+        "outbox": {str(round): list(envelopes) for round, envelopes in state.outbox.items()},
         **{name: list(getattr(state, name)) for name in ENVELOPES},
         "round": state.round,
         "last_seen": state.last_seen,
         "roster": state.roster,
-        "reports": {str(number): report for number, report in state.reports.items()},
+        "reports": {str(round): report for round, report in state.reports.items()},
         "tasks": state.tasks,
         "letters": state.letters,
         "heard": state.heard,
@@ -104,43 +104,45 @@ def packed(state: State) -> tuple[bytes, str]:
         "excluded": state.excluded,
         "earlier": state.earlier,
     }
-    return _file(meta, tensors)
+    return _serialize(meta, tensors)
 
 
 def read_state(path: Path) -> tuple[State, str]:
-    """(what `packed` was given, the file's checksum).
+    """Read a file written by `packed`, and return (state, checksum).
 
     Raises
     ------
     DamagedError
-        It does not parse, is not there, or does not have the checksum it was committed with.
+        The file is missing, does not parse, or fails its checksum.
     HomeError
-        It is of another version.
+        The file has another format version.
     """
-    meta, arrays, checksum = _read(path)
+    meta, arrays, checksum = _read_file(path)
     adapter = arrays.pop("adapter")
     outbox = {
-        int(number): {label: arrays.pop(f"outbox/{number}/{label}").tobytes() for label in labels}
-        for number, labels in meta["outbox"].items()
+        int(round): {label: arrays.pop(f"outbox/{round}/{label}").tobytes() for label in labels}
+        for round, labels in meta["outbox"].items()
     }
-    relay, held, evidence = (
+    relay, stored_envelopes, evidence = (
         {label: arrays.pop(f"{name}/{label}").tobytes() for label in meta[name]} for name in ENVELOPES
     )
-    reports = {int(number): report for number, report in meta["reports"].items()}
+    reports = {int(round): report for round, report in meta["reports"].items()}
     names = ("round", "last_seen", "roster", "tasks", "letters", "heard", "debts", "excluded", "earlier")
-    kept = {name: meta[name] for name in names}
-    state = State(adapter, arrays, outbox, relay, reports=reports, held=held, evidence=evidence, **kept)
+    fields = {name: meta[name] for name in names}
+    state = State(
+        adapter, arrays, outbox, relay, reports=reports, held=stored_envelopes, evidence=evidence, **fields
+    )
     return state, checksum
 
 
 @dataclass(frozen=True)
 class KeptMail:
-    """Mail as it came.
+    """A journal of received messages.
 
     Attributes
     ----------
     mail : label -> envelope
-    newest : the highest round it could be of when it came; None as of `Exchange.merge`
+    newest : the highest acceptable round on arrival; for None see `Exchange.merge`
     """
 
     mail: dict[str, bytes]
@@ -148,49 +150,49 @@ class KeptMail:
 
     @property
     def size(self) -> int:
-        """Bytes of the envelopes."""
+        """The total size of the envelopes in bytes."""
         return sum(map(len, self.mail.values()))
 
 
 def packed_mail(kept: KeptMail, after: str) -> bytes:
-    """Mail that came after the commit of that checksum."""
+    """Serialize the journal that follows the commit with checksum `after`."""
     meta = {"after": after, "mail": list(kept.mail), "newest": kept.newest}
-    return _file(meta, _texts("mail/", kept.mail))[0]
+    return _serialize(meta, _wrap_envelopes("mail/", kept.mail))[0]
 
 
 def read_mail(path: Path) -> tuple[KeptMail, str]:
-    """(what `packed_mail` was given, the checksum of the commit it came after). Raises as `read_state` does."""
-    meta, arrays, _ = _read(path)
+    """Read a journal, and return it with the checksum of the preceding commit. Raises as `read_state` does."""
+    meta, arrays, _ = _read_file(path)
     mail = {label: arrays[f"mail/{label}"].tobytes() for label in meta["mail"]}
     return KeptMail(mail, meta["newest"]), str(meta["after"])
 
 
-def _texts(prefix: str, texts: Mapping[str, bytes]) -> dict[str, np.ndarray]:
+def _wrap_envelopes(prefix: str, texts: Mapping[str, bytes]) -> dict[str, np.ndarray]:
     return {prefix + label: np.frombuffer(text, np.uint8) for label, text in texts.items()}
 
 
-def _file(meta: Mapping[str, Any], tensors: Mapping[str, np.ndarray]) -> tuple[bytes, str]:
-    """(the content of a file of named arrays, its checksum)."""
+def _serialize(meta: Mapping[str, Any], tensors: Mapping[str, np.ndarray]) -> tuple[bytes, str]:
+    """Serialize metadata and named arrays to (file content, checksum)."""
     stored: dict[str, np.ndarray] = {}
     digests: dict[str, bytes] = {}
     first: dict[bytes, str] = {}  # digest -> name
     same: dict[str, str] = {}
-    whole = [name for name, tensor in tensors.items() if tensor.dtype == np.int64 and tensor.ndim]
+    integer_names = [name for name, tensor in tensors.items() if tensor.dtype == np.int64 and tensor.ndim]
     for name, tensor in tensors.items():
-        narrow = _narrowed(tensor) if name in whole else tensor
-        found = hash_array(narrow)
-        if found in first and (name in whole) == (first[found] in whole):
-            same[name] = first[found]
+        narrow = _narrow_integers(tensor) if name in integer_names else tensor
+        digest = hash_array(narrow)
+        if digest in first and (name in integer_names) == (first[digest] in integer_names):
+            same[name] = first[digest]
             continue
-        stored[name], digests[name] = narrow, found
-        first.setdefault(found, name)
-    text = json.dumps({"format": FORMAT, "same": same, "whole": whole, **meta})
+        stored[name], digests[name] = narrow, digest
+        first.setdefault(digest, name)
+    text = json.dumps({"format": FORMAT, "same": same, "whole": integer_names, **meta})
     checksum = compute_checksum(text, digests)
     return save(stored, {"state": text, "sha256": checksum}), checksum
 
 
-def _read(path: Path) -> tuple[dict[str, Any], dict[str, np.ndarray], str]:
-    """(metadata, arrays, checksum) of a file that `_file` made."""
+def _read_file(path: Path) -> tuple[dict[str, Any], dict[str, np.ndarray], str]:
+    """Read a file written by `_serialize`, and return (metadata, arrays, checksum)."""
     if os.path.lexists(path) and not path.is_file():
         raise DamagedError(f"{path}: corrupt (not a regular file)")
     try:
@@ -210,26 +212,26 @@ def _read(path: Path) -> tuple[dict[str, Any], dict[str, np.ndarray], str]:
     if not intact:
         raise DamagedError(f"{path}: corrupt (checksum mismatch)")
     arrays |= {name: arrays[other].copy() for name, other in meta["same"].items()}
-    return meta, arrays | {name: _widened(arrays[name]) for name in meta["whole"]}, checksum
+    return meta, arrays | {name: _widen_integers(arrays[name]) for name in meta["whole"]}, checksum
 
 
-def _narrowed(numbers: np.ndarray) -> np.ndarray:
-    """int64 [...] in as few bytes as the largest needs: uint8 [..., bytes], the lowest first."""
+def _narrow_integers(numbers: np.ndarray) -> np.ndarray:
+    """Truncate int64 [...] to as few bytes as the largest needs: uint8 [..., bytes], little-endian."""
     low, high = int(numbers.min(initial=0)), int(numbers.max(initial=0))
     width = 1 + max(high.bit_length(), (~low).bit_length()) // 8
-    return np.ascontiguousarray(_octets(np.ascontiguousarray(numbers, "<i8"))[..., :width])
+    return np.ascontiguousarray(_view_bytes(np.ascontiguousarray(numbers, "<i8"))[..., :width])
 
 
-def _widened(octets: np.ndarray) -> np.ndarray:
-    """What `_narrowed` was given."""
+def _widen_integers(octets: np.ndarray) -> np.ndarray:
+    """Invert `_narrow_integers`."""
     width = octets.shape[-1]
     numbers = np.zeros(octets.shape[:-1], "<i8")
-    _octets(numbers)[..., :width] = octets
+    _view_bytes(numbers)[..., :width] = octets
     numbers <<= 64 - 8 * width
-    numbers >>= 64 - 8 * width  # the highest bit fills up what was left out
+    numbers >>= 64 - 8 * width  # sign extension
     return numbers.astype(np.int64, copy=False)
 
 
-def _octets(numbers: np.ndarray) -> np.ndarray:
-    """A view of int64 [...] as uint8 [..., 8]."""
+def _view_bytes(numbers: np.ndarray) -> np.ndarray:
+    """View int64 [...] as uint8 [..., 8]."""
     return numbers.view(np.uint8).reshape(*numbers.shape, 8)
