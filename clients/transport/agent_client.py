@@ -1,7 +1,7 @@
 """The ClientApp's end of the socket: pass a message's content to the agent process and return its answer.
 
 `symphony up` restarts an agent process that dies within seconds. A message it had not answered is sent again. That is
-safe: rounds are asked for by number and mail is merged once, so requests are idempotent.
+safe: rounds are requested by number and updates are merged once, so requests are idempotent.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from clients.protocol.content import from_bytes, to_bytes
 from symphony_fl.edge.frames import OK, Disconnected, FrameError, connect, receive_frame, send_frame
 from symphony_fl.errors import LocalError, PublicError
 
-PATIENCE = 180.0  # seconds an agent process may be away: killed, noticed, started again, libraries loaded
+PATIENCE = 180.0  # seconds to wait for a killed agent process to be restarted and load its libraries
 PAUSE = 0.2  # seconds between attempts
-ATTEMPTS = 5  # a message over which the agent process dies that often is given up
+ATTEMPTS = 5  # give up on a message after this many crashes of the agent process
 
 
 class AgentAway(LocalError, RuntimeError):
@@ -27,18 +27,18 @@ class AgentAway(LocalError, RuntimeError):
 
 
 class AgentRefused(PublicError, RuntimeError):
-    """The agent process could not answer the message; says why, in words that may leave the device."""
+    """The agent process could not answer. The reason is safe to send off the device."""
 
 
 def call_agent(path: Path, kind: str, content: RecordDict, patience: float = PATIENCE) -> RecordDict:
-    """The agent process's answer to a message.
+    """Send a message to the agent process and return its answer, retrying across restarts.
 
     Raises
     ------
     AgentAway
-        No process listened at `path` for `patience` seconds, or it died over this message ATTEMPTS times.
+        No process listened at `path` within the timeout, or it crashed on this message ATTEMPTS times.
     AgentRefused
-        It answered that it cannot; the message carries its reason.
+        It returned an error; the message carries its reason.
     FrameError
         The socket is not private, or another user's process answers there.
     """
@@ -47,7 +47,7 @@ def call_agent(path: Path, kind: str, content: RecordDict, patience: float = PAT
     lost = 0
     while True:
         try:
-            word, body = _ask(path, kind, data)
+            status, body = _send_request(path, kind, data)
             break
         except OSError as error:
             if isinstance(error, FrameError) and not isinstance(error, Disconnected):
@@ -67,13 +67,13 @@ def call_agent(path: Path, kind: str, content: RecordDict, patience: float = PAT
                     "no answer from the device's agent process",
                 ) from None
             time.sleep(PAUSE)
-    if word != OK:
+    if status != OK:
         raise AgentRefused(body.decode(errors="replace"))
     return from_bytes(body)
 
 
-def _ask(path: Path, kind: str, data: bytes) -> tuple[str, bytes]:
-    """No limit on how long learning takes: a process that hangs is killed by its watchdog, and the connection ends."""
+def _send_request(path: Path, kind: str, data: bytes) -> tuple[str, bytes]:
+    """Send one request, without a timeout: the watchdog kills a hung process, which ends the connection."""
     with connect(path, timeout=None) as connection:
         send_frame(connection, kind, data)
         return receive_frame(connection)

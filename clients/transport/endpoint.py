@@ -1,11 +1,11 @@
-"""A QUIC endpoint under the agent's own key: mail goes straight to neighbours. The only importer of iroh.
+"""A QUIC endpoint under the agent's key, for direct delivery to neighbours. The only module that imports iroh.
 
-iroh's peers prove an Ed25519 key in the TLS handshake, and an agent's did:key is such a key: who is at the other end is
-known before a byte is read. Runs on a thread of its own, since neighbours deliver while the agent learns.
+iroh authenticates an Ed25519 key in the TLS handshake, and an agent's did:key is such a key, so the peer is known
+before any data is read. The endpoint runs on its own thread, since neighbours deliver while the agent trains.
 
-Strangers: their address must answer before anything is kept for them (QUIC's retry); handshakes are bounded in number
-and time; a key that is no neighbour's is turned away. A neighbour has one connection at a time, and is held to what its
-head announces and to a deadline.
+Defences against strangers: no state is allocated before their address is validated (QUIC's retry), handshakes are
+limited in number and duration, and keys other than the neighbours' are rejected. A neighbour gets one connection at a
+time, and is held to the size in its header and to a deadline.
 """
 
 from __future__ import annotations
@@ -32,15 +32,15 @@ from symphony_fl.refusals import Refusal
 from symphony_fl.storage.folders import write_atomically
 
 ALPN = b"symphony-fl/delivery/1"
-CHALLENGE = b"symphony-fl/challenge/1"  # protocol of questions that are answered at once
+CHALLENGE = b"symphony-fl/challenge/1"  # the protocol of challenges, which are answered immediately
 PORT_FILE = "direct-port"
-HANDSHAKES = 16  # under way at a time
-DELIVERIES = 8  # sent at a time
+HANDSHAKES = 16  # maximum concurrent handshakes
+DELIVERIES = 8  # maximum concurrent outgoing deliveries
 CONNECT_SECONDS = 3.0
-STEP_SECONDS = 5.0  # bind, shake hands, read a head, close
-SLOWEST = 64 << 10  # bytes per second a delivery must make, beside STEP_SECONDS
+STEP_SECONDS = 5.0  # timeout for binding, a handshake, reading a header, or closing
+SLOWEST = 64 << 10  # minimum delivery rate in bytes per second, after STEP_SECONDS
 CHUNK = 1 << 20
-QUESTION_BYTES, ANSWER_BYTES = 64, 64  # of a challenge, at most
+QUESTION_BYTES, ANSWER_BYTES = 64, 64  # size limits of a challenge
 WINDOW = 8 << 20  # bytes a neighbour may send before they are read
 UNREACHABLE, NO_ADDRESS, TIMED_OUT, BROKEN = "unreachable", "no_address", "timed_out", "broken"
 _REFUSAL = re.compile(r"closed by peer: ([a-z_]{1,40}) ")
@@ -50,11 +50,11 @@ T = TypeVar("T")
 
 
 class EndpointError(RuntimeError):
-    """No endpoint can be had; says why."""
+    """The endpoint cannot be opened or does not respond."""
 
 
 class Endpoint:
-    """Bound from construction to `close`.
+    """A QUIC endpoint, bound from construction until `close`.
 
     Parameters
     ----------
@@ -79,7 +79,7 @@ class Endpoint:
         self._iroh: Any = iroh
         self._announce = announce
         self.relay = relay
-        self._desk: MailHandler | None = None
+        self._handler: MailHandler | None = None
         self._busy: set[str] = set()  # neighbours that are delivering now
         self._tasks: set[asyncio.Task[None]] = set()
         self.loop = LoopThread("endpoint")
@@ -93,18 +93,18 @@ class Endpoint:
         self._accepting = self.loop.start(self._accept())
 
     def serve(self, handler: MailHandler | None) -> None:
-        """Set the handler that decides on deliveries; None turns every peer away."""
-        self._desk = handler
+        """Set the handler for deliveries. None rejects every peer."""
+        self._handler = handler
 
     def addresses(self) -> list[str]:
-        """Where this endpoint can be reached as of now, announced first."""
-        found = [self._announce] if self._announce else []
+        """Return this endpoint's current addresses, the announced one first."""
+        candidates = [self._announce] if self._announce else []
         for text in self._endpoint.addr().direct_addresses():
             try:
-                found.append(checked_address(text))
+                candidates.append(checked_address(text))
             except AddressError:
-                continue  # of no use to others
-        return list(dict.fromkeys(found))[:MAX_ADDRESSES]
+                continue  # not usable by peers
+        return list(dict.fromkeys(candidates))[:MAX_ADDRESSES]
 
     def find_port(self, *, ipv6: bool) -> int:
         """Return the UDP port bound for an address family, or 0."""
@@ -112,16 +112,19 @@ class Endpoint:
         return int(sockets[0].rpartition(":")[2]) if sockets else 0
 
     def hand_over(self, letters: Mapping[int, Destination]) -> dict[int, str]:
-        """Deliver to all at once; agent -> why not, "" where it was accepted. Returns within the slowest's deadline."""
+        """Deliver concurrently, and return each agent's failure reason, or "" if it accepted.
+
+        Blocks at most until the slowest delivery's deadline.
+        """
         return self._wait(self._hand_over(letters), None)
 
     def ask(self, question: Destination, seconds: float) -> bytes | None:
-        """A neighbour's answer to a challenge: empty if none comes within `seconds`, None if it refuses or is away."""
+        """Return a neighbour's answer to a challenge: empty after `seconds`, None if it rejects or is unreachable."""
         return self._wait(self._ask(question, seconds), None)
 
     def close(self) -> None:
-        """Let go of the socket; who is delivering is cut off."""
-        self._desk = None
+        """Close the socket, aborting any deliveries in progress."""
+        self._handler = None
         try:
             self._wait(self._close(), 2 * STEP_SECONDS)
         except EndpointError as error:
@@ -130,19 +133,23 @@ class Endpoint:
 
     # --- sending
 
-    async def _hand_over(self, letters: Mapping[int, Destination]) -> dict[int, str]:
-        places = asyncio.Semaphore(DELIVERIES)
+    async def _hand_over(self, destinations: Mapping[int, Destination]) -> dict[int, str]:
+        slots = asyncio.Semaphore(DELIVERIES)
 
-        async def one(letter: Destination) -> str:
-            async with places:
-                return await self._send(letter)
+        async def send_one(destination: Destination) -> str:
+            async with slots:
+                return await self._send(destination)
 
         return dict(
-            zip(letters, await asyncio.gather(*(one(letter) for letter in letters.values())), strict=True)
+            zip(
+                destinations,
+                await asyncio.gather(*(send_one(destination) for destination in destinations.values())),
+                strict=True,
+            )
         )
 
     async def _connect(self, to: Destination, protocol: bytes) -> Any:
-        """The connection; None if there is none in time."""
+        """Connect to a peer, or return None on failure or timeout."""
         try:
             key = self._iroh.EndpointId.from_bytes(public_key_from_did(to.did))
             address = self._iroh.EndpointAddr(key, self.relay or None, list(to.addresses))
@@ -168,25 +175,25 @@ class Endpoint:
         finally:
             connection.close(0, b"done")
 
-    async def _send(self, letter: Destination) -> str:
-        if not letter.addresses and not self.relay:
+    async def _send(self, destination: Destination) -> str:
+        if not destination.addresses and not self.relay:
             return NO_ADDRESS
-        connection = await self._connect(letter, ALPN)
+        connection = await self._connect(destination, ALPN)
         if connection is None:
             return UNREACHABLE
         try:
-            async with asyncio.timeout(_patience(len(letter.delivery))):
+            async with asyncio.timeout(_compute_timeout(len(destination.delivery))):
                 stream = await connection.open_bi()
-                for start in range(0, len(letter.delivery), CHUNK):
-                    await stream.send().write_all(letter.delivery[start : start + CHUNK])
+                for start in range(0, len(destination.delivery), CHUNK):
+                    await stream.send().write_all(destination.delivery[start : start + CHUNK])
                 await stream.send().finish()
                 answer = await stream.recv().read_to_end(len(ACCEPTED))
             return "" if answer == ACCEPTED else BROKEN
         except TimeoutError:
             return TIMED_OUT
         except self._iroh.IrohError:
-            said = _REFUSAL.search(connection.close_reason() or "")
-            return said[1] if said and said[1] in _NAMES else BROKEN
+            reason = _REFUSAL.search(connection.close_reason() or "")
+            return reason[1] if reason and reason[1] in _NAMES else BROKEN
         finally:
             connection.close(0, b"done")
 
@@ -199,21 +206,21 @@ class Endpoint:
                 return
             established = len(self._busy) + self.links.accepted + self.replication.accepted
             crowded = len(self._tasks) - established >= HANDSHAKES
-            task = asyncio.create_task(self._guarded(incoming, crowded))
+            task = asyncio.create_task(self._handle_incoming(incoming, crowded))
             if not crowded:
                 self._tasks.add(task)
                 task.add_done_callback(self._tasks.discard)
 
-    async def _guarded(self, incoming: Any, crowded: bool) -> None:
-        """One connection attempt; whatever goes wrong with it goes wrong with it alone."""
+    async def _handle_incoming(self, incoming: Any, crowded: bool) -> None:
+        """Handle one connection attempt, so that its failure affects no other."""
         try:
             if crowded:
-                self._count(refusals.Crowded("too many concurrent handshakes"))
+                self._record_rejection(refusals.Crowded("too many concurrent handshakes"))
                 await incoming.refuse()
             else:
                 await self._receive(incoming)
         except self._iroh.IrohError as error:  # the peer disconnected, or does not speak this protocol
-            log(WARNING, "endpoint: a connection failed: %s", _brief(error))
+            log(WARNING, "endpoint: a connection failed: %s", _summarize_error(error))
 
     async def _receive(self, incoming: Any) -> None:
         if not await incoming.remote_addr_validated():
@@ -223,7 +230,7 @@ class Endpoint:
             async with asyncio.timeout(STEP_SECONDS):
                 connection = await (await incoming.accept()).connect()
         except TimeoutError:
-            self._count(refusals.Slow("a handshake"))
+            self._record_rejection(refusals.Slow("a handshake"))
             return
         connection.set_max_concurrent_uni_streams(0)
         connection.set_max_concurrent_bi_streams(1)
@@ -233,12 +240,12 @@ class Endpoint:
         try:
             await take(connection, did_from_public_key(connection.remote_id().to_bytes()))
         except Refusal as error:
-            self._count(error)
+            self._record_rejection(error)
             connection.close(1, error.name.encode())
 
     async def _deliver(self, connection: Any, did: str) -> None:
-        """Raises Refusal for whatever is not accepted."""
-        handler = self._desk
+        """Receive a delivery or answer a challenge. Raises Refusal if it is rejected."""
+        handler = self._handler
         if handler is None or not handler.admits(did):
             raise refusals.UnknownSender(f"{did} is not a neighbour of this agent")
         if did in self._busy:
@@ -249,59 +256,58 @@ class Endpoint:
                 await self._answer(connection, did, handler)
                 return
             async with asyncio.timeout(STEP_SECONDS):
-                stream, head = await self._head(connection)
+                stream, head = await self._read_header(connection)
             size = handler.announced(did, head)
-            async with asyncio.timeout(_patience(size)):
-                body = await self._body(stream.recv(), size)
+            async with asyncio.timeout(_compute_timeout(size)):
+                body = await self._read_body(stream.recv(), size)
                 await asyncio.to_thread(handler.deliver, did, head, body)
                 await stream.send().write_all(ACCEPTED)
                 await stream.send().finish()
-            await self._closed(connection)
+            await self._await_close(connection)
         except TimeoutError:
             raise refusals.Slow(f"a delivery from {did} timed out") from None
         finally:
             self._busy.discard(did)
 
     async def _answer(self, connection: Any, did: str, handler: MailHandler) -> None:
-        """Raises Refusal, TimeoutError."""
         async with asyncio.timeout(STEP_SECONDS):
             stream = await connection.accept_bi()
             question = bytes(await stream.recv().read_to_end(QUESTION_BYTES))
         await stream.send().write_all(await asyncio.to_thread(handler.answer, did, question))
         await stream.send().finish()
-        await self._closed(connection)
+        await self._await_close(connection)
 
-    async def _closed(self, connection: Any) -> None:
-        """The other side closes when it has the answer, which would be lost with the connection."""
+    async def _await_close(self, connection: Any) -> None:
+        """Wait for the peer to close, because closing first could lose the answer."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(STEP_SECONDS):
                 await connection.closed()
         connection.close(0, b"done")
 
-    async def _head(self, connection: Any) -> tuple[Any, bytes]:
-        """The stream of a delivery, and its head. Raises Truncated where the sender ends before."""
+    async def _read_header(self, connection: Any) -> tuple[Any, bytes]:
+        """Accept a delivery's stream and read its header. Raises Truncated if the stream ends early."""
         stream = await connection.accept_bi()
         try:
             return stream, await stream.recv().read_exact(HEAD_BYTES)
         except self._iroh.IrohError as error:
-            raise refusals.Truncated(f"cannot read the header: {_brief(error)}") from None
+            raise refusals.Truncated(f"cannot read the header: {_summarize_error(error)}") from None
 
-    async def _body(self, stream: Any, size: int) -> bytes:
-        """Exactly `size` bytes to the end; memory grows with what arrives, not with what was announced."""
+    async def _read_body(self, stream: Any, size: int) -> bytes:
+        """Read a body of exactly `size` bytes. Memory grows with the data received, not with the announced size."""
         data = bytearray()
         while len(data) <= size:
-            piece = await stream.read(min(CHUNK, size + 1 - len(data)))
-            if not piece:
+            chunk = await stream.read(min(CHUNK, size + 1 - len(data)))
+            if not chunk:
                 break
-            data += piece
+            data += chunk
         if len(data) != size:
             raise refusals.Truncated(f"expected a body of {size} bytes, received at least {len(data)}")
         return bytes(data)
 
-    def _count(self, error: Refusal) -> None:
+    def _record_rejection(self, error: Refusal) -> None:
         log(WARNING, "endpoint: rejected: %s: %s", error.name, error)
-        if self._desk is not None:
-            self._desk.refused(error)
+        if self._handler is not None:
+            self._handler.refused(error)
 
     # --- the loop
 
@@ -319,7 +325,9 @@ class Endpoint:
             )
             return await iroh.Endpoint.bind(options)
         except iroh.IrohError as error:
-            raise EndpointError(f"endpoint: cannot bind {bind or 'any port'}: {_brief(error)}") from None
+            raise EndpointError(
+                f"endpoint: cannot bind {bind or 'any port'}: {_summarize_error(error)}"
+            ) from None
 
     async def _close(self) -> None:
         self.links.close()
@@ -350,11 +358,11 @@ def open_device_endpoint(
     return endpoint
 
 
-def _patience(size: int) -> float:
-    """Seconds a delivery of so many bytes may take."""
+def _compute_timeout(size: int) -> float:
+    """Return the timeout in seconds for a delivery of `size` bytes."""
     return STEP_SECONDS + size / SLOWEST
 
 
-def _brief(error: Any) -> str:
-    """iroh's errors come with their stack; what it says last, in one line."""
+def _summarize_error(error: Any) -> str:
+    """Return the last line of an iroh error, without its stack trace."""
     return str(error.message()).strip().splitlines()[-1].strip()[:200]

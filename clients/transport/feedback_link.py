@@ -1,4 +1,4 @@
-"""Feedback on an answer travels to the device that gave it, which confirms it once it is stored.
+"""Delivery of feedback on an answer to the device that gave it, which confirms once it is stored.
 
     feedback = [version, nonce, award, records as JSON]
     stored   = [version, nonce, whether they were stored]
@@ -117,7 +117,7 @@ class FeedbackLink:
             del self._awaited[agent, nonce]
 
     def receive(self, sender: str, kind: str, data: bytes) -> None:
-        """Take a message of either kind. Raises Refusal if it is malformed or too large."""
+        """Handle a feedback or confirmation message. Raises Oversized, Malformed or WrongVersion."""
         if len(data) > 2 * PAYLOAD_LIMIT:
             raise Oversized(f"{kind}: {len(data)} bytes; the limit is {2 * PAYLOAD_LIMIT}")
         _, *fields = unpack(data, kind, _VERSION)

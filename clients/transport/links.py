@@ -1,11 +1,11 @@
-"""Short messages between agents, over connections that stay open: beacons, bids, awards and answers travel so.
+"""Short messages, such as beacons, bids, awards and answers, over persistent connections between agents.
 
 A connection serves both directions, so an agent behind a router is answered over the connection that it opened. Each
 message is a stream of its own:
 
     message = length of the kind (1 byte) | kind (ASCII) | data
 
-Nothing is acknowledged: who waits for an answer asks another agent when none comes.
+Nothing is acknowledged: a requester that gets no answer asks another agent.
 """
 
 from __future__ import annotations
@@ -25,17 +25,17 @@ from symphony_fl.refusals import Refusal
 SOCIETY = b"symphony-fl/society/1"
 REPLICATION = b"symphony-fl/replication/1"
 MESSAGE_LIMIT = (1 << 20) + 64  # bytes
-MESSAGE_SECONDS = 10.0  # for one to arrive, or to leave
+MESSAGE_SECONDS = 10.0  # timeout for sending or receiving one message
 WINDOW = 2 << 20  # bytes that a peer may send before they are read
-MOST_PEERS = 256  # connected at a time
-EACH = 2  # connections of one peer: both may open one at the same time
+MOST_PEERS = 256  # maximum connected peers
+EACH = 2  # connections per peer, since both sides may dial at once
 
 Connect = Callable[[Destination], Awaitable[Any]]
-"""To whom -> a connection; None if there is none in time."""
+"""Opens a connection to a destination, or returns None on timeout."""
 
 
 class MessageHandler(Protocol):
-    """Who takes messages. Called on the endpoint's thread, which must not wait."""
+    """A receiver of messages. It is called on the endpoint's thread and must not block."""
 
     def admits(self, did: str) -> bool: ...
 
@@ -48,12 +48,12 @@ class Links:
     Parameters
     ----------
     connect : opens a connection
-    failure : what a broken connection raises
+    failure : the exception type of a broken connection
 
     Attributes
     ----------
-    handler : takes the messages; None refuses them all.
-    accepted : connections that others opened.
+    handler : receives the messages; None rejects them all.
+    accepted : the number of open incoming connections.
     """
 
     def __init__(self, connect: Connect, failure: type[Exception]) -> None:
@@ -61,22 +61,21 @@ class Links:
         self.accepted = 0
         self._connect = connect
         self._failure = failure
-        self._open: OrderedDict[str, list[Any]] = (
-            OrderedDict()
-        )  # did:key -> connections; newest last, both ways
+        # did:key -> connections. Both the peers and their connections are ordered newest last.
+        self._open: OrderedDict[str, list[Any]] = OrderedDict()
         self._opening: dict[str, asyncio.Task[Any]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
 
     @property
     def connected(self) -> list[str]:
-        """did:keys of the agents at the other ends."""
+        """The did:keys of the connected agents."""
         return list(self._open)
 
     async def send(self, to: str, addresses: Sequence[str], kind: str, data: bytes) -> bool:
-        """Whether the message has left; it may still be lost on its way."""
+        """Send a message and return whether it was written. It may still be lost in transit."""
         message = bytes([len(kind)]) + kind.encode() + data
         for _ in range(EACH):  # a connection may have died unnoticed
-            connection = await self._connection(to, addresses)
+            connection = await self._get_connection(to, addresses)
             if connection is None:
                 return False
             try:
@@ -86,11 +85,11 @@ class Links:
                     await stream.finish()
                 return True
             except (self._failure, TimeoutError):
-                self._forget(to, connection)
+                self._remove_connection(to, connection)
         return False
 
     async def accept(self, connection: Any, did: str) -> None:
-        """Take the messages of a connection that the other side opened. Raises Refusal as `_serve`."""
+        """Receive messages on an incoming connection. Raises as `_serve` does."""
         self.accepted += 1
         try:
             await self._serve(connection, did)
@@ -98,12 +97,14 @@ class Links:
             self.accepted -= 1
 
     async def _serve(self, connection: Any, did: str) -> None:
-        """Take messages until the connection ends.
+        """Receive messages until the connection ends.
 
         Raises
         ------
-        Refusal
-            The agent may not send any, or sent one that is none.
+        UnknownSender
+            The agent is not admitted.
+        Slow, Truncated, Malformed
+            It sent an invalid message.
         """
         handler = self.handler
         if handler is None or not handler.admits(did):
@@ -111,16 +112,16 @@ class Links:
         connection.set_max_concurrent_bi_streams(0)
         connection.set_max_concurrent_uni_streams(64)
         connection.set_receive_window(WINDOW)
-        self._keep(did, connection)
+        self._add_connection(did, connection)
         try:
             while True:
                 try:
                     stream = await connection.accept_uni()
                 except self._failure:  # the other side has closed, or is gone
                     return
-                handler.receive(did, *await self._message(stream))
+                handler.receive(did, *await self._read_message(stream))
         finally:
-            self._forget(did, connection)
+            self._remove_connection(did, connection)
 
     def disconnect(self, did: str) -> None:
         """Close the connections to one agent, so that the next message dials again."""
@@ -130,12 +131,12 @@ class Links:
     def close(self) -> None:
         """End all connections."""
         self.handler = None
-        for connection in [one for found in self._open.values() for one in found]:
+        for connection in [one for connections in self._open.values() for one in connections]:
             connection.close(0, b"done")
         for task in [*self._tasks, *self._opening.values()]:
             task.cancel()
 
-    async def _message(self, stream: Any) -> tuple[str, bytes]:
+    async def _read_message(self, stream: Any) -> tuple[str, bytes]:
         try:
             async with asyncio.timeout(MESSAGE_SECONDS):
                 message = bytes(await stream.read_to_end(MESSAGE_LIMIT))
@@ -148,7 +149,7 @@ class Links:
             raise refusals.Malformed("the message does not specify its kind")
         return kind.decode(), message[1 + message[0] :]
 
-    async def _connection(self, to: str, addresses: Sequence[str]) -> Any:
+    async def _get_connection(self, to: str, addresses: Sequence[str]) -> Any:
         for connection in reversed(self._open.get(to, [])):
             if connection.close_reason() is None:
                 self._open.move_to_end(to)
@@ -161,36 +162,36 @@ class Links:
         try:
             connection = await self._connect(Destination(to, tuple(addresses), b""))
             if connection is not None:
-                task = asyncio.create_task(self._answers(connection, to))
+                task = asyncio.create_task(self._serve_outgoing(connection, to))
                 self._tasks.add(task)
                 task.add_done_callback(self._tasks.discard)
-                await asyncio.sleep(0)  # it is kept from now on
+                await asyncio.sleep(0)  # let the task register the connection
             return connection
         finally:
             del self._opening[to]
 
-    async def _answers(self, connection: Any, did: str) -> None:
-        """What the other side sends over a connection that this side opened."""
+    async def _serve_outgoing(self, connection: Any, did: str) -> None:
+        """Receive messages on a connection that this side opened."""
         try:
             await self._serve(connection, did)
         except Refusal as error:
             log(WARNING, "links: rejected: %s: %s", error.name, error)
             connection.close(1, error.name.encode())
 
-    def _keep(self, did: str, connection: Any) -> None:
-        found = self._open.setdefault(did, [])
-        found.append(connection)
+    def _add_connection(self, did: str, connection: Any) -> None:
+        connections = self._open.setdefault(did, [])
+        connections.append(connection)
         self._open.move_to_end(did)
-        if len(found) > EACH:
-            found.pop(0).close(0, b"replaced")
+        if len(connections) > EACH:
+            connections.pop(0).close(0, b"replaced")
         if len(self._open) > MOST_PEERS:
-            _, longest_unused = self._open.popitem(last=False)
-            for one in longest_unused:
+            _, evicted = self._open.popitem(last=False)
+            for one in evicted:
                 one.close(0, b"unused")
 
-    def _forget(self, did: str, connection: Any) -> None:
-        found = [one for one in self._open.get(did, []) if one is not connection]
-        if found:
-            self._open[did] = found
+    def _remove_connection(self, did: str, connection: Any) -> None:
+        remaining = [one for one in self._open.get(did, []) if one is not connection]
+        if remaining:
+            self._open[did] = remaining
         else:
             self._open.pop(did, None)

@@ -1,4 +1,4 @@
-"""An asyncio loop on a thread of its own, for code that is called from others."""
+"""An asyncio event loop on its own thread, for use from other threads."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ T = TypeVar("T")
 
 
 class LoopThread:
-    """Runs from construction to `stop`. name: of the thread."""
+    """An event loop that runs on a thread called `name`, from construction until `stop`."""
 
     def __init__(self, name: str) -> None:
         self._loop = asyncio.new_event_loop()
@@ -20,7 +20,7 @@ class LoopThread:
         self._thread.start()
 
     def start(self, work: Coroutine[Any, Any, T]) -> Future[T]:
-        """Have the loop do that."""
+        """Schedule a coroutine on the loop."""
         return asyncio.run_coroutine_threadsafe(work, self._loop)
 
     def call(self, function: Callable[[], object]) -> None:
@@ -28,7 +28,7 @@ class LoopThread:
         self._loop.call_soon_threadsafe(function)
 
     def wait(self, work: Coroutine[Any, Any, T], seconds: float | None) -> T:
-        """Its result. Raises TimeoutError, and cancels it, if there is none in time."""
+        """Run a coroutine and return its result. After `seconds`, cancel it and raise TimeoutError."""
         future = self.start(work)
         try:
             return future.result(seconds)
@@ -37,7 +37,7 @@ class LoopThread:
             raise
 
     def stop(self, seconds: float) -> None:
-        """End the loop, and wait for the thread that long."""
+        """Stop the loop, and wait up to `seconds` for the thread to end."""
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join(seconds)
         if not self._thread.is_alive():

@@ -1,4 +1,4 @@
-"""What an endpoint is given: where a neighbour can be reached, and who decides on what neighbours bring."""
+"""An endpoint's inputs: the destination of an outgoing delivery, and the handler of incoming ones."""
 
 from __future__ import annotations
 
@@ -9,25 +9,25 @@ from symphony_fl.refusals import Refusal
 
 
 class MailHandler(Protocol):
-    """Who decides what is accepted. Called from the endpoint's thread; refuses by raising Refusal."""
+    """A handler of incoming deliveries. It is called from the endpoint's thread, and rejects by raising Refusal."""
 
     def admits(self, did: str) -> bool: ...
 
     def announced(self, did: str, head: bytes) -> int:
-        """Bytes of the body to come after that head."""
+        """Validate a header and return the size of the body that follows."""
 
     def deliver(self, did: str, head: bytes, body: bytes) -> None:
-        """Keep it, for good, before returning."""
+        """Persist a delivery before returning."""
 
     def answer(self, did: str, question: bytes) -> bytes:
-        """The answer to a challenge."""
+        """Return the answer to a challenge."""
 
     def refused(self, error: Refusal) -> None: ...
 
 
 @dataclass(frozen=True)
 class Destination:
-    """Where a neighbour can be reached, and what it is to be given."""
+    """A neighbour's did:key and addresses, and the data to send to it."""
 
     did: str
     addresses: tuple[str, ...]

@@ -1,10 +1,9 @@
-"""Mail without a mailbox (`exchange.transport=iroh`): what an agent delivers to its neighbours and receives directly.
+"""Direct delivery between neighbours (`exchange.transport=iroh`), with the server's mailbox as fallback.
 
-After a round each neighbour gets its envelopes, or its sealed box, over QUIC (`endpoint.py`). Each edge is separate:
-mail that a neighbour accepts leaves the outbox; the rest falls back to the server's mailbox and is counted
-(`fallback/...`). Received mail waits in the home (`inbox.py`) and is merged with what the mailbox delivers. A round's
-mail is merged with the message that would have carried it, so with a round barrier both transports give the same
-numbers.
+After a round, each neighbour gets its envelopes, or its sealed box, over QUIC (`endpoint.py`). Edges are independent:
+messages that a neighbour accepts leave the outbox, and the rest go through the mailbox and are counted
+(`fallback/...`). Received messages wait on disk (`inbox.py`). They are merged together with the mailbox delivery that
+would have carried them, so with a round barrier both transports give identical results.
 """
 
 from __future__ import annotations
@@ -35,19 +34,19 @@ from symphony_fl.refusals import NoRoom, Oversized, Refusal, UnknownSender, Wron
 from symphony_fl.society.actions import Work
 from symphony_fl.storage.folders import write_atomically
 
-RESTS = "rests"  # why mail falls back for an agent that could not be reached before and is not tried
-MOST_BYTES = DELIVERY_LIMIT - 16 * MAX_PIECES  # of the pieces of a delivery, beside labels and lengths
-MOST_SKIPPED = 8  # rounds for which an agent that cannot be reached is not tried
+RESTS = "rests"  # fallback reason while backing off from an unreachable agent
+MOST_BYTES = DELIVERY_LIMIT - 16 * MAX_PIECES  # payload limit, excluding labels and lengths
+MOST_SKIPPED = 8  # maximum backoff from an unreachable agent, in rounds
 
 
 class PeerToPeer:
-    """One agent's side of it, in one run.
+    """One agent's direct deliveries in one run.
 
     Parameters
     ----------
-    agent : open
-    endpoint : the device's, which serves this run from now on
-    take : is given the requests that the agent is to answer, on another thread (`requests`)
+    agent : the opened agent
+    endpoint : the device's endpoint, which serves this run from now on
+    take : called on another thread with each request that the agent must answer (`requests`)
     """
 
     def __init__(self, agent: Agent, endpoint: Endpoint, take: Callable[[Work], None] | None = None) -> None:
@@ -56,33 +55,33 @@ class PeerToPeer:
         self._run = agent.exchange.session.run
         self._last_round = agent.exchange.last_round
         self._inbox = Inbox(agent.home.folder / "inbox")
-        self._peers: dict[str, int] = {}  # did:key -> agent: who may deliver now; replaced, never changed
+        self._peers: dict[str, int] = {}  # admitted did:key -> agent; replaced, never mutated
         self._addresses: dict[int, tuple[str, ...]] = {}
-        self._failures: dict[int, int] = {}  # in a row
-        self._skipped: dict[int, int] = {}  # since an agent was tried last
-        self._refused: Counter[str] = Counter()
+        self._failures: dict[int, int] = {}  # consecutive failures
+        self._skipped: dict[int, int] = {}  # rounds since the last attempt
+        self._rejections: Counter[str] = Counter()
         self._checks = ResourceChecks(agent, endpoint) if agent.ledger is not None else None
         self.requests: RequestService | None = None
         if agent.recipe.requests:
-            assert take is not None  # a device's agent process does
+            assert take is not None  # a device's agent process passes one
             self.requests = RequestService(agent, endpoint, take)
         self._path = agent.home.folder / "delivered.json"
         self._delivered: dict[int, list[int]] = self._read_delivered()
         self.know({})
         endpoint.serve(self)
 
-    # --- what comes (of these, the endpoint's thread calls the first four)
+    # --- receiving (the endpoint's thread calls the first five methods)
 
     def admits(self, did: str) -> bool:
         return did in self._peers
 
     def announced(self, did: str, head: bytes) -> int:
-        return self._read(did, head)[1].size
+        return self._read_header(did, head)[1].size
 
     def deliver(self, did: str, head: bytes, body: bytes) -> None:
-        sender, read = self._read(did, head)
+        sender, header = self._read_header(did, head)
         read_body(body)
-        self._inbox.put(sender, read.round, body, self._share())
+        self._inbox.put(sender, header.round, body, self._compute_quota())
 
     def answer(self, did: str, question: bytes) -> bytes:
         if self._checks is None:
@@ -90,43 +89,44 @@ class PeerToPeer:
         return self._checks.answer(did, question)
 
     def refused(self, error: Refusal) -> None:
-        self._refused[error.name] += 1
+        self._rejections[error.name] += 1
 
     def know(self, addresses: Mapping[int, tuple[str, ...]]) -> None:
-        """Take the roster as it is in the home now, and where its agents say they can be reached."""
+        """Refresh the admitted peers from the roster, and record their addresses."""
         exchange, state = self._agent.exchange, self._agent.state
         near = set(exchange.near(state))
-        self._peers = {did: int(number) for number, did in state.roster.items() if did in near}
-        for number, found in addresses.items():
-            if self._addresses.get(number) != found:
-                self._addresses[number] = found
-                self._failures.pop(number, None)
+        self._peers = {did: int(agent_id) for agent_id, did in state.roster.items() if did in near}
+        for agent_id, peer_addresses in addresses.items():
+            if self._addresses.get(agent_id) != peer_addresses:
+                self._addresses[agent_id] = peer_addresses
+                self._failures.pop(agent_id, None)
         if self.requests is not None:
             self.requests.know(self._addresses)
 
     def evaluated(self) -> None:
-        """The agent has measured itself."""
+        """Notify the request service of a new evaluation."""
         if self.requests is not None:
             self.requests.evaluated()
 
     def close(self) -> None:
-        """Turn every peer away."""
+        """Stop accepting deliveries and requests."""
         self._endpoint.serve(None)
         if self.requests is not None:
             self.requests.close()
 
     def collect(self, before: int) -> tuple[dict[str, bytes], list[Name], dict[str, float]]:
-        """Of rounds below `before`: (label -> envelope, what to `forget` once they are merged, figures).
+        """Read the pending deliveries of rounds below `before`.
 
-        Figures: direct/<agent>, bytes that came directly from it; refused/<error>.
+        Return the envelopes by label, the names to `forget` once they are merged, and the metrics `direct/<agent>`
+        (bytes received directly) and `refused/<error>`.
         """
         names = self._inbox.names(before)
-        refused, self._refused = self._refused, Counter()
-        counts: Counter[str] = Counter({f"refused/{name}": n for name, n in refused.items()})
-        mail: dict[str, bytes] = {}
+        rejections, self._rejections = self._rejections, Counter()
+        counts: Counter[str] = Counter({f"refused/{name}": n for name, n in rejections.items()})
+        envelopes: dict[str, bytes] = {}
         for sender, round in names:
             try:
-                pieces = read_body(self._inbox.body((sender, round)))
+                messages = read_body(self._inbox.body((sender, round)))
             except (Refusal, OSError) as error:
                 log(
                     WARNING,
@@ -137,124 +137,134 @@ class PeerToPeer:
                 )
                 counts["refused/malformed"] += 1
                 continue
-            # Numbers the mailbox does not use: what comes both ways must not hide other pieces.
-            mail |= {mail_label(sender, round, MAX_PIECES + place): data for place, data in enumerate(pieces)}
-            counts[f"direct/{sender}"] += sum(map(len, pieces))
-        return mail, names, {name: float(count) for name, count in counts.items()}
+            # Use indices that the mailbox does not, so that labels from the two routes cannot collide.
+            envelopes |= {
+                mail_label(sender, round, MAX_PIECES + index): data for index, data in enumerate(messages)
+            }
+            counts[f"direct/{sender}"] += sum(map(len, messages))
+        return envelopes, names, {name: float(count) for name, count in counts.items()}
 
     def forget(self, names: Sequence[Name]) -> None:
-        """These are merged, and the home has committed it."""
+        """Delete deliveries that have been merged and committed."""
         self._inbox.forget(names)
 
-    # --- what goes
+    # --- sending
 
     def addresses(self) -> str:
-        """Where this agent can be reached now, as it goes into messages."""
+        """Return this agent's current addresses as JSON."""
         return json.dumps(self._endpoint.addresses())
 
     def send(self, round: int, outbox: Mapping[str, bytes]) -> dict[str, float]:
-        """Hand a finished round's mail over; figures: delivered, edges it was accepted on; fallback/<why>, the others.
+        """Deliver a finished round's outbox to the neighbours. A repeated call retries only the failed edges.
 
-        Asked again for the same round, tries again where it was not accepted.
+        The metric `delivered` counts the edges that accepted, and `fallback/<reason>` the others.
         """
         self.know({})
         done = self._delivered.setdefault(round, [])
-        addressed = {n: pieces for n, pieces in self._by_neighbour(round, outbox).items() if n not in done}
-        found: dict[int, str] = {}
-        letters: dict[int, Destination] = {}
-        for number, pieces in addressed.items():
-            if self._rests(number):
-                found[number] = RESTS
-            elif sum(map(len, pieces)) > MOST_BYTES or len(pieces) > MAX_PIECES:
-                found[number] = Oversized.name
+        addressed = {
+            n: messages for n, messages in self._group_by_neighbour(round, outbox).items() if n not in done
+        }
+        outcomes: dict[int, str] = {}
+        destinations: dict[int, Destination] = {}
+        for agent_id, messages in addressed.items():
+            if self._should_skip(agent_id):
+                outcomes[agent_id] = RESTS
+            elif sum(map(len, messages)) > MOST_BYTES or len(messages) > MAX_PIECES:
+                outcomes[agent_id] = Oversized.name
             else:
-                delivery = pack_direct_message(self._run, round, pieces)
-                did = self._agent.state.roster[str(number)]
-                letters[number] = Destination(did, self._addresses.get(number, ()), delivery)
-        if letters:
-            found |= self._endpoint.hand_over(letters)
+                delivery = pack_direct_message(self._run, round, messages)
+                did = self._agent.state.roster[str(agent_id)]
+                destinations[agent_id] = Destination(did, self._addresses.get(agent_id, ()), delivery)
+        if destinations:
+            outcomes |= self._endpoint.hand_over(destinations)
         counts: Counter[str] = Counter()
-        for number, why in sorted(found.items()):
-            if not why:
-                self._failures.pop(number, None)
-                done.append(number)
+        for agent_id, reason in sorted(outcomes.items()):
+            if not reason:
+                self._failures.pop(agent_id, None)
+                done.append(agent_id)
                 counts["delivered"] += 1
                 continue
-            if why in (UNREACHABLE, TIMED_OUT):
-                self._failures[number] = self._failures.get(number, 0) + 1
-            counts[f"fallback/{why}"] += 1
+            if reason in (UNREACHABLE, TIMED_OUT):
+                self._failures[agent_id] = self._failures.get(agent_id, 0) + 1
+            counts[f"fallback/{reason}"] += 1
             log(
-                WARNING, "round %d: relaying messages for agent %d through the server: %s", round, number, why
+                WARNING,
+                "round %d: relaying messages for agent %d through the server: %s",
+                round,
+                agent_id,
+                reason,
             )
         self._write_delivered()
         if self._checks is not None:
             roster = self._agent.state.roster
-            near = {roster[str(number)]: self._addresses.get(number, ()) for number in addressed}
+            near = {roster[str(agent_id)]: self._addresses.get(agent_id, ()) for agent_id in addressed}
             self._checks.next(near)
         return {name: float(count) for name, count in counts.items()}
 
     def left(self, round: int, outbox: Mapping[str, bytes]) -> dict[str, bytes]:
-        """The part of a round's outbox that was not accepted: it goes through the mailbox."""
-        neighbours, done = self._neighbours(round), self._delivered.get(round, [])
+        """Return the undelivered part of a round's outbox, which goes through the mailbox."""
+        neighbours, done = self._list_neighbours(round), self._delivered.get(round, [])
         rest: dict[str, bytes] = {}
         for label, data in outbox.items():
-            waiting = [number for number in recipients_in(label, neighbours) if number not in done]
+            waiting = [agent_id for agent_id in recipients_in(label, neighbours) if agent_id not in done]
             if waiting:
                 rest[narrowed(label, waiting)] = data
         return rest
 
-    def _neighbours(self, round: int) -> tuple[int, ...]:
+    def _list_neighbours(self, round: int) -> tuple[int, ...]:
         topology = self._agent.exchange.topology
         return () if topology is None else topology.neighbours(self._agent.number, round)
 
-    def _by_neighbour(self, round: int, outbox: Mapping[str, bytes]) -> dict[int, list[bytes]]:
-        """Neighbour with a known key -> its pieces. Who has not introduced itself cannot be written to yet."""
-        neighbours = self._neighbours(round)
-        found: dict[int, list[bytes]] = {}
+    def _group_by_neighbour(self, round: int, outbox: Mapping[str, bytes]) -> dict[int, list[bytes]]:
+        """Group an outbox by neighbour, skipping neighbours whose key is not known yet."""
+        neighbours = self._list_neighbours(round)
+        messages: dict[int, list[bytes]] = {}
         for label, data in outbox.items():
-            for number in recipients_in(label, neighbours):
-                if str(number) in self._agent.state.roster:
-                    found.setdefault(number, []).append(data)
-        return found
+            for agent_id in recipients_in(label, neighbours):
+                if str(agent_id) in self._agent.state.roster:
+                    messages.setdefault(agent_id, []).append(data)
+        return messages
 
-    def _rests(self, number: int) -> bool:
-        """Whether an agent that could not be reached again and again is spared this round: none, 1, 3, 7, 8, 8 ..."""
-        wanted = min(MOST_SKIPPED, 2 ** max(0, self._failures.get(number, 0) - 1) - 1)
-        if self._skipped.get(number, 0) < wanted:
-            self._skipped[number] = self._skipped.get(number, 0) + 1
+    def _should_skip(self, agent_id: int) -> bool:
+        """Return whether to skip an unreachable agent this round. Backoff in rounds: 0, 1, 3, 7, 8, 8, ..."""
+        backoff = min(MOST_SKIPPED, 2 ** max(0, self._failures.get(agent_id, 0) - 1) - 1)
+        if self._skipped.get(agent_id, 0) < backoff:
+            self._skipped[agent_id] = self._skipped.get(agent_id, 0) + 1
             return True
-        self._skipped.pop(number, None)
+        self._skipped.pop(agent_id, None)
         return False
 
-    def _read(self, did: str, data: bytes) -> tuple[int, Head]:
-        """(sender, head). Raises Refusal."""
+    def _read_header(self, did: str, data: bytes) -> tuple[int, Head]:
+        """Validate a delivery's header and return (sender, header)."""
         sender = self._peers.get(did)
-        if sender is None:  # the graph of another round by now
+        if sender is None:  # the neighbours changed after the connection was admitted
             raise UnknownSender(f"{did} is not a neighbour of this agent")
         head = read_head(data, self._run, self._last_round)
-        room = self._inbox.room(sender, head.round, self._share())
-        if head.size > room:
-            raise NoRoom(f"agent {sender}: the body has {head.size} bytes, but only {room} fit in the inbox")
+        free_bytes = self._inbox.room(sender, head.round, self._compute_quota())
+        if head.size > free_bytes:
+            raise NoRoom(
+                f"agent {sender}: the body has {head.size} bytes, but only {free_bytes} fit in the inbox"
+            )
         return sender, head
 
-    def _share(self) -> int:
+    def _compute_quota(self) -> int:
         return INBOX_BYTES // max(1, len(self._peers))
 
     def _read_delivered(self) -> dict[int, list[int]]:
-        """Agents that have accepted a round's mail. Where the file is not readable, the mailbox carries it again."""
+        """Load the agents that accepted each round's messages. If the file is unreadable, the mailbox resends them."""
         try:
             values = json.loads(self._path.read_text())
-            return {int(round): [int(number) for number in done] for round, done in values.items()}
+            return {int(round): [int(agent_id) for agent_id in done] for round, done in values.items()}
         except (OSError, ValueError, AttributeError, TypeError):
             return {}
 
     def _write_delivered(self) -> None:
-        kept = self._agent.state.outbox
-        self._delivered = {round: done for round, done in self._delivered.items() if round in kept}
+        outboxes = self._agent.state.outbox
+        self._delivered = {round: done for round, done in self._delivered.items() if round in outboxes}
         write_atomically(self._path, json.dumps(self._delivered).encode())
 
 
 def together(mail: Mapping[str, bytes], direct: Mapping[str, bytes]) -> dict[str, bytes]:
-    """Mail of both ways in the order of one mailbox: sums of floating-point numbers know it."""
+    """Combine mailbox and direct messages in the mailbox's order, on which floating-point sums depend."""
     both = {**mail, **direct}
     return {label: both[label] for label in sorted(both, key=mail_order)}

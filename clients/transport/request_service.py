@@ -1,7 +1,7 @@
-"""An agent that answers requests and asks others, in one run (`requests`).
+"""An agent's handling of requests in one run (`requests`): answering them and asking other agents.
 
-The run's first agents keep the registries. Each agent registers once it has measured itself, and finds
-the others there.
+The run's first agents host the registries. Each agent registers after its first evaluation, and discovers the others
+there.
 """
 
 from __future__ import annotations
@@ -32,73 +32,74 @@ from symphony_fl.society.requirements import Requirements
 from symphony_fl.society.routing.lin_ucb import LinUCB
 from symphony_fl.storage.folders import write_json
 
-REGISTRIES = 3  # agents that keep one
-ROLES = ("compute", "requester")  # of every agent of a run
+REGISTRIES = 3  # number of agents that host a registry
+ROLES = ("compute", "requester")  # the roles of every agent in a run
 
 
 class RequestServiceError(RuntimeError):
-    """The agent cannot ask others now; says why."""
+    """The agent cannot send requests yet."""
 
 
 class RequestService:
-    """`society.interface.Society` of an agent of a run; it also answers others.
+    """An implementation of `society.interface.Society` for an agent in a run, which also answers requests.
 
     Parameters
     ----------
-    agent : open, with a ledger
-    endpoint : the device's
-    take : is given the requests that the agent is to answer, on another thread; `solve` answers as many
+    agent : the opened agent, with a ledger
+    endpoint : the device's endpoint
+    take : called on another thread with each request that the agent must answer; call `solve` once for each
     """
 
     def __init__(self, agent: Agent, endpoint: Endpoint, take: Callable[[Work], None]) -> None:
         self._agent = agent
         self._endpoint = endpoint
-        self._hand_on = take
+        self._notify_worker = take
         self._answering = RequestAnswering(agent)
-        self._known: dict[
-            str, tuple[str, ...]
-        ] = {}  # replaced, never changed: the endpoint's thread reads it
+        # Replaced, never mutated, because the endpoint's thread reads it.
+        self._known: dict[str, tuple[str, ...]] = {}
         self._roster: dict[int, str] = {}
         self._inbox = FeedbackInbox(agent.home.identity)
         self._node: SocietyNode | None = None
         self._router = LinUCB()
-        self._line: Line[Work] = Line()
-        self._lining = threading.Lock()  # the endpoint's thread adds, the working thread takes
+        self._queue: Line[Work] = Line()
+        self._queue_lock = threading.Lock()  # the endpoint's thread adds, the worker thread takes
         self._accounts: Mapping[str, Account] = {}  # as of the last evaluation
-        self._settling = threading.Lock()
+        self._settlement_lock = threading.Lock()
         self._settlements = Settlements(agent.recipe.offers)
-        self._settled = agent.home.identity / "settlements.json"  # beside the ledger, for all runs
-        if self._settled.is_file():
-            self._settlements.load_state(json.loads(self._settled.read_text(encoding="utf-8")))
+        self._settlements_path = (
+            agent.home.identity / "settlements.json"
+        )  # shared by all runs, like the ledger
+        if self._settlements_path.is_file():
+            self._settlements.load_state(json.loads(self._settlements_path.read_text(encoding="utf-8")))
         self._path = agent.home.folder / "router.json"
         if self._path.is_file():
             self._router.load_state(json.loads(self._path.read_text(encoding="utf-8")))
 
     def know(self, addresses: Mapping[int, tuple[str, ...]]) -> None:
-        """Take the roster as it is in the home now, and where its agents can be reached."""
-        roster = self._roster = {int(number): did for number, did in self._agent.state.roster.items()}
-        self._known = {did: addresses.get(number, ()) for number, did in roster.items()}
+        """Refresh the roster and its addresses, and join the network once the registries are known."""
+        roster = self._roster = {int(agent_id): did for agent_id, did in self._agent.state.roster.items()}
+        self._known = {did: addresses.get(agent_id, ()) for agent_id, did in roster.items()}
         first = range(min(REGISTRIES, self._agent.recipe.agents))
         if self._node is None and roster.keys() >= set(first):
-            self._node = self._join([roster[number] for number in first])
+            self._node = self._join([roster[agent_id] for agent_id in first])
 
     def evaluated(self) -> None:
-        """The agent has measured itself anew."""
+        """Publish a new evaluation's scores, and update the accounts from the ledger."""
         self._answering.evaluated()
         if self._node is not None:
             self._node.changed()
         if self._settlements.unit != "none" and self._agent.ledger is not None:
-            with self._settling:
+            with self._settlement_lock:
                 self._accounts = self._agent.ledger.settled(self._settlements)
-                write_json(self._settled, self._settlements.state())
+                write_json(self._settlements_path, self._settlements.state())
 
     def solve(self) -> None:
-        """Answer the next requests in line as one batch; called once for each that was taken."""
+        """Answer the next queued requests as one batch. Called once per request."""
         node = self._node
-        if node is None or not self._line:  # an earlier batch took it, or its agent was closed
+        if node is None or not self._queue:  # an earlier batch took it, or its agent was closed
             return
-        with self._lining:
-            works = [self._line.take() for _ in range(min(MAX_BATCH, len(self._line)))]
+        with self._queue_lock:
+            works = [self._queue.take() for _ in range(min(MAX_BATCH, len(self._queue)))]
         answers: list[bytes | None] = [None] * len(works)
         adapter = b""
         try:
@@ -112,19 +113,19 @@ class RequestService:
             for work, answer in zip(works, answers, strict=True):
                 self._answering.waiting.discard(work.award.digest)
                 node.answer(work, answer, adapter)
-        with self._settling:
+        with self._settlement_lock:
             for award in awards:
                 self._settlements.worked(award.author, price(self._settlements.unit, self._answering.took))
-            write_json(self._settled, self._settlements.state())
+            write_json(self._settlements_path, self._settlements.state())
 
     def send_feedback(self, agent: str, award: bytes, records: str) -> bool:
-        """See `DeviceService`."""
-        return agent in self._known and self._joined().send_feedback(agent, award, records)
+        """Send feedback on an answer to the agent that gave it; see `DeviceService`."""
+        return agent in self._known and self._require_node().send_feedback(agent, award, records)
 
     def list_agents(self) -> Roster:
-        """See `DeviceService`."""
+        """List each agent's index, did:key and known scores; see `DeviceService`."""
         scores = {} if self._node is None else self._member.scores
-        return [(number, did, scores.get(did, {})) for number, did in sorted(self._roster.items())]
+        return [(agent_id, did, scores.get(did, {})) for agent_id, did in sorted(self._roster.items())]
 
     def ask(
         self,
@@ -134,24 +135,30 @@ class RequestService:
         answers: int = 1,
         watch: Watch | None = None,
     ) -> tuple[Result, ...]:
-        """See `interface.Society`. Raises RequestServiceError before the agent knows the others."""
-        return self._joined().ask(requirements, payload, seconds, answers, watch)
+        """Send a request and wait for its answers; see `interface.Society`.
+
+        Raises RequestServiceError before the agent knows its peers.
+        """
+        return self._require_node().ask(requirements, payload, seconds, answers, watch)
 
     def reward(self, result: Result, value: float) -> None:
-        """See `interface.Society`. What the router has learnt is kept in the home."""
-        node = self._joined()
+        """Report an answer's reward, and persist the router and the accounts; see `interface.Society`."""
+        node = self._require_node()
         bid = node.reward(result, value)
-        with self._settling:
+        with self._settlement_lock:
             write_json(self._path, node.call(self._router.state))
             self._settlements.judged(bid.provider, bid.terms, value)
-            write_json(self._settled, self._settlements.state())
+            write_json(self._settlements_path, self._settlements.state())
 
     def status(self) -> dict[str, int]:
-        """For people: whether a registry has the agent, agents it passes beacons on to, agents that its own registry
-        has, milliseconds that its last answer took, refusals by name."""
+        """Return status counters for display.
+
+        They give whether the agent is registered, its beacon neighbours, the size of its own registry, the latency of
+        its last answer in milliseconds, and rejections by name.
+        """
         try:
-            return {} if self._node is None else self._node.call(self._status)
-        except TimeoutError:  # on a machine that is busy with other things
+            return {} if self._node is None else self._node.call(self._collect_status)
+        except TimeoutError:  # the machine is overloaded
             return {}
 
     def close(self) -> None:
@@ -159,19 +166,19 @@ class RequestService:
         if self._node is not None:
             self._node.close()
 
-    def _status(self) -> dict[str, int]:
+    def _collect_status(self) -> dict[str, int]:
         member, directory = self._member, self._directory
-        found = {"registered": int(directory.registered), "neighbours": len(member.neighbours)}
+        counters = {"registered": int(directory.registered), "neighbours": len(member.neighbours)}
         if self._answering.took:
-            found["last answer, ms"] = round(1000 * self._answering.took)
-        refused = Counter(member.refused)
+            counters["last answer, ms"] = round(1000 * self._answering.took)
+        rejections = Counter(member.refused)
         if member.registry is not None:
-            shown = member.registry.status(time.time())
-            found["registry"] = shown["agents"]
-            refused += Counter(shown["refused"])
-        return found | {f"refused {name}": count for name, count in refused.items()}
+            registry_status = member.registry.status(time.time())
+            counters["registry"] = registry_status["agents"]
+            rejections += Counter(registry_status["refused"])
+        return counters | {f"refused {name}": count for name, count in rejections.items()}
 
-    def _joined(self) -> SocietyNode:
+    def _require_node(self) -> SocietyNode:
         if self._node is None:
             raise RequestServiceError("this agent has no peers yet because the run has not started")
         return self._node
@@ -189,10 +196,10 @@ class RequestService:
             directory=self._directory,
             registry=registry if did in registries else None,
         )
-        return SocietyNode(self._member, self._endpoint, lambda: self._known, self._take, self._inbox)
+        return SocietyNode(self._member, self._endpoint, lambda: self._known, self._enqueue, self._inbox)
 
-    def _take(self, work: Work) -> None:
+    def _enqueue(self, work: Work) -> None:
         self._answering.waiting.add(work.award.digest)
-        with self._lining:
-            self._line.add(work, self._accounts.get(work.award.author, NOTHING).precedence)
-        self._hand_on(work)
+        with self._queue_lock:
+            self._queue.add(work, self._accounts.get(work.award.author, NOTHING).precedence)
+        self._notify_worker(work)

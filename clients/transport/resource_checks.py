@@ -1,8 +1,8 @@
-"""Neighbours check that each other's resources are there, over QUIC (`exchange.transport=iroh` with `ledger`).
+"""Challenges by which neighbours verify each other's resources (`exchange.transport=iroh` with `ledger`).
 
 After a round an agent challenges one neighbour that it has not checked in this run
-(`symphony_fl/society/ledger/challenges.py`) and puts the outcome on record. A neighbour that cannot be reached is left
-for another round. Each neighbour may ask once per round of this agent, since an answer costs memory and time.
+(`symphony_fl/society/ledger/challenges.py`) and records the outcome in its ledger. A neighbour that cannot be reached
+is left for another round. Each neighbour may ask once per round of this agent, since an answer costs memory and time.
 """
 
 from __future__ import annotations
@@ -36,22 +36,22 @@ class WeightBytes:
         return self._ends[-1]
 
     def read(self, start: int, length: int) -> bytes:
-        """Up to `length` bytes from `start` on, across tensors."""
-        found = b""
-        for place in range(bisect_right(self._ends, start), len(self._flat)):
-            offset = max(0, start - (self._ends[place] - len(self._flat[place])))
-            found += self._flat[place][offset : offset + length - len(found)].cpu().numpy().tobytes()
-            if len(found) == length:
+        """Read up to `length` bytes from offset `start`, across tensor boundaries."""
+        data = b""
+        for index in range(bisect_right(self._ends, start), len(self._flat)):
+            offset = max(0, start - (self._ends[index] - len(self._flat[index])))
+            data += self._flat[index][offset : offset + length - len(data)].cpu().numpy().tobytes()
+            if len(data) == length:
                 break
-        return found
+        return data
 
 
 class ResourceChecks:
-    """One agent's side, as challenger and as challenged.
+    """One agent's side of resource checks: issuing challenges and answering them.
 
     Parameters
     ----------
-    agent : open, with a ledger.
+    agent : the opened agent, with a ledger.
     endpoint : through which neighbours are reached.
     """
 
@@ -63,7 +63,7 @@ class ResourceChecks:
         self._answered: set[str] = set()  # since this agent's last round
 
     def answer(self, did: str, question: bytes) -> bytes:
-        """The answer to a neighbour's challenge; called from the endpoint's thread. Raises Crowded, Malformed."""
+        """Answer a neighbour's challenge, on the endpoint's thread. Raises Crowded or Malformed."""
         if did in self._answered:
             raise Crowded(f"{did} has already sent a challenge in this round")
         if len(question) != NONCE_BYTES:
@@ -72,17 +72,17 @@ class ResourceChecks:
         return solve(question, self._agent.did, self._weights)
 
     def next(self, neighbours: Mapping[str, tuple[str, ...]]) -> None:
-        """Check one neighbour. neighbours: did:key -> where it can be reached."""
+        """Challenge the next unchecked neighbour. `neighbours` maps did:keys to addresses."""
         self._answered.clear()
         ledger = self._agent.ledger
         waiting = [did for did, addresses in neighbours.items() if addresses and did not in self._checked]
         if not waiting or ledger is None:
             return
         did, nonce = waiting[0], secrets.token_bytes(NONCE_BYTES)
-        said = self._endpoint.ask(Destination(did, neighbours[did], nonce), SECONDS)
-        if said is None:
+        response = self._endpoint.ask(Destination(did, neighbours[did], nonce), SECONDS)
+        if response is None:
             return
         self._checked.add(did)
-        passed = said == solve(nonce, did, self._weights)
+        passed = response == solve(nonce, did, self._weights)
         log(INFO, "resource check of %s: %s", did, "passed" if passed else "failed")
         ledger.checked(did, passed, nonce)

@@ -1,7 +1,7 @@
-"""An agent's place in the society of its network, over QUIC: runs the core `symphony_fl/society/member.py`.
+"""The QUIC driver of the request protocol in `symphony_fl/society/member.py`.
 
-The core has no clock and no socket. Here it gets both: all of it runs on the endpoint's thread, which hands it what
-comes and wakes it when something is due.
+The protocol core does no I/O and has no clock. This module runs it on the endpoint's thread, passing it incoming
+messages and waking it when a timer is due.
 """
 
 from __future__ import annotations
@@ -20,25 +20,25 @@ from symphony_fl.society.beacons.contract import Bid, Result
 from symphony_fl.society.member import Member
 from symphony_fl.society.requirements import Requirements
 
-GRACE = 5.0  # seconds after a request's deadline in which its outcome is still waited for
-HEARTBEAT = 1.0  # seconds between two signs that a task is still held
+GRACE = 5.0  # seconds to wait for a request's outcome after its deadline
+HEARTBEAT = 1.0  # seconds between heartbeats for a task in progress
 PROGRESS_RATE = 50.0  # partial answers per second, of all tasks together; receivers limit the message rate
 
 T = TypeVar("T")
 Known = Callable[[], Mapping[str, tuple[str, ...]]]
-"""-> did:key of every agent of the network -> its addresses, as far as they are known."""
+"""Returns the known addresses of every agent in the network, by did:key."""
 
 
 class SocietyNode:
-    """`society.interface.Society` of a device; it also answers others.
+    """An implementation of `society.interface.Society` for a device, which also answers requests.
 
     Parameters
     ----------
-    member : the core; only this node uses it from now on
-    endpoint : of the same key, which serves this node until `close`
-    known : who belongs to the network
-    take : is given the tasks that this agent is awarded, on the endpoint's thread; `answer` ends them
-    inbox : takes feedback on this agent's answers; without it, feedback is rejected
+    member : the protocol core, which only this node may use from now on
+    endpoint : an endpoint with the same key, which serves this node until `close`
+    known : returns the network's members
+    take : called on the endpoint's thread with each task awarded to this agent; `answer` completes it
+    inbox : stores feedback on this agent's answers; without it, feedback is rejected
     """
 
     def __init__(
@@ -57,10 +57,10 @@ class SocietyNode:
         self._reported: dict[bytes, float] = {}  # award -> time of its last partial answer
         self._waiting: dict[int, asyncio.Future[tuple[Result, ...]]] = {}
         self._watches: dict[int, Watch] = {}
-        self._alarm: asyncio.TimerHandle | None = None
+        self._timer: asyncio.TimerHandle | None = None
         self._sending: set[asyncio.Task[bool]] = set()
         endpoint.links.handler = self
-        self.call(self._set_alarm)
+        self.call(self._set_timer)
 
     # --- from other threads
 
@@ -72,48 +72,52 @@ class SocietyNode:
         answers: int = 1,
         watch: Watch | None = None,
     ) -> tuple[Result, ...]:
-        """See `interface.Society`."""
+        """Send a request and wait for its answers; see `interface.Society`."""
         asked = self._ask(requirements, payload, seconds, answers, watch)
         return self._endpoint.loop.wait(asked, seconds + GRACE)
 
     def reward(self, result: Result, value: float) -> Bid:
-        """See `interface.Society`; the bid that promised the answer."""
+        """Report an answer's reward, and return the bid that won its task; see `interface.Society`."""
         return self.call(lambda: self._member.reward(result.award, value))
 
     def answer(self, work: Work, payload: bytes | None, adapter: bytes) -> None:
-        """What came of a task; None gives it up."""
+        """Send a task's answer. A payload of None abandons the task."""
         digest, done = work.award.digest, payload is not None
         self._reported.pop(digest, None)
-        self.call(lambda: self._act(self._member.answer(digest, payload or b"", adapter, done=done)))
+        self.call(
+            lambda: self._perform_actions(self._member.answer(digest, payload or b"", adapter, done=done))
+        )
 
     def report_progress(self, work: Work, payload: bytes) -> None:
         """Send a partial answer without waiting, unless the last one was too recent."""
         digest, now = work.award.digest, time.monotonic()
         if now >= self._reported.get(digest, 0.0) + len(self._reported) / PROGRESS_RATE:
             self._reported[digest] = now
-            self._endpoint.loop.call(lambda: self._act(self._member.report_progress(digest, payload)))
+            self._endpoint.loop.call(
+                lambda: self._perform_actions(self._member.report_progress(digest, payload))
+            )
 
     def send_feedback(self, agent: str, award: bytes, records: str) -> bool:
-        """See `FeedbackLink.deliver`."""
+        """Send feedback records and return whether the agent confirmed them; see `FeedbackLink.deliver`."""
         assert self._feedback is not None
         return self._endpoint.loop.wait(
             self._feedback.deliver(agent, award, records), CONFIRM_SECONDS + GRACE
         )
 
     def changed(self) -> None:
-        """What this agent can do has changed: it registers anew."""
-        self.call(lambda: self._act(self._member.changed(time.time())))
+        """Register again after this agent's capabilities have changed."""
+        self.call(lambda: self._perform_actions(self._member.changed(time.time())))
 
     def call(self, step: Callable[[], T]) -> T:
-        """Do something with the member's parts, on the endpoint's thread."""
+        """Run a function on the endpoint's thread, where it may access the member, and return its result."""
 
-        async def there() -> T:
+        async def run_step() -> T:
             return step()
 
-        return self._endpoint.loop.wait(there(), GRACE)
+        return self._endpoint.loop.wait(run_step(), GRACE)
 
     def close(self) -> None:
-        """Take no more messages. Requests that are under way end without an answer."""
+        """Stop receiving messages. Pending requests end without an answer."""
         self._endpoint.links.handler = None
         self.call(self._stop)
 
@@ -124,7 +128,7 @@ class SocietyNode:
 
     def receive(self, did: str, kind: str, data: bytes) -> None:
         if self._feedback is None or kind not in (FEEDBACK, STORED):
-            self._act(self._member.receive(did, kind, data, time.time()))
+            self._perform_actions(self._member.receive(did, kind, data, time.time()))
             return
         try:
             self._feedback.receive(did, kind, data)
@@ -135,23 +139,23 @@ class SocietyNode:
         self, requirements: Requirements, payload: bytes, seconds: float, answers: int, watch: Watch | None
     ) -> tuple[Result, ...]:
         now = time.time()
-        number = self._member.ask(requirements, payload, now + seconds, now, answers)
+        request_id = self._member.ask(requirements, payload, now + seconds, now, answers)
         if watch is not None:
-            self._watches[number] = watch
-        self._waiting[number] = asyncio.get_running_loop().create_future()
+            self._watches[request_id] = watch
+        self._waiting[request_id] = asyncio.get_running_loop().create_future()
         self._wake()
-        return await self._waiting[number]
+        return await self._waiting[request_id]
 
     def _stop(self) -> None:
-        if self._alarm is not None:
-            self._alarm.cancel()
+        if self._timer is not None:
+            self._timer.cancel()
         for request in list(self._waiting):
             self._finish(request, ())
 
     def _wake(self) -> None:
-        self._act(self._member.wake(time.time()))
+        self._perform_actions(self._member.wake(time.time()))
 
-    def _act(self, actions: Sequence[Action]) -> None:
+    def _perform_actions(self, actions: Sequence[Action]) -> None:
         for action in actions:
             if isinstance(action, Send):
                 self._send(action)
@@ -163,13 +167,13 @@ class SocietyNode:
             else:
                 self._take(action)
                 asyncio.get_running_loop().call_later(HEARTBEAT, self._send_heartbeat, action)
-        self._set_alarm()
+        self._set_timer()
 
     def _send_heartbeat(self, work: Work) -> None:
         """Keep the requester waiting while the task waits for a training step, or its answer is generated."""
         is_open = self._endpoint.links.handler is self and time.time() < work.deadline
         if is_open and (actions := self._member.report_progress(work.award.digest, b"")):
-            self._act(actions)
+            self._perform_actions(actions)
             asyncio.get_running_loop().call_later(HEARTBEAT, self._send_heartbeat, work)
 
     def _finish(self, request: int, results: tuple[Result, ...]) -> None:
@@ -184,7 +188,7 @@ class SocietyNode:
             return
         try:
             named = checked_addresses(list(message.addresses))
-        except AddressError:  # the word of another agent
+        except AddressError:  # the addresses come from another agent
             named = ()
         addresses = tuple(dict.fromkeys((*named, *self._known().get(message.to, ()))))
         task = asyncio.create_task(
@@ -193,10 +197,10 @@ class SocietyNode:
         self._sending.add(task)
         task.add_done_callback(self._sending.discard)
 
-    def _set_alarm(self) -> None:
-        if self._alarm is not None:
-            self._alarm.cancel()
+    def _set_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
         when = self._member.wake_at()
         if when is not None:
             loop = asyncio.get_running_loop()
-            self._alarm = loop.call_later(max(0.0, when - time.time()), self._wake)
+            self._timer = loop.call_later(max(0.0, when - time.time()), self._wake)

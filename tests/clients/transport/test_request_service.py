@@ -30,9 +30,9 @@ def test_answers_may_be_rewarded_at_the_same_time(tmp_path: Path) -> None:
         "_node": Node(),
         "_router": SimpleNamespace(state=lambda: {"learnt": [0.5] * 1000}),
         "_path": tmp_path / "router.json",
-        "_settling": threading.Lock(),
+        "_settlement_lock": threading.Lock(),
         "_settlements": Settlements("answers"),
-        "_settled": tmp_path / "settlements.json",
+        "_settlements_path": tmp_path / "settlements.json",
     }
     with ThreadPoolExecutor(8) as pool:
         list(pool.map(lambda _: service.reward(None, 1.0), range(64)))  # type: ignore[arg-type]
