@@ -1,5 +1,5 @@
-"""Flower's programs on a device, which runs the code installed on it and no other.
+"""Flower's programs on a device, restricted to the installed code.
 
-supernode.py         Flower's SuperNode without app bundles; run_admission.py: which runs it takes part in
+supernode.py         Flower's SuperNode without app bundles; run_admission.py: the runs that it accepts
 warm_executor.py     runs the installed ClientApp, one forked child per message
 """

@@ -1,13 +1,13 @@
-"""Which runs a device takes part in: those of the app installed on it.
+"""Admission of runs: a device takes part only in runs of its installed app.
 
 A run names its app by `fab_id` (`publisher/name`). Flower would fetch that app's bundle (FAB), install it and run it. A
 device runs its installed code for runs of this app only, and answers messages of all others with an error:
 
-    foreign_app   the run is of another app
+    foreign_app   the run belongs to another app
     agent_app     the run's main task is not a ServerApp
 
-Whether server and device understand each other's messages is another question, which the greeting answers
-(`PROTOCOL` in `messages.py`).
+The handshake separately checks that the server and the device speak the same protocol version (`PROTOCOL` in
+`messages.py`).
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ APP = "symphony-fl/symphony-fl"  # publisher and name in pyproject.toml
 
 
 class RunRefused(Exception):
-    """A run this device takes no part in. `name` is what the refusal is counted under."""
+    """The device rejects a run. Rejections are counted by `name`."""
 
     def __init__(self, name: str, detail: str) -> None:
         super().__init__(f"{name}: {detail}")
@@ -27,7 +27,7 @@ class RunRefused(Exception):
 
 
 def admit_run(run: Run) -> None:
-    """Raises RunRefused unless the run is one of the installed app."""
+    """Raise RunRefused unless the run belongs to the installed app."""
     if run.fab_id != APP:
         raise RunRefused("foreign_app", f"fab_id = {run.fab_id!r:.100}: this device runs {APP!r} only")
     if run.primary_task_type not in ("", TaskType.SERVER_APP):

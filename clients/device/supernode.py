@@ -8,9 +8,9 @@ Flower would look for one, and messages of any other run are answered with an er
 messages themselves configure the app.
 
 Here the process ends with the node's loop, so that its supervisor restarts it. Flower's own process stays alive after
-its loop has ended: the thread that serves the local API keeps it, and it never takes a message again. That happens, for
-example, when a wrong clock makes a certificate look expired (seen with flwr 1.41). A connection that merely broke off
-is tried again, see `clients/flower_patches/tls_retry.py`.
+its loop has ended: the thread that serves the local API keeps it, and it never takes a message again. That happens,
+for example, when a wrong clock makes a certificate look expired (seen with flwr 1.41). A connection that was merely
+interrupted is retried; see `clients/flower_patches/tls_retry.py`.
 """
 
 from __future__ import annotations
@@ -46,29 +46,29 @@ Received = tuple[Message, ObjectTree]
 
 
 def main() -> int:
-    """Entry point. Flower ends its processes by SystemExit where it means to; status 3 is for another Flower."""
+    """Run the SuperNode. Flower raises SystemExit for an intended exit. Return 3 for an unsupported Flower."""
     try:
         flower_internals.check()
     except flower_internals.UnknownFlower as error:
         print(error, file=sys.stderr)
         return 3
-    sys.argv += ["--isolation", "process"]  # the last one given counts: Flower starts no process of its own
+    sys.argv += ["--isolation", "process"]  # the last value wins, so Flower starts no process itself
     node._pull_and_store_message = InstalledAppOnly(node._pull_and_store_message)  # type: ignore[assignment]  # noqa: SLF001
     run_patiently("flower-supernode")
     print("the SuperNode has given up its connection to the SuperLink", file=sys.stderr, flush=True)
     logging.shutdown()
-    os._exit(1)  # other threads of Flower would go on
+    os._exit(1)  # Flower's other threads would keep running
 
 
 class InstalledAppOnly:
-    """In place of Flower's function that pulls the next message: no bundle is fetched or opened.
+    """A replacement for Flower's function that pulls the next message, which never fetches or opens a bundle.
 
-    Flower's own follows for every admitted message. By then the node's state holds the run, so that Flower's branch for
-    unknown runs, which fetches and opens the bundle, is never taken.
+    Admitted messages are passed to Flower's function. By then the node's state holds the run, so Flower never takes
+    its branch for unknown runs, which fetches and opens the bundle.
 
     Parameters
     ----------
-    pull_and_store : Flower's function
+    pull_and_store : Flower's original function
     """
 
     def __init__(self, pull_and_store: Callable[..., int | None]) -> None:
@@ -86,7 +86,7 @@ class InstalledAppOnly:
         confirm_message_received: Callable[[int, str], None],
         trusted_entities: dict[str, str] | None,
     ) -> int | None:
-        """The run of the next message, or None if there is none; arguments and result as of Flower's own."""
+        """Pull the next message and return its run id, or None if there is none. The signature is Flower's."""
         received = receive()
         if received is None:
             return None
@@ -94,13 +94,13 @@ class InstalledAppOnly:
         run_id = message.metadata.run_id
         try:
             if state.get_run(run_id) is None:
-                self._introduce(get_run(run_id), state, node_config)
+                self._register_run(get_run(run_id), state, node_config)
         except RunNotRunningException:
             log(logging.INFO, "run %d has ended; ignoring message %s", run_id, message.metadata.message_id)
             return None
         except RunRefused as error:
             log(logging.WARNING, "run %d rejected: %s", run_id, error)
-            count_refused_run(_device(node_config), error.name)
+            count_refused_run(_locate_device(node_config), error.name)
             answer = Message(Error(ErrorCode.INVALID_FAB, str(error)), reply_to=message)
             node._insert_message(answer, state, object_store)  # noqa: SLF001
             return run_id
@@ -110,14 +110,14 @@ class InstalledAppOnly:
             node_config=node_config,
             receive=lambda: received,
             get_run=get_run,
-            get_fab=_no_fab,
-            pull_object=_bounded(pull_object),
+            get_fab=_reject_fab,
+            pull_object=_limit_pull_size(pull_object),
             confirm_message_received=confirm_message_received,
             trusted_entities=None,
         )
 
-    def _introduce(self, run: Run, state: NodeState, node_config: UserConfig) -> None:
-        """Make a run of the installed app known to the node. Raises RunRefused for any other."""
+    def _register_run(self, run: Run, state: NodeState, node_config: UserConfig) -> None:
+        """Register a run of the installed app with the node. Raises RunRefused for any other."""
         admit_run(run)
         context = Context(
             run_id=run.run_id,
@@ -128,17 +128,17 @@ class InstalledAppOnly:
             series_id=run.series_id,
         )
         state.set_run_series_context(run.series_id, context)
-        # The node's local API hands a bundle out with every task, and checks its hash: here that of no bytes.
+        # The node's local API returns a bundle with every task and checks its hash, so store an empty one.
         state.store_fab(NO_FAB)
         state.store_run(replace(run, fab_hash=NO_FAB.hash_str))
 
 
-def _no_fab(fab_hash: str, run_id: int) -> Fab:
+def _reject_fab(fab_hash: str, run_id: int) -> Fab:
     raise RuntimeError(f"run {run_id}: Flower requested an app bundle, but devices never download bundles")
 
 
-def _bounded(pull_object: Callable[[int, str], bytes]) -> Callable[[int, str], bytes]:
-    """The same for the objects of one message, which together are refused above MAX_BODY bytes."""
+def _limit_pull_size(pull_object: Callable[[int, str], bytes]) -> Callable[[int, str], bytes]:
+    """Wrap `pull_object` to reject a message whose objects exceed MAX_BODY bytes in total."""
     pulled = 0
 
     def bounded(run_id: int, object_id: str) -> bytes:
@@ -152,8 +152,8 @@ def _bounded(pull_object: Callable[[int, str], bytes]) -> Callable[[int, str], b
     return bounded
 
 
-def _device(node_config: dict[str, Any]) -> Path:
-    """The device's folder: where the agent process's socket is."""
+def _locate_device(node_config: dict[str, Any]) -> Path:
+    """Return the device's directory, which holds the agent process's socket."""
     return Path(str(node_config["socket"])).parent
 
 

@@ -2,13 +2,14 @@
 
     python -m clients.device.warm_executor --runtime-api-address HOST:PORT --secret-file FILE
 
-Under `flower-supernode --isolation process`, Flower leaves it to a `flower-superexec` beside the node to start a
+Under `flower-supernode --isolation process`, Flower leaves it to a separate `flower-superexec` to start a
 `flwr-clientapp` for every message. That process loads Flower each time, which takes seconds, and then installs and
 imports the bundle (FAB) that came with the run. This one loads Flower and the installed ClientApp once, asks the node
-for tasks as `flower-superexec` does, and answers each in a forked child. It pulls and pushes by Flower's own functions
-and opens no bundle: the code that runs is the code installed here. A ClientApp that fails takes only its child with it.
+for tasks as `flower-superexec` does, and answers each in a forked child. It pulls and pushes by Flower's own
+functions and opens no bundle: the code that runs is the code installed here. A ClientApp that fails takes only its
+child with it.
 
-What is used of Flower beyond its public interface is listed, and checked at the start, by `internals.py`.
+`internals.py` lists the Flower internals used here, and checks them at startup.
 """
 
 from __future__ import annotations
@@ -48,11 +49,11 @@ from clients.flower_patches import internals as flower_internals
 from symphony_fl.launch.prctl import end_with_parent
 
 POLL_SECONDS = 0.1
-PULL_SECONDS = 0.05  # before a message's missing parts are asked for once more, doubling
+PULL_SECONDS = 0.05  # initial backoff for pulling a message's missing parts
 
 
 def main() -> int:
-    """Entry point; 3 and the reason where Flower is not the one we know."""
+    """Run the executor. Print the reason and return 3 for an unsupported Flower."""
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0] if __doc__ else None)
     parser.add_argument("--runtime-api-address", metavar="HOST:PORT", required=True)
     parser.add_argument(
@@ -78,8 +79,8 @@ def main() -> int:
 
 
 def serve(address: str, secret: bytes, app: ClientApp) -> None:
-    """Fork a child for every task of the node at `address`, for ever. Starts no thread: forks copy none."""
-    acquire = _task_source(address, secret)
+    """Fork a child for every task of the node at `address`, forever. Starts no threads, which forks would lose."""
+    acquire = _build_task_source(address, secret)
     log(INFO, "executor: polling %s for messages", address)
     while True:
         answer = acquire()
@@ -87,22 +88,22 @@ def serve(address: str, secret: bytes, app: ClientApp) -> None:
             _fork(partial(answer_task, address, answer.token, app, os.getpid()))
         else:
             time.sleep(POLL_SECONDS)
-        _reap()
+        _reap_children()
 
 
 def answer_task(address: str, token: str, app: ClientApp, parent: int) -> None:
-    """What `flwr-clientapp` does with a task, less the bundle: pull the message, call the app, push its reply.
+    """Pull a task's message, call the app and push its reply, like `flwr-clientapp` without the bundle.
 
     Parameters
     ----------
-    address : of the SuperNode's local API
-    token : of the task
-    app : the installed one
-    parent : this process ends when that one does
+    address : the address of the SuperNode's local API
+    token : the task's token
+    app : the installed ClientApp
+    parent : the id of the process whose exit ends this one
     """
-    end_with_parent(signal.SIGKILL)  # Flower's monitor asks once, and what pulls the message can pass over it
+    end_with_parent(signal.SIGKILL)  # Flower's monitor signals only once, and the pull can ignore it
     start_parent_process_monitor(parent)
-    client = _client(
+    client = _build_client(
         address, [RuntimeVersionHttpInterceptor("flwr-clientapp"), RuntimeTokenHttpInterceptor(token)]
     )
     heartbeat = HeartbeatSender(make_task_heartbeat_fn_http(client))
@@ -123,7 +124,7 @@ def answer_task(address: str, token: str, app: ClientApp, parent: int) -> None:
 
 
 def _fork(work: Callable[[], None]) -> None:
-    """Do the work in a child process, which ends whatever happens."""
+    """Run `work` in a child process that always exits afterwards."""
     assert threading.active_count() == 1, "cannot fork while other threads are running"
     if os.fork():
         return
@@ -134,14 +135,14 @@ def _fork(work: Callable[[], None]) -> None:
     except BaseException as error:  # a child must end here
         log(ERROR, "executor: failed to handle a message", exc_info=error)
     finally:
-        with suppress(OSError):  # the log may lie on a full disk; the child must end here all the same
+        with suppress(OSError):  # the child must exit even if the log's disk is full
             sys.stdout.flush()
             sys.stderr.flush()
         os._exit(status)
 
 
-def _reap() -> None:
-    """Take note of children that have ended, and of what they took."""
+def _reap_children() -> None:
+    """Reap finished children and log their CPU time."""
     try:
         while True:
             child, _, used = os.wait4(-1, os.WNOHANG)
@@ -152,17 +153,17 @@ def _reap() -> None:
         return
 
 
-def _task_source(address: str, secret: bytes) -> Callable[[], Any]:
-    """A function that asks the node for its next task of a ClientApp."""
+def _build_task_source(address: str, secret: bytes) -> Callable[[], Any]:
+    """Return a function that acquires the node's next ClientApp task."""
     auth = SuperExecAuthHttpInterceptor(
         master_secret=secret, protected_methods=frozenset({"/flwr.proto.Runtime/AcquireTask"})
     )
-    client = _client(address, [RuntimeVersionHttpInterceptor(component_name="SuperExec"), auth])
+    client = _build_client(address, [RuntimeVersionHttpInterceptor(component_name="SuperExec"), auth])
     return partial(client.AcquireTask, AcquireTaskRequest(supported_task_types=[TaskType.CLIENT_APP]))
 
 
-def _client(address: str, interceptors: list[Any]) -> RuntimeHttpClient:
-    """Of the node's local API: loopback, on a port that only tokens open, so without TLS."""
+def _build_client(address: str, interceptors: list[Any]) -> RuntimeHttpClient:
+    """Build a client for the node's local API. It is on loopback and requires tokens, so it uses no TLS."""
     return RuntimeHttpClient.from_server_address(
         server_address=address,
         insecure=True,
