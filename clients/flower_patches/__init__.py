@@ -1,7 +1,7 @@
-"""Where we rely on Flower's internals or change what it does.
+"""Uses of Flower's internals, and patches to its behaviour.
 
-internals.py         what is relied on, with digests of sources, arguments and fields
-tls_retry.py         connections that break off in a TLS handshake are tried again
-ray_security.py      Ray on loopback and behind a token before Flower starts it
-idle_agent.py        stands in for agents of Ray's that a simulation has no use for
+internals.py         the internals in use, pinned by source digest, arguments and fields
+tls_retry.py         retries of connections interrupted during a TLS handshake
+ray_security.py      Ray restricted to loopback and a token before Flower starts it
+idle_agent.py        a stub for the Ray agents that a simulation does not need
 """

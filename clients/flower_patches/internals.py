@@ -1,13 +1,13 @@
-"""The parts of Flower that have no public interface and on which a device relies, and whether they are as expected.
+"""The Flower internals that a device relies on, and a check that they are unchanged.
 
     python -m clients.flower_patches.internals    exit status 0 if they are; 3, and the difference in one line, if not
 
 A device replaces Flower's handling of app bundles (FABs), so that only the code installed on it runs
-(`clients/device/`). A replacement that no longer fits would open the device. So there is no fallback: `symphony up` and
-both programs refuse to start with a version of Flower whose relied-on functions differ from those that were read.
+(`clients/device/`). A replacement that no longer fits would expose the device, so nothing falls back: `symphony up`
+and both programs do not start if these functions differ from the pinned ones.
 
-The programs around Flower's SuperLink (`strategies/superlink/`) replace or call less, from outside: for them names,
-arguments and fields are compared (`SHAPES`).
+The programs around Flower's SuperLink (`strategies/superlink/`) depend on less, so only names, arguments and fields
+are compared for them (`SHAPES`).
 """
 
 from __future__ import annotations
@@ -57,8 +57,10 @@ SOURCES = {
 
 @dataclass(frozen=True)
 class Shape:
-    """A name of Flower's that is used, and what of it: `arguments` of a function, or `fields` of a dataclass, at least.
-    None: whatever it is, it must be there."""
+    """A Flower name that must exist, with a function's exact `arguments` or a dataclass's required `fields`.
+
+    None skips that check.
+    """
 
     module: str
     name: str
@@ -109,11 +111,11 @@ SHAPES = {
         Shape(_EXECUTOR, "SubprocessExecutor.reconcile", arguments=("self",)),
     ),
 }
-"""What each program around the SuperLink uses."""
+"""The Flower names that each program around the SuperLink uses."""
 
 
 class UnknownFlower(RuntimeError):
-    """The installed Flower is not the one whose internals we know; the message names the difference."""
+    """The installed Flower differs from the supported one. The message names the difference."""
 
 
 def check() -> None:
@@ -124,55 +126,55 @@ def check() -> None:
     UnknownFlower
         Another version, or a function is missing or has another source.
     """
-    installed = _known_version("devices run")
-    for (module, name), known in SOURCES.items():
-        if source_digest(module, name) != known:
+    installed = _check_version("devices run")
+    for (module, name), expected in SOURCES.items():
+        if source_digest(module, name) != expected:
             raise UnknownFlower(
                 f"flwr {installed}: {MODULES[module]}.{name} differs from the one that devices rely on"
             )
 
 
 def check_shapes(program: str) -> None:
-    """Compare what a program around the SuperLink uses, `SHAPES[program]`, with the installed Flower.
+    """Compare the names that a program around the SuperLink uses, `SHAPES[program]`, with the installed Flower.
 
     Raises
     ------
     UnknownFlower
         Another version, or a name is missing, or its arguments or fields differ.
     """
-    installed = _known_version(f"the {program} runs")
+    installed = _check_version(f"the {program} runs")
     for shape in SHAPES[program]:
-        difference = _difference(shape)
+        difference = _describe_difference(shape)
         if difference:
             raise UnknownFlower(f"flwr {installed}: {shape.module}.{shape.name} {difference}")
 
 
-def _difference(shape: Shape) -> str:
-    """How Flower's name differs from its known shape; empty if it does not."""
+def _describe_difference(shape: Shape) -> str:
+    """Describe how a Flower name differs from its expected shape, or return "" if it does not."""
     try:
-        found: Any = importlib.import_module(shape.module)
+        target: Any = importlib.import_module(shape.module)
         for part in shape.name.split("."):
-            found = getattr(found, part)
+            target = getattr(target, part)
     except (ImportError, AttributeError) as error:
         return f"is missing ({error})"
     if shape.arguments is not None:
-        arguments = tuple(inspect.signature(found).parameters)
+        arguments = tuple(inspect.signature(target).parameters)
         if arguments != shape.arguments:
             return f"takes {', '.join(arguments) or 'nothing'}; expected {', '.join(shape.arguments)}"
-    missing = set(shape.fields or ()) - set(getattr(found, "__dataclass_fields__", ()))
+    missing = set(shape.fields or ()) - set(getattr(target, "__dataclass_fields__", ()))
     return f"has no {', '.join(sorted(missing))}" if missing else ""
 
 
-def _known_version(what: str) -> str:
-    """Flower's version. Raises UnknownFlower where it is another than the known one."""
+def _check_version(subject: str) -> str:
+    """Return Flower's version. Raises UnknownFlower if it is unsupported."""
     installed = version("flwr")
     if not installed.startswith(FLOWER):
-        raise UnknownFlower(f"flwr {installed} is installed; {what} with flwr {FLOWER}x only")
+        raise UnknownFlower(f"flwr {installed} is installed; {subject} with flwr {FLOWER}x only")
     return installed
 
 
 def source_digest(module: str, name: str) -> str:
-    """SHA-256 of a function's source, hexadecimal; empty where there is no such function."""
+    """Return the hexadecimal SHA-256 of a function's source, or "" if the function is missing."""
     try:
         function = getattr(importlib.import_module(MODULES[module]), name)
         return hashlib.sha256(inspect.getsource(function).encode()).hexdigest()
@@ -181,7 +183,7 @@ def source_digest(module: str, name: str) -> str:
 
 
 def main() -> int:
-    """Entry point."""
+    """Check the installed Flower, and return the exit status."""
     try:
         check()
     except UnknownFlower as error:

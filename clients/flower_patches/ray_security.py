@@ -1,21 +1,21 @@
-"""What Ray must be before Flower starts it for a simulation.
+"""Hardening of Ray before Flower starts it for a simulation.
 
 Flower's `flwr-simulation` loads the ClientApp, then starts Ray in the same thread of the same process. Ray by default
 listens on all interfaces and runs any code a connection sends, without a password. That includes plain `flwr run .`,
 where none of our programs starts the processes. So the ClientApp calls `secure_ray` at its import:
 
-- every connection must present a token, fresh for each run, which stands in the environment of this process and its
+- every connection must present a token, fresh for each run, which is set in the environment of this process and its
   children only;
-- the ports are on loopback: Ray listens there when told that this is not a machine for clusters;
-- sockets and logs lie in a private folder, and no cluster named by the environment or in /tmp is joined;
-- what is of no use here is not started: the dashboard and its agent, the autoscaler's monitor, workers beside the
-  agents, and what prepares environments for them: they have this process's.
+- the ports are on loopback: Ray listens there when its cluster mode is disabled;
+- sockets and logs are in a private folder, and no cluster named by the environment or in /tmp is joined;
+- unused components are not started: the dashboard and its agent, the autoscaler's monitor, spare workers, and the
+  runtime environment agent, since workers inherit this process's environment.
 
 With `SYMPHONY_RAY_ADDRESS`, the simulation joins that cluster instead, and only with a token.
 
-A busy machine needs more than the 30 s that Ray gives its raylet to start, so it has more. Nor do agents give way to
-every other process there, as Ray's workers do by default: all else of a run waits for them. The file touches Ray's
-insides; `tests/security/` says whether they still are what it takes them for.
+A busy machine needs more than the 30 s that Ray gives its raylet to start, so the timeout is raised. Workers also run
+at normal priority instead of Ray's lower default, because the rest of a run waits for them. This module patches Ray's
+internals, and `tests/security/` checks that they have not changed.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from typing import Any
 from symphony_fl.launch.ray_cluster import ADDRESS, RayClusterError, check_cluster, read_cluster_address
 from symphony_fl.storage.temporary import SHORT
 
-START_SECONDS = 180.0  # for the raylet to come up
+START_SECONDS = 180.0  # timeout for the raylet's startup
 FORWARDED = (
     "SYMPHONY_HOME",
     "SYMPHONY_CACHE",
@@ -49,11 +49,11 @@ CURE = "use `symphony run`, or stop the local SuperLink and start it from a shel
 
 
 class UnsecuredRay(ImportError):
-    """Ray would run code for strangers; the message says what to do. Flower ends the run before Ray is started."""
+    """Ray would run unauthenticated code. The message gives the remedy. Flower ends the run before starting Ray."""
 
 
 def secure_ray() -> None:
-    """Called once, in `flwr-simulation`, before Ray is started.
+    """Secure Ray's configuration. Called once, in `flwr-simulation`, before Ray is started.
 
     Raises
     ------
@@ -76,7 +76,7 @@ def secure_ray() -> None:
         "RAY_AUTH_TOKEN": secrets.token_hex(32),
         "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",
         "RAY_USAGE_STATS_ENABLED": "0",
-        "RAY_TMPDIR": str(_private_folder()),
+        "RAY_TMPDIR": str(_choose_private_folder()),
         "RAY_raylet_start_wait_time_s": f"{START_SECONDS:.0f}",
         "RAY_worker_register_timeout_seconds": f"{START_SECONDS:.0f}",
         "RAY_worker_niceness": "0",
@@ -92,12 +92,12 @@ def secure_ray() -> None:
         raise UnsecuredRay(
             f"Ray was imported before the ClientApp and would accept unauthenticated jobs: {CURE}"
         )
-    Node.start_monitor = _nothing
-    Node.start_api_server = _nothing
+    Node.start_monitor = _skip_start
+    Node.start_api_server = _skip_start
     services.get_node = partial(_await_node, services.get_node)
     python_of = services._build_python_executable_command_memory_profileable  # noqa: SLF001
-    services._build_python_executable_command_memory_profileable = partial(_python_of, python_of)  # noqa: SLF001
-    utils.get_dashboard_dependency_error = _no_error
+    services._build_python_executable_command_memory_profileable = partial(_build_python_command, python_of)  # noqa: SLF001
+    utils.get_dashboard_dependency_error = _skip_dependency_check
 
 
 def _join_cluster(address: str) -> None:
@@ -110,34 +110,39 @@ def _join_cluster(address: str) -> None:
 
 
 def forward_variables(runtime_env: Any) -> dict[str, Any]:
-    """Ray's hook on an existing cluster, whose workers do not inherit this process's environment."""
+    """Return the runtime environment for an existing cluster, whose workers do not inherit this process's."""
     variables = {name: os.environ[name] for name in FORWARDED if name in os.environ}
     return {"env_vars": dict((runtime_env or {}).get("env_vars", {})) | variables}
 
 
 def as_here(runtime_env: Any) -> dict[str, Any]:
-    """Ray's hook for what workers find: the environment they inherit. Flower asks for the PYTHONPATH that it sets here
-    as well, and for that alone Ray would start a process before each worker."""
+    """Return an empty runtime environment, so that workers inherit this process's.
+
+    Flower requests a PYTHONPATH that it also sets here, and for that alone Ray would start a process before each
+    worker.
+    """
     return {}
 
 
-def _python_of(python_of: Any, component: str, session_dir: str, unbuffered: bool = True) -> Any:
-    """The Python by which Ray starts a program of its own; for an agent with the one that stands in for it."""
+def _build_python_command(
+    build_command: Any, component: str, session_dir: str, unbuffered: bool = True
+) -> Any:
+    """Return the Python command for a Ray component, substituting the stub for its agents."""
     if component in ("dashboard_agent", "runtime_env_agent"):
         return [sys.executable, "-ISB", str(Path(__file__).with_name("idle_agent.py"))]
-    return python_of(component, session_dir, unbuffered)
+    return build_command(component, session_dir, unbuffered)
 
 
-def _nothing(node: Any, **options: Any) -> None:
-    """In place of the start of a program that a simulation does not need."""
+def _skip_start(node: Any, **options: Any) -> None:
+    """Skip starting a program that a simulation does not need."""
 
 
-def _no_error() -> None:
-    """In place of loading the dashboard to find out whether it could be started."""
+def _skip_dependency_check() -> None:
+    """Report no missing dependency, without importing the dashboard."""
 
 
 def _await_node(get_node: Any, gcs_address: str, node_id: str) -> Any:
-    """What Ray knows of a node, which may still be starting."""
+    """Return Ray's information on a node, waiting while the node starts."""
     deadline = time.monotonic() + START_SECONDS
     while True:
         try:
@@ -148,9 +153,11 @@ def _await_node(get_node: Any, gcs_address: str, node_id: str) -> Any:
             time.sleep(0.2)
 
 
-def _private_folder() -> Path:
-    """For Ray's sockets and logs: the one named by RAY_TMPDIR if only we may enter it, else a fresh one, removed at
-    the end. Ray opens what it makes there to everyone."""
+def _choose_private_folder() -> Path:
+    """Return a private directory for Ray's sockets and logs, which Ray makes world-accessible.
+
+    This is RAY_TMPDIR if it is private, and otherwise a temporary directory that is removed at exit.
+    """
     named = os.environ.get("RAY_TMPDIR")
     if named and _is_private(Path(named)):
         return Path(named)
@@ -163,5 +170,5 @@ def _private_folder() -> Path:
 def _is_private(folder: Path) -> bool:
     if not folder.is_dir() or len(str(folder)) > SHORT:
         return False
-    facts = folder.stat()
-    return facts.st_uid == os.getuid() and not stat.S_IMODE(facts.st_mode) & 0o077
+    status = folder.stat()
+    return status.st_uid == os.getuid() and not stat.S_IMODE(status.st_mode) & 0o077

@@ -1,10 +1,10 @@
-"""Flower's programs, patched to go on when a connection breaks off in a TLS handshake.
+"""Flower's programs, patched to retry connections that are interrupted during a TLS handshake.
 
     python -m clients.flower_patches.tls_retry flower-superexec ...    the options of that program
 
-Handshakes that merely ended or timed out are tried again here; for certificate errors Flower decides as before. Flower
-retries failed connections for ever, but it takes every TLS error for a wrong certificate and gives up (seen with flwr
-1.41). A SuperLink killed or a network cut during a handshake is such an error: a SuperNode then lost its place for a
+Handshakes that merely ended or timed out are retried here; for certificate errors Flower decides as before. Flower
+retries failed connections forever, but it takes every TLS error for a wrong certificate and gives up (seen with flwr
+1.41). A SuperLink killed or a network cut during a handshake is such an error: a SuperNode then dropped out for a
 minute, and a ServerApp would lose its run.
 """
 
@@ -22,7 +22,7 @@ BROKEN_OFF = (ssl.SSLEOFError, ssl.SSLZeroReturnError, ConnectionError, TimeoutE
 
 
 def broken_off(error: BaseException | None) -> bool:
-    """Whether a connection ended or took too long, by the error or one that led to it."""
+    """Return whether an error, or any of its causes, is a closed connection or a timeout."""
     while error is not None:
         if isinstance(error, BROKEN_OFF):
             return True
@@ -31,7 +31,7 @@ def broken_off(error: BaseException | None) -> bool:
 
 
 def patient(invoker: RetryInvoker) -> RetryInvoker:
-    """The same invoker, which does not give up over a connection that broke off."""
+    """Patch an invoker so that it does not give up on an interrupted connection, and return it."""
     gives_up = invoker.should_giveup
     if gives_up is not None:
         invoker.should_giveup = lambda error: not broken_off(error) and gives_up(error)
@@ -39,18 +39,18 @@ def patient(invoker: RetryInvoker) -> RetryInvoker:
 
 
 def run_patiently(program: str) -> Any:
-    """A program of Flower's in this process: what its entry point returns."""
+    """Run a Flower program in this process with the patch applied, and return its entry point's result."""
     make = retry.make_simple_http_retry_invoker
 
     def make_patient() -> RetryInvoker:
         return patient(make())
 
     retry.make_simple_http_retry_invoker = make_patient
-    for module in list(sys.modules.values()):  # those that are loaded already hold the function themselves
+    for module in list(sys.modules.values()):  # modules that are already imported hold their own reference
         if getattr(module, make.__name__, None) is make:
             setattr(module, make.__name__, make_patient)
-    (found,) = entry_points(group="console_scripts", name=program)
-    return found.load()()
+    (entry_point,) = entry_points(group="console_scripts", name=program)
+    return entry_point.load()()
 
 
 if __name__ == "__main__":
