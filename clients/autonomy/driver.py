@@ -152,7 +152,9 @@ class AutonomousRun:
         """Send a round's messages other than its update to the neighbours with a direct connection."""
         with self.loop.lock:
             peers = [
-                peer for peer, known in self._network.describe_peers().items() if known.route == "direct"
+                peer
+                for peer, progress in self._network.describe_peers().items()
+                if progress.route == "direct"
             ]
         updates = self.loop.agent.state.held.values()
         outbox = {

@@ -125,7 +125,7 @@ class AgentLoop:
             return None
         if self.ended_by:
             return self._settle(alive)
-        own, checkpoint = self._own_round, self.exchange.checkpoint.info
+        own_round, checkpoint = self._own_round, self.exchange.checkpoint.info
         round = self._choose_round(alive)
         expecting = missing or self._expects_peers(alive)
         if (
@@ -137,10 +137,14 @@ class AgentLoop:
             self.phase = "waiting"
             return None
         self.phase = "training"
-        if own and own % self.agent.recipe.tasks.evaluate_every == 0 and self.backlog.is_new("evaluate", own):
+        if (
+            own_round
+            and own_round % self.agent.recipe.tasks.evaluate_every == 0
+            and self.backlog.is_new("evaluate", own_round)
+        ):
             self.agent.begin()
-            report = self.agent.evaluate(own)
-            self.backlog.add("evaluate", own, self._describe(report))
+            report = self.agent.evaluate(own_round)
+            self.backlog.add("evaluate", own_round, self._describe(report))
             return report
         return self._train(round)
 
@@ -168,7 +172,7 @@ class AgentLoop:
                 self.inventory, self.final = inventory, None
                 if self.phase == "finished":
                     self.phase = "settling"
-            self.replicator.roster = {int(number): did for number, did in self.agent.state.roster.items()}
+            self.replicator.roster = {int(agent_id): did for agent_id, did in self.agent.state.roster.items()}
             self.replicator.publish(blobs, checkpoint.info, set(merged or ()))
 
     def announce(self, *, paused: bool) -> None:
@@ -227,7 +231,7 @@ class AgentLoop:
         return median_high(self._newest.get(agent, 0) for agent in [self.agent.number, *agents])
 
     def _expects_peers(self, alive: Mapping[int, Status]) -> bool:
-        """Return whether a peer is about to finish this agent's last round, or none was heard since the start."""
+        """Return whether a peer is about to finish this agent's last round, or none has sent a heartbeat yet."""
         if alive and not any(status.counter for status in alive.values()):
             return True
         return any(status.phase != "paused" and self._is_finishing(agent) for agent, status in alive.items())

@@ -91,15 +91,17 @@ class PeerNetwork:
         """Persist the peers' addresses. Those in a live peer's signed heartbeat override the server's."""
         with self._loop.lock:
             assignment = self._loop.assignment
-            known = assignment.addresses | {
-                peer: found for peer, found in addresses.items() if found and peer in self._replicator.roster
+            merged = assignment.addresses | {
+                peer: peer_addresses
+                for peer, peer_addresses in addresses.items()
+                if peer_addresses and peer in self._replicator.roster
             }
             for peer, status in self._replicator.list_alive(self._loop.clock()).items():
-                if status.addresses and status.addresses != known.get(peer):
+                if status.addresses and status.addresses != merged.get(peer):
                     with suppress(AddressError):
-                        known[peer] = checked_addresses(list(status.addresses))
-            if known != assignment.addresses:
-                assignment.addresses = known
+                        merged[peer] = checked_addresses(list(status.addresses))
+            if merged != assignment.addresses:
+                assignment.addresses = merged
                 assignment.save(self._loop.agent.home.folder)
 
     def describe_peers(self) -> dict[int, PeerProgress]:

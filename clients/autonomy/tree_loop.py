@@ -69,13 +69,13 @@ class TreeLoop(AgentLoop):
             blob: data for blob, data in received.items() if blob.author != CHECKPOINT and not is_result(data)
         }
         if sums:
-            self._collect(sums)
+            self._collect_sums(sums)
         super()._reconcile({blob: received[blob] for blob in received.keys() - sums.keys()}, alive, elected)
         offers = self._relay(alive) if self._is_round_open else {}
         with self.lock:
             self.replicator.offers = offers
 
-    def _collect(self, sums: Mapping[BlobId, bytes]) -> None:
+    def _collect_sums(self, sums: Mapping[BlobId, bytes]) -> None:
         state = self.agent.state
         for data in sums.values():
             try:
@@ -89,23 +89,23 @@ class TreeLoop(AgentLoop):
 
     def _relay(self, alive: Mapping[int, Status]) -> dict[int, dict[BlobId, bytes]]:
         """Sum the inputs once they are complete or overdue, and return the offer to the parent."""
-        number, round = self.agent.number, self.agent.state.round
+        agent_id, round = self.agent.number, self.agent.state.round
         duty, tree = self._update_duty(alive), self.exchange.build_tree(round)
-        waited, parent = self.clock() - duty.since, tree.find_parent(number, duty.members)
+        waited, parent = self.clock() - duty.since, tree.find_parent(agent_id, duty.members)
         duty.expired = waited >= (tree.depth + 2) * self.options.max_wait
         if duty.output is None or parent is None:
             inputs = {author: data for author, (sent, data) in self._inputs.items() if sent == round}
             if parent is not None:  # it may have got others' sums as the acting root
-                inputs = {author: data for author, data in inputs.items() if tree.covers(number, author)}
-            children = {agent for agent in duty.members if tree.find_parent(agent, duty.members) == number}
-            height = tree.depth - (0 if parent is None else len(tree.list_ancestors(number)))
+                inputs = {author: data for author, data in inputs.items() if tree.covers(agent_id, author)}
+            children = {agent for agent in duty.members if tree.find_parent(agent, duty.members) == agent_id}
+            height = tree.depth - (0 if parent is None else len(tree.list_ancestors(agent_id)))
             if children - inputs.keys() and waited < height * self.options.max_wait:
                 return {}
-            duty.output = self._sum(list(inputs.values()), is_result=parent is None)
+            duty.output = self._sum_inputs(list(inputs.values()), is_result=parent is None)
         if duty.output is None:
             return {}
         if parent is not None:
-            return {parent: {BlobId(round, number, hash_blob(duty.output)): duty.output}}
+            return {parent: {BlobId(round, agent_id, hash_blob(duty.output)): duty.output}}
         self.merge({"result": duty.output})
         self.agent.commit()
         self.publish()
@@ -126,11 +126,13 @@ class TreeLoop(AgentLoop):
         self._duty.members = members
         return self._duty
 
-    def _sum(self, inputs: list[bytes], *, is_result: bool) -> bytes | None:
+    def _sum_inputs(self, inputs: list[bytes], *, is_result: bool) -> bytes | None:
         state = self.agent.state
-        own = state.outbox.get(state.round, {}).get(CONTRIBUTION)
-        if own is None or not (inputs or is_result):
-            return own
-        output, counts = self.exchange.combine(state, state.round, [own, *inputs], is_result=is_result)
+        contribution = state.outbox.get(state.round, {}).get(CONTRIBUTION)
+        if contribution is None or not (inputs or is_result):
+            return contribution
+        output, counts = self.exchange.combine(
+            state, state.round, [contribution, *inputs], is_result=is_result
+        )
         self.count(counts)
         return output
