@@ -1,9 +1,9 @@
-"""Grids: how a strategy's messages reach nodes. Each wraps another one and changes one thing.
+"""Flower grids, which deliver a strategy's messages to nodes. Each wrapper changes one aspect of another grid.
 
-wrapper.py           what wrappers pass on unchanged, and how they wait for replies
-per_message.py       every reply is fetched by itself, so that none holds up another
-retry.py             asks again where no answer comes; adaptive_timeouts.py: after how long
+wrapper.py           the base class of wrappers, with the loop that waits for replies
+per_message.py       fetches each reply separately, so that none blocks another
+retry.py             resends unanswered messages; adaptive_timeouts.py: the timeouts for that
 multiplex.py         many agents behind one SuperNode
-progress.py          says how many answers have come
-in_memory.py         no Flower processes: messages go to worker processes on this machine
+progress.py          reports the number of replies received
+in_memory.py         delivery to local worker processes, without Flower's processes
 """

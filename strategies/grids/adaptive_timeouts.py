@@ -1,11 +1,11 @@
-"""How long to wait for an agent before asking again: the time of its recent answers, and room for the usual spread.
+"""Per-agent retry timeouts, estimated from recent reply times and their spread.
 
-    deadline = median + k * MAD      of the seconds its last answers of this kind took; doubled with every failure
+    deadline = median + k * MAD      over the agent's last replies of this kind; doubled with every failure
 
-Median and median absolute deviation (Hampel 1974): one night of a sleeping laptop must not move them. Doubling follows
-Karn and Partridge 1987. An answer that took several attempts counts with all its time, so that an agent that has become
-permanently slow is not always asked too early. Until an agent has answered three times, its timeout is a multiple of
-the longest time of any agent; before any answer it is `FIRST_SECONDS`.
+The median and median absolute deviation (Hampel 1974) ignore outliers such as a laptop that sleeps overnight.
+Doubling follows Karn and Partridge 1987. A reply that took several attempts counts with its total time, so that an
+agent that has become permanently slow is not always retried too early. Until an agent has replied three times, its
+timeout is a multiple of the longest time of any agent. Before any reply, it is `FIRST_SECONDS`.
 """
 
 from __future__ import annotations
@@ -13,19 +13,19 @@ from __future__ import annotations
 from collections import defaultdict, deque
 from statistics import median
 
-REMEMBERED = 16  # answers of an agent and kind
+REMEMBERED = 16  # reply times stored per agent and message kind
 ENOUGH = 3
-OTHERS = 4.0  # times what the slowest took
+OTHERS = 4.0  # multiple of the slowest agent's time
 FIRST_SECONDS = 600.0
-LEAST_SPREAD = 0.1  # of the median: answers may have been alike so far
+LEAST_SPREAD = 0.1  # minimum MAD as a fraction of the median
 
 
 class AdaptiveTimeouts:
-    """Adaptive deadlines of every agent.
+    """Adaptive timeouts for all agents.
 
     Parameters
     ----------
-    k : how many deviations beyond the median are waited for
+    k : the number of deviations above the median
     least, most : bounds in seconds
     """
 
@@ -36,19 +36,19 @@ class AdaptiveTimeouts:
         self._seconds: dict[tuple[int, str], deque[float]] = defaultdict(lambda: deque(maxlen=REMEMBERED))
 
     def answered(self, agent: int, kind: str, seconds: float) -> None:
-        """It took so long from the first asking to the answer."""
+        """Record the time from a message's first attempt to its reply."""
         self._seconds[agent, kind].append(seconds)
 
     def of(self, agent: int, kind: str, failures: int) -> float:
-        """Seconds to wait for an agent that has failed to answer this job so often."""
-        doubled: float = max(self.least, self._usual(agent, kind)) * 2.0 ** min(failures, 32)
+        """Return the timeout in seconds for an agent that has failed this job `failures` times."""
+        doubled: float = max(self.least, self._estimate_timeout(agent, kind)) * 2.0 ** min(failures, 32)
         return min(self.most, doubled)
 
-    def _usual(self, agent: int, kind: str) -> float:
-        """Seconds within which an answer comes unless something has happened to it."""
+    def _estimate_timeout(self, agent: int, kind: str) -> float:
+        """Estimate the seconds within which a reply normally arrives."""
         seconds = self._seconds[agent, kind]
         if len(seconds) >= ENOUGH:
             middle = median(seconds)
             return middle + self.k * max(median(abs(s - middle) for s in seconds), LEAST_SPREAD * middle)
-        others = [max(found) for (_, other), found in self._seconds.items() if other == kind and found]
+        others = [max(times) for (_, other), times in self._seconds.items() if other == kind and times]
         return OTHERS * max(others) if others else FIRST_SECONDS

@@ -1,11 +1,11 @@
-"""A grid without Flower's processes: messages go to worker processes on this machine.
+"""A grid that delivers messages to local worker processes, without Flower's processes.
 
-To strategies it is what Flower's in-memory grid is: a message gets a name, and one reply, an error where its handler
-raised one; nothing is delivered after its time-to-live. What differs is who carries it. A node gets its messages
-one after the other; any worker that is free takes the next.
+Strategies see the semantics of Flower's in-memory grid: each message gets an id and one reply, which is an error if
+its handler raised, and nothing is delivered after its time-to-live. A node's messages are handled in order, each by
+any free worker.
 
-A worker that dies over a message is replaced, and the message given to the new one: an agent that is asked twice for
-the same round answers twice the same. After `ATTEMPTS` the message is answered by an error.
+A worker that dies is replaced and its message retried, which is safe because requests are idempotent. After
+`ATTEMPTS` attempts, the reply is an error.
 """
 
 from __future__ import annotations
@@ -28,16 +28,16 @@ from clients.protocol.content import from_bytes, to_bytes
 from strategies.grids.wrapper import OurGrid
 
 ATTEMPTS = 3
-WAKE_SECONDS = 1.0  # between two looks whether a message's time is over
-RUN = 1  # the only one of this process
+WAKE_SECONDS = 1.0  # interval between checks for expired messages
+RUN = 1  # the id of this process's only run
 FIRST_NODE = SUPERLINK_NODE_ID + 1
 
 
 class Worker(Protocol):
-    """Who answers messages, one at a time."""
+    """A process that handles one message at a time."""
 
     def ask(self, node: int, kind: str, content: bytes) -> tuple[bool, bytes]:
-        """Whether the node's app answered, and its content; else why not. Raises OSError where the worker is gone."""
+        """Return (True, reply content) or (False, error text). Raises OSError if the worker has died."""
         ...
 
     def close(self) -> None: ...
@@ -45,7 +45,7 @@ class Worker(Protocol):
 
 @dataclass(eq=False)
 class _Job:
-    """A message that is to be answered; `reply` is None until it is."""
+    """A pending message. `reply` is None until it is answered."""
 
     message: Message
     node: int
@@ -53,17 +53,17 @@ class _Job:
 
     @property
     def expired(self) -> bool:
-        told = self.message.metadata
-        return time.time() > told.created_at + told.ttl
+        metadata = self.message.metadata
+        return time.time() > metadata.created_at + metadata.ttl
 
 
 class InMemoryGrid(OurGrid):
-    """As above.
+    """A grid backed by a pool of worker processes.
 
     Parameters
     ----------
-    nodes : how many there are; all are always there
-    workers : messages that are worked on at the same time
+    nodes : the number of nodes, all of which are always connected
+    workers : the number of messages handled concurrently
     hire : starts a worker
     """
 
@@ -71,15 +71,15 @@ class InMemoryGrid(OurGrid):
         TaskIdentity.run_id, TaskIdentity.node_id, TaskIdentity.task_id = RUN, SUPERLINK_NODE_ID, 1
         self._run = Run.create_empty(RUN)
         self._nodes = range(FIRST_NODE, FIRST_NODE + nodes)
-        self._hire = hire
-        self._jobs: dict[
-            str, _Job
-        ] = {}  # by message, in the order in which they came; until the reply is fetched
+        self._start_worker = hire
+        self._jobs: dict[str, _Job] = {}  # by message id, in push order, until the reply is pulled
         self._waiting: list[_Job] = []
         self._busy: set[int] = set()  # nodes
         self._closed = False
-        self._change = threading.Condition()  # guards all of these
-        self._threads = [threading.Thread(target=self._work, daemon=True) for _ in range(min(workers, nodes))]
+        self._condition = threading.Condition()  # guards all of these
+        self._threads = [
+            threading.Thread(target=self._run_worker, daemon=True) for _ in range(min(workers, nodes))
+        ]
         for thread in self._threads:
             thread.start()
 
@@ -87,43 +87,43 @@ class InMemoryGrid(OurGrid):
         return list(self._nodes)
 
     def push_messages(self, messages: Iterable[Message]) -> Iterable[str]:
-        """Hand messages over; their names. Raises ValueError for a node that there is not."""
-        names = []
-        with self._change:
+        """Queue messages and return their ids. Raises ValueError for an unknown node."""
+        message_ids = []
+        with self._condition:
             for message in messages:
                 node = message.metadata.dst_node_id
                 if node not in self._nodes:
                     raise ValueError(f"cannot send to unknown node {node}; must be one of {self._nodes}")
-                name = str(uuid4())
-                message.metadata.__dict__["_message_id"] = name  # as Flower's own grids do
-                self._jobs[name] = _Job(message, node)
-                self._waiting.append(self._jobs[name])
-                names.append(name)
-            self._change.notify_all()
-        return names
+                message_id = str(uuid4())
+                message.metadata.__dict__["_message_id"] = message_id  # as Flower's own grids do
+                self._jobs[message_id] = _Job(message, node)
+                self._waiting.append(self._jobs[message_id])
+                message_ids.append(message_id)
+            self._condition.notify_all()
+        return message_ids
 
     def pull_messages(self, message_ids: Iterable[str]) -> Iterable[Message]:
-        """The replies that are there, in the order of their messages; an error for a message whose time is over."""
+        """Return the available replies in the order of their messages. An expired message gets an error reply."""
         wanted = set(message_ids)
-        with self._change:
+        with self._condition:
             return self._pull(wanted)
 
     def send_and_receive(
         self, messages: Iterable[Message], *, timeout: float | None = None
     ) -> Iterable[Message]:
-        """Send, and wait for the replies; those that have not come after `timeout` seconds are missing."""
+        """Send messages and return the replies that arrive within `timeout` seconds."""
         wanted = set(self.push_messages(messages))
         deadline = None if timeout is None else time.monotonic() + timeout
-        found: list[Message] = []
-        with self._change:
+        replies: list[Message] = []
+        with self._condition:
             while True:
                 new = self._pull(wanted)
-                found += new
+                replies += new
                 wanted -= {reply.metadata.reply_to_message_id for reply in new}
                 left = None if deadline is None else deadline - time.monotonic()
                 if not wanted or (left is not None and left <= 0):
-                    return found
-                self._change.wait(WAKE_SECONDS if left is None else min(left, WAKE_SECONDS))
+                    return replies
+                self._condition.wait(WAKE_SECONDS if left is None else min(left, WAKE_SECONDS))
 
     def set_run(self, run: Run) -> None:
         self._run = run
@@ -133,38 +133,40 @@ class InMemoryGrid(OurGrid):
         return self._run
 
     def close(self) -> None:
-        """Take on no more work, and let workers go that have none."""
-        with self._change:
+        """Stop starting jobs, and shut down the idle workers."""
+        with self._condition:
             self._closed = True
-            self._change.notify_all()
+            self._condition.notify_all()
 
     def _pull(self, wanted: set[str]) -> list[Message]:
-        found = []
+        replies = []
         for name in [name for name in self._jobs if name in wanted]:
             job = self._jobs[name]
             if job.reply is None and job.expired:
-                job.reply = _failure(job, ErrorCode.MESSAGE_UNAVAILABLE, "the message's time-to-live expired")
+                job.reply = _build_error_reply(
+                    job, ErrorCode.MESSAGE_UNAVAILABLE, "the message's time-to-live expired"
+                )
             if job.reply is not None:
-                found.append(job.reply)
+                replies.append(job.reply)
                 del self._jobs[name]
-        return found
+        return replies
 
-    def _work(self) -> None:
-        """A thread with a worker, until the grid is closed."""
+    def _run_worker(self) -> None:
+        """Process jobs with one worker until the grid is closed."""
         worker: Worker | None = None
-        while (job := self._next()) is not None:
-            worker, reply = self._answer(worker, job)
-            with self._change:
+        while (job := self._claim_job()) is not None:
+            worker, reply = self._run_job(worker, job)
+            with self._condition:
                 self._busy.discard(job.node)
                 if job.reply is None:
                     job.reply = reply
-                self._change.notify_all()
+                self._condition.notify_all()
         if worker is not None:
             worker.close()
 
-    def _next(self) -> _Job | None:
-        """The oldest message of a node that is not busy, once there is one; None when the grid is closed."""
-        with self._change:
+    def _claim_job(self) -> _Job | None:
+        """Wait for the oldest job of an idle node. Return None once the grid is closed."""
+        with self._condition:
             while not self._closed:
                 self._waiting = [job for job in self._waiting if not job.expired]
                 for job in self._waiting:
@@ -172,29 +174,31 @@ class InMemoryGrid(OurGrid):
                         self._waiting.remove(job)
                         self._busy.add(job.node)
                         return job
-                self._change.wait()
+                self._condition.wait()
         return None
 
-    def _answer(self, worker: Worker | None, job: _Job) -> tuple[Worker | None, Message]:
-        """The job's reply, and who gave it, if that one lives."""
+    def _run_job(self, worker: Worker | None, job: _Job) -> tuple[Worker | None, Message]:
+        """Run a job, replacing workers that die. Return the live worker, if any, and the reply."""
         kind, content = job.message.metadata.message_type, to_bytes(job.message.content)
-        why = ""
+        reason = ""
         for _ in range(ATTEMPTS):
             try:
-                worker = worker or self._hire()
+                worker = worker or self._start_worker()
                 answered, body = worker.ask(job.node - FIRST_NODE, kind, content)
             except OSError as error:
-                why = f"a worker process died while handling the message ({error})"
-                log(WARNING, "node %d, %s: %s", job.node, kind, why)
+                reason = f"a worker process died while handling the message ({error})"
+                log(WARNING, "node %d, %s: %s", job.node, kind, reason)
                 if worker is not None:
                     worker.close()
                 worker = None
                 continue
             if answered:
                 return worker, Message(from_bytes(body), reply_to=job.message)
-            return worker, _failure(job, ErrorCode.CLIENT_APP_RAISED_EXCEPTION, body.decode(errors="replace"))
-        return None, _failure(job, ErrorCode.CLIENT_APP_CRASHED, why)
+            return worker, _build_error_reply(
+                job, ErrorCode.CLIENT_APP_RAISED_EXCEPTION, body.decode(errors="replace")
+            )
+        return None, _build_error_reply(job, ErrorCode.CLIENT_APP_CRASHED, reason)
 
 
-def _failure(job: _Job, code: int, why: str) -> Message:
-    return Message(Error(code, why), reply_to=job.message)
+def _build_error_reply(job: _Job, code: int, reason: str) -> Message:
+    return Message(Error(code, reason), reply_to=job.message)

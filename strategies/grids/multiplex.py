@@ -1,9 +1,9 @@
-"""A grid on which every agent seems to have a node of its own, where in truth many share one.
+"""A grid that presents one virtual node per agent, while many agents share a real node.
 
-Flower's in-memory state looks through all messages for every node that asks: its cost per round grows with the square
-of the number of nodes. With `agents_per_node` a SuperNode stands for many agents, and this grid puts their messages
-into one (`clients/protocol/multiplex.py`). Strategies, roster, mailbox and books see one node per agent and need no
-change: mail between agents of one node goes through the mailbox like any other, and is counted like any other.
+Flower's in-memory state scans all messages for every node that polls, so its cost per round is quadratic in the
+number of nodes. With `agents_per_node`, a SuperNode hosts many agents, and this grid batches their messages
+(`clients/protocol/multiplex.py`). Strategies, the roster, the mailbox and the recorder still see one node per agent:
+messages between agents on one node pass through the mailbox and are counted like any others.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from strategies.grids.wrapper import GridWrapper
 PULL_SECONDS = 0.05
 CLIENT_ERROR = 2  # Flower's code for a ClientApp that raised
 
-Slot = tuple[int, str]  # a node and the place of an agent on it
+Slot = tuple[int, str]  # a node and an agent's slot on it
 
 
 class MultiplexGrid(GridWrapper):
@@ -31,8 +31,8 @@ class MultiplexGrid(GridWrapper):
 
     Parameters
     ----------
-    grid : Flower's
-    per_node : agents on each node; the last node may have spare places, whose agents take no part
+    grid : the wrapped grid
+    per_node : agents on each node; the last node may have unused slots
     """
 
     pause_seconds = PULL_SECONDS
@@ -46,15 +46,15 @@ class MultiplexGrid(GridWrapper):
         self._ready: dict[str, Message] = {}  # message -> its reply
 
     def get_node_ids(self) -> Iterable[int]:
-        """One id per agent: made here, as lasting as the node's."""
+        """Return one virtual node id per agent, stable for as long as the real node's id."""
         return [
-            self._id((node, str(place)))
+            self._assign_id((node, str(index)))
             for node in self._grid.get_node_ids()
-            for place in range(self._per_node)
+            for index in range(self._per_node)
         ]
 
     def push_messages(self, messages: Iterable[Message]) -> Iterable[str]:
-        """Send all messages of one kind for one node as one."""
+        """Send the messages as one batch per node, type and time-to-live."""
         groups: dict[tuple[int, str, float], dict[str, Message]] = defaultdict(dict)
         for message in messages:
             node, slot = self._slots[message.metadata.dst_node_id]
@@ -72,21 +72,21 @@ class MultiplexGrid(GridWrapper):
         return pushed
 
     def pull_messages(self, message_ids: Iterable[str]) -> Iterable[Message]:
-        """The replies that are there, each as from a node of its own."""
+        """Return the available replies, split into one per agent."""
         wanted = list(message_ids)
         batches = {name.rpartition("/")[0] for name in wanted} & self._waiting.keys()
         for reply in self._grid.pull_messages(batches) if batches else ():
-            self._split(reply)
+            self._split_reply(reply)
         return [self._ready.pop(name) for name in wanted if name in self._ready]
 
-    def _id(self, slot: Slot) -> int:
+    def _assign_id(self, slot: Slot) -> int:
         if slot not in self._ids:
             self._ids[slot] = len(self._ids) + 1
             self._slots[self._ids[slot]] = slot
         return self._ids[slot]
 
-    def _split(self, reply: Message) -> None:
-        """A node's reply: what it says of agents it was not asked about is dropped, what is missing is an error."""
+    def _split_reply(self, reply: Message) -> None:
+        """Split a node's reply by agent. Unrequested results are dropped, and missing ones become errors."""
         parts = self._waiting.pop(reply.metadata.reply_to_message_id, {})
         answers: dict[str, bytes] = {}
         failure = (

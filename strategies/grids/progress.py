@@ -1,8 +1,8 @@
 """A grid that reports how many of a round's replies have arrived, for the progress display.
 
-Strategies with a round barrier send a round's messages in one call and get the replies once all are there. This grid
-counts the replies as they arrive. Messages sent one at a time belong to agents without a round barrier: for those,
-only whole rounds are reported (`recorder.py`).
+Strategies with a round barrier send a round's messages in one call and get the replies once all have arrived. This
+grid counts the replies as they arrive. Messages sent one at a time belong to agents without a round barrier: for
+those, only whole rounds are reported (`recorder.py`).
 """
 
 from __future__ import annotations
@@ -26,14 +26,12 @@ def tell(step: Step) -> None:
 
 
 class ProgressGrid(GridWrapper):
-    """As above.
+    """A grid that logs each round's reply count.
 
     Parameters
     ----------
-    grid
-        Flower's, or one around it.
-    rounds
-        Of the run.
+    grid : the wrapped grid
+    rounds : the run's total number of rounds
     """
 
     pause_seconds = 0.1
@@ -46,15 +44,15 @@ class ProgressGrid(GridWrapper):
 
     def push_messages(self, messages: Iterable[Message]) -> Iterable[str]:
         messages = list(messages)
-        taken = list(self._grid.push_messages(messages))
-        kinds = {(message.metadata.message_type, _round(message)) for message in messages}
+        message_ids = list(self._grid.push_messages(messages))
+        kinds = {(message.metadata.message_type, _read_round(message)) for message in messages}
         if len(messages) > 1 and len(kinds) == 1:
-            ((kind, number),) = kinds
-            if kind in KINDS and number is not None:
-                self._waiting = {name for name in taken if name}
-                self._step = Step(kind, 0, len(self._waiting), number, self._rounds)
+            ((kind, round),) = kinds
+            if kind in KINDS and round is not None:
+                self._waiting = {name for name in message_ids if name}
+                self._step = Step(kind, 0, len(self._waiting), round, self._rounds)
                 tell(self._step)
-        return taken
+        return message_ids
 
     def pull_messages(self, message_ids: Iterable[str]) -> Iterable[Message]:
         replies = list(self._grid.pull_messages(message_ids))
@@ -67,7 +65,7 @@ class ProgressGrid(GridWrapper):
         return replies
 
 
-def _round(message: Message) -> int | None:
+def _read_round(message: Message) -> int | None:
     record = message.content.config_records.get(CONFIG)
-    number = record.get(ROUND) if record is not None else None
-    return number if isinstance(number, int) else None
+    round = record.get(ROUND) if record is not None else None
+    return round if isinstance(round, int) else None

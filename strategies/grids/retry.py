@@ -1,9 +1,9 @@
-"""A grid that sends a message again when no answer comes, for strategies with a round barrier.
+"""A grid that resends unanswered messages, for strategies with a round barrier.
 
 Retrying is always safe: an agent asked twice for the same round gives the same answer. It is needed because a message
-is lost with the node that fetched it. Flower reports the loss once it sees that the node is away, but it never misses a
-node that is killed and back before the next check. The message then counts as delivered, no node works on it, and the
-round waits for its full timeout (a chaos run, flwr 1.41: the SuperLink saw a node away for 0.1 s).
+is lost with the node that fetched it. Flower reports the loss once it sees that the node is offline, but does not
+notice a node that is killed and back before the next check. The message then counts as delivered, no node works on
+it, and the round waits for its full timeout (a chaos run, flwr 1.41: the SuperLink saw a node offline for 0.1 s).
 
 Each node has its own timeout (`adaptive_timeouts.py`). Bytes sent again are not counted: retries are rare, and each is
 logged.
@@ -23,13 +23,13 @@ from flwr.serverapp import Grid
 from strategies.grids.adaptive_timeouts import AdaptiveTimeouts
 from strategies.grids.wrapper import GridWrapper
 
-LEAST_SECONDS = 60.0  # Flower notices within about as many that a node is away
+LEAST_SECONDS = 60.0  # about the time that Flower takes to notice an offline node
 DEVIATIONS = 6.0
 
 
 @dataclass(eq=False)
-class _Question:
-    """A message that is not answered yet: when it was sent first (monotonic seconds), how often in all."""
+class _Request:
+    """An unanswered message, the monotonic time of its first attempt, and the number of attempts."""
 
     message: Message
     began: float
@@ -37,19 +37,18 @@ class _Question:
 
     @property
     def key(self) -> tuple[int, str]:
-        told = self.message.metadata
-        return told.dst_node_id, told.message_type
+        metadata = self.message.metadata
+        return metadata.dst_node_id, metadata.message_type
 
 
 class RetryGrid(GridWrapper):
-    """As above.
+    """A grid that resends a message when its node's timeout expires.
 
     Parameters
     ----------
-    grid : Flower's, or one around it
-    least : seconds that any answer may take
-    most : seconds after which a node is asked again whatever it took before
-    clock, sleep : of the process, or a test's
+    grid : the wrapped grid
+    least, most : the minimum and maximum timeout in seconds
+    clock, sleep : time functions, replaceable in tests
     """
 
     def __init__(
@@ -62,54 +61,56 @@ class RetryGrid(GridWrapper):
         sleep: Callable[[float], None] = time.sleep,
     ) -> None:
         super().__init__(grid, clock=clock, sleep=sleep)
-        self._deadlines = AdaptiveTimeouts(DEVIATIONS, least, most)
+        self._timeouts = AdaptiveTimeouts(DEVIATIONS, least, most)
 
     def send_and_receive(
         self, messages: Iterable[Message], *, timeout: float | None = None
     ) -> Iterable[Message]:
-        """Send, and wait for the replies; those that have not come after `timeout` seconds are missing."""
+        """Send messages, with retries, and return the replies that arrive within `timeout` seconds."""
         messages, began = list(messages), self._clock()
-        taken = set(self.push_messages(messages))  # the others Flower did not take
-        waiting = {  # by the name of every message under way: a question that was asked again has several
-            message.metadata.message_id: _Question(message, began)
+        accepted = set(self.push_messages(messages))  # excludes messages that Flower rejected
+        waiting = {  # by message id; a resent request has several
+            message.metadata.message_id: _Request(message, began)
             for message in messages
-            if message.metadata.message_id in taken
+            if message.metadata.message_id in accepted
         }
-        found: list[Message] = []
+        replies: list[Message] = []
         while waiting and (timeout is None or self._clock() - began < timeout):
             new = list(self.pull_messages(waiting))
             for reply in new:
-                question = waiting.pop(reply.metadata.reply_to_message_id, None)
-                if question is None:  # both of two came at once
+                request = waiting.pop(reply.metadata.reply_to_message_id, None)
+                if request is None:  # two attempts were answered at once
                     continue
-                if reply.has_error() and question in waiting.values():
-                    continue  # of a message that is lost; it has been sent again
-                found.append(reply)
-                waiting = {name: other for name, other in waiting.items() if other is not question}
+                if reply.has_error() and request in waiting.values():
+                    continue  # a lost attempt that has been resent
+                replies.append(reply)
+                waiting = {name: other for name, other in waiting.items() if other is not request}
                 if not reply.has_error():
-                    self._deadlines.answered(*question.key, self._clock() - began)
+                    self._timeouts.answered(*request.key, self._clock() - began)
             if waiting and not new:
-                waiting |= self._ask_again(waiting.values())
+                waiting |= self._resend_overdue(waiting.values())
                 self._sleep(self.pause_seconds)
-        return found
+        return replies
 
-    def _ask_again(self, waiting: Iterable[_Question]) -> dict[str, _Question]:
-        """Whatever has waited for too long, once more; by the names it went under."""
-        again: dict[str, _Question] = {}
-        for question in {id(question): question for question in waiting}.values():
-            patience = self._deadlines.of(*question.key, question.times - 1)
-            if self._clock() - question.began <= patience:
+    def _resend_overdue(self, waiting: Iterable[_Request]) -> dict[str, _Request]:
+        """Resend the overdue requests, and return them by their new message ids."""
+        resent: dict[str, _Request] = {}
+        for request in {id(request): request for request in waiting}.values():
+            timeout = self._timeouts.of(*request.key, request.times - 1)
+            if self._clock() - request.began <= timeout:
                 continue
-            question.times += 1
-            told = question.message.metadata
-            message = Message(question.message.content, told.dst_node_id, told.message_type, ttl=told.ttl)
-            taken = set(self.push_messages([message]))  # which gives the message its name
-            if message.metadata.message_id in taken:
+            request.times += 1
+            metadata = request.message.metadata
+            message = Message(
+                request.message.content, metadata.dst_node_id, metadata.message_type, ttl=metadata.ttl
+            )
+            accepted = set(self.push_messages([message]))  # assigns the message's id
+            if message.metadata.message_id in accepted:
                 log(
                     WARNING,
                     "node %d has not replied; resending the message (%d)",
-                    told.dst_node_id,
-                    question.times,
+                    metadata.dst_node_id,
+                    request.times,
                 )
-                again[message.metadata.message_id] = question
-        return again
+                resent[message.metadata.message_id] = request
+        return resent

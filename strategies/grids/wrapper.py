@@ -1,4 +1,4 @@
-"""What all grids of ours have, and what those that stand around another one pass on to it unchanged."""
+"""Base classes of this package's grids."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from flwr.supercore.run import Run
 
 
 class OurGrid(Grid):
-    """What every grid of ours does alike: it makes messages as Flower does."""
+    """A grid that creates messages as Flower's grids do."""
 
     def create_message(
         self,
@@ -25,20 +25,17 @@ class OurGrid(Grid):
 
 
 class GridWrapper(OurGrid):
-    """Subclasses say what becomes of nodes and messages; the run is the inner grid's.
+    """A grid that delegates to another. Subclasses override the handling of nodes and messages.
 
     Parameters
     ----------
-    grid
-        Flower's, or one around it.
-    clock
-        Monotonic seconds.
-    sleep
-        Waits that many of them.
+    grid : the wrapped grid
+    clock : returns monotonic seconds
+    sleep : waits for a number of seconds
     """
 
     pause_seconds = 0.5
-    """Between two looks for replies while `send_and_receive` waits."""
+    """The polling interval of `send_and_receive`."""
 
     def __init__(
         self,
@@ -63,17 +60,17 @@ class GridWrapper(OurGrid):
     def send_and_receive(
         self, messages: Iterable[Message], *, timeout: float | None = None
     ) -> Iterable[Message]:
-        """Send, and wait for the replies; those that have not come after `timeout` seconds are missing."""
-        missing = {name for name in self.push_messages(messages) if name}  # the others Flower did not take
+        """Send messages and return the replies that arrive within `timeout` seconds."""
+        missing = {name for name in self.push_messages(messages) if name}  # Flower rejected the others
         deadline = None if timeout is None else self._clock() + timeout
-        found: list[Message] = []
+        replies: list[Message] = []
         while missing and (deadline is None or self._clock() < deadline):
             new = list(self.pull_messages(missing))
-            found += new
+            replies += new
             missing -= {reply.metadata.reply_to_message_id for reply in new}
             if missing and not new:
                 self._sleep(self.pause_seconds)
-        return found
+        return replies
 
     def set_run(self, run: Run) -> None:
         self._grid.set_run(run)

@@ -76,7 +76,7 @@ def grid() -> Iterator[Grid]:
 
 def _apart(grid: Grid, longest: float = 300.0) -> PerMessageGrid:
     found = PerMessageGrid(grid, longest, clock=grid.clock, sleep=grid.clock.sleep)  # type: ignore[arg-type]
-    found._change = Settled(grid, found)
+    found._condition = Settled(grid, found)
     return found
 
 
@@ -93,14 +93,14 @@ def test_a_reply_that_does_not_end_holds_up_no_other_and_is_had_when_it_is_there
     grid.cut = {12}
     ids = list(apart.push_messages(_messages([11, 12, 13])))
     assert _nodes(apart.pull_messages(ids)) == [11, 13]
-    waits = apart._change.waits  # type: ignore[attr-defined]
+    waits = apart._condition.waits  # type: ignore[attr-defined]
     assert list(apart.pull_messages(ids[1:2])) == []
-    assert apart._change.waits == waits, "it is not waited for again"  # type: ignore[attr-defined]
+    assert apart._condition.waits == waits, "it is not waited for again"  # type: ignore[attr-defined]
     assert grid.asked_after[ids[1]] == 1
     pull = apart._pulls[ids[1]]
     grid.mended.set()
-    with apart._change:
-        assert threading.Condition.wait_for(apart._change, lambda: pull.done, 20)
+    with apart._condition:
+        assert threading.Condition.wait_for(apart._condition, lambda: pull.done, 20)
     (found,) = apart.pull_messages(ids[1:2])
     assert _nodes([found]) == [12] and not found.has_error()
     assert grid.asked_after[ids[1]] == 1
@@ -181,4 +181,4 @@ def test_replies_that_nobody_asks_for_any_more_are_forgotten(grid: Grid) -> None
     assert list(apart.pull_messages(old)) == []
     grid.clock.sleep(1.6)
     assert _nodes(apart.pull_messages(new)) == [12]
-    assert not (apart._pulls or apart._asked or apart._sent)
+    assert not (apart._pulls or apart._last_pulled or apart._sent)
