@@ -1,1 +1,1 @@
-"""Who takes part. introduction.py reads what an agent says of itself; guests.py lets agents join a run and leave it."""
+"""Membership of a run: introduction.py parses handshake replies, and guests.py admits and removes late joiners."""

@@ -1,9 +1,9 @@
-"""Agents beyond the recipe's number join a running network, and leave it.
+"""Late joiners: agents beyond the recipe's number that join and leave a running network.
 
-Before a round a guest that has come is given what the others have in common: one of them shows its state, all of them
-sign its digest, and the guest decides (`clients/agents/joining.py`). From that round on it learns and shares like any
-agent. One whose node has gone has left. If it comes back it joins anew, and so does one whose round failed: the others
-may have taken back what its state has in it (`clients/exchange/forwarding.py`).
+Before a round, a late joiner receives the shared state: one agent sends it, all agents sign its digest, and the
+joiner verifies it (`clients/agents/joining.py`). From then on it trains and shares like any agent. A joiner whose
+node disconnects has left, and must join again if it returns. So must one whose round failed, because the others may
+have reverted updates that its state includes (`clients/exchange/forwarding.py`).
 """
 
 from __future__ import annotations
@@ -41,19 +41,19 @@ from symphony_fl.errors import printable
 from symphony_fl.launch.failure_causes import said
 
 STATE_QUERY = "query.state"
-HOSTS = 3  # agents that are asked for the state itself, one after the other, before a guest has to wait
-SECONDS = 120.0  # for one reply
+HOSTS = 3  # agents asked for the state, in turn, before the joiner has to wait
+SECONDS = 120.0  # timeout for one reply
 CHUNK_BYTES = 2 << 20  # halved after each timeout
 ATTEMPTS = 3  # consecutive timeouts that end a transfer
 
 
 class Guests:
-    """Those of one run.
+    """The late joiners of one run.
 
     Parameters
     ----------
-    roster, router, recorder : of the run
-    after : rounds that are over before the first guest is let in
+    roster, router, recorder : the run's components
+    after : rounds to complete before admitting the first joiner
     timeout : seconds for which a round waits for a whole transfer
     """
 
@@ -65,38 +65,42 @@ class Guests:
         self._router = router
         self._recorder = recorder
         self._after = after
-        self._failures: dict[int, int] = {}  # by agent, in a row: a node that is started again is another one
-        self._next: dict[int, int] = {}  # agent -> the round before which it is not tried again
+        self._failures: dict[
+            int, int
+        ] = {}  # consecutive failures by agent, since a restarted node has a new id
+        self._next_attempt: dict[int, int] = {}  # agent -> first round of its next attempt
 
     def see(self, grid: Grid, number: int, config: ConfigRecord) -> None:
-        """Before round `number`: forget who has left, let in who has come."""
+        """Remove departed joiners and admit new ones before round `number`, with exponential backoff after failures."""
         for agent in sorted(self._roster.guests - {member.agent for member in self._roster.present()}):
             log(INFO, "agent %d has left after round %d", agent, number - 1)
             self.leave(agent)
         if number > self._after:
-            for guest in self._roster.newcomers():
-                if number < self._next.get(guest.agent, 0):
+            for joiner in self._roster.newcomers():
+                if number < self._next_attempt.get(joiner.agent, 0):
                     continue
-                if self._welcome(grid, guest, number, config):
-                    self._failures.pop(guest.agent, None)
+                if self._admit(grid, joiner, number, config):
+                    self._failures.pop(joiner.agent, None)
                 else:
-                    failures = self._failures[guest.agent] = self._failures.get(guest.agent, 0) + 1
-                    self._next[guest.agent] = number + 2**failures
+                    failures = self._failures[joiner.agent] = self._failures.get(joiner.agent, 0) + 1
+                    self._next_attempt[joiner.agent] = number + 2**failures
 
     def leave(self, agent: int) -> None:
-        """Forget an agent if it is a guest."""
+        """Remove an agent from the run if it is a late joiner."""
         if agent in self._roster.guests:
             self._roster.guests.discard(agent)
             self._router.mailbox.forget(agent)
 
-    def _welcome(self, grid: Grid, guest: Member, number: int, config: ConfigRecord) -> bool:
-        """Give a guest the state after the last round, of the first agent whose state it takes; whether it took one."""
-        told = ConfigRecord({**config, ROUND: number - 1, **self._roster.introduction()})
-        near = () if self._router.topology is None else self._router.topology.neighbours(guest.agent, number)
+    def _admit(self, grid: Grid, joiner: Member, round: int, config: ConfigRecord) -> bool:
+        """Transfer the last round's state to a joiner, trying hosts in turn. Return whether it accepted one."""
+        state_config = ConfigRecord({**config, ROUND: round - 1, **self._roster.introduction()})
+        near = () if self._router.topology is None else self._router.topology.neighbours(joiner.agent, round)
         hosts = [member for member in self._roster.present() if member.agent < self._roster.agents]
         hosts.sort(key=lambda member: (member.agent not in near, member.agent))
         vouches: dict[str, bytes] = {}
-        for agent, reply in self._ask(grid, hosts, ConfigRecord({**told, WHOLE: False})).items():
+        for agent, reply in self._query_agents(
+            grid, hosts, ConfigRecord({**state_config, WHOLE: False})
+        ).items():
             try:
                 parts = unpack_envelopes(_read_content(reply), OUTBOX)
             except MessageError as error:
@@ -106,49 +110,49 @@ class Guests:
         deadline = time.monotonic() + self._timeout
         for host in hosts[:HOSTS]:
             try:
-                size = self._transfer(grid, host, guest, told, vouches, deadline)
+                size = self._transfer_state(grid, host, joiner, state_config, vouches, deadline)
             except (MessageError, TimeoutError) as error:
                 reason = printable(str(error))
                 log(
                     WARNING,
                     "agent %d did not load the state of agent %d: %s",
-                    guest.agent,
+                    joiner.agent,
                     host.agent,
                     reason,
                 )
                 if isinstance(error, TimeoutError):  # another host would not help
                     break
                 continue
-            log(INFO, "agent %d joins after round %d: %d bytes of state", guest.agent, number - 1, size)
-            self._find_member(guest).outbox = {}  # of rounds that the state has, or that count no more
-            self._roster.guests.add(guest.agent)
-            self._router.mailbox.copy(host.agent, [guest.agent])  # what the host has not heard yet
+            log(INFO, "agent %d joins after round %d: %d bytes of state", joiner.agent, round - 1, size)
+            self._find_member(joiner).outbox = {}  # its rounds are in the state or no longer count
+            self._roster.guests.add(joiner.agent)
+            self._router.mailbox.copy(host.agent, [joiner.agent])  # updates the host has not merged yet
             return True
         return False
 
-    def _transfer(
+    def _transfer_state(
         self,
         grid: Grid,
         host: Member,
-        guest: Member,
+        joiner: Member,
         config: ConfigRecord,
         vouches: Mapping[str, bytes],
         deadline: float,
     ) -> int:
-        """Relay the host's state chunk by chunk, from the offset that the guest names. Return the bytes relayed.
+        """Relay the host's state chunk by chunk, from the offset that the joiner requests. Return the bytes relayed.
 
         Raises
         ------
         MessageError
-            The host failed, or the guest rejected the state.
+            The host failed, or the joiner rejected the state.
         TimeoutError
-            The guest stopped answering, or the deadline passed.
+            The joiner stopped answering, or the deadline passed.
         """
         offset = total = timeouts = restarts = 0
         length = CHUNK_BYTES
         while time.monotonic() < deadline:
             request = ConfigRecord({**config, WHOLE: True, OFFSET: offset, LENGTH: length})
-            sent, received = self._ask(grid, [host], request).get(host.agent), None
+            sent, received = self._query_agents(grid, [host], request).get(host.agent), None
             if sent is not None:
                 content, header = _read_content(sent), ConfigRecord({**config})
                 parts = unpack_envelopes(content, OUTBOX)
@@ -159,18 +163,18 @@ class Guests:
                     header.update(
                         {OFFSET: offset, SIZE: size, CHECKSUM: config_value(content, CHECKSUM, bytes)}
                     )
-                    log(INFO, "agent %d: received %d of %d bytes of state", guest.agent, offset, size)
+                    log(INFO, "agent %d: received %d of %d bytes of state", joiner.agent, offset, size)
                 parts |= vouches
                 relayed = sum(map(len, parts.values()))
-                self._recorder.edge(host.agent, guest.agent, relayed)
+                self._recorder.edge(host.agent, joiner.agent, relayed)
                 total += relayed
-                received = self._ask(grid, [guest], header, parts).get(guest.agent)
+                received = self._query_agents(grid, [joiner], header, parts).get(joiner.agent)
             if received is None:
                 timeouts, length = timeouts + 1, max(length // 2, CHUNK_BYTES // 32)
                 if timeouts == ATTEMPTS:
                     raise (MessageError if sent is None else TimeoutError)(f"no reply in {ATTEMPTS} attempts")
                 self._roster.refresh(grid)
-                host, guest = self._find_member(host), self._find_member(guest)
+                host, joiner = self._find_member(host), self._find_member(joiner)
                 continue
             content = _read_content(received)
             if OFFSET not in content.config_records.get(CONFIG, ()):
@@ -186,7 +190,7 @@ class Guests:
         current = [*self._roster.present(), *self._roster.newcomers()]
         return next((other for other in current if other.agent == member.agent), member)
 
-    def _ask(
+    def _query_agents(
         self,
         grid: Grid,
         members: Sequence[Member],

@@ -1,4 +1,4 @@
-"""What an agent says of itself when it is greeted, read and checked."""
+"""Parsing and validation of an agent's handshake reply."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from symphony_fl.refusals import Refusal
 
 @dataclass
 class Member:
-    """One agent, as it introduced itself."""
+    """An agent, as described by its handshake reply."""
 
     agent: int
     node: int
@@ -35,12 +35,12 @@ class Member:
     outbox: dict[int, dict[str, bytes]]
     rotations: bytes = b""
     version: str = ""
-    addresses: tuple[str, ...] = ()  # where neighbours reach it directly, if anywhere
-    start: str = ""  # digest of theta_0, the adapter it begins with
+    addresses: tuple[str, ...] = ()  # addresses for direct delivery, if any
+    start: str = ""  # digest of its initial adapter, theta_0
 
 
 def same_agent(known: Member, member: Member) -> bool:
-    """Whether a newcomer holds the known key, or one that the known key signed over to."""
+    """Return whether a new member has the known key, or one that the known key was rotated to."""
     if known.did == member.did:
         return True
     try:
@@ -52,23 +52,23 @@ def same_agent(known: Member, member: Member) -> bool:
 
 
 def read_introduction(node: int, content: RecordDict, last_round: int) -> Member:
-    """The agent that introduces itself so.
+    """Parse an agent's handshake reply.
 
     Raises
     ------
     MessageError, IdentityError
-        A key is missing or of another type; the did:key names no key.
+        A field is missing or invalid, or the did:key is malformed.
     """
     did = config_value(content, "did", str)
     public_key_from_did(did)
     outbox: dict[int, dict[str, bytes]] = {}
     for key, data in unpack_envelopes(content, OUTBOX).items():
-        number, _, label = key.partition("/")
-        if not number.isdecimal() or len(number) > 10 or int(number) > last_round:
+        outbox_round, _, label = key.partition("/")
+        if not outbox_round.isdecimal() or len(outbox_round) > 10 or int(outbox_round) > last_round:
             raise MessageError(
                 f"{OUTBOX}: label {key!r:.80}: must be ROUND/LABEL, with a round of at most {last_round}"
             )
-        outbox.setdefault(int(number), {})[label] = data
+        outbox.setdefault(int(outbox_round), {})[label] = data
     agent, round = config_value(content, "agent", int), config_value(content, "round", int)
     if not 0 <= round <= last_round:
         raise MessageError(f"{CONFIG}.round = {round}: must be from 0 to {last_round}")

@@ -249,7 +249,7 @@ def test_runs_that_cannot_take_guests_refuse_the_option(overrides: tuple[str, ..
 
 
 def test_large_state_travels_in_chunks_and_resumes_after_a_lost_reply(tmp_path, monkeypatch):
-    ask, offsets = Guests._ask, []
+    ask, offsets = Guests._query_agents, []
 
     def lose_second_reply(self, grid, members, config, mail=None):
         replies = ask(self, grid, members, config, mail)
@@ -258,7 +258,7 @@ def test_large_state_travels_in_chunks_and_resumes_after_a_lost_reply(tmp_path, 
         offsets.append(config["offset"])
         return {} if len(offsets) == 2 else replies
 
-    monkeypatch.setattr(Guests, "_ask", lose_second_reply)
+    monkeypatch.setattr(Guests, "_query_agents", lose_second_reply)
     monkeypatch.setattr("strategies.members.guests.CHUNK_BYTES", 400)
     network = Network(tmp_path, "guests.most=1", "guests.after=2")
     network.join()
