@@ -1,1 +1,1 @@
-"""Runs without a round barrier: clocks.py says whose job ends next, dispatcher.py gets jobs answered."""
+"""Runs without a round barrier: clocks.py schedules the agents' jobs, and dispatcher.py delivers them with retries."""

@@ -1,11 +1,11 @@
-"""Two clocks for one loop: when does a job that an agent has begun count as finished?
+"""The virtual and wall clocks of asynchronous runs, which decide when an agent's job counts as finished.
 
 `VirtualClock` is a conservative parallel discrete-event simulation (Chandy and Misra 1979; Fujimoto 1990): a job's
-virtual end is known when it begins. So jobs are carried out in parallel as fast as the machine allows, and their
-replies are taken in the order of virtual ends. A job begins when all that ended before has been taken, so what an agent
-is given does not depend on how long anything really took: the same recipe and seed give the same numbers.
+virtual end time is known when it starts. Jobs therefore run in parallel as fast as the machine allows, and their
+replies are processed in order of virtual end time. A job starts once all earlier ones have been processed, so an
+agent's input does not depend on real durations, and the same recipe and seed give the same results.
 
-`WallClock` takes replies in the order of their arrival.
+`WallClock` processes replies in order of arrival.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from symphony_fl.simulation.device_profiles import Fleet
 
 
 class Clock(Protocol):
-    """Says which answers may be taken now."""
+    """A clock that decides which replies may be processed now."""
 
     @property
     def now(self) -> float:
@@ -26,12 +26,14 @@ class Clock(Protocol):
         ...
 
     def begin(self, agent: int, round: int, at: float | None = None, received: int = 0) -> None:
-        """An agent has begun its round of that number, now or at another time, with so many bytes of mail; 0 for what
-        takes no time."""
+        """Start an agent's round at time `at` (default: now), after downloading `received` bytes.
+
+        Round 0 denotes a job that takes no time.
+        """
         ...
 
     def weigh(self, agent: int, sent: int) -> None:
-        """The agent has answered, with so many bytes for its neighbours: to be said before its job may end."""
+        """Record the bytes that an agent's reply sends to its neighbours. Call this before its job can end."""
         ...
 
     def set_aside(self, agent: int) -> None:
@@ -39,17 +41,19 @@ class Clock(Protocol):
         ...
 
     def ready(self, answered: Collection[int]) -> list[int]:
-        """Of the agents whose jobs have been answered (in order of arrival) those whose jobs end now, in the order
-        in which they are to be taken. Those are forgotten here."""
+        """Remove and return the agents whose jobs end now, in processing order.
+
+        `answered` lists the agents that have replied, in order of arrival.
+        """
         ...
 
 
 class VirtualClock:
-    """Time that passes from one job's end to the next.
+    """Simulated time, which advances from one job's end to the next.
 
-    A job lasts as long as the way of its mail, the round, and the way of what the agent shares. What that weighs is
-    known with the answer; until then the job ends no earlier than without it, so nothing later is taken before. An
-    evaluation takes no time: the way of the mail that comes with it is part of the next round.
+    A job lasts for its download, its round and its upload. The upload's size is known only with the reply. Until then
+    the end time without it is a lower bound, so no later job is processed first. An evaluation takes no time, and the
+    download that comes with it is charged to the next round.
 
     Parameters
     ----------
@@ -62,25 +66,25 @@ class VirtualClock:
         self._seconds = seconds
         self._fleet = fleet
         self._ends: dict[int, float] = {}
-        self._jobs: dict[int, tuple[float, float]] = {}  # agent -> start and seconds of what is in _ends
-        self._owed: dict[int, int] = {}  # agent -> bytes of mail whose way has taken no time yet
+        self._jobs: dict[int, tuple[float, float]] = {}  # agent -> start and duration of its job in _ends
+        self._uncharged_bytes: dict[int, int] = {}  # agent -> downloaded bytes not yet charged
 
     def begin(self, agent: int, round: int, at: float | None = None, received: int = 0) -> None:
         start = self.now if at is None else at
-        owed = self._owed.pop(agent, 0) + received
+        download_bytes = self._uncharged_bytes.pop(agent, 0) + received
         if not round:
-            self._owed[agent] = owed
+            self._uncharged_bytes[agent] = download_bytes
             self._ends[agent] = start
             return
-        way = 0.0 if self._fleet is None else self._fleet.agents[agent].download(owed)
-        self._jobs[agent] = (start, way + self._seconds(agent, round))
-        self._ends[agent] = self._end(agent, 0)
+        download_seconds = 0.0 if self._fleet is None else self._fleet.agents[agent].download(download_bytes)
+        self._jobs[agent] = (start, download_seconds + self._seconds(agent, round))
+        self._ends[agent] = self._compute_end(agent, 0)
 
     def weigh(self, agent: int, sent: int) -> None:
         if agent in self._ends and agent in self._jobs:
-            self._ends[agent] = self._end(agent, sent)
+            self._ends[agent] = self._compute_end(agent, sent)
 
-    def _end(self, agent: int, sent: int) -> float:
+    def _compute_end(self, agent: int, sent: int) -> float:
         start, seconds = self._jobs[agent]
         if self._fleet is None:
             return start + seconds
@@ -91,7 +95,7 @@ class VirtualClock:
         self._jobs.pop(agent, None)
 
     def ready(self, answered: Collection[int]) -> list[int]:
-        """All whose jobs end at the next instant, by agent number, once every one of them has answered."""
+        """Return the agents whose jobs end at the next instant, sorted, once all of them have replied."""
         late = sorted(agent for agent in answered if agent not in self._ends)
         if late or not self._ends:
             return late
@@ -105,8 +109,7 @@ class VirtualClock:
         return ending
 
     def behind_barrier(self, agents: int, rounds: int) -> float:
-        """Seconds that many rounds take with a round barrier, each as long as its slowest agent; without transfers
-        and outages."""
+        """Return the seconds that `rounds` rounds would take with a round barrier, without transfers and outages."""
         return sum(
             max(self._seconds(agent, round) for agent in range(agents)) for round in range(1, rounds + 1)
         )
@@ -118,7 +121,7 @@ class WallClock:
     Parameters
     ----------
     passed : seconds the run had taken before it was resumed
-    time_source : seconds on some clock that never goes back
+    time_source : a monotonic clock in seconds
     """
 
     def __init__(self, passed: float = 0.0, time_source: Callable[[], float] = time.monotonic) -> None:

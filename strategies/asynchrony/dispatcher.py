@@ -1,9 +1,8 @@
-"""Gets jobs answered: sends a job's message, waits, and sends it again until the agent has answered.
+"""Delivery of asynchronous jobs, with retries until each agent replies.
 
-Every failure is handled by retrying: an agent asked twice for the same round gives the same answer. Flower loses the
-messages of a node that dies; agents sleep, restart under other node ids, or answer too late. A message lives as long as
-its answer is waited for (Flower's time-to-live), so that none is delivered after the next was sent. No call here
-blocks: `turn` does what can be done now.
+Every failure is retried, which is safe because requests are idempotent. Flower loses the messages of a node that
+dies, and agents sleep, restart under other node ids, or reply too late. A message's time-to-live equals its timeout,
+so it cannot be delivered after its retry was sent. No call blocks: `turn` does only the work that is due.
 """
 
 from __future__ import annotations
@@ -23,24 +22,24 @@ from strategies.members.introduction import Member
 from strategies.recorder import Recorder, Report
 from strategies.roster import Roster
 
-REFRESH_SECONDS = 3.0  # between two looks at who is there
-BACKOFF_SECONDS, MOST_BACKOFF = 1.0, 60.0  # before asking again: doubled with every failure
-PATIENCE = 3  # failures in a row after which an agent counts as away
+REFRESH_SECONDS = 3.0  # interval between roster refreshes
+BACKOFF_SECONDS, MOST_BACKOFF = 1.0, 60.0  # retry delay, doubled with every failure
+PATIENCE = 3  # consecutive failures after which an agent counts as absent
 
 
 @dataclass
 class Job:
-    """What an agent is asked for.
+    """A request to an agent, with its delivery state.
 
     Attributes
     ----------
     kind : Flower's message type, train or evaluate
-    number : of the round asked for: the agent's own (train), the network's (evaluate)
-    mail : label -> envelope, as it was when the job began; asking again brings the same
-    newest : the highest round that any agent had begun then
-    rounds : of the network, that an evaluation counts for
-    failures : times it was not answered
-    broken : whether the last failure was the agent's own word, such as an exception it raised
+    number : the requested round: the agent's own (train) or the network's (evaluate)
+    mail : label -> envelope, fixed when the job starts so that retries deliver the same
+    newest : the highest round that any agent had started at that time
+    rounds : the network rounds that an evaluation counts for
+    failures : the number of failed attempts
+    broken : whether the agent itself caused the last failure, such as by raising an exception
     """
 
     kind: str
@@ -50,16 +49,16 @@ class Job:
     rounds: tuple[int, ...] = ()
     failures: int = 0
     broken: bool = False
-    sent: str | None = None  # Flower's id of the message under way
+    sent: str | None = None  # Flower's id of the message in flight
     node: int = 0
-    first: float | None = None  # when it was sent first, and what follows: monotonic seconds
+    first: float | None = None  # first attempt, timeout and next retry, in monotonic seconds
     until: float = 0.0
     again: float = 0.0
 
 
 @dataclass
 class Answer:
-    """A job's reply, read and checked."""
+    """A job's validated reply."""
 
     job: Job
     report: Report
@@ -67,14 +66,14 @@ class Answer:
 
 
 class Dispatcher:
-    """One job per agent at a time.
+    """A dispatcher that runs one job per agent at a time.
 
     Parameters
     ----------
-    grid : Flower's
-    roster, recorder, timeouts : of the run
-    config : what every message carries
-    introduction : (agent, round) -> of whom an agent is told with it
+    grid : Flower's grid
+    roster, recorder, timeouts : the run's components
+    config : the settings sent with every message
+    introduction : (agent, round) -> the roster fields to send with that job
     """
 
     def __init__(
@@ -88,29 +87,29 @@ class Dispatcher:
     ) -> None:
         self.jobs: dict[int, Job] = {}
         self.answers: dict[int, Answer] = {}
-        self.last_sign = time.monotonic()  # of life, from anybody
+        self.last_sign = time.monotonic()  # time of the last valid reply
         self._grid = grid
         self._roster = roster
         self._recorder = recorder
         self._timeouts = timeouts
         self._config = config
         self._introduction = introduction
-        self._sent: dict[str, int] = {}  # messages under way: Flower's id -> agent
-        self._refresh = 0.0
+        self._sent: dict[str, int] = {}  # messages in flight: Flower's id -> agent
+        self._next_refresh = 0.0
 
     def begin(self, agent: int, job: Job) -> None:
-        """Have a job done. The agent must have none."""
+        """Queue a job for an agent that has none."""
         if agent in self.jobs:
             raise ValueError(f"agent {agent} already has a job")
         self.jobs[agent] = job
 
     def take(self, agent: int) -> Answer:
-        """The agent's answer; it is free for another job."""
+        """Remove and return an agent's answer, freeing it for another job."""
         del self.jobs[agent]
         return self.answers.pop(agent)
 
     def away(self) -> set[int]:
-        """Agents that have failed to answer too often to be waited for."""
+        """Return the agents that have failed too often to be waited for."""
         return {
             agent
             for agent, job in self.jobs.items()
@@ -118,49 +117,49 @@ class Dispatcher:
         }
 
     def hopeless(self) -> bool:
-        """Every job is one that its agent said it cannot do, again and again."""
+        """Return whether every job has failed repeatedly, last with an error from its own agent."""
         return bool(self.jobs) and all(
             agent in self.away() and job.broken for agent, job in self.jobs.items()
         )
 
     def turn(self) -> bool:
-        """Greet who is new, send what is to be sent, take in what has come. Whether anything came."""
+        """Handshake with new nodes, send the due messages and collect replies. Return whether any arrived."""
         now = time.monotonic()
-        if now >= self._refresh:
-            self._refresh = now + REFRESH_SECONDS
+        if now >= self._next_refresh:
+            self._next_refresh = now + REFRESH_SECONDS
             self._roster.refresh(self._grid)
-        came = self._roster.hear(self._grid)
+        has_handshakes = self._roster.hear(self._grid)
         members = {member.agent: member for member in self._roster.members()}
         present = {member.agent for member in self._roster.present()}
         for agent, job in self.jobs.items():
             if agent not in self.answers:
-                self._see_to(job, members[agent], agent in present, now)
-        return self._collect() or came
+                self._advance_job(job, members[agent], agent in present, now)
+        return self._collect_replies() or has_handshakes
 
-    def _see_to(self, job: Job, member: Member, present: bool, now: float) -> None:
+    def _advance_job(self, job: Job, member: Member, present: bool, now: float) -> None:
         moved = job.node not in (0, member.node)
         if job.sent is not None and moved:
             log(INFO, "agent %d reconnected with a new node ID", member.agent)
-            self._forget(job)
+            self._abandon_message(job)
             job.again = now
         if job.sent is not None:
             if now > job.until:
-                self._fail(member.agent, job, "no answer in time")
+                self._record_failure(member.agent, job, "no answer in time")
         elif present and (now >= job.again or moved):
             self._send(job, member, now)
         elif now >= job.again:
-            self._fail(member.agent, job, "not connected")
+            self._record_failure(member.agent, job, "not connected")
 
     def _send(self, job: Job, member: Member, now: float) -> None:
-        told = self._introduction(member.agent, job.number)
-        config = ConfigRecord({**self._config, ROUND: job.number, NEWEST: job.newest, **told})
+        roster_fields = self._introduction(member.agent, job.number)
+        config = ConfigRecord({**self._config, ROUND: job.number, NEWEST: job.newest, **roster_fields})
         content = RecordDict({CONFIG: config, MAIL: pack_envelopes(job.mail)})
         seconds = self._timeouts.of(member.agent, job.kind, job.failures)
         message = Message(content, member.node, job.kind, ttl=seconds)
         job.node = member.node
         job.sent = self._push(message)
         if job.sent is None:
-            self._fail(member.agent, job, "its node is not registered with Flower")
+            self._record_failure(member.agent, job, "its node is not registered with Flower")
             return
         self._sent[job.sent] = member.agent
         job.first = now if job.first is None else job.first
@@ -168,24 +167,26 @@ class Dispatcher:
         self._recorder.message(member.agent, message)
 
     def _push(self, message: Message) -> str | None:
-        """Flower's id of the message, or None where it could not be taken."""
+        """Push a message and return its id, or None if Flower rejected it."""
         ids = list(self._grid.push_messages([message]))
         return ids[0] or None if ids else None
 
-    def _collect(self) -> bool:
+    def _collect_replies(self) -> bool:
         replies = list(self._grid.pull_messages(list(self._sent))) if self._sent else []
         for reply in replies:
             agent = self._sent.pop(reply.metadata.reply_to_message_id, None)
             if agent is not None:
-                self._take_in(agent, reply)
+                self._handle_reply(agent, reply)
         return bool(replies)
 
-    def _take_in(self, agent: int, reply: Message) -> None:
+    def _handle_reply(self, agent: int, reply: Message) -> None:
         job = self.jobs[agent]
         job.sent = None
         report = self._recorder.read(job.kind, job.number, agent, reply)
         if report is None:
-            self._fail(agent, job, "failed", broken=not reply.has_error() or _said_by_agent(reply))
+            self._record_failure(
+                agent, job, "failed", broken=not reply.has_error() or _is_client_error(reply)
+            )
             return
         now = time.monotonic()
         self.last_sign = now
@@ -193,21 +194,21 @@ class Dispatcher:
         self._timeouts.answered(agent, job.kind, now - job.first)
         self.answers[agent] = Answer(job, report, reply)
 
-    def _fail(self, agent: int, job: Job, why: str, broken: bool = False) -> None:
-        self._forget(job)
+    def _record_failure(self, agent: int, job: Job, reason: str, broken: bool = False) -> None:
+        self._abandon_message(job)
         job.failures += 1
         job.broken = broken
         pause = min(MOST_BACKOFF, BACKOFF_SECONDS * 2.0 ** min(job.failures - 1, 16))
         job.again = time.monotonic() + pause
-        log(WARNING, "agent %d: %s; retrying in %.0f s (failure %d)", agent, why, pause, job.failures)
+        log(WARNING, "agent %d: %s; retrying in %.0f s (failure %d)", agent, reason, pause, job.failures)
 
-    def _forget(self, job: Job) -> None:
-        """Whatever is answered to the message under way, it comes too late."""
+    def _abandon_message(self, job: Job) -> None:
+        """Abandon the message in flight, so that a late reply to it is ignored."""
         if job.sent is not None:
             self._sent.pop(job.sent, None)
             job.sent = None
 
 
-def _said_by_agent(reply: Message) -> bool:
-    """Whether an error is the ClientApp's word (codes 1 and 2) rather than Flower's about a node it lost."""
+def _is_client_error(reply: Message) -> bool:
+    """Return whether an error comes from the ClientApp (codes 1 and 2) rather than from a lost node."""
     return reply.error.code in (1, 2)
