@@ -50,10 +50,10 @@ class Collector:
         sequence = self.confirmed[agent]
         for text in texts:
             try:
-                entry = self._parse(text)
+                entry = self._parse_entry(text)
                 if entry.round and number_report(entry.kind, entry.round) > sequence:
                     sequence = number_report(entry.kind, entry.round)
-                    self._add(
+                    self._add_report(
                         entry.kind, entry.round, agent, self._recorder.validate(entry.kind, dict(entry))
                     )
             except MessageError as error:
@@ -64,7 +64,7 @@ class Collector:
 
     def read_final(self, text: str) -> tuple[int, Report]:
         """Return the round and report of an agent's last evaluation. Raises MessageError."""
-        entry = self._parse(text)
+        entry = self._parse_entry(text)
         return entry.round, self._recorder.validate("evaluate", dict(entry))
 
     def reject(self, agent: int, error: MessageError) -> None:
@@ -76,15 +76,15 @@ class Collector:
     def close_rounds(self, awaited: Collection[int]) -> None:
         """Log the rounds that all awaited agents have passed. The newest round may still get a final evaluation."""
         passed = min((self._trained[agent] for agent in awaited), default=0)
-        self._close({round for round in self._open if round < passed})
+        self._log_rounds({round for round in self._open if round < passed})
 
     def store_evaluations(self, round: int, reports: Mapping[int, Report]) -> None:
         """Store the initial or final evaluations under one round, and log all rounds up to it."""
         for agent, report in sorted(reports.items()):
-            self._add("evaluate", round, agent, report)
-        self._close({round, *(earlier for earlier in self._open if earlier < round)})
+            self._add_report("evaluate", round, agent, report)
+        self._log_rounds({round, *(earlier for earlier in self._open if earlier < round)})
 
-    def _parse(self, text: str) -> _Entry:
+    def _parse_entry(self, text: str) -> _Entry:
         if len(text) > MAX_DETAILS:
             raise MessageError(f"report: exceeds {MAX_DETAILS} characters")
         try:
@@ -95,7 +95,7 @@ class Collector:
             raise MessageError(f"report: its round must be at most {self._last_round}")
         return entry
 
-    def _add(self, kind: str, round: int, agent: int, report: Report) -> None:
+    def _add_report(self, kind: str, round: int, agent: int, report: Report) -> None:
         stored = self._history.get(kind, round, agent)
         if stored is not None and (kind == "train" or stored.adapter == report.adapter):
             report = Report(stored.metrics, stored.adapter, stored.solved)
@@ -116,20 +116,20 @@ class Collector:
         """Compute both ends' traffic from the receivers' reports."""
         totals: defaultdict[int, defaultdict[str, float]] = defaultdict(lambda: defaultdict(float))
         for event in (*self._history.events("train", round), *self._history.events("evaluate", round)):
-            own = totals[event.agent]
+            receiver_totals = totals[event.agent]
             for name, size in event.metrics.items():
                 route, _, source = name.partition("/")
                 if name.startswith(CARRIED):
-                    own[f"bytes/{source}"] += size
+                    receiver_totals[f"bytes/{source}"] += size
                 elif name.startswith(("direct/", MAILBOX)):
                     totals[int(source)]["bytes/sent"] += size
                     for total in ("received", route, f"edge/{source}-{event.agent}"):
-                        own[f"bytes/{total}"] += size
+                        receiver_totals[f"bytes/{total}"] += size
         for agent, metrics in sorted(totals.items()):
             if metrics != self._history.metrics("bytes", round, agent):
                 self._history.add(Event("bytes", round, agent, dict(metrics)))
 
-    def _close(self, rounds: set[int]) -> None:
+    def _log_rounds(self, rounds: set[int]) -> None:
         """Log network metrics. A round's `server` event marks them as durable."""
         if not rounds:
             return
