@@ -1,2 +1,6 @@
-"""Flower's SuperLink behind a credential (guard.py), its executor of ServerApps (executor.py), and both in one program
-for simulations on this machine (private.py)."""
+"""Programs around Flower's SuperLink.
+
+guard.py      the SuperLink behind a credential
+executor.py   its executor of ServerApps
+private.py    both in one program, for simulations on this machine
+"""

@@ -1,12 +1,12 @@
-"""Flower's executor of ServerApps, which runs each in a copy of its own process.
+"""Flower's executor of ServerApps, patched to run each one in a fork of itself.
 
     python -m strategies.superlink.executor ...    the options of `flower-superexec`
 
-A process that is started anew takes two seconds of CPU to load Flower; a forked one has it loaded. Nor does a task's
-token stand in the list of processes, which every user of the machine can read: Flower starts `flwr-serverapp --token
-TOKEN`. With the token of a running task, a process can take its messages and send others to its nodes.
+A new process takes two CPU-seconds to import Flower, which a fork avoids. Forking also keeps the task's token out of
+the process list, which every user of the machine can read: Flower starts `flwr-serverapp --token TOKEN`. With a
+running task's token, a process could take its messages and send others to its nodes.
 
-Tasks of another kind (agents, connectors, models) are not started. A connection that merely broke off is tried again
+Other task types (agents, connectors, models) are not started. A connection that was merely interrupted is retried
 (`clients/flower_patches/tls_retry.py`).
 """
 
@@ -25,17 +25,17 @@ from clients.flower_patches.tls_retry import run_patiently
 from symphony_fl.launch.failure_causes import ENDED, how_ended
 from symphony_fl.launch.prctl import go_as
 
-STARTED = ("flwr-serverapp", "flwr-simulation")  # programs, which are also Flower's names of kinds of tasks
+STARTED = ("flwr-serverapp", "flwr-simulation")  # program names, which are also Flower's task types
 OURS = ("clients", "strategies", "symphony_fl")
 
 
 class Task(BaseException):
-    """Raised in the copy of the process that is to run a task, so that it leaves all that the executor was doing.
+    """Raised in the forked child to unwind the executor's stack before the task runs.
 
     Parameters
     ----------
     command : the program and its options
-    quiet : whether what it prints is dropped
+    quiet : whether to discard its output
     """
 
     def __init__(self, command: list[str], quiet: bool) -> None:
@@ -44,30 +44,30 @@ class Task(BaseException):
         self.quiet = quiet
 
     def run(self) -> int:
-        """The program in this process, as if it had been started anew; its exit status."""
-        for sign in (signal.SIGINT, signal.SIGTERM, signal.SIGQUIT):
-            signal.signal(sign, signal.default_int_handler if sign == signal.SIGINT else signal.SIG_DFL)
+        """Run the program in this process as if it had been newly started, and return its exit status."""
+        for signum in (signal.SIGINT, signal.SIGTERM, signal.SIGQUIT):
+            signal.signal(signum, signal.default_int_handler if signum == signal.SIGINT else signal.SIG_DFL)
         go_as(self.command[0])
         if self.quiet:
-            nowhere = os.open(os.devnull, os.O_WRONLY)
-            os.dup2(nowhere, 1)
-            os.dup2(nowhere, 2)
+            devnull = os.open(os.devnull, os.O_WRONLY)
+            os.dup2(devnull, 1)
+            os.dup2(devnull, 2)
         for module in [name for name in sys.modules if name.partition(".")[0] in OURS]:
-            del sys.modules[module]  # the run brings its own
+            del sys.modules[module]  # the run has its own copy
         sys.argv = self.command
-        (found,) = entry_points(group="console_scripts", name=self.command[0])
-        found.load()()
+        (entry_point,) = entry_points(group="console_scripts", name=self.command[0])
+        entry_point.load()()
         return 0
 
 
 class Starter:
-    """Starts a process per task."""
+    """A launcher that forks one process per task."""
 
     def __init__(self) -> None:
         self._running: dict[int, Any] = {}  # process -> specification
 
     def start(self, spec: Any) -> bool:
-        """The process of Flower's specification of a task; False if tasks of its kind are not started.
+        """Fork a process for a Flower task specification. Return False if its type is not allowed.
 
         Raises
         ------
@@ -93,18 +93,20 @@ class Starter:
         return True
 
     def clean(self) -> None:
-        """Take note of processes that have ended. Of one that failed the SuperLink is told: if it was killed, it could
-        not do so itself, and the run would wait a minute or more for its heartbeat."""
+        """Reap finished processes, and report failures to the SuperLink.
+
+        A killed task cannot report itself, and the run would wait a minute or more for its heartbeat.
+        """
         for process in list(self._running):
             ended, status = os.waitpid(process, os.WNOHANG)
             if ended:
                 spec = self._running.pop(process)
                 if status:
-                    _tell(spec, ENDED + how_ended(os.waitstatus_to_exitcode(status)))
+                    _report_failure(spec, ENDED + how_ended(os.waitstatus_to_exitcode(status)))
 
 
-def _tell(spec: Any, why: str) -> None:
-    """Have the SuperLink end a task as failed. It refuses where the task has said itself how it ended."""
+def _report_failure(spec: Any, reason: str) -> None:
+    """Ask the SuperLink to mark a task as failed. It rejects this if the task has reported its own result."""
     import httpx
     from flwr.common.constant import SubStatus
     from flwr.proto.runtime_pb2 import PushTaskOutputRequest
@@ -113,18 +115,17 @@ def _tell(spec: Any, why: str) -> None:
 
     authority = validate_and_resolve_root_certificates(spec.root_certificates_path, spec.insecure)
     connection = SimulationIoConnection(spec.runtime_api_address, spec.insecure, authority, token=spec.token)
-    # Tried once. Flower would also interrupt this process: after a task's last word its token is refused.
+    # Do not retry: Flower would interrupt this process, because a finished task's token is rejected.
     connection._retry_invoker.should_giveup = lambda error: True  # noqa: SLF001
-    with suppress(httpx.HTTPError):  # a SuperLink that is away misses the heartbeat
+    with suppress(httpx.HTTPError):  # an unreachable SuperLink misses the heartbeat
         connection._stub.PushTaskOutput(  # noqa: SLF001
-            PushTaskOutputRequest(sub_status=SubStatus.FAILED, details=why)
+            PushTaskOutputRequest(sub_status=SubStatus.FAILED, details=reason)
         )
     connection._disconnect()  # noqa: SLF001
 
 
 def install() -> None:
-    """Have Flower's executor start processes by a `Starter`. Raises UnknownFlower if that is not
-    as expected."""
+    """Patch Flower's executor to launch tasks with a `Starter`. Raises UnknownFlower for an unsupported Flower."""
     check_shapes("executor")
     from flwr.supercore.superexec.executor import ExecutionSpec, LaunchResult, SubprocessExecutor
 
@@ -143,8 +144,8 @@ def install() -> None:
 
 
 def main() -> int:
-    """Entry point."""
-    # Ignored, as some shells hand it on, it would hide how children end.
+    """Run the executor, or a task in its forked child, and return the exit status."""
+    # Some shells pass SIGCHLD on as ignored, which would hide the children's exit statuses.
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     try:
         install()

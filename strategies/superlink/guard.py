@@ -8,9 +8,9 @@ every user of the machine and every program. This module wraps its application b
 reached, and no body is read, without one of these:
 
     control    the operators' credential, which `flwr` sends as it would an account's token
-    fleet      the proxy's (`symphony_fl/edge/fleet_proxy.py`), besides the node's own signature
-    runtime    the token of a task that runs; to ask for one, Flower's own secret, which Flower checks
-    health     nothing, and nothing is told
+    fleet      the proxy's credential (`symphony_fl/edge/fleet_proxy.py`), besides the node's own signature
+    runtime    a running task's token; to acquire one, Flower's own secret, which Flower checks
+    health     none; it reveals nothing
 
 Everything else, the documentation included, is not served. This file uses the Flower internals that `known` imports, as
 listed in `clients/flower_patches/internals.py`. If this version of Flower differs from the known one, nothing is
@@ -39,19 +39,19 @@ from symphony_fl.storage.private import EdgeError, private_file
 
 CONTROL, FLEET, RUNTIME = "/v1/control/", "/v1/fleet/", "/v1/runtime/"
 ACQUIRE = RUNTIME + "acquire-task"
-MAX_ACQUIRE, MAX_RUNTIME = 64 << 10, 64 << 20  # bytes of a body
-GRPC = ("FLWR_INTERNAL_GRPC_CONTROL_API", "FLWR_INTERNAL_GRPC_FLEET_API")  # doors without a guard
+MAX_ACQUIRE, MAX_RUNTIME = 64 << 10, 64 << 20  # body size limits in bytes
+GRPC = ("FLWR_INTERNAL_GRPC_CONTROL_API", "FLWR_INTERNAL_GRPC_FLEET_API")  # would open unguarded ports
 
 
 class Guard:
-    """The application, of which only those who show what is due reach anything.
+    """ASGI middleware that passes only requests with the credential that their route requires.
 
     Parameters
     ----------
-    app : Flower's
+    app : Flower's application
     operator : the operators' credential
-    fleet : the proxy's; None where no nodes are served
-    is_task : whether a token is that of a task that runs
+    fleet : the proxy's credential; None if no nodes are served
+    is_task : returns whether a token belongs to a running task
     """
 
     def __init__(
@@ -63,41 +63,45 @@ class Guard:
         self.is_task = is_task
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """ASGI."""
+        """Forward or reject an ASGI request."""
         if scope["type"] == "lifespan":
             await self.app(scope, receive, send)
             return
-        status = await self._refusal(scope) if scope["type"] == "http" else 404
+        status = await self._check_request(scope) if scope["type"] == "http" else 404
         if status is None:
             await self.app(scope, receive, send)
             return
-        # The connection is closed, so that what is left of the request is not read.
-        refusal = JSONResponse({"detail": "refused"}, status, {"connection": "close"})
-        await refusal(scope, receive, send)
+        # Close the connection, so that the rest of the request is not read.
+        response = JSONResponse({"detail": "refused"}, status, {"connection": "close"})
+        await response(scope, receive, send)
 
-    async def _refusal(self, scope: Scope) -> int | None:
-        """The status to refuse a request by, from its path and headers alone; None if it may pass."""
+    async def _check_request(self, scope: Scope) -> int | None:
+        """Return the HTTP status that rejects a request, or None to allow it. Reads only its path and headers."""
         path, method = scope["path"], scope["method"]
         headers = [(name.lower(), value) for name, value in scope["headers"]]
         if path == "/health" and method in ("GET", "HEAD"):
-            return 413 if _length(headers) else None
+            return 413 if _read_content_length(headers) else None
         if method != "POST":
             return 404
         if path.startswith(CONTROL):
-            return None if _same(_only(headers, b"authorization"), self.operator) else 401
+            return (
+                None
+                if _matches_credential(_get_unique_header(headers, b"authorization"), self.operator)
+                else 401
+            )
         if path.startswith(FLEET) and self.fleet is not None:
-            return None if _same(_only(headers, FLEET_HEADER), self.fleet) else 401
+            return None if _matches_credential(_get_unique_header(headers, FLEET_HEADER), self.fleet) else 401
         if path.startswith(RUNTIME):
-            return await self._runtime(path, headers)
+            return await self._check_runtime_request(path, headers)
         return 404
 
-    async def _runtime(self, path: str, headers: list[tuple[bytes, bytes]]) -> int | None:
-        length = _length(headers)
+    async def _check_runtime_request(self, path: str, headers: list[tuple[bytes, bytes]]) -> int | None:
+        length = _read_content_length(headers)
         if length is None:
             return 411
         if path == ACQUIRE:
             return 413 if length > MAX_ACQUIRE else None
-        token = _only(headers, b"flwr-task-token")
+        token = _get_unique_header(headers, b"flwr-task-token")
         if token is None or not await run_in_threadpool(self.is_task, token.decode("latin-1")):
             return 401
         return 413 if length > MAX_RUNTIME else None
@@ -105,7 +109,7 @@ class Guard:
 
 @dataclass(frozen=True)
 class Flower:
-    """What of Flower's insides is used."""
+    """The Flower internals that the guard uses."""
 
     configuration: Callable[[], Any]
     create_app: Callable[..., Any]
@@ -115,7 +119,7 @@ class Flower:
 
 
 def known() -> Flower:
-    """Flower's insides, after checking that they are as expected.
+    """Check Flower's internals and return them.
 
     Raises
     ------
@@ -138,12 +142,12 @@ def known() -> Flower:
 
 
 def guarded(flower: Flower, config: Any, operator: bytes, fleet: bytes | None) -> Guard:
-    """Flower's application behind its guard.
+    """Create Flower's application and wrap it in a guard.
 
     Raises
     ------
     UnknownFlower
-        It has not taken the secret that protects asking for tasks.
+        Flower did not adopt the secret that protects task acquisition.
     """
     app = flower.create_app(config, flower.lifespan)
     if not config.superexec_auth_secret or app.state.superexec_auth_secret != config.superexec_auth_secret:
@@ -155,7 +159,7 @@ def guarded(flower: Flower, config: Any, operator: bytes, fleet: bytes | None) -
 
 
 def main() -> int:
-    """Entry point; with --check 0 if Flower's insides are as expected, 3 and the reason if not."""
+    """Serve the guarded SuperLink, or only verify Flower with --check. Return 3 if the setup is unsupported."""
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0] if __doc__ else None)
     parser.add_argument("--operator", metavar="FILE", type=Path, help="File with the operator credential.")
     parser.add_argument(
@@ -201,22 +205,22 @@ def main() -> int:
     return 0
 
 
-def _only(headers: list[tuple[bytes, bytes]], wanted: bytes) -> bytes | None:
-    """The header's value, if it is there exactly once."""
-    found = [value for name, value in headers if name == wanted]
-    return found[0] if len(found) == 1 else None
+def _get_unique_header(headers: list[tuple[bytes, bytes]], wanted: bytes) -> bytes | None:
+    """Return a header's value if it occurs exactly once."""
+    values = [value for name, value in headers if name == wanted]
+    return values[0] if len(values) == 1 else None
 
 
-def _length(headers: list[tuple[bytes, bytes]]) -> int | None:
-    """The body's length in bytes; None if the request does not say it."""
+def _read_content_length(headers: list[tuple[bytes, bytes]]) -> int | None:
+    """Return the declared body length in bytes, or None if it is missing, invalid or chunked."""
     if any(name == b"transfer-encoding" for name, _ in headers):
         return None
-    value = _only(headers, b"content-length")
+    value = _get_unique_header(headers, b"content-length")
     return int(value) if value is not None and value.isdigit() and len(value) < 16 else None
 
 
-def _same(shown: bytes | None, due: bytes) -> bool:
-    return shown is not None and hmac.compare_digest(shown, due)
+def _matches_credential(presented: bytes | None, expected: bytes) -> bool:
+    return presented is not None and hmac.compare_digest(presented, expected)
 
 
 if __name__ == "__main__":

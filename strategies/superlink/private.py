@@ -2,8 +2,8 @@
 
     python -m strategies.superlink.private --operator FILE --secret FILE --port PORT --folder FOLDER
 
-The executor is forked once Flower is loaded. Neither outlives the other: without an executor a run would wait for ever.
-Simulations start in `--folder`.
+The executor is forked once Flower is loaded. Neither outlives the other: without an executor a run would wait
+forever. Simulations start in `--folder`.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from symphony_fl.launch.prctl import end_with_parent
 
 
 def main() -> int:
-    """Entry point."""
+    """Fork the executor, serve the SuperLink, and return the exit status."""
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0] if __doc__ else None)
     parser.add_argument(
         "--operator", metavar="FILE", required=True, help="File with the operator credential."
@@ -37,24 +37,32 @@ def main() -> int:
     except UnknownFlower as error:
         print(f"Error: {error}", file=sys.stderr)
         return 3
-    shared = ["--insecure", "--superexec-auth-secret-file", options.secret]
-    # Ignored, as some shells hand it on, it would hide how children end.
+    common_args = ["--insecure", "--superexec-auth-secret-file", options.secret]
+    # Some shells pass SIGCHLD on as ignored, which would hide the children's exit statuses.
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-    forked = os.fork()
-    if forked:
-        threading.Thread(target=_end_with, args=(forked,), daemon=True).start()
-        own = ["--simulation", "--isolation", "process", "--host", "127.0.0.1", "--port", options.port]
-        sys.argv[1:] = ["--operator", options.operator, "--", *shared, *own]
+    executor_pid = os.fork()
+    if executor_pid:
+        threading.Thread(target=_exit_with_executor, args=(executor_pid,), daemon=True).start()
+        superlink_args = [
+            "--simulation",
+            "--isolation",
+            "process",
+            "--host",
+            "127.0.0.1",
+            "--port",
+            options.port,
+        ]
+        sys.argv[1:] = ["--operator", options.operator, "--", *common_args, *superlink_args]
         return guard.main()
     end_with_parent(signal.SIGKILL)
     os.chdir(options.folder)
-    sys.argv[1:] = [*shared, "--runtime-api-address", f"127.0.0.1:{options.port}"]
+    sys.argv[1:] = [*common_args, "--runtime-api-address", f"127.0.0.1:{options.port}"]
     return executor.main()
 
 
-def _end_with(forked: int) -> None:
-    """End this process, and say so, once the executor has ended."""
-    _, status = os.waitpid(forked, 0)
+def _exit_with_executor(executor_pid: int) -> None:
+    """Wait for the executor to exit, then report it and end this process."""
+    _, status = os.waitpid(executor_pid, 0)
     ended = how_ended(os.waitstatus_to_exitcode(status))
     print(f"Error: the simulation executor {ended}", file=sys.stderr, flush=True)
     os._exit(1)
