@@ -1,7 +1,7 @@
-"""Canonical msgpack: how everything that is signed here is written, and how what anybody may have sent is read.
+"""Canonical msgpack, the encoding of all signed data, with a parser that is safe on untrusted input.
 
-An array that begins with the number of its format. A value has one form only, so nothing that verifies can be written
-in two ways; numbers with a fraction have single precision.
+A message is an array that starts with its format's version. Each value has exactly one encoding, so signed data is
+not malleable. Floats have single precision.
 """
 
 from __future__ import annotations
@@ -13,26 +13,26 @@ import msgpack
 
 from symphony_fl.refusals import Malformed, WrongVersion
 
-_BUFFER = 4096  # bytes to begin with; msgpack would take 256 KiB for a header of 65
+_BUFFER = 4096  # initial buffer size; msgpack would allocate 256 KiB for a 65-byte header
 
 
 def pack(fields: Sequence[object]) -> bytes:
-    """The canonical bytes."""
+    """Serialize fields to canonical bytes."""
     packer = msgpack.Packer(use_single_float=True, use_bin_type=True, buf_size=_BUFFER)
     return bytes(packer.pack(fields))
 
 
 def unpack(data: bytes, what: str, version: int) -> list[Any]:
-    """The array behind canonical bytes, its first field the version; `what` names it in errors.
+    """Parse canonical bytes into an array that starts with `version`. The second argument names the data in errors.
 
-    Memory is bounded by a multiple of the bytes given.
+    Memory is bounded by a multiple of the input size.
 
     Raises
     ------
     WrongVersion
         It announces another version.
     Malformed
-        Anything else but the bytes that `pack` writes.
+        The bytes are not canonical output of `pack`.
     """
     try:
         fields = msgpack.unpackb(data, raw=False, use_list=True, max_map_len=0, max_ext_len=0)

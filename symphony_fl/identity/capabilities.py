@@ -1,8 +1,8 @@
-"""What an agent says that it can do: skills with their evidence, and the machine it has (section 5.4.1; appendix A).
+"""Capability statements: an agent's skills, their evidence, and its hardware (section 5.4.1; appendix A).
 
-The agent signs its statement. Others that measured it endorse it (`endorsements.py`); what no other agent endorses is
-the issuer's word alone. A statement ends at `expires`, or when a newer one of its issuer is known: an agent withdraws a
-statement by issuing another, if need be without skills.
+The agent signs its statement, and others that measured it add endorsements (`endorsements.py`). Claims without an
+endorsement are self-reported. A statement is valid until `expires` or until a newer one of its issuer is known, so an
+agent withdraws a statement by issuing another, without skills if necessary.
 
     body = [version, counter, issued, expires, [device, memory, base, adapter], [measurement, ...], [endorsement, ...]]
 """
@@ -40,7 +40,7 @@ _DOMAIN = b"symphony-fl/capabilities/1\0"
 
 @dataclass(frozen=True)
 class Resources:
-    """What an agent runs on, and what it runs.
+    """An agent's hardware and model.
 
     Attributes
     ----------
@@ -63,17 +63,17 @@ class Resources:
 
 @dataclass(frozen=True)
 class Capabilities:
-    """A statement that was opened.
+    """A verified capability statement.
 
     Attributes
     ----------
     issuer : did:key.
     counter : rises with every statement of this issuer.
     issued, expires : seconds since 1970.
-    resources : of the issuer.
-    skills : what the issuer counted itself.
-    endorsements : what others measured of the issuer, one per endorser, skill and kind.
-    data : the signed bytes, to be passed on.
+    resources : the issuer's hardware and model.
+    skills : the issuer's own measurements.
+    endorsements : other agents' measurements of the issuer, one per endorser, skill and kind.
+    data : the signed bytes, for forwarding.
     """
 
     issuer: str
@@ -95,21 +95,21 @@ def seal_capabilities(
     skills: Sequence[Measurement],
     endorsements: Sequence[bytes] = (),
 ) -> bytes:
-    """The signed statement of the key's holder.
+    """Build and sign a capability statement.
 
     Parameters
     ----------
-    endorsements : as `endorsements.seal_endorsement` makes them, of this issuer.
+    endorsements : endorsements of this issuer, from `endorsements.seal_endorsement`.
 
     Raises
     ------
     ValueError
-        No receiver would read it; the message says why.
+        Receivers would reject the statement.
     """
     rows = [measured.fields() for measured in skills]
     fields = [_VERSION, counter, issued, expires, list(astuple(resources)), rows, list(endorsements)]
     try:
-        _read(did_from_public_key(public_key_of(private_key)), fields, b"")
+        _parse_statement(did_from_public_key(public_key_of(private_key)), fields, b"")
     except refusals.Refusal as error:
         raise ValueError(str(error)) from None
     data = seal_statement(_DOMAIN, private_key, fields)
@@ -119,7 +119,7 @@ def seal_capabilities(
 
 
 def open_capabilities(data: bytes, now: float, known: Capabilities | None = None) -> Capabilities:
-    """The statement behind signed bytes, if it holds at `now`, seconds since 1970, and is not older than `known`.
+    """Verify a statement, and check that it is valid at the Unix time `now` and not older than `known`.
 
     Parameters
     ----------
@@ -128,10 +128,10 @@ def open_capabilities(data: bytes, now: float, known: Capabilities | None = None
     Raises
     ------
     Refusal
-        One of `refusal_order.CAPABILITY_REFUSALS`. After `Equivocation`, the bytes and `known.data` together prove it.
+        One of `CAPABILITY_REFUSALS`. After `Equivocation`, the bytes and `known.data` together prove it.
     """
     issuer, fields = open_statement(_DOMAIN, data, "capability statement", _VERSION, CAPABILITIES_LIMIT)
-    statement = _read(issuer, fields, data)
+    statement = _parse_statement(issuer, fields, data)
     if statement.issued > now + CLOCK_SKEW:
         raise refusals.FromTheFuture(
             f"capability statement is dated {statement.issued - now:.0f} s in the future"
@@ -150,7 +150,7 @@ def open_capabilities(data: bytes, now: float, known: Capabilities | None = None
     return statement
 
 
-def _read(issuer: str, fields: list[Any], data: bytes) -> Capabilities:
+def _parse_statement(issuer: str, fields: list[Any], data: bytes) -> Capabilities:
     try:
         _, counter, issued, expires, resources, skills, endorsements = fields
         check_number("counter", counter, 0, COUNTER_LIMIT)
@@ -159,13 +159,13 @@ def _read(issuer: str, fields: list[Any], data: bytes) -> Capabilities:
         _check_list("skills", skills, MAX_MEASUREMENTS)
         _check_list("endorsements", endorsements, MAX_ENDORSEMENTS)
         measured = tuple(map(read_measurement, skills))
-        _check_distinct("skills", [(one.skill, one.kind) for one in measured])
+        _check_distinct("skills", [(item.skill, item.kind) for item in measured])
         machine = Resources(*resources)
         opened = tuple(map(open_endorsement, endorsements))
-        if any(one.subject != issuer or one.endorser == issuer for one in opened):
+        if any(item.subject != issuer or item.endorser == issuer for item in opened):
             raise ValueError("an endorsement must be about the issuer and signed by another agent")
         _check_distinct(
-            "endorsements", [(one.endorser, one.measured.skill, one.measured.kind) for one in opened]
+            "endorsements", [(item.endorser, item.measured.skill, item.measured.kind) for item in opened]
         )
     except refusals.Refusal:
         raise
@@ -174,11 +174,11 @@ def _read(issuer: str, fields: list[Any], data: bytes) -> Capabilities:
     return Capabilities(issuer, counter, issued, expires, machine, measured, opened, data)
 
 
-def _check_list(what: str, value: Any, most: int) -> None:
-    if not isinstance(value, list) or len(value) > most:
-        raise ValueError(f"{what}: must be at most {most}")
+def _check_list(field: str, value: Any, max_length: int) -> None:
+    if not isinstance(value, list) or len(value) > max_length:
+        raise ValueError(f"{field}: must be at most {max_length}")
 
 
-def _check_distinct(what: str, keys: list[tuple[str, ...]]) -> None:
+def _check_distinct(field: str, keys: list[tuple[str, ...]]) -> None:
     if len(set(keys)) < len(keys):
-        raise ValueError(f"{what}: contains a duplicate")
+        raise ValueError(f"{field}: contains a duplicate")

@@ -1,7 +1,8 @@
-"""The DID document of a did:key: what other software asks for before it checks a signature or encrypts.
+"""The DID document of a did:key, which other software needs to verify signatures or to encrypt.
 
 It follows from the did:key alone ("The did:key Method v0.9", section 3.1), the X25519 key included. So a received
-document is never read: it is derived. Endpoints are the exception. They stand in no did:key; the agent names them.
+document is never read: it is derived. Endpoints are the exception. A did:key does not contain them, so the agent
+supplies them.
 """
 
 from __future__ import annotations
@@ -23,11 +24,11 @@ _CONTEXT = [
 
 
 def did_document(did: str, services: Iterable[Sequence[str]] = ()) -> dict[str, Any]:
-    """The document as JSON values.
+    """Return the document as JSON-compatible values.
 
     Parameters
     ----------
-    services : (type, URL) of the agent's endpoints.
+    services : (type, URL) for each of the agent's endpoints.
 
     Raises
     ------
@@ -40,17 +41,17 @@ def did_document(did: str, services: Iterable[Sequence[str]] = ()) -> dict[str, 
     document: dict[str, Any] = {
         "@context": _CONTEXT,
         "id": did,
-        "verificationMethod": [_method(did, "Ed25519VerificationKey2020", signing)],
-        "keyAgreement": [_method(did, "X25519KeyAgreementKey2020", encrypting)],
+        "verificationMethod": [_describe_method(did, "Ed25519VerificationKey2020", signing)],
+        "keyAgreement": [_describe_method(did, "X25519KeyAgreementKey2020", encrypting)],
     }
     for use in ("authentication", "assertionMethod", "capabilityInvocation", "capabilityDelegation"):
         document[use] = [f"{did}#{signing}"]
     endpoints = [
-        {"id": f"{did}#service-{number}", "type": kind, "serviceEndpoint": url}
-        for number, (kind, url) in enumerate(services, 1)
+        {"id": f"{did}#service-{index}", "type": kind, "serviceEndpoint": url}
+        for index, (kind, url) in enumerate(services, 1)
     ]
     return document | ({"service": endpoints} if endpoints else {})
 
 
-def _method(did: str, kind: str, key: str) -> dict[str, str]:
+def _describe_method(did: str, kind: str, key: str) -> dict[str, str]:
     return {"id": f"{did}#{key}", "type": kind, "controller": did, "publicKeyMultibase": key}

@@ -1,4 +1,4 @@
-"""Who an agent is: an Ed25519 key pair, and its name, the did:key of the public half.
+"""An agent's identity: an Ed25519 key pair, named by the did:key of its public key.
 
 did:key (W3C Credentials Community Group, "The did:key Method v0.9"): `did:key:z` + base58btc of the multicodec
 prefix 0xed01 and the 32 bytes of the public key. The name is the key, so no authority assigns names.
@@ -20,41 +20,41 @@ class IdentityError(ValueError):
 
 
 def generate_private_key() -> bytes:
-    """A fresh private key, 32 raw bytes, from the operating system's randomness."""
+    """Generate a private key, 32 raw bytes, from the operating system's randomness."""
     return Ed25519PrivateKey.generate().private_bytes(Encoding.Raw, PrivateFormat.Raw, NoEncryption())
 
 
 def load_private_key(raw: bytes) -> Ed25519PrivateKey:
-    """The signing key of 32 raw bytes. Raises IdentityError for any other length."""
+    """Load a signing key from 32 raw bytes. Raises IdentityError for any other length."""
     if len(raw) != KEY_BYTES:
         raise IdentityError(f"a private key must have {KEY_BYTES} bytes, got {len(raw)}")
     return Ed25519PrivateKey.from_private_bytes(raw)
 
 
 def public_key_of(private_key: bytes) -> bytes:
-    """The 32 raw bytes of the public half of a private key."""
+    """Return a private key's public key, 32 raw bytes."""
     return load_private_key(private_key).public_key().public_bytes(Encoding.Raw, PublicFormat.Raw)
 
 
 def did_from_public_key(public_key: bytes) -> str:
-    """The did:key of an Ed25519 public key of 32 raw bytes."""
+    """Return the did:key of an Ed25519 public key of 32 raw bytes."""
     if len(public_key) != KEY_BYTES:
         raise IdentityError(f"a public key must have {KEY_BYTES} bytes, got {len(public_key)}")
     return "did:key:" + multibase(_ED25519_PREFIX + public_key)
 
 
 def multibase(data: bytes) -> str:
-    """`data` as did:key writes it: "z" and base58btc. It must not begin with a zero byte; no multicodec prefix does."""
-    number = int.from_bytes(data, "big")
+    """Encode data as "z" plus base58btc. It must not start with a zero byte, which no multicodec prefix does."""
+    value = int.from_bytes(data, "big")
     digits: list[str] = []
-    while number:
-        number, remainder = divmod(number, 58)
+    while value:
+        value, remainder = divmod(value, 58)
         digits.append(_ALPHABET[remainder])
     return "z" + "".join(reversed(digits))
 
 
 def public_key_from_did(did: str) -> bytes:
-    """The 32 raw bytes behind an Ed25519 did:key.
+    """Decode an Ed25519 did:key to its 32 raw bytes.
 
     Raises
     ------
@@ -63,13 +63,13 @@ def public_key_from_did(did: str) -> bytes:
     """
     if not did.startswith(_DID_PREFIX) or len(did) > len(_DID_PREFIX) + 64:
         raise IdentityError(f"not an Ed25519 did:key: {did[:80]!r}")
-    number = 0
+    integer = 0
     for character in did[len(_DID_PREFIX) :]:
-        value = _ALPHABET.find(character)
-        if value < 0:
+        digit = _ALPHABET.find(character)
+        if digit < 0:
             raise IdentityError(f"not base58btc: {did[:80]!r}")
-        number = number * 58 + value
-    raw = number.to_bytes(64, "big").lstrip(b"\0")
+        integer = integer * 58 + digit
+    raw = integer.to_bytes(64, "big").lstrip(b"\0")
     if len(raw) != KEY_BYTES + 2 or not raw.startswith(_ED25519_PREFIX):
         raise IdentityError(f"not an Ed25519 did:key: {did[:80]!r}")
     if did_from_public_key(raw[2:]) != did:  # a leading '1' would be a second spelling of the same key

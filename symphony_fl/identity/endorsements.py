@@ -1,8 +1,8 @@
-"""How well an agent does something, as counted by the agent itself or by another agent that tried it.
+"""Measurements of an agent's skill, and endorsements: measurements signed by another agent.
 
-A measurement is a mean over outcomes and how many there were. Its interval follows from these two, so a statement
-cannot claim to be more certain than its evidence (Wilson, "Probable inference", JASA 1927). An endorsement is a signed
-measurement of another agent: who measured, whom, and with which weights.
+A measurement is a mean outcome and a sample count. Its confidence interval is derived from these, so a statement
+cannot claim more certainty than its evidence (Wilson, "Probable inference", JASA 1927). An endorsement also names the
+endorser, the subject and the weights that were measured.
 """
 
 from __future__ import annotations
@@ -20,25 +20,25 @@ TIME_LIMIT = 1 << 40  # seconds since 1970
 MAX_NAME = 64  # characters
 MAX_COUNT = (1 << 31) - 1
 KINDS = ("heldout", "requests", "challenges")
-"""What was counted: answers to held-out tasks, judged answers to requests, or challenges of the agent's resources."""
+"""The kinds of outcome: answers to held-out tasks, judged answers to requests, or resource challenges."""
 
 ENDORSEMENT_LIMIT = 512  # bytes
 _VERSION = 1
 _DOMAIN = b"symphony-fl/endorsement/1\0"
-_Z = 1.959964  # of the normal distribution, for 95 %
+_Z = 1.959964  # the normal quantile for a 95 % interval
 
 
 @dataclass(frozen=True)
 class Measurement:
-    """How an agent did at one skill.
+    """An agent's score on one skill.
 
     Attributes
     ----------
     skill : its name: printable characters without spaces, at most 64.
-    kind : what was counted, one of `KINDS`.
+    kind : the kind of outcome, one of `KINDS`.
     score : mean outcome in [0, 1]; single precision once it was sealed.
-    count : outcomes it is the mean of, 1 .. 2^31 - 1.
-    digest : of those outcomes, 16 bytes, so that they can be compared with what the counting agent kept.
+    count : the number of outcomes, 1 .. 2^31 - 1.
+    digest : 16-byte digest of the outcomes, for comparison with the measuring agent's records.
 
     Raises
     ------
@@ -67,18 +67,18 @@ class Measurement:
         return wilson_interval(self.score, self.count)
 
     def fields(self) -> list[object]:
-        """As they stand in a statement."""
+        """Return the fields in wire order."""
         return [self.skill, self.kind, self.score, self.count, self.digest]
 
 
 @dataclass(frozen=True)
 class Endorsement:
-    """What one agent measured of another.
+    """One agent's measurement of another.
 
     Attributes
     ----------
     endorser, subject : did:keys.
-    weights : digest of what was tried, 16 bytes: the subject's adapter, or for its resources the base model.
+    weights : digest of the measured weights, 16 bytes: the subject's adapter, or for its resources the base model.
     issued : seconds since 1970.
     measured : the result.
     """
@@ -91,8 +91,10 @@ class Endorsement:
 
 
 def wilson_interval(mean: float, count: float) -> tuple[float, float]:
-    """The 95 % interval for the true mean of outcomes in [0, 1], of which `count` above 0 had this mean. For graded
-    outcomes it is wider than need be, never narrower."""
+    """Return the 95 % Wilson interval for the mean of `count` > 0 outcomes in [0, 1].
+
+    For graded outcomes it is conservative.
+    """
     z2 = _Z * _Z / count
     middle = (mean + z2 / 2) / (1 + z2)
     half = math.sqrt(z2 * (mean * (1 - mean) + z2 / 4)) / (1 + z2)
@@ -102,7 +104,7 @@ def wilson_interval(mean: float, count: float) -> tuple[float, float]:
 def seal_endorsement(
     private_key: bytes, subject: str, weights: bytes, issued: int, measured: Measurement
 ) -> bytes:
-    """What the holder of the key measured of another agent, signed. Raises ValueError for a field out of its range."""
+    """Sign a measurement of another agent. Raises ValueError if a field is out of range."""
     check_digest("weights", weights)
     check_number("issued", issued, 0, TIME_LIMIT)
     fields = [_VERSION, public_key_from_did(subject), weights, issued, measured.fields()]
@@ -110,7 +112,7 @@ def seal_endorsement(
 
 
 def open_endorsement(data: bytes) -> Endorsement:
-    """The endorsement behind signed bytes. Raises Refusal, one of `refusal_order.CAPABILITY_REFUSALS`."""
+    """Verify and parse an endorsement. Raises one of `CAPABILITY_REFUSALS`."""
     endorser, fields = open_statement(_DOMAIN, data, "endorsement", _VERSION, ENDORSEMENT_LIMIT)
     try:
         _, subject, weights, issued, row = fields
@@ -122,25 +124,25 @@ def open_endorsement(data: bytes) -> Endorsement:
 
 
 def read_measurement(row: Any) -> Measurement:
-    """The measurement behind five fields of a statement. Raises ValueError where they are none."""
+    """Parse a measurement from its five fields. Raises ValueError if they are invalid."""
     if not isinstance(row, list) or len(row) != 5:
         raise ValueError("a measurement is not (skill, kind, score, count, digest)")
     return Measurement(*row)
 
 
 def check_name(what: str, value: Any) -> None:
-    """Raise ValueError unless it is 1 to 64 printable characters without spaces."""
+    """Raise ValueError unless `value` is 1 to 64 printable characters without spaces."""
     if type(value) is not str or not 0 < len(value) <= MAX_NAME or not value.isprintable() or " " in value:
         raise ValueError(f"{what} = {str(value)[:40]!r}: must be 1 to {MAX_NAME} characters without spaces")
 
 
 def check_number(what: str, value: Any, least: int, most: int) -> None:
-    """Raise ValueError unless it is an integer from `least` to `most`."""
+    """Raise ValueError unless `value` is an integer from `least` to `most`."""
     if type(value) is not int or not least <= value <= most:
         raise ValueError(f"{what} = {str(value)[:40]}: must be an integer from {least} to {most}")
 
 
 def check_digest(what: str, value: Any) -> None:
-    """Raise ValueError unless it is 16 bytes."""
+    """Raise ValueError unless `value` is 16 bytes."""
     if type(value) is not bytes or len(value) != DIGEST_BYTES:
         raise ValueError(f"{what}: must be {DIGEST_BYTES} bytes")

@@ -1,15 +1,16 @@
-r"""The file that is an agent's identity: its private key, and the key rotations that led to it.
+r"""The key file: an agent's private key and the rotations that led to it.
 
     key = "SFLKEY1\\n" | Ed25519 private key (32 raw bytes) | rotations (196 bytes each, `identity/rotation.py`)
         | SHA-256 of all before (32)
 
-It is one file, so that one rename changes the key and records the rotation. Only its owner may read it. A key of 32 raw
-bytes that is put into a new home is adopted, and gets its checksum then.
+It is one file, so that one rename changes the key and records the rotation. Only its owner may read it. A key of 32
+raw bytes placed in a new state directory is adopted and rewritten with a checksum.
 
-    identity.json = {"did": whose folder this is, "pins": whether a peers.json lies here}
+    identity.json = {"did": the directory's identity, "pins": whether a peers.json exists}
 
-This record lies beside the key file, so that a lost or replaced key or pins file is noticed: a missing file must not
-turn an agent into another one or drop its owner's demands. `symphony key HOME --accept` confirms an intended change.
+This record is stored next to the key file, so that a lost or replaced key or pins file is noticed: a missing file
+must not turn an agent into another one or drop its owner's requirements. `symphony key DIR --accept` confirms an
+intended change.
 """
 
 from __future__ import annotations
@@ -43,19 +44,16 @@ from symphony_fl.storage.versions import LEGACY_STATE_VERSION, add_version, chec
 KEY_FILE, RECORD_FILE, PINS_FILE = "key", "identity.json", "peers.json"
 MAGIC = b"SFLKEY1\n"
 CHECKSUM_BYTES = 32
-STATE = (
-    "state*",
-    "homes/*/state*",
-)  # what an agent has committed under its key, in its home or a device's homes
+STATE = ("state*", "homes/*/state*")  # glob patterns of the state committed under a key
 
 
 class KeyFileError(LocalError, RuntimeError):
-    """A key that must not be used; the message names the file, what is wrong and what to do."""
+    """A key must not be used. The message names the file, the problem and the remedy."""
 
 
 @dataclass(frozen=True)
 class KeyFile:
-    """What a key file holds. rotations: statements, oldest first."""
+    """A private key and its rotation statements, oldest first."""
 
     private_key: bytes
     rotations: bytes
@@ -65,12 +63,12 @@ class KeyFile:
         return did_from_public_key(public_key_of(self.private_key))
 
     def to_bytes(self) -> bytes:
-        """The file's content."""
+        """Serialize the file, with its checksum."""
         data = MAGIC + self.private_key + self.rotations
         return data + hashlib.sha256(data).digest()
 
     def has_been(self, did: str) -> bool:
-        """Whether that is this identity, or one that signed over to it."""
+        """Return whether `did` is this identity's current key or one that was rotated to it."""
         if did == self.did:
             return True
         try:
@@ -82,83 +80,82 @@ class KeyFile:
 
 @dataclass(frozen=True)
 class Record:
-    """What lay here when it was last looked at. did: "" before there was a key."""
+    """The last known contents of a directory. `did` is "" before it has a key."""
 
     did: str = ""
     pins: bool = False
 
 
 def open_key_file(path: Path, *, accept: bool = False) -> KeyFile:
-    """The identity kept at `path`, made at the first call.
+    """Load the identity at `path`, generating a key on first use.
 
     Parameters
     ----------
-    accept : the owner says that the folder is as it should be: a whole key is taken whosever it was, a missing one is
-        made anew, and the record is written from what is there
+    accept : trust the directory's current contents: adopt any intact key, replace a missing one, and rewrite the record
 
     Raises
     ------
     KeyFileError
-        The file is another user's, or others may read it or change its folder. Or it does not hold what it was written
-        with, or is missing though it once was there.
+        The file is another user's, or others may read it or change its folder. Or it is corrupt, has been replaced,
+        or has been removed.
     """
     folder = path.parent
     _check_folder(folder)
     record = Record() if accept else read_record(folder)
-    known = bool(record.did) or (not accept and _has_state(folder))
+    has_identity = bool(record.did) or (not accept and _has_state(folder))
     if not os.path.lexists(path):
-        if known:
+        if has_identity:
             raise KeyFileError(
                 f"{path}: missing, but this folder belongs to {record.did or 'an agent with saved state'}; "
                 f"restore it from a backup, or create a new identity with: symphony key {folder} --accept"
             )
         write_atomically(path, KeyFile(generate_private_key(), b"").to_bytes(), mode=0o600)
-    data = secret_file(path, None, _open_to_others)
-    found = _read(path, data)
+    data = secret_file(path, None, _build_permission_error)
+    key_file = _parse_key_file(path, data)
     if not record.did and not data.startswith(MAGIC) and _has_only_legacy_state(folder):
-        # Release 0.1 kept no record. Write it before converting the key, so that a kill in between is harmless.
-        adopted = replace(record, did=found.did)
-        _remember(folder, record, adopted)
+        # Release 0.1 wrote no record. Write it before converting the key, so that a kill in between is harmless.
+        adopted = replace(record, did=key_file.did)
+        _write_record(folder, record, adopted)
         record = adopted
-    if known and not (record.did and found.has_been(record.did)):
-        what = f"belongs to {record.did}" if record.did else f"has saved state and no {RECORD_FILE}"
+    if has_identity and not (record.did and key_file.has_been(record.did)):
+        conflict = f"belongs to {record.did}" if record.did else f"has saved state and no {RECORD_FILE}"
         raise KeyFileError(
-            f"{path}: contains the key of {found.did}, but this folder {what}; restore the original files, "
+            f"{path}: contains the key of {key_file.did}, but this folder {conflict}; restore the original files, "
             f"or accept this identity with: symphony key {folder} --accept"
         )
     if not data.startswith(MAGIC):
-        write_atomically(path, found.to_bytes(), mode=0o600)
+        write_atomically(path, key_file.to_bytes(), mode=0o600)
     pins = os.path.lexists(folder / PINS_FILE) if accept else record.pins
-    _remember(folder, record, Record(found.did, pins))
-    return found
+    _write_record(folder, record, Record(key_file.did, pins))
+    return key_file
 
 
 def rotate_key(path: Path) -> KeyFile:
-    """Replace the key by a fresh one which the old one signs over to. The caller holds the home's lock.
+    """Replace the key with a new one, signed by the old. The caller must hold the directory's lock.
 
     Raises
     ------
     KeyFileError
-        As above, or this identity has changed its key too often for others to follow.
+        As for `open_key_file`, or the identity has reached `MAX_ROTATIONS`.
     """
     old = open_key_file(path)
-    made = read_rotations(old.rotations)
-    if len(made) == MAX_ROTATIONS:
+    rotations = read_rotations(old.rotations)
+    if len(rotations) == MAX_ROTATIONS:
         raise KeyFileError(
             f"{path}: reached the limit of {MAX_ROTATIONS} key rotations; create a new identity"
         )
-    fresh = generate_private_key()
-    counter = made[-1].counter + 1 if made else 1
-    statement = seal_rotation(old.private_key, fresh, counter)
-    write_atomically(path, KeyFile(fresh, old.rotations + statement).to_bytes(), mode=0o600)
+    new_key = generate_private_key()
+    counter = rotations[-1].counter + 1 if rotations else 1
+    statement = seal_rotation(old.private_key, new_key, counter)
+    write_atomically(path, KeyFile(new_key, old.rotations + statement).to_bytes(), mode=0o600)
     return open_key_file(path)
 
 
 def check_pins(folder: Path, refusal: Callable[[str], Exception]) -> None:
-    """See to it that pins which were there once are there; `refusal` is raised if they are not."""
+    """Record that the pins file exists, or raise the given exception if it existed before and is now missing."""
     record = read_record(folder)
     if os.path.lexists(folder / PINS_FILE):
-        _remember(folder, record, replace(record, pins=True))
+        _write_record(folder, record, replace(record, pins=True))
     elif record.pins:
         raise refusal(
             f"{folder / PINS_FILE}: missing, but this agent had pins; restore it, "
@@ -167,12 +164,12 @@ def check_pins(folder: Path, refusal: Callable[[str], Exception]) -> None:
 
 
 def read_record(folder: Path) -> Record:
-    """What is remembered of a folder; an empty record for a new one.
+    """Read a directory's identity record, which is empty for a new directory.
 
     Raises
     ------
     KeyFileError
-        The record is damaged.
+        The record is corrupt.
     """
     path = folder / RECORD_FILE
     if not os.path.lexists(path):
@@ -191,7 +188,7 @@ def read_record(folder: Path) -> Record:
     return Record(did, pins)
 
 
-def _remember(folder: Path, old: Record, new: Record) -> None:
+def _write_record(folder: Path, old: Record, new: Record) -> None:
     if new != old or not (folder / RECORD_FILE).exists():
         data = json.dumps(add_version({"did": new.did, "pins": new.pins}, RECORD_FILE)).encode()
         try:
@@ -200,28 +197,28 @@ def _remember(folder: Path, old: Record, new: Record) -> None:
             raise KeyFileError(f"{folder / RECORD_FILE}: is a folder; remove it") from None
 
 
-def _read(path: Path, data: bytes) -> KeyFile:
-    """What the file holds, in the form with a checksum or as a raw key.
+def _parse_key_file(path: Path, data: bytes) -> KeyFile:
+    """Parse a key file, either checksummed or a raw key.
 
     Raises
     ------
     KeyFileError
-        It does not hold a key and whole rotations, or not those it was written with.
+        The file is truncated or corrupt.
     """
-    again = "restore it from a backup; it cannot be repaired"
+    remedy = "restore it from a backup; it cannot be repaired"
     start, end = (len(MAGIC), len(data) - CHECKSUM_BYTES) if data.startswith(MAGIC) else (0, len(data))
     private_key, rotations = data[start : start + KEY_BYTES], data[start + KEY_BYTES : end]
     if end - start < KEY_BYTES or len(rotations) % ROTATION_BYTES:
         raise KeyFileError(
             f"{path}: has {len(data)} bytes; expected a {KEY_BYTES}-byte key and {ROTATION_BYTES} bytes per "
-            f"rotation, plus header and checksum; {again}"
+            f"rotation, plus header and checksum; {remedy}"
         )
     if start and hashlib.sha256(data[:end]).digest() != data[end:]:
-        raise KeyFileError(f"{path}: corrupt (checksum mismatch); {again}")
-    found = KeyFile(private_key, rotations)
-    if rotations and read_rotations(rotations)[-1].new != found.did:
-        raise KeyFileError(f"{path}: corrupt (its rotations lead to another key); {again}")
-    return found
+        raise KeyFileError(f"{path}: corrupt (checksum mismatch); {remedy}")
+    key_file = KeyFile(private_key, rotations)
+    if rotations and read_rotations(rotations)[-1].new != key_file.did:
+        raise KeyFileError(f"{path}: corrupt (its rotations lead to another key); {remedy}")
+    return key_file
 
 
 def _has_state(folder: Path) -> bool:
@@ -233,9 +230,9 @@ def _has_only_legacy_state(folder: Path) -> bool:
     return versions - {0} == {LEGACY_STATE_VERSION}
 
 
-def _open_to_others(why: str) -> KeyFileError:
+def _build_permission_error(reason: str) -> KeyFileError:
     return KeyFileError(
-        f"{why} (if the key may have leaked, run symphony key --rotate; if it is lost, restore it from a backup)"
+        f"{reason} (if the key may have leaked, run symphony key --rotate; if it is lost, restore it from a backup)"
     )
 
 

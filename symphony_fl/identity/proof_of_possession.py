@@ -1,7 +1,7 @@
-"""Proof that an agent holds the key it names when it introduces itself: a signature over the server's fresh nonce.
+"""Proof that an agent holds the key that it presents in the handshake: a signature over the server's fresh nonce.
 
-A did:key is public. Without proof, any admitted node could take the place of any agent, with its mail and its tasks:
-neighbours would refuse what the node sends, and the server would no longer ask the true agent.
+A did:key is public. Without the proof, any admitted node could impersonate an agent and receive its messages and
+tasks. Neighbours would reject that node's updates, and the server would no longer reach the real agent.
 """
 
 from __future__ import annotations
@@ -21,37 +21,37 @@ _DOMAIN = b"symphony-fl/introduction/1\0"
 
 
 def new_nonce() -> bytes:
-    """A nonce for one greeting: a signature over it is valid for no other."""
+    """Generate a nonce, which binds a proof to one handshake."""
     return secrets.token_bytes(NONCE_BYTES)
 
 
 def prove(private_key: bytes, run: str, nonce: bytes, agent: int) -> bytes:
-    """Ed25519 signature, 64 bytes, for the server that sent the nonce in its greeting.
+    """Sign the server's handshake nonce, and return the 64-byte Ed25519 signature.
 
     Raises
     ------
     ValueError
         The nonce has another length.
     """
-    return load_private_key(private_key).sign(_message(run, nonce, agent))
+    return load_private_key(private_key).sign(_build_message(run, nonce, agent))
 
 
 def check_proof(did: str, run: str, nonce: bytes, agent: int, proof: bytes) -> None:
-    """That the did:key's own key signed this greeting as that agent of the run.
+    """Verify that the did:key signed this nonce as this agent of the run.
 
     Raises
     ------
     BadSignature
-        It did not.
+        The proof is invalid.
     """
     key = Ed25519PublicKey.from_public_bytes(public_key_from_did(did))
     try:
-        key.verify(proof, _message(run, nonce, agent))
+        key.verify(proof, _build_message(run, nonce, agent))
     except InvalidSignature:
         raise BadSignature(f"agent {agent} failed to prove that it holds the key of {did}") from None
 
 
-def _message(run: str, nonce: bytes, agent: int) -> bytes:
+def _build_message(run: str, nonce: bytes, agent: int) -> bytes:
     if len(nonce) != NONCE_BYTES:
         raise ValueError(f"the nonce has {len(nonce)} bytes, expected {NONCE_BYTES}")
     return signed_message(_DOMAIN, run.encode(), nonce + str(agent).encode())

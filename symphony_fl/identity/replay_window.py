@@ -1,4 +1,4 @@
-"""Which updates were already received: duplicate suppression for rules whose mail comes twice, in any order."""
+"""Duplicate detection for updates that can arrive more than once and in any order."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ import numpy as np
 
 
 class ReplayWindow:
-    """Per sender the newest round and the older ones that are still missing, none older than `window` rounds.
+    """Each sender's newest round, and its missing rounds within the last `window`.
 
-    The memory is bounded: at most `window` rounds per sender, whatever comes.
+    Memory is bounded by `window` rounds per sender for any input.
     """
 
     def __init__(self, window: int) -> None:
@@ -19,11 +19,11 @@ class ReplayWindow:
         self.missing: dict[int, set[int]] = {}
 
     def is_new(self, sender: int, round: int) -> bool:
-        """True where this update was not received before and may still count."""
+        """Return whether an update has not been received before and is still within the window."""
         return round > self.newest.get(sender, -1) or round in self.missing.get(sender, ())
 
     def add(self, sender: int, round: int) -> bool:
-        """Record an update; False where it was already received or is too old."""
+        """Record an update. Return False if it is a duplicate or too old."""
         if not self.is_new(sender, round):
             return False
         newest = self.newest.get(sender, -1)
@@ -36,7 +36,7 @@ class ReplayWindow:
         return True
 
     def state(self) -> np.ndarray:
-        """int64 [n, 2] of (sender, round): each sender's newest, then as (sender, -1 - round) what it misses."""
+        """Return int64 [n, 2]: (sender, newest round) rows, then (sender, -1 - round) for each missing round."""
         rows = [(sender, newest) for sender, newest in sorted(self.newest.items())]
         rows += [
             (sender, -1 - old) for sender in sorted(self.missing) for old in sorted(self.missing[sender])
@@ -44,7 +44,7 @@ class ReplayWindow:
         return np.array(rows, dtype=np.int64).reshape(-1, 2)
 
     def load_state(self, rows: np.ndarray) -> None:
-        """Brings back what `state` gave."""
+        """Restore the rows returned by `state`."""
         pairs = [(int(sender), int(round)) for sender, round in rows]
         self.newest = {sender: round for sender, round in pairs if round >= 0}
         self.missing = {sender: set() for sender in self.newest}

@@ -1,12 +1,12 @@
-"""Key rotation: an agent's old key signs which new key is the agent's from now on, in every run.
+"""Key rotation: a statement by which an agent's old key names its successor, for all runs.
 
     rotation = counter (4 bytes, big-endian) | old public key (32) | new public key (32)
              | signature by the old key (64) | signature by the new key (64)
 
 Both keys sign a domain separator, the counter and both public keys. The old key authorises the new one; the new one
-proves that it consents, or an agent could give its place to a neighbour's key. Counters rise with every rotation of an
-agent, so that a loop back to an earlier key cannot be replayed. An agent that has accepted a rotation accepts nothing
-from the old key any more.
+proves that it consents, or an agent could hand its identity to a neighbour's key. Counters rise with every rotation
+of an agent, so that a loop back to an earlier key cannot be replayed. An agent that has accepted a rotation accepts
+nothing from the old key any more.
 """
 
 from __future__ import annotations
@@ -27,12 +27,12 @@ COUNTER_LIMIT = 1 << 31
 _BODY_BYTES = _COUNTER_BYTES + 2 * KEY_BYTES
 ROTATION_BYTES = _BODY_BYTES + 2 * SIGNATURE_BYTES
 MAX_ROTATIONS = 64
-"""Of one agent, for its lifetime; their counters end there, so that others keep no more of them."""
+"""The lifetime limit on an agent's rotations and their counters, which bounds the history that others store."""
 
 
 @dataclass(frozen=True)
 class Rotation:
-    """A statement as it was read. old, new: did:keys. counter: 1 for an agent's first."""
+    """A parsed rotation from the did:key `old` to `new`. An agent's first has `counter` 1."""
 
     counter: int
     old: str
@@ -41,7 +41,7 @@ class Rotation:
 
 
 def seal_rotation(old_private_key: bytes, new_private_key: bytes, counter: int) -> bytes:
-    """The statement, 196 bytes. counter: above that of every earlier rotation of this agent, 1 .. 2^31 - 1."""
+    """Sign a 196-byte rotation. `counter`, 1 .. 2^31 - 1, must exceed that of the agent's earlier rotations."""
     if not 1 <= counter < COUNTER_LIMIT:
         raise ValueError(f"counter {counter}: must be 1 to {COUNTER_LIMIT - 1}")
     keys = public_key_of(old_private_key) + public_key_of(new_private_key)
@@ -51,25 +51,25 @@ def seal_rotation(old_private_key: bytes, new_private_key: bytes, counter: int) 
 
 
 def read_rotations(data: bytes) -> list[Rotation]:
-    """Statements one after the other, not yet verified. Raises Truncated where the last is not whole."""
+    """Parse concatenated rotations without verifying them. Raises Truncated if the last is incomplete."""
     if len(data) % ROTATION_BYTES:
         raise Truncated(f"the key rotations have {len(data)} bytes, expected a multiple of {ROTATION_BYTES}")
     starts = range(0, len(data), ROTATION_BYTES)
-    return [_read(data[start : start + ROTATION_BYTES]) for start in starts]
+    return [_parse_rotation(data[start : start + ROTATION_BYTES]) for start in starts]
 
 
 def follow(did: str, rotations: Sequence[Rotation], counter: int = 0) -> list[Rotation]:
-    """The chain of verified rotations that leads on from `did`; empty where none does.
+    """Return the chain of verified rotations that starts at `did`, which may be empty.
 
     Parameters
     ----------
     did : the key an agent is known by.
-    counter : of the rotation that led to it, 0 for none.
+    counter : the counter of the rotation that led to it, 0 for none.
 
     Raises
     ------
     BadRotation
-        What would continue the chain is not signed by both its keys.
+        The next rotation in the chain is not signed by both of its keys.
     """
     chain: list[Rotation] = []
     while len(chain) < MAX_ROTATIONS:
@@ -85,27 +85,27 @@ def follow(did: str, rotations: Sequence[Rotation], counter: int = 0) -> list[Ro
 
 
 def earlier_keys(did: str, rotations: Sequence[Rotation]) -> list[str]:
-    """The did:keys that led to this one by verified rotations, the first of them first."""
-    found: list[str] = []
+    """Return the did:keys that led to `did` by verified rotations, oldest first."""
+    predecessors: list[str] = []
     counter = MAX_ROTATIONS + 1
     while True:
         before = [item for item in rotations if item.new == did and item.counter < counter]
         signed = [item for item in before if _is_signed(item)]
         if not signed:
-            return found[::-1]
+            return predecessors[::-1]
         last = max(signed, key=lambda item: item.counter)
-        found.append(last.old)
+        predecessors.append(last.old)
         did, counter = last.old, last.counter
 
 
-def _read(data: bytes) -> Rotation:
+def _parse_rotation(data: bytes) -> Rotation:
     start, middle = _COUNTER_BYTES, _COUNTER_BYTES + KEY_BYTES
     old, new = did_from_public_key(data[start:middle]), did_from_public_key(data[middle:_BODY_BYTES])
     return Rotation(int.from_bytes(data[:start], "big"), old, new, data)
 
 
 def _is_signed(rotation: Rotation) -> bool:
-    """By both keys, as one of the rotations that an agent can make."""
+    """Return whether a rotation has a valid counter and is signed by both keys."""
     if not 1 <= rotation.counter <= MAX_ROTATIONS:
         return False
     body, signatures = rotation.data[:_BODY_BYTES], rotation.data[_BODY_BYTES:]

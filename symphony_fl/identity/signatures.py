@@ -1,4 +1,4 @@
-"""What is signed, and who signed it: the same for all messages, each kind with its own domain separator.
+"""Signing and verification for all message types, each with its own domain separator.
 
 Envelopes and task messages name their sender by a hint, since receivers know the run's agents. A statement is for
 anyone, so it carries its author's key:
@@ -30,38 +30,38 @@ SENDER_HINT_BYTES = 8
 
 
 def sender_hint(public_key: bytes) -> bytes:
-    """The 8 bytes by which a message names its sender among the known ones."""
+    """Return the 8-byte key digest that identifies a sender among the known ones."""
     return hashlib.sha256(public_key).digest()[:SENDER_HINT_BYTES]
 
 
 def signed_message(domain: bytes, run: bytes, body: bytes) -> bytes:
-    """What Ed25519 signs: a digest over everything, since it would read a long message twice.
+    """Return the bytes to sign. The body is pre-hashed, because Ed25519 would read a long message twice.
 
     Parameters
     ----------
     domain : separates kinds of messages, ends with a zero byte.
     run : full 16-byte digest of the run.
-    body : every byte that travels before the signature.
+    body : all bytes that precede the signature.
     """
-    whole = hashlib.sha512(run)
-    whole.update(body)
-    return domain + whole.digest()
+    hasher = hashlib.sha512(run)
+    hasher.update(body)
+    return domain + hasher.digest()
 
 
 class Signers(Collection[str]):
-    """did:keys that may have signed something. They are found by their hints, in one step however many there are."""
+    """A set of accepted did:keys, with constant-time lookup by hint."""
 
     def __init__(self, dids: Iterable[str]) -> None:
         self._by_hint: dict[bytes, list[str]] = {}
         for did in dids:
-            self._by_hint.setdefault(_hint_of(did), []).append(did)
+            self._by_hint.setdefault(_compute_hint(did), []).append(did)
 
     def named(self, hint: bytes) -> Sequence[str]:
-        """Those with this hint; more than one only where someone searched for such a key."""
+        """Return the did:keys with this hint. There are several only if a collision was searched for."""
         return self._by_hint.get(hint, ())
 
     def __contains__(self, did: object) -> bool:
-        return isinstance(did, str) and did in self.named(_hint_of(did))
+        return isinstance(did, str) and did in self.named(_compute_hint(did))
 
     def __iter__(self) -> Iterator[str]:
         return (did for dids in self._by_hint.values() for did in dids)
@@ -71,19 +71,19 @@ class Signers(Collection[str]):
 
 
 @lru_cache(maxsize=1 << 16)
-def _hint_of(did: str) -> bytes:
+def _compute_hint(did: str) -> bytes:
     return sender_hint(public_key_from_did(did))
 
 
 def known_signer(senders: Collection[str], hint: bytes, signature: bytes, message: bytes) -> str:
-    """The did:key among `senders` with this hint whose key signed the message.
+    """Return the did:key among `senders` that has this hint and signed the message.
 
     Raises
     ------
     UnknownSender
         No sender has that hint.
     BadSignature
-        One has, and did not sign this.
+        A sender has that hint, but did not sign the message.
     """
     named = (senders if isinstance(senders, Signers) else Signers(senders)).named(hint)
     for did in named:
@@ -98,25 +98,25 @@ def known_signer(senders: Collection[str], hint: bytes, signature: bytes, messag
 
 
 def seal_statement(domain: bytes, private_key: bytes, fields: Sequence[object]) -> bytes:
-    """A statement for anyone. fields: of its body, the first of them the version of the format."""
-    key = load_private_key(private_key)  # which computes the public half
+    """Sign a statement that anyone can verify. The first of `fields` is the format's version."""
+    key = load_private_key(private_key)  # also computes the public key
     data = key.public_key().public_bytes_raw() + pack(fields)
     return data + key.sign(signed_message(domain, b"", data))
 
 
 def open_statement(domain: bytes, data: bytes, what: str, version: int, most: int) -> tuple[str, list[Any]]:
-    """(did:key of the author, fields of the body) of a statement whose signature holds. The fields are not checked yet.
+    """Verify a statement's signature and return (author's did:key, fields). The fields are not validated.
 
     Parameters
     ----------
-    what : names the kind of statement in errors.
-    version : of the format.
-    most : bytes that such a statement may have.
+    what : the statement's name in errors.
+    version : the expected format version.
+    most : the maximum size in bytes.
 
     Raises
     ------
-    Refusal
-        Oversized, Truncated, WrongVersion, Malformed or BadSignature, looked for in this order.
+    Oversized, Truncated, WrongVersion, Malformed, BadSignature
+        Checked in this order.
     """
     if len(data) > most:
         raise refusals.Oversized(f"{what} has {len(data)} bytes; the limit is {most}")
