@@ -1,13 +1,13 @@
-"""Folders and files.
+"""Files and directories.
 
-folders.py      where things lie; writes them atomically
-private.py      keeps them private
-temporary.py    folders that go with the process that made them
-event_files.py  tracking stores that are files
+folders.py        standard locations, locks and atomic writes
+private.py        owner-only files and directories
+temporary.py      directories that are removed when their process ends
+event_files.py    file-based tracking stores
 adapter_files.py  settings of a saved PEFT adapter
-checkpoints.py  checksums and adapter of an agent's state file
-best_adapter.py the adapter that scored best in validation
-verdicts.py     a sample of accepted and rejected proposals; completions.py: of completions
-versions.py     versions of the stored formats
-text.py         what UTF-8 can hold
+checkpoints.py    checksums and adapter of an agent's state file
+best_adapter.py   the adapter that scored best in validation
+verdicts.py       a sample of accepted and rejected proposals; completions.py: of completions
+versions.py       versions of the stored formats
+text.py           detection of text that UTF-8 cannot encode
 """

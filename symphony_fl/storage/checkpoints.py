@@ -16,26 +16,26 @@ from symphony_fl.storage.folders import FolderError
 
 def hash_array(array: np.ndarray) -> bytes:
     """Return the SHA-256 of an array with its type and shape."""
-    total = hashlib.sha256(f"{array.dtype} {array.shape} ".encode())
-    total.update(np.ascontiguousarray(array).reshape(-1).view(np.uint8).data)
-    return total.digest()
+    hasher = hashlib.sha256(f"{array.dtype} {array.shape} ".encode())
+    hasher.update(np.ascontiguousarray(array).reshape(-1).view(np.uint8).data)
+    return hasher.digest()
 
 
 def compute_checksum(text: str, digests: Mapping[str, bytes]) -> str:
     """Return the SHA-256 of the metadata and the arrays' digests, in the order of names."""
-    total = hashlib.sha256(text.encode())
+    hasher = hashlib.sha256(text.encode())
     for name in sorted(digests):
-        total.update(name.encode() + b"\0" + digests[name])
-    return total.hexdigest()
+        hasher.update(name.encode() + b"\0" + digests[name])
+    return hasher.hexdigest()
 
 
 def compute_legacy_checksum(text: str, arrays: Mapping[str, np.ndarray]) -> str:
     """Return the checksum that release 0.1 stored with a state."""
-    total = hashlib.sha256(text.encode())
+    hasher = hashlib.sha256(text.encode())
     for name, array in sorted(arrays.items()):
-        total.update(f"{name} {array.dtype} {array.shape}".encode())
-        total.update(array.tobytes())
-    return total.hexdigest()
+        hasher.update(f"{name} {array.dtype} {array.shape}".encode())
+        hasher.update(array.tobytes())
+    return hasher.hexdigest()
 
 
 def read_committed_adapter(home: Path) -> tuple[np.ndarray, int]:

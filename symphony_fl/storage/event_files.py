@@ -1,4 +1,4 @@
-"""Tracking stores that are files: TensorBoard's and those of Weights & Biases, named as `tensorboard:FOLDER`."""
+"""File-based tracking stores, TensorBoard and Weights & Biases, with URIs such as `tensorboard:FOLDER`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ KINDS = ("tensorboard", "wandb")
 
 
 def event_files(uri: str) -> tuple[str, Path] | None:
-    """(kind, folder) of a `tracking.uri`; None where it is one of MLflow's.
+    """Parse a `tracking.uri` into (kind, folder), or return None for an MLflow URI.
 
     Raises
     ------

@@ -1,4 +1,4 @@
-"""Folders and files that only their owner may read: keys and sockets lie there."""
+"""Owner-only directories and files, for keys and sockets."""
 
 from __future__ import annotations
 
@@ -10,25 +10,25 @@ from symphony_fl.storage.folders import made, secret_file
 
 
 class EdgeError(RuntimeError):
-    """A device or network that cannot be started as it is; the message says what to change."""
+    """A device or network cannot start with its current setup. The message gives the remedy."""
 
 
 def private_folder(path: Path) -> Path:
-    """The folder, made with mode 0700 if it is not there.
+    """Return a private directory, creating it with mode 0700 if it is missing.
 
     Raises
     ------
     EdgeError
-        It is another user's, or others may enter it.
+        It belongs to another user, or others can access it.
     FolderError
-        It cannot be made.
+        It cannot be created.
     """
     path = made(path.expanduser().resolve())
-    facts = path.stat()
-    mode = stat.S_IMODE(facts.st_mode)
-    if facts.st_uid != os.getuid():
+    status = path.stat()
+    mode = stat.S_IMODE(status.st_mode)
+    if status.st_uid != os.getuid():
         raise EdgeError(
-            f"{path}: belongs to user {facts.st_uid}, but must belong to the current user ({os.getuid()})"
+            f"{path}: belongs to user {status.st_uid}, but must belong to the current user ({os.getuid()})"
         )
     if mode & 0o077:
         raise EdgeError(f"{path}: mode {mode:04o} gives other users access; run: chmod 700 {path}")
@@ -36,11 +36,11 @@ def private_folder(path: Path) -> Path:
 
 
 def private_file(path: Path, fresh: bytes | None) -> bytes:
-    """A secret file's content; where there is none, `fresh` is put there with mode 0600.
+    """Read a secret file, first creating it from `fresh` with mode 0600 if it is missing.
 
     Raises
     ------
     EdgeError
-        It is another user's, others may read it, or it is missing and there is nothing to put there.
+        It belongs to another user, others can read it, or it is missing and `fresh` is None.
     """
     return secret_file(path, fresh, EdgeError)

@@ -1,4 +1,4 @@
-"""Temporary folders, and processes, that go with the process that made them, however it ends."""
+"""Temporary directories and child processes that are cleaned up however their creator exits."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-# Characters of a folder in which Ray may have its sockets: it appends 68, and 103 are the most on macOS.
+# The maximum length of a directory for Ray's sockets: Ray appends 68 characters, and macOS allows 103.
 SHORT = 35
-# Reads groups of processes until its standard input ends, which it does with us, by `kill -9` too. Then it ends them
-# and removes the folder, again for a while: what we had started may write until it has ended.
-_AFTERWARDS = """
+# Reads process groups until its standard input closes, which also happens on `kill -9`. It then kills them and
+# removes the directory repeatedly, since they may write until they have exited.
+_CLEANUP_SCRIPT = """
 while read -r group; do groups="$groups -$group"; done
 [ -z "$groups" ] || kill -9 $groups
 for again in 1 2 3 4 5; do rm -rf -- "$1"; sleep 1; done
@@ -23,13 +23,13 @@ for again in 1 2 3 4 5; do rm -rf -- "$1"; sleep 1; done
 
 @dataclass(frozen=True)
 class TemporaryFolder:
-    """A private folder, and the shell that cleans up after us where we cannot."""
+    """A private directory, and the shell process that cleans up if this process is killed."""
 
     path: Path
     _cleaner: subprocess.Popen[str]
 
     def end_with_us(self, leader: subprocess.Popen[Any]) -> None:
-        """Have a process and its group, which it must lead, killed where we are killed."""
+        """Register a process group, by its leader, to be killed if this process is killed."""
         assert self._cleaner.stdin is not None
         self._cleaner.stdin.write(f"{leader.pid}\n")
         self._cleaner.stdin.flush()
@@ -37,21 +37,23 @@ class TemporaryFolder:
 
 @contextmanager
 def temporary_folder(prefix: str) -> Iterator[TemporaryFolder]:
-    """A folder for as long as this lasts, among the system's temporary ones; in /tmp where their place has a long name,
-    so that sockets can lie in it."""
-    place = tempfile.gettempdir()
-    short = len(place) + len(prefix) + len("/12345678") <= SHORT
+    """Create a temporary directory for the duration of the context.
+
+    It is placed in /tmp if the system's temporary directory has too long a path for sockets.
+    """
+    parent = tempfile.gettempdir()
+    short = len(parent) + len(prefix) + len("/12345678") <= SHORT
     with tempfile.TemporaryDirectory(
-        prefix=prefix, dir=place if short else "/tmp", ignore_cleanup_errors=True
+        prefix=prefix, dir=parent if short else "/tmp", ignore_cleanup_errors=True
     ) as name:
         cleaner = subprocess.Popen(
-            ["/bin/sh", "-c", _AFTERWARDS, "sh", name],
+            ["/bin/sh", "-c", _CLEANUP_SCRIPT, "sh", name],
             stdin=subprocess.PIPE,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
             cwd="/",
             text=True,
-            start_new_session=True,  # a signal for our group is not for it
+            start_new_session=True,  # so that signals to this process group do not reach it
         )
         try:
             yield TemporaryFolder(Path(name), cleaner)

@@ -1,8 +1,8 @@
-"""Text that a file can hold."""
+"""Detection of text that UTF-8 cannot encode."""
 
 from __future__ import annotations
 
 
 def half_pair(text: str) -> bool:
-    """Whether half a surrogate pair is in it. JSON may bring one; UTF-8 has none, so it cannot be stored or sent."""
+    """Return whether text has a lone surrogate, which JSON can carry but UTF-8 cannot store or send."""
     return not text.isascii() and any("\ud800" <= letter <= "\udfff" for letter in text)

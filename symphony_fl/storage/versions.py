@@ -20,7 +20,7 @@ VERSIONS = {
     "recipe.json": 2,
     "history.jsonl": 1,  # in every line
     "result.json": 1,
-    "tracking.json": 1,  # also covers the entries in tracking.jsonl
+    "tracking.json": 1,  # also covers the records in tracking.jsonl
     "autonomous.json": 1,
     "proposals.json": 1,
     "completions.json": 1,
