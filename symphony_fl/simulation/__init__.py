@@ -1,1 +1,1 @@
-"""Time on devices that are not there: device_profiles.py says what they are, round_time.py how long a run takes."""
+"""Simulated devices: device_profiles.py describes them, and round_time.py computes a run's duration on them."""

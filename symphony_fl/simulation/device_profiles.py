@@ -1,4 +1,4 @@
-"""The devices of a run: how fast they are, what they hold, how they are connected, how much of the time they are there.
+"""Profiles of a run's simulated devices: speed, memory, network link and availability.
 
 The paper (section 6) runs on 3 to 5 consumer devices of different make. Here they are profiles: the virtual clock of
 `async_gossip` uses them, and `round_time.py` computes how long a run with a round barrier would have taken on them.
@@ -17,21 +17,20 @@ from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
 
 BYTES_PER_MEGABIT = 125_000
-SAMPLES_OF_SECONDS = (
-    8 * 16 * 8
-)  # samples of the default job's round, which takes a device of speed 1 so long:
+# A device of speed 1 takes REFERENCE_SECONDS for a round of this many samples, the default job's.
+SAMPLES_OF_SECONDS = 8 * 16 * 8
 REFERENCE_SECONDS = 60.0
-GENERATION = (
-    0.5  # share of a sample's seconds that goes into generating it, the rest into training on it; as measured
-)
+GENERATION = 0.5  # measured fraction of a sample's time spent on generation; the rest is training
 LEAST_AVAILABLE = 0.01
 
 
 @dataclass(frozen=True)
 class Device:
-    """What its maker publishes. Peak memory bandwidth in GB/s: generating a token reads all weights once, and much of
-    a GRPO round is generation, so this says more about a round's speed than peak arithmetic does. Memory in bytes,
-    that of the smallest configuration with this bandwidth."""
+    """A device's published peak memory bandwidth in GB/s, and its memory in bytes.
+
+    Generating a token reads all weights once, and much of a GRPO round is generation, so bandwidth predicts a round's
+    speed better than peak arithmetic. The memory is that of the smallest configuration with this bandwidth.
+    """
 
     bandwidth: float
     memory: int
@@ -51,7 +50,7 @@ PARAMETERS = {
     "microsoft/phi-2": 2_779_683_840,
     "mistralai/Mistral-7B-v0.1": 7_241_732_096,
 }
-"""Weights of the models that recipes name. Of others nothing is known before they are loaded."""
+"""Parameter counts of the models that recipes name. Other models' counts are unknown until they are loaded."""
 
 BYTES_OF = {"float32": 4.0, "bfloat16": 2.0, "float16": 2.0}
 
@@ -62,11 +61,11 @@ class Hardware:
 
     Attributes
     ----------
-    speed : samples per second, that of an RTX 3060 being 1
+    speed : throughput relative to an RTX 3060
     memory : bytes; None where only a speed is known
     up, down : Mbit/s; infinite where transfers take no time
-    latency : seconds added to every transfer that has bytes
-    availability : share of the time it is on line, 0.01 to 1; off line it neither works nor transfers
+    latency : seconds added to every transfer that is not empty
+    availability : fraction of time online, 0.01 to 1; an offline device neither works nor transfers
     """
 
     speed: float = 1.0
@@ -77,24 +76,25 @@ class Hardware:
     availability: float = 1.0
 
     def upload(self, size: float) -> float:
-        """Seconds that `size` bytes take: latency + size / (125,000 up); nothing takes none."""
+        """Return the seconds to upload `size` bytes: latency + size / (125,000 up), or 0 for no bytes."""
         return self.latency + size / (BYTES_PER_MEGABIT * self.up) if size else 0.0
 
     def download(self, size: float) -> float:
-        """Seconds that `size` bytes take: latency + size / (125,000 down); nothing takes none."""
+        """Return the seconds to download `size` bytes: latency + size / (125,000 down), or 0 for no bytes."""
         return self.latency + size / (BYTES_PER_MEGABIT * self.down) if size else 0.0
 
 
 @dataclass(frozen=True)
 class Fleet:
-    """The devices of a run's agents, in the order of their numbers; the same for everyone who asks.
+    """The devices of a run's agents, by agent index. All sampled times are deterministic.
 
     Attributes
     ----------
-    seconds_per_sample : to generate one sample and train on it, at speed 1
+    seconds_per_sample : the time to generate one sample and train on it, at speed 1
     seed, jitter : durations are log-normal around their mean, drawn from (seed, agent, round); `jitter` is the standard
         deviation of the logarithm
-    outage : seconds for which a device stays on line or off line; which, is drawn from (seed, agent, which stretch)
+    outage : length in seconds of the intervals in which a device is online or offline, drawn from (seed, agent,
+        interval)
     """
 
     agents: tuple[Hardware, ...]
@@ -104,53 +104,55 @@ class Fleet:
     outage: float = 300.0
 
     def compute(self, agent: int, round: int, generated: float, trained: float) -> float:
-        """Seconds of that agent's round: (g generated + (1 - g) trained) seconds_per_sample / speed x jitter,
-        where g = GENERATION, and generated and trained are numbers of samples."""
+        """Return the compute seconds of an agent's round, from the numbers of samples generated and trained on.
+
+        This is (g generated + (1 - g) trained) seconds_per_sample / speed x jitter, where g = GENERATION.
+        """
         work = GENERATION * generated + (1 - GENERATION) * trained
         return drawn(
             work * self.seconds_per_sample / self.agents[agent].speed, self.jitter, self.seed, agent, round
         )
 
     def end(self, agent: int, start: float, seconds: float) -> float:
-        """When work of so many seconds, begun at `start`, is done: it rests while the device is off line."""
-        share = self.agents[agent].availability
-        if share >= 1 or seconds <= 0:
+        """Return the end time of `seconds` of work begun at `start`, which pauses while the device is offline."""
+        availability = self.agents[agent].availability
+        if availability >= 1 or seconds <= 0:
             return start + seconds
-        now, stretch = start, int(start // self.outage)
+        now, interval = start, int(start // self.outage)
         while True:
-            until = (stretch + 1) * self.outage
-            if random.Random(f"symphony-fl/outage/{self.seed}/{agent}/{stretch}").random() < share:
+            until = (interval + 1) * self.outage
+            if random.Random(f"symphony-fl/outage/{self.seed}/{agent}/{interval}").random() < availability:
                 if now + seconds <= until:
                     return now + seconds
                 seconds -= until - now
-            now, stretch = until, stretch + 1
+            now, interval = until, interval + 1
 
     def connected(self, megabits: float) -> Fleet:
-        """The same devices with links of `megabits` Mbit/s, both ways."""
+        """Return the same devices with symmetric links of `megabits` Mbit/s."""
         return replace(self, agents=tuple(replace(item, up=megabits, down=megabits) for item in self.agents))
 
 
 def drawn(mean: float, jitter: float, seed: int, agent: int, round: int) -> float:
-    """A duration, log-normal around its mean."""
+    """Sample a log-normal duration with the given mean, seeded by (seed, agent, round)."""
     if not jitter:
         return mean
-    # Python's generator: its Gauss of a string seed is stable across versions and machines.
+    # Python's Gaussian with a string seed is stable across versions and machines.
     gauss = random.Random(f"symphony-fl/clock/{seed}/{agent}/{round}").gauss(0.0, jitter)
     return mean * math.exp(gauss - jitter**2 / 2)
 
 
 def round_samples(recipe: Recipe) -> int:
-    """Samples of one agent's round."""
+    """Return the number of samples in one agent's round."""
     return recipe.learner.steps * recipe.learner.prompts * recipe.learner.samples
 
 
 def recipe_fleet(recipe: Recipe) -> Fleet:
-    """The devices that the recipe's clock names.
+    """Build the devices that the recipe's clock describes.
 
     Raises
     ------
     RecipeError
-        An entry of the lists says nothing, or the lists are longer than there are agents.
+        A list has an invalid value, or more values than there are agents.
     """
     clock, agents = recipe.virtual_clock, recipe.agents
     for name in ("speeds", "bandwidths", "availability"):
@@ -158,8 +160,8 @@ def recipe_fleet(recipe: Recipe) -> Fleet:
         if count > agents:
             raise RecipeError(f"clock.{name}: has {count} entries, but there are only {agents} agents")
     speeds = clock.speeds or ["1"]
-    links = [_link(text) for text in clock.bandwidths] or [(math.inf, math.inf)]
-    shares = [_share(value) for value in clock.availability] or [1.0]
+    links = [_parse_link(text) for text in clock.bandwidths] or [(math.inf, math.inf)]
+    shares = [_check_availability(value) for value in clock.availability] or [1.0]
     hardware = []
     for agent in range(agents):
         device = DEVICES.get(speeds[agent % len(speeds)])
@@ -179,26 +181,26 @@ def recipe_fleet(recipe: Recipe) -> Fleet:
 
 
 def round_seconds(recipe: Recipe, agent: int, round: int) -> float:
-    """Virtual seconds that an agent's round takes, transfers and outages aside: the same for everyone who asks."""
+    """Return the deterministic virtual duration of an agent's round, without transfers and outages."""
     options = recipe.virtual_clock
     mean = options.seconds_per_round / agent_speeds(options.speeds, recipe.agents)[agent]
     return drawn(mean, options.jitter, recipe.seed, agent, round)
 
 
 def agent_speeds(speeds: Sequence[str], agents: int) -> list[float]:
-    """Speed of every agent: the list dealt out in turn, 1 where it is empty.
+    """Return each agent's speed, cycling through `speeds`. An empty list gives speed 1.
 
     Raises
     ------
     RecipeError
         An entry is neither a positive number nor the name of a device.
     """
-    given = [speed_of(text) for text in speeds] or [1.0]
-    return [given[agent % len(given)] for agent in range(agents)]
+    parsed = [speed_of(text) for text in speeds] or [1.0]
+    return [parsed[agent % len(parsed)] for agent in range(agents)]
 
 
 def speed_of(text: str) -> float:
-    """A number, or that of a device: its memory bandwidth, that of an RTX 3060 being 1."""
+    """Parse a speed: a number, or a device name, whose speed is its memory bandwidth relative to an RTX 3060."""
     if text in DEVICES:
         return DEVICES[text].bandwidth / DEVICES["rtx3060"].bandwidth
     try:
@@ -213,7 +215,7 @@ def speed_of(text: str) -> float:
 
 
 def weight_bytes(recipe: Recipe) -> float | None:
-    """Bytes of the frozen weights alone, the least that a device must hold; None where the model is not known."""
+    """Return the size of the frozen weights, a lower bound on device memory, or None for an unknown model."""
     parameters = registry.get_model_spec(recipe.model.name).parameters or PARAMETERS.get(recipe.model.name)
     if parameters is None:
         return None
@@ -221,12 +223,12 @@ def weight_bytes(recipe: Recipe) -> float | None:
 
 
 def check_hardware(recipe: Recipe) -> Fleet:
-    """The recipe's devices, once each of them can hold the model's weights.
+    """Build the recipe's devices, and check that each can hold the model's weights.
 
     Raises
     ------
     RecipeError
-        As of `recipe_fleet`, or the weights are larger than a device's whole memory.
+        As for `recipe_fleet`, or the weights are larger than a device's whole memory.
     """
     fleet, needed = recipe_fleet(recipe), weight_bytes(recipe)
     for agent, item in enumerate(fleet.agents):
@@ -239,21 +241,21 @@ def check_hardware(recipe: Recipe) -> Fleet:
     return fleet
 
 
-def _link(text: str) -> tuple[float, float]:
-    """Mbit/s up and down, from "10" or "5/50"."""
+def _parse_link(text: str) -> tuple[float, float]:
+    """Parse "10" or "5/50" into Mbit/s (up, down)."""
     up, slash, down = text.partition("/")
     try:
-        found = (float(up), float(down if slash else up))
+        rates = (float(up), float(down if slash else up))
     except ValueError:
-        found = (0.0, 0.0)
-    if not all(0.0 < value < math.inf for value in found):
+        rates = (0.0, 0.0)
+    if not all(0.0 < value < math.inf for value in rates):
         raise RecipeError(
             f"clock.bandwidths = {text!r}: must be Mbit/s above 0, such as '10', or up/down, such as '5/50'"
         )
-    return found
+    return rates
 
 
-def _share(value: float) -> float:
+def _check_availability(value: float) -> float:
     if not LEAST_AVAILABLE <= value <= 1:
         raise RecipeError(f"clock.availability = {value!r}: must be at least {LEAST_AVAILABLE} and at most 1")
     return value

@@ -1,14 +1,14 @@
-"""How long a run would have taken on given devices and links: simulated seconds, and time to accuracy.
+"""A run's simulated duration and time to accuracy on given devices and links.
 
-The input is what the run counted (`history.py`): which agents took part in a round, and the bytes of every agent. The
-agents of `async_gossip` use such a clock while they run. All other strategies have a round barrier, and the formulas
-below give the length of their rounds. In each, of an agent a in round r that begins at time t:
+The input is the run's history (`history.py`): each round's participants and every agent's bytes. `async_gossip` uses
+such a clock while it runs. All other strategies have a round barrier, and the formulas below give the length of their
+rounds. For an agent a in a round that begins at time t:
 
     c(g, n)    seconds to generate g samples and to train on n     `Fleet.compute`
-    d, u       seconds that the bytes take which the agent received, sent in the round     `Hardware.download`, `upload`
+    d, u       seconds to download and upload the round's bytes   `Hardware.download`, `upload`
     end(t, s)  when work of s seconds is done, outages included    `Fleet.end`; without outages t + s
 
-and the next round begins when the last of them is done. Evaluations take no time.
+The next round begins when the last agent is done. Evaluations take no time.
 """
 
 from __future__ import annotations
@@ -21,17 +21,19 @@ from symphony_fl.config.strategy import VirtualClockOptions
 from symphony_fl.metrics.history import History
 from symphony_fl.simulation.device_profiles import Fleet, recipe_fleet, round_samples
 
-TRAINER = 0  # number of the agent that trains where the others generate
+TRAINER = 0  # index of the trainer in centralized runs
 
 
 class TimeError(ValueError):
-    """Simulated time that cannot be told from a run; the message says why."""
+    """Simulated time cannot be computed for a run."""
 
 
 @dataclass(frozen=True)
 class Traffic:
-    """What a round took: the `network`'s number of agents, the `agents` that took part, `samples` each of them worked
-    on (one trainer: all of them), and bytes by agent."""
+    """A round's workload: the `network` size, the participating `agents`, their `samples`, and bytes by agent.
+
+    `samples` is per agent, or the total if there is a single trainer.
+    """
 
     number: int
     network: int
@@ -42,11 +44,11 @@ class Traffic:
 
 
 Barrier = Callable[[Fleet, Traffic, float], float]
-"""(devices, what a round took, when it begins) -> when it is over."""
+"""(devices, the round's workload, its start time) -> its end time."""
 
 
 def peers(fleet: Fleet, round: Traffic, start: float) -> float:
-    """Agents that learn by themselves and exchange: max over a of end(t, d + c(n, n) + u)."""
+    """Return a round's end for agents that train locally and exchange: max over a of end(t, d + c(n, n) + u)."""
     return max(
         fleet.end(
             agent,
@@ -60,9 +62,9 @@ def peers(fleet: Fleet, round: Traffic, start: float) -> float:
 
 
 def server(fleet: Fleet, round: Traffic, start: float) -> float:
-    """Agents around a server, whose link is like agent 0's and carries all agents' bytes, as in FedAvg:
-    max over a of end(t, max(d, D) + c(n, n) + max(u, U)), where D and U are the seconds that all agents' received and
-    sent bytes together take the server's link, up and down.
+    """Return a round's end with a central server, as in FedAvg: max over a of end(t, max(d, D) + c(n, n) + max(u, U)).
+
+    The server's link is like agent 0's. D and U are the seconds that it takes to send and receive all agents' bytes.
     """
     link = fleet.agents[0]
     spread = link.upload(sum(round.received.values()))
@@ -80,36 +82,44 @@ def server(fleet: Fleet, round: Traffic, start: float) -> float:
 
 
 def alone(fleet: Fleet, round: Traffic, start: float) -> float:
-    """One server that generates, then trains: end(t, c(n, n)) of agent 0. Nothing is transferred."""
+    """Return a round's end for one server that generates and then trains, without transfers: end(t, c(n, n))."""
     seconds = fleet.compute(TRAINER, round.number, round.samples, round.samples)
     return fleet.end(TRAINER, start, seconds)
 
 
 def workers(fleet: Fleet, round: Traffic, start: float) -> float:
-    """Agent 0 trains on older samples while the others generate the next ones in equal shares (section 6.2, one step
-    and two steps; lag 1 and more): max(end(t, d + c(0, n) + u) of agent 0, max over the w others of
-    end(t, d + c(n / w, 0) + u))."""
-    return max(_generated(fleet, round, start), _trained(fleet, round, start))
+    """Return a round's end when agent 0 trains on older samples while w workers generate equal shares of the next.
+
+    This is lag 1 or more (section 6.2, one step and two steps): the later of agent 0's end(t, d + c(0, n) + u) and
+    the workers' maximum of end(t, d + c(n / w, 0) + u).
+    """
+    return max(_compute_generation_end(fleet, round, start), _compute_training_end(fleet, round, start))
 
 
 def in_turn(fleet: Fleet, round: Traffic, start: float) -> float:
-    """The others generate in equal shares, then agent 0 trains on that (lag 0): with s the end of the last of the
-    w others, max over them of end(t, d + c(n / w, 0) + u), the round ends at end(s, d + c(0, n) + u) of agent 0."""
-    return _trained(fleet, round, _generated(fleet, round, start))
+    """Return a round's end when w workers generate equal shares and agent 0 then trains on them (lag 0).
+
+    With s the workers' maximum of end(t, d + c(n / w, 0) + u), the round ends at agent 0's end(s, d + c(0, n) + u).
+    """
+    return _compute_training_end(fleet, round, _compute_generation_end(fleet, round, start))
 
 
-def _trained(fleet: Fleet, round: Traffic, start: float) -> float:
-    item = fleet.agents[TRAINER]
-    seconds = item.download(round.received.get(TRAINER, 0.0)) + item.upload(round.sent.get(TRAINER, 0.0))
+def _compute_training_end(fleet: Fleet, round: Traffic, start: float) -> float:
+    hardware = fleet.agents[TRAINER]
+    seconds = hardware.download(round.received.get(TRAINER, 0.0)) + hardware.upload(
+        round.sent.get(TRAINER, 0.0)
+    )
     return fleet.end(TRAINER, start, seconds + fleet.compute(TRAINER, round.number, 0, round.samples))
 
 
-def _generated(fleet: Fleet, round: Traffic, start: float) -> float:
+def _compute_generation_end(fleet: Fleet, round: Traffic, start: float) -> float:
     others = [agent for agent in range(round.network) if agent != TRAINER]
     ends = []
     for agent in others:
-        item = fleet.agents[agent]
-        seconds = item.download(round.received.get(agent, 0.0)) + item.upload(round.sent.get(agent, 0.0))
+        hardware = fleet.agents[agent]
+        seconds = hardware.download(round.received.get(agent, 0.0)) + hardware.upload(
+            round.sent.get(agent, 0.0)
+        )
         seconds += fleet.compute(agent, round.number, round.samples / len(others), 0)
         ends.append(fleet.end(agent, start, seconds))
     return max(ends)
@@ -121,11 +131,11 @@ BARRIERS: dict[str, Barrier] = {
     "fedavg": server,
     "centralized": workers,
 }
-"""By strategy. What is between two of its rounds."""
+"""The formula for a round's end, by strategy."""
 
 
 def barrier_of(recipe: Recipe) -> Barrier:
-    """The formula of a recipe's rounds.
+    """Return the formula for a recipe's rounds.
 
     Raises
     ------
@@ -143,7 +153,7 @@ def barrier_of(recipe: Recipe) -> Barrier:
 
 
 def round_ends(rounds: Iterable[Traffic], fleet: Fleet, barrier: Barrier) -> dict[int, float]:
-    """Round -> simulated seconds since the start at which it is over, for rounds in order; round 0 is over at 0."""
+    """Return the simulated end time of each round, given in order. Round 0 ends at time 0."""
     ends, now = {0: 0.0}, 0.0
     for round in rounds:
         now = barrier(fleet, round, now)
@@ -154,10 +164,10 @@ def round_ends(rounds: Iterable[Traffic], fleet: Fleet, barrier: Barrier) -> dic
 def evaluated_seconds(
     history: History, recipe: Recipe, fleet: Fleet, barrier: Barrier | None = None
 ) -> dict[int, float]:
-    """Evaluated round -> simulated seconds since the start at which it is over on these devices.
+    """Return the simulated end time of each evaluated round on these devices.
 
-    `barrier` None: that of the recipe's strategy. Agents without a round barrier ran by their own clock, whose times
-    are returned unchanged: on other devices it would have been another run.
+    `barrier` defaults to the formula of the recipe's strategy. Agents without a round barrier ran by their own clock,
+    whose times are returned unchanged: on other devices it would have been another run.
 
     Raises
     ------
@@ -168,43 +178,42 @@ def evaluated_seconds(
     if len(fleet.agents) < recipe.agents:
         raise TimeError(f"devices: got {len(fleet.agents)}, but each of the {recipe.agents} agents needs one")
     if recipe.asynchronous:
-        return _own_clock(history, recipe, fleet)
-    ends = round_ends(_traffic(history, recipe), fleet, barrier or barrier_of(recipe))
-    return {number: ends[number] for number in history.rounds("evaluate") if number in ends}
+        return _read_recorded_clock(history, recipe, fleet)
+    ends = round_ends(_read_traffic(history, recipe), fleet, barrier or barrier_of(recipe))
+    return {round: ends[round] for round in history.rounds("evaluate") if round in ends}
 
 
 def time_to_accuracy(
     history: History, threshold: float, recipe: Recipe, fleet: Fleet, barrier: Barrier | None = None
 ) -> float | None:
-    """Simulated seconds until the first evaluation whose accuracy, the mean over all skills and agents, is at least
-    `threshold`; None where no evaluation is. Nothing is interpolated: evaluations are as far apart as the recipe says.
+    """Return the simulated seconds until the mean accuracy over skills and agents first reaches `threshold`.
+
+    Return None if it never does. Nothing is interpolated between evaluations.
 
     Raises
     ------
     TimeError
-        As of `evaluated_seconds`.
+        As for `evaluated_seconds`.
     """
     accuracy = history.mean("evaluate", "accuracy/mean")
     seconds = evaluated_seconds(history, recipe, fleet, barrier)
-    return min(
-        (seconds[number] for number in seconds if accuracy.get(number, 0.0) >= threshold), default=None
-    )
+    return min((seconds[round] for round in seconds if accuracy.get(round, 0.0) >= threshold), default=None)
 
 
-def _traffic(history: History, recipe: Recipe) -> list[Traffic]:
-    """Every round's bytes as recorded: mail counts when it is delivered, with the receiver's next message."""
-    found = []
-    for number in history.rounds("train"):
-        agents = tuple(sorted({event.agent for event in history.events("train") if event.round == number}))
-        recorded = {agent: history.metrics("bytes", number, agent) for agent in range(recipe.agents)}
+def _read_traffic(history: History, recipe: Recipe) -> list[Traffic]:
+    """Return each round's recorded workload. Bytes count on delivery, with the receiver's next message."""
+    rounds = []
+    for round in history.rounds("train"):
+        agents = tuple(sorted({event.agent for event in history.events("train") if event.round == round}))
+        recorded = {agent: history.metrics("bytes", round, agent) for agent in range(recipe.agents)}
         received = {agent: metrics.get("bytes/received", 0.0) for agent, metrics in recorded.items()}
         sent = {agent: metrics.get("bytes/sent", 0.0) for agent, metrics in recorded.items()}
-        found.append(Traffic(number, recipe.agents, agents, round_samples(recipe), received, sent))
-    return found
+        rounds.append(Traffic(round, recipe.agents, agents, round_samples(recipe), received, sent))
+    return rounds
 
 
-def _own_clock(history: History, recipe: Recipe, fleet: Fleet) -> dict[int, float]:
-    """The clock when the last agent was evaluated for a round."""
+def _read_recorded_clock(history: History, recipe: Recipe, fleet: Fleet) -> dict[int, float]:
+    """Return, for each evaluated round, the recorded clock at its last agent's evaluation."""
     if isinstance(recipe.clock, VirtualClockOptions) and recipe_fleet(recipe) != fleet:
         raise TimeError(
             "async_gossip: the run used different devices or links; rerun it with these clock settings"
