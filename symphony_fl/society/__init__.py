@@ -1,16 +1,16 @@
-"""Who is there, what they can do, and who should be asked (sections 5.2, 5.4.1, 5.4.2). Imports identity only.
+"""Discovery of agents and routing of tasks to them (sections 5.2, 5.4.1, 5.4.2). Depends only on `identity`.
 
-    result, = society.ask(Requirements(("add",)), b"1 + 1", seconds=30)     the best of those that offer to solve it
-    society.reward(result, 1.0)                                             and whom to ask next time
+    result, = society.ask(Requirements(("add",)), b"1 + 1", seconds=30)     answered by the best bidder
+    society.reward(result, 1.0)                                             trains the router
 
 interface.py     these two calls
-requirements.py  what a task asks for; matching.py: which agent suits it
-beacons/         finding agents by signed beacons, and having a task solved
-discovery/       who is there
-routing/         choosing among those who bid, and learning from rewards
-ledger/          what agents did, on record: signed, witnessed, copied
-member.py        one agent: all of that as a core without clock and socket; actions.py: what it wants done
+requirements.py  a task's requirements; matching.py: their similarity to an agent's skills
+beacons/         search by signed beacons, followed by bids, awards and answers
+discovery/       registries of live agents
+routing/         routers that rank bids and learn from rewards
+ledger/          signed, witnessed and replicated logs of the agents' work
+member.py        one agent's sans-IO protocol core; actions.py: its outputs
 in_memory.py     many agents in one process, on a virtual clock
-calibration.py   confidence that means what it says
-refusals.py      why a message is refused; addresses.py: where an agent can be reached
+calibration.py   calibration of confidence scores
+refusals.py      validation errors; addresses.py: validation of advertised addresses
 """

@@ -1,6 +1,6 @@
-"""What the cores of the society are told, and what they want done. They have no clock, socket or randomness.
+"""The actions that the sans-IO protocol cores return. The cores have no clock, socket or randomness.
 
-What runs a core carries out its actions: `in_memory.py` on a virtual clock, a device over QUIC.
+A driver performs the actions: `in_memory.py` on a virtual clock, or a device over QUIC.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from symphony_fl.society.requirements import Requirements
 
 @dataclass(frozen=True)
 class Send:
-    """Bring a message to an agent.
+    """Send a message to an agent.
 
     Attributes
     ----------
     to : did:key.
-    kind : what it is, for counters and for the receiver.
+    kind : the message type, used for dispatch and counters.
     data : the message.
-    addresses : where the agent may be reached, beside where it was before.
+    addresses : addresses to try besides the known ones.
     """
 
     to: str
@@ -41,7 +41,7 @@ class Work:
 
 @dataclass(frozen=True)
 class Awarded:
-    """Tasks of a request of this agent were awarded. bids: all there were, the best first; chosen: how many of them."""
+    """A request was awarded to the first `chosen` of `bids`, which lists all bids, best first."""
 
     request: int
     bids: tuple[Bid, ...]
@@ -62,7 +62,7 @@ Watch = Callable[[Awarded | Progress], None]
 
 @dataclass(frozen=True)
 class Finished:
-    """A request of this agent is over. results: what came in time, possibly nothing."""
+    """A request has ended. `results` holds the answers that arrived in time, possibly none."""
 
     request: int
     results: tuple[Result, ...]

@@ -1,4 +1,4 @@
-"""Confidence that means what it says: of the tasks for which an agent names 0.8, it solves 80 %.
+"""Confidence calibration: an agent should solve 80 % of the tasks for which it reports 0.8.
 
 Platt, "Probabilistic outputs for support vector machines" (1999): a logistic curve through past (score, outcome) pairs.
 Two numbers are fitted, so 200 outcomes suffice; isotonic regression would need a thousand (Niculescu-Mizil and Caruana,
@@ -15,18 +15,18 @@ from collections.abc import Iterable, Sequence
 
 import numpy as np
 
-OUTCOMES = 500  # the newest that are kept: agents change
+OUTCOMES = 500  # only the newest outcomes count, because agents change
 REFIT = 20  # outcomes between two fits
-PULL = 0.1  # of the curve towards scores as they are
+PULL = 0.1  # L2 regularization towards the identity curve
 BINS = 10
-_EDGE = 1e-3  # scores are kept that far from 0 and 1
-_STEPS = 100  # of Newton's method, at most
-_FLAT = 1e-6  # gradient at its end
-_SHORTEST = 1e-6  # share of a step
+_EDGE = 1e-3  # scores are clipped this far from 0 and 1
+_STEPS = 100  # maximum Newton steps
+_TOLERANCE = 1e-6  # gradient tolerance
+_MIN_STEP_SIZE = 1e-6  # minimum step size of the line search
 
 
 class Calibration:
-    """Turns an agent's scores into probabilities.
+    """An online mapping from an agent's scores to probabilities.
 
     Parameters
     ----------
@@ -39,11 +39,11 @@ class Calibration:
         self._new = 0
 
     def confidence(self, score: float) -> float:
-        """Probability that an answer with this score is right."""
+        """Return the probability that an answer with this score is correct."""
         return float(calibrated(np.array([score]), self._curve)[0])
 
     def learn(self, score: float, right: bool) -> None:
-        """What became of an answer."""
+        """Record an answer's outcome, and refit after every `REFIT` outcomes."""
         self._outcomes.append((score, right))
         self._new += 1
         if self._new == REFIT:
@@ -51,41 +51,45 @@ class Calibration:
 
 
 def fit(outcomes: Sequence[tuple[float, bool]]) -> np.ndarray:
-    """(offset, slope) over the scores' log odds, float64 [2]; (0, 1) without outcomes, which changes no score."""
+    """Fit (offset, slope) on the scores' log odds, float64 [2]. Without outcomes, return the identity (0, 1)."""
     prior = np.array([0.0, 1.0])
     if not outcomes:
         return prior
     scores, right = np.array(outcomes, dtype=np.float64).T
-    x = _columns(scores)  # [n, 2]
+    x = _build_design_matrix(scores)  # [n, 2]
 
     def loss(curve: np.ndarray) -> float:
-        """Negative log-likelihood, and the pull."""
-        odds, moved = x @ curve, curve - prior
-        return float(np.logaddexp(0.0, odds).sum() - right @ odds + PULL / 2 * moved @ moved)
+        """Return the regularized negative log-likelihood."""
+        logits, offset = x @ curve, curve - prior
+        return float(np.logaddexp(0.0, logits).sum() - right @ logits + PULL / 2 * offset @ offset)
 
     curve = prior
     for _ in range(_STEPS):
-        chances = np.exp(-np.logaddexp(0.0, -x @ curve))
-        gradient = x.T @ (chances - right) + PULL * (curve - prior)
-        if np.abs(gradient).max() < _FLAT:
+        probabilities = np.exp(-np.logaddexp(0.0, -x @ curve))
+        gradient = x.T @ (probabilities - right) + PULL * (curve - prior)
+        if np.abs(gradient).max() < _TOLERANCE:
             break
-        curvature = (x.T * chances * (1 - chances)) @ x + PULL * np.eye(2)
-        step = np.linalg.solve(curvature, gradient)
-        now, share = loss(curve), 1.0
-        while share > _SHORTEST and loss(curve - share * step) > now - 1e-4 * share * gradient @ step:
-            share /= 2
-        curve = curve - share * step
+        hessian = (x.T * probabilities * (1 - probabilities)) @ x + PULL * np.eye(2)
+        step = np.linalg.solve(hessian, gradient)
+        current_loss, step_size = loss(curve), 1.0
+        while (
+            step_size > _MIN_STEP_SIZE
+            and loss(curve - step_size * step) > current_loss - 1e-4 * step_size * gradient @ step
+        ):
+            step_size /= 2
+        curve = curve - step_size * step
     return curve
 
 
 def calibrated(scores: np.ndarray, curve: np.ndarray) -> np.ndarray:
-    """Probabilities for scores, float64 [n] each, by the curve that `fit` found."""
-    return np.asarray(np.exp(-np.logaddexp(0.0, -_columns(scores) @ curve)))
+    """Map scores, float64 [n], to probabilities with a curve from `fit`."""
+    return np.asarray(np.exp(-np.logaddexp(0.0, -_build_design_matrix(scores) @ curve)))
 
 
 def calibration_error(confidences: np.ndarray, outcomes: np.ndarray) -> float:
-    """Expected calibration error over 10 bins of equal width (Guo et al., "On calibration of modern neural networks",
-    ICML 2017): how far confidence and share of right answers are apart, in the mean over answers.
+    """Return the expected calibration error: the mean gap between confidence and accuracy in 10 equal-width bins.
+
+    Guo et al., "On calibration of modern neural networks", ICML 2017.
 
     Parameters
     ----------
@@ -96,7 +100,7 @@ def calibration_error(confidences: np.ndarray, outcomes: np.ndarray) -> float:
     return float(np.abs(gaps).sum() / confidences.size)
 
 
-def _columns(scores: np.ndarray) -> np.ndarray:
-    """What the curve is linear in, float64 [n, 2]: 1 and the log odds."""
+def _build_design_matrix(scores: np.ndarray) -> np.ndarray:
+    """Return the design matrix, float64 [n, 2]: ones and the log odds."""
     odds = np.clip(scores, _EDGE, 1 - _EDGE)
     return np.stack([np.ones(scores.size), np.log(odds / (1 - odds))], axis=1)

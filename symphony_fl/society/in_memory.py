@@ -16,7 +16,7 @@ from symphony_fl.society.requirements import Requirements
 
 @dataclass(frozen=True)
 class Solved:
-    """What came of a task. seconds: that it took. done: False where the agent gives up; None where it never answers."""
+    """A task's outcome and duration in `seconds`. `done` is False if abandoned, and None if never answered."""
 
     seconds: float
     payload: bytes
@@ -39,22 +39,22 @@ class InMemorySociety:
         answers: int = 1,
         watch: Watch | None = None,
     ) -> tuple[Result, ...]:
-        """See `interface.Society`."""
+        """Send a request and advance the clock until it ends; see `interface.Society`."""
         request = self._network.start(self._did, requirements, payload, seconds, answers, watch)
         return self._network.result(self._did, request)
 
     def reward(self, result: Result, value: float) -> None:
-        """See `interface.Society`."""
+        """Report an answer's reward to the router; see `interface.Society`."""
         self._network.members[self._did].reward(result.award, value)
 
 
 class InMemoryNetwork:
-    """Delivers messages between members, each after its latency, and has their tasks solved.
+    """A simulated network that delivers messages after their latency and runs the members' tasks.
 
     Parameters
     ----------
     latency : (from, to) -> seconds that a message takes
-    solve : (did:key of the provider, task) -> what comes of it
+    solve : (did:key of the provider, task) -> its outcome
     now : seconds since 1970 at which the clock begins
 
     Attributes
@@ -74,21 +74,21 @@ class InMemoryNetwork:
         self._latency = latency
         self._solve = solve
         self._events: list[tuple[float, int, Callable[[], None]]] = []
-        self._order = itertools.count()  # of events at the same instant
-        self._alarms: dict[str, float] = {}  # agent -> when it is woken
+        self._order = itertools.count()  # breaks ties between simultaneous events
+        self._timers: dict[str, float] = {}  # agent -> time of its next wake
         self._watches: dict[tuple[str, int], Watch] = {}  # of requests that are under way
 
     def join(self, member: Member) -> None:
-        """From now on messages reach it."""
+        """Add a member to the network."""
         self.members[member.did] = member
-        self._set_alarm(member)
+        self._set_timer(member)
 
     def leave(self, did: str) -> None:
-        """It is gone without a word; messages to it are lost."""
+        """Remove a member without notice. Messages to it are lost."""
         del self.members[did]
 
     def as_seen_by(self, did: str) -> InMemorySociety:
-        """What the rest of the program needs of that member."""
+        """Return a member's `Society` interface."""
         return InMemorySociety(self, did)
 
     def start(
@@ -100,43 +100,43 @@ class InMemoryNetwork:
         answers: int = 1,
         watch: Watch | None = None,
     ) -> int:
-        """Have that agent ask; the number of its request. Several may be under way."""
+        """Start a request from an agent and return its number. Several may be open at once."""
         member = self.members[did]
         request = member.ask(requirements, payload, self.now + seconds, self.now, answers)
         if watch is not None:
             self._watches[did, request] = watch
-        self._set_alarm(member)
+        self._set_timer(member)
         return request
 
     def result(self, did: str, request: int) -> tuple[Result, ...]:
-        """Run the clock until that request is over; its answers, once."""
+        """Advance the clock until a request has ended, then remove and return its answers."""
         while (did, request) not in self.finished:
             self.step()
         return self.finished.pop((did, request))
 
     def run_until(self, when: float) -> None:
-        """Let the clock reach `when`."""
+        """Process all events up to the time `when`."""
         while self._events and self._events[0][0] <= when:
             self.step()
         self.now = max(self.now, when)
 
     def step(self) -> None:
-        """The next event."""
-        self.now, _, happen = heapq.heappop(self._events)
-        happen()
+        """Process the next event."""
+        self.now, _, callback = heapq.heappop(self._events)
+        callback()
 
     def inject(self, sender: str, message: Send) -> None:
-        """Bring a message to its recipient as if that agent had sent it."""
+        """Schedule the delivery of a message from `sender`."""
         self.sent[message.kind] += 1
         self.sent_bytes[message.kind] += len(message.data)
-        self._later(self._latency(sender, message.to), lambda: self._deliver(sender, message))
+        self._schedule_after(self._latency(sender, message.to), lambda: self._deliver(sender, message))
 
     def _deliver(self, sender: str, message: Send) -> None:
         member = self.members.get(message.to)
         if member is not None:
-            self._do(member, member.receive(sender, message.kind, message.data, self.now))
+            self._perform_actions(member, member.receive(sender, message.kind, message.data, self.now))
 
-    def _do(self, member: Member, actions: list[Action]) -> None:
+    def _perform_actions(self, member: Member, actions: list[Action]) -> None:
         if member.did not in self.members:  # it left meanwhile
             return
         for action in actions:
@@ -149,38 +149,40 @@ class InMemoryNetwork:
                 self._watches.pop((member.did, action.request), None)
                 self.finished[member.did, action.request] = action.results
             else:
-                self._work(member, action)
-        self._set_alarm(member)
+                self._run_task(member, action)
+        self._set_timer(member)
 
-    def _work(self, member: Member, work: Work) -> None:
+    def _run_task(self, member: Member, work: Work) -> None:
         self.complete(member.did, work, self._solve(member.did, work))
 
     def complete(self, did: str, work: Work, solved: Solved) -> None:
-        """Have an agent answer a task. Call it for a task that `solve` deferred by `done=None`."""
+        """Schedule an agent's answer to a task. Call it for a task that `solve` deferred by `done=None`."""
         member = self.members[did]
         done = solved.done
         if done is None:
             return
 
         def answer() -> None:
-            self._do(member, member.answer(work.award.digest, solved.payload, solved.adapter, done=done))
+            self._perform_actions(
+                member, member.answer(work.award.digest, solved.payload, solved.adapter, done=done)
+            )
 
-        self._later(solved.seconds, answer)
+        self._schedule_after(solved.seconds, answer)
 
-    def _set_alarm(self, member: Member) -> None:
+    def _set_timer(self, member: Member) -> None:
         when = member.wake_at()
-        if when is None or self._alarms.get(member.did, when + 1) <= when:
+        if when is None or self._timers.get(member.did, when + 1) <= when:
             return
-        self._alarms[member.did] = when
-        self._at(max(self.now, when), lambda: self._wake(member, when))
+        self._timers[member.did] = when
+        self._schedule_at(max(self.now, when), lambda: self._wake(member, when))
 
     def _wake(self, member: Member, when: float) -> None:
-        if self._alarms.get(member.did) == when:
-            del self._alarms[member.did]
-        self._do(member, member.wake(self.now))
+        if self._timers.get(member.did) == when:
+            del self._timers[member.did]
+        self._perform_actions(member, member.wake(self.now))
 
-    def _later(self, seconds: float, happen: Callable[[], None]) -> None:
-        self._at(self.now + seconds, happen)
+    def _schedule_after(self, seconds: float, callback: Callable[[], None]) -> None:
+        self._schedule_at(self.now + seconds, callback)
 
-    def _at(self, when: float, happen: Callable[[], None]) -> None:
-        heapq.heappush(self._events, (when, next(self._order), happen))
+    def _schedule_at(self, when: float, callback: Callable[[], None]) -> None:
+        heapq.heappush(self._events, (when, next(self._order), callback))

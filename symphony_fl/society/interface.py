@@ -1,4 +1,4 @@
-"""What the rest of the program needs of the society: have a task solved, and say what the answer was worth."""
+"""The society's interface to the rest of the program: submitting a task, and rewarding its answer."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from symphony_fl.society.requirements import Requirements
 
 
 class Society(Protocol):
-    """One agent's way to all others. In memory: `InMemoryNetwork.as_seen_by`."""
+    """One agent's access to the others. `InMemoryNetwork.as_seen_by` returns a simulated one."""
 
     def ask(
         self,
@@ -20,14 +20,13 @@ class Society(Protocol):
         answers: int = 1,
         watch: Watch | None = None,
     ) -> tuple[Result, ...]:
-        """Answers of different agents, as soon as there are so many; what has come when the seconds are over, possibly
-        nothing.
+        """Return `answers` answers from different agents, or as many as arrive within `seconds`.
 
         Parameters
         ----------
-        requirements : of the task: by hand, or from a text by `matching.require`.
+        requirements : the task's requirements, written directly or derived from text by `matching.require`.
         payload : the task itself, at most 256 KiB; only the agents that are chosen see it.
-        seconds : until the deadline.
+        seconds : the timeout.
         watch : receives awards and partial answers, on any thread.
 
         Raises
@@ -37,7 +36,7 @@ class Society(Protocol):
         """
 
     def reward(self, result: Result, value: float) -> None:
-        """What an answer was worth, 0 to 1: so the router learns whom to ask. Once per answer.
+        """Report an answer's reward, 0 to 1, so that the router learns. Call at most once per answer.
 
         Raises
         ------

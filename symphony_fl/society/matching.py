@@ -1,8 +1,8 @@
-"""Which agent suits which task: "capability matching (via vector search or keyword tags)" (section 5.4.2).
+"""Matching of tasks to agents: "capability matching (via vector search or keyword tags)" (section 5.4.2).
 
-A vector is of the task's text, and compared with vectors of texts that describe an agent's skills. `HashedNgrams` needs
-no model: it finds shared words and word stems, not synonyms (Weinberger et al., "Feature hashing for large scale
-multitask learning", ICML 2009).
+The embedding of a task's text is compared with those of an agent's skill descriptions. `HashedNgrams` needs no model:
+it finds shared words and word stems, not synonyms (Weinberger et al., "Feature hashing for large scale multitask
+learning", ICML 2009).
 """
 
 from __future__ import annotations
@@ -18,27 +18,27 @@ import numpy as np
 from symphony_fl.society.requirements import Requirements
 
 FITS = 0.2
-"""The least similarity at which an agent is asked, or bids."""
+"""The minimum similarity at which an agent is asked, or bids."""
 
 
 class Encoder(Protocol):
-    """Turns a text into a vector. name: equal for encoders whose vectors can be compared."""
+    """A text encoder. Encoders with the same `name` produce comparable vectors."""
 
     name: str
 
     def encode(self, text: str) -> np.ndarray:
-        """float32 [D] of length 1, or 0 for a text without any content."""
+        """Return a unit vector, float32 [D], or zeros for a text without content."""
 
 
 @dataclass(frozen=True)
 class Profile:
-    """What an agent says that it can do.
+    """An agent's advertised skills.
 
     Attributes
     ----------
     skills : tags.
-    encoder : name of what made the vectors.
-    vectors : of the descriptions of its skills, float32 [n, D], each of length 1.
+    encoder : the name of the vectors' encoder.
+    vectors : unit embeddings of its skill descriptions, float32 [n, D].
     """
 
     skills: frozenset[str] = frozenset()
@@ -47,11 +47,11 @@ class Profile:
 
 
 class HashedNgrams:
-    """Counts of words and of trigrams of letters, hashed into D entries with a sign each.
+    """Counts of words and of trigrams of letters, hashed into D signed buckets.
 
     Parameters
     ----------
-    size : D. What travels must be small; who compares texts at home takes more, for fewer collisions.
+    size : D. Vectors that are sent must be small; local comparisons can use more, for fewer collisions.
     """
 
     def __init__(self, size: int = 256) -> None:
@@ -59,7 +59,7 @@ class HashedNgrams:
         self.name = f"ngrams-{size}"
 
     def encode(self, text: str) -> np.ndarray:
-        """float32 [D] of length 1; a word counts as much as all its trigrams."""
+        """Return a unit vector, float32 [D]. A word weighs as much as all its trigrams."""
         vector = np.zeros(self.size, np.float32)
         for word in re.findall(r"\w+", text.lower()):
             padded = f" {word} "
@@ -71,13 +71,13 @@ class HashedNgrams:
 
 
 def unit(vector: np.ndarray) -> np.ndarray:
-    """The vector at length 1; zeros stay zeros."""
+    """Normalize a vector to unit length. A zero vector is unchanged."""
     length = float(np.linalg.norm(vector))
     return (vector / length).astype(np.float32) if length else vector.astype(np.float32)
 
 
 def describe(encoder: Encoder, descriptions: Mapping[str, str]) -> Profile:
-    """The profile of an agent. descriptions: tag of a skill -> a text that says what it is."""
+    """Build an agent's profile from `descriptions`, which maps skill tags to descriptive texts."""
     vectors = [encoder.encode(text) for text in descriptions.values()]
     return Profile(frozenset(descriptions), encoder.name, np.stack(vectors) if vectors else np.zeros((0, 0)))
 
@@ -85,7 +85,7 @@ def describe(encoder: Encoder, descriptions: Mapping[str, str]) -> Profile:
 def require(
     encoder: Encoder, text: str, skills: Collection[str] = (), *, kind: str = "request", urgency: int = 1
 ) -> Requirements:
-    """What a task in plain words asks for; its text does not travel, its vector does, at 8 bits per entry."""
+    """Build the requirements for a task's text. They hold its int8 embedding, not the text itself."""
     vector = encoder.encode(text)
     peak = float(np.abs(vector).max())
     coded = np.round(vector * (127 / peak)).astype(np.int8).tobytes() if peak else b""
@@ -93,7 +93,7 @@ def require(
 
 
 def similarity(requirements: Requirements, profile: Profile) -> float:
-    """0..1: the share of the wanted tags that the agent has, or the closest of its skills' vectors if that is more."""
+    """Return the larger of the fraction of required tags that the agent has and its best cosine similarity, 0..1."""
     wanted = requirements.skills
     tags = sum(skill in profile.skills for skill in wanted) / len(wanted) if wanted else 0.0
     if requirements.encoder != profile.encoder or not len(profile.vectors) or tags == 1.0:

@@ -1,7 +1,7 @@
-"""One agent of the society: it passes beacons on, bids on them, and asks.
+"""One agent of the society, which relays beacons, bids on them and sends requests.
 
-A sans-IO core: it is told what came and what time it is, and says what to do. So the same code runs among a thousand
-agents in one process (`in_memory.py`) and on devices.
+The core is sans-IO: it takes messages and the current time, and returns actions. The same code therefore runs for a
+thousand agents in one process (`in_memory.py`) and on devices.
 """
 
 from __future__ import annotations
@@ -30,32 +30,32 @@ from symphony_fl.society.requirements import Requirements
 from symphony_fl.society.routing.router import Router
 
 PEER_RATE, PEER_BURST = 200.0, 1000.0  # messages per second from one agent, of any author
-MAX_PEERS = 4096  # that are known at a time
+MAX_PEERS = 4096  # maximum peers tracked by the rate limiter
 DEGREE = 8  # neighbours that an agent chooses among those a registry names
-MEET, ALONE = 60.0, 5.0  # seconds between two looks at who is there, and while none is known
+MEET, ALONE = 60.0, 5.0  # seconds between neighbour lookups, with and without neighbours
 LOOKUP = 0.5  # seconds that a request waits for a registry
 
 
 class Member:
-    """What one agent does with messages. now: seconds since 1970.
+    """One agent's protocol core. Its methods take `now` as Unix time.
 
     Parameters
     ----------
     private_key : 32 raw bytes
-    offer : on what terms this agent would solve a task
-    router : chooses who solves the tasks of this agent
-    admits : whether that did:key is a member
-    addresses : where this agent can be reached now
+    offer : returns this agent's terms for a task
+    router : ranks the bids on this agent's requests
+    admits : returns whether a did:key is a member
+    addresses : returns this agent's current addresses
     directory : this agent's side of discovery; without it, the caller keeps `neighbours` up to date
-    registry : for an agent that runs one
+    registry : the registry that this agent hosts, if any
     open_beacon : see `BeaconLog`
 
     Attributes
     ----------
-    neighbours : did:key -> what it says that it can do.
+    neighbours : did:key -> its advertised skills.
     scores : did:key -> skill -> held-out score, as the last lookup of neighbours found them.
-    refused : messages by name of the refusal.
-    registry : that this agent runs, if any.
+    refused : rejection counts by error name.
+    registry : the hosted registry, if any.
     """
 
     def __init__(
@@ -81,26 +81,26 @@ class Member:
         self._requester = Requester(self.did, private_key, router, addresses)
         self._directory = directory
         self.registry = registry
-        self._meet_at = 0.0
-        self._unsent: list[Action] = []  # leaves with the next `wake`
+        self._next_neighbour_lookup = 0.0
+        self._unsent: list[Action] = []  # returned by the next `wake`
         self._receivers = {
-            "beacon": self._beacon,
-            "proof": self._proof,
-            "bid": self._bid,
-            "award": self._award,
-            "answer": self._answer,
+            "beacon": self._handle_beacon,
+            "proof": self._handle_proof,
+            "bid": self._handle_bid,
+            "award": self._handle_award,
+            "answer": self._handle_answer,
             "progress": self._requester.progressed,
-            "registered": self._registered,
-            "found": self._found,
+            "registered": self._handle_registered,
+            "found": self._handle_found,
         }
 
     @property
     def remembered(self) -> int:
-        """Beacons that this agent remembers, to pass none on twice."""
+        """The number of beacons stored for duplicate detection."""
         return len(self._log)
 
     def receive(self, peer: str, kind: str, data: bytes, now: float) -> list[Action]:
-        """Take a message that the agent `peer` brought. What is refused is counted by name and changes nothing."""
+        """Handle a message from `peer`. A rejected one is counted by name and changes nothing."""
         try:
             if not self._admits(peer):
                 raise refusals.UnknownSender(f"{peer} is not a member")
@@ -118,31 +118,31 @@ class Member:
     def ask(
         self, requirements: Requirements, payload: bytes, deadline: float, now: float, answers: int = 1
     ) -> int:
-        """The number of a new request; its messages leave with the next `wake`. See `Requester.ask`."""
+        """Open a request and return its number. The next `wake` sends its messages. See `Requester.ask`."""
         if self._directory is None:
             return self._requester.ask(requirements, payload, deadline, now, answers)
-        known = self._directory.known(requirements.skills, now)
-        delay = LOOKUP if known is None else 0.0
-        number = self._requester.ask(requirements, payload, deadline, now, answers, delay)
-        if known is None:
-            self._look_up(requirements.skills, number, now)
+        cached = self._directory.known(requirements.skills, now)
+        delay = LOOKUP if cached is None else 0.0
+        request_id = self._requester.ask(requirements, payload, deadline, now, answers, delay)
+        if cached is None:
+            self._look_up(requirements.skills, request_id, now)
         else:
-            self._requester.name(number, _addresses(known), now)
-        return number
+            self._requester.name(request_id, _map_addresses(cached), now)
+        return request_id
 
     def wake_at(self) -> float | None:
-        """When `wake` is to be called next; None for not at all."""
+        """Return the time at which `wake` is next due, or None if nothing is pending."""
         parts = (self._requester, self._directory, self.registry)
         times = [part.wake_at() for part in parts if part is not None]
         if self._directory is not None:
-            times.append(self._meet_at)
+            times.append(self._next_neighbour_lookup)
         return 0.0 if self._unsent else min((when for when in times if when is not None), default=None)
 
     def wake(self, now: float) -> list[Action]:
-        """Do what is due by now."""
+        """Run the timers that are due, and return the pending actions."""
         if self._directory is not None:
-            if self._meet_at <= now:
-                self._meet_at = now + (MEET if self.neighbours else ALONE)
+            if self._next_neighbour_lookup <= now:
+                self._next_neighbour_lookup = now + (MEET if self.neighbours else ALONE)
                 self._look_up((), 0, now)
             self._unsent += self._directory.wake(now)
         if self.registry is not None and self.registry.wake_at() <= now:
@@ -151,7 +151,7 @@ class Member:
         return actions
 
     def changed(self, now: float) -> list[Action]:
-        """What this agent can do has changed: register anew."""
+        """Register again after this agent's capabilities have changed."""
         if self._directory is not None:
             self._directory.expire()
         return self.wake(now)
@@ -159,20 +159,20 @@ class Member:
     def answer(
         self, award: bytes, payload: bytes, adapter: bytes = b"", *, done: bool = True
     ) -> list[Action]:
-        """See `Provider.answer`."""
+        """Send the answer to an awarded task; see `Provider.answer`."""
         return self._provider.answer(award, payload, adapter, done=done)
 
     def report_progress(self, award: bytes, payload: bytes) -> list[Action]:
-        """See `Provider.report_progress`."""
+        """Send a partial answer; see `Provider.report_progress`."""
         return self._provider.report_progress(award, payload)
 
     def reward(self, award: bytes, value: float) -> Bid:
-        """See `Requester.reward`."""
+        """Report an answer's reward to the router; see `Requester.reward`."""
         return self._requester.reward(award, value)
 
-    # --- beacons and what follows them
+    # --- beacons, bids, awards and answers
 
-    def _beacon(self, peer: str, data: bytes, now: float) -> list[Action]:
+    def _handle_beacon(self, peer: str, data: bytes, now: float) -> list[Action]:
         if len(data) > BEACON_LIMIT:
             raise refusals.Oversized(f"the beacon has {len(data)} bytes; the limit is {BEACON_LIMIT}")
         hop, statement = unpack_beacon(data)
@@ -181,15 +181,15 @@ class Member:
         except refusals.Equivocation:
             proof = pack([1, self._log.contradicted(statement), statement])
             self.refused[refusals.Equivocation.name] += 1
-            return self._proof(peer, proof, now)
+            return self._handle_proof(peer, proof, now)
         if beacon is None or beacon.author == self.did:
             return []
         onward = pack_beacon(hop.next(), statement)
-        told = next_hops(beacon, hop.count, self.did, peer, self.neighbours)
-        return [*self._provider.consider(beacon, now), *(Send(did, "beacon", onward) for did in told)]
+        recipients = next_hops(beacon, hop.count, self.did, peer, self.neighbours)
+        return [*self._provider.consider(beacon, now), *(Send(did, "beacon", onward) for did in recipients)]
 
-    def _proof(self, peer: str, data: bytes, now: float) -> list[Action]:
-        """Two beacons that contradict each other: their author is banned, and the neighbours are told once."""
+    def _handle_proof(self, peer: str, data: bytes, now: float) -> list[Action]:
+        """Ban the author of two conflicting beacons, and forward the proof to the neighbours once."""
         fields = unpack(data, "proof of equivocation", 1)
         if len(fields) != 3 or not all(isinstance(part, bytes) for part in fields[1:]):
             raise refusals.Malformed("proof of equivocation: must contain two statements")
@@ -197,36 +197,36 @@ class Member:
             return []
         return [Send(did, "proof", data) for did in self.neighbours if did != peer]
 
-    def _bid(self, peer: str, data: bytes, now: float) -> list[Action]:
+    def _handle_bid(self, peer: str, data: bytes, now: float) -> list[Action]:
         return self._requester.bid(peer, data, now)
 
-    def _award(self, peer: str, data: bytes, now: float) -> list[Action]:
+    def _handle_award(self, peer: str, data: bytes, now: float) -> list[Action]:
         return self._provider.awarded(data, now)
 
-    def _answer(self, peer: str, data: bytes, now: float) -> list[Action]:
+    def _handle_answer(self, peer: str, data: bytes, now: float) -> list[Action]:
         return self._requester.answered(data, now)
 
     # --- discovery
 
     def _look_up(self, skills: Sequence[str], request: int, now: float) -> None:
-        """request: that it is for; 0 for neighbours."""
+        """Queue a lookup for a request, or for neighbours if `request` is 0."""
         assert self._directory is not None
         self._unsent += self._directory.look_up(skills, 0, request, now)
 
-    def _registered(self, peer: str, data: bytes, now: float) -> list[Action]:
+    def _handle_registered(self, peer: str, data: bytes, now: float) -> list[Action]:
         if self._directory is None:
             raise refusals.WrongKind("this agent did not register")
         self._directory.taken(peer, data, now)
         return []
 
-    def _found(self, peer: str, data: bytes, now: float) -> list[Action]:
-        """Agents that may solve a request, or neighbours."""
+    def _handle_found(self, peer: str, data: bytes, now: float) -> list[Action]:
+        """Handle a lookup's reply, which names either candidates for a request or neighbours."""
         if self._directory is None:
             raise refusals.WrongKind("this agent has no lookup open")
-        request, found = self._directory.found(peer, data, now)
-        leases = [lease for lease in found if self._admits(lease.agent)]
+        request, returned_leases = self._directory.found(peer, data, now)
+        leases = [lease for lease in returned_leases if self._admits(lease.agent)]
         if request:
-            self._requester.name(request, _addresses(leases), now)
+            self._requester.name(request, _map_addresses(leases), now)
             return self.wake(now)
         self.scores = {
             lease.agent: {one.skill: one.score for one in lease.capabilities.skills} for lease in leases
@@ -236,5 +236,5 @@ class Member:
         return []
 
 
-def _addresses(leases: Sequence[Lease]) -> dict[str, tuple[str, ...]]:
+def _map_addresses(leases: Sequence[Lease]) -> dict[str, tuple[str, ...]]:
     return {lease.agent: lease.addresses for lease in leases}

@@ -1,4 +1,4 @@
-"""Why something of the society is refused, beside the reasons that all rooms share (`symphony_fl/refusals.py`)."""
+"""The society's validation errors, in addition to the shared ones in `symphony_fl/refusals.py`."""
 
 from __future__ import annotations
 
@@ -6,48 +6,48 @@ from symphony_fl.refusals import Refusal
 
 
 class WrongHops(Refusal):
-    """A beacon that has travelled further than it may, or whose relay does not prove how far it came."""
+    """A beacon exceeded its scope, or its hop proof is invalid."""
 
     name = "wrong_hops"
 
 
 class TooFast(Refusal):
-    """More messages per second than one agent may bring, or one author send."""
+    """A peer or an author exceeded its message rate."""
 
     name = "too_fast"
 
 
 class Banned(Refusal):
-    """Of an agent that is known to have signed two things that contradict each other."""
+    """The author is banned for signing conflicting statements."""
 
     name = "banned"
 
 
 class NotOffered(Refusal):
-    """A task for which this agent has no bid that holds."""
+    """An award matches no open bid of this agent."""
 
     name = "not_offered"
 
 
 class NotAsked(Refusal):
-    """A bid or an answer that this agent does not wait for, or no longer."""
+    """A bid or an answer was not requested, or is too late."""
 
     name = "not_asked"
 
 
 class WrongRole(Refusal):
-    """Of a member whose role does not allow it."""
+    """The sender's role does not permit this message."""
 
     name = "wrong_role"
 
 
 class WrongHistory(Refusal):
-    """Records, or a proof, that do not lead to what the log's author signed."""
+    """Records or a proof do not match the log that the author signed."""
 
     name = "wrong_history"
 
 
 class Forked(Refusal):
-    """More records of a log whose author signed two histories: neither is taken any further."""
+    """The log's author signed two histories, so neither is extended."""
 
     name = "forked"

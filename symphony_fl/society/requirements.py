@@ -1,4 +1,4 @@
-"""What a task asks of the agent that is to solve it: what a beacon announces (section 5.4.2)."""
+"""A task's requirements for the agent that solves it, as a beacon announces them (section 5.4.2)."""
 
 from __future__ import annotations
 
@@ -9,20 +9,20 @@ KINDS = ("request", "evaluation")
 URGENCIES = ("low", "normal", "high")
 MAX_SKILLS = 8
 MAX_NAME = 64  # characters
-MAX_VECTOR = 512  # entries
+MAX_VECTOR = 512  # dimensions
 
 
 @dataclass(frozen=True)
 class Requirements:
-    """Skills by tags, by a vector, or by both.
+    """The required skills, given as tags, as an embedding, or both.
 
     Attributes
     ----------
     skills : tags, 0..8 names of printable ASCII characters without spaces, each at most 64.
     kind : task type, one of `KINDS`.
     urgency : 0 low, only idle agents bid; 1 normal; 2 high, the first beacon goes further.
-    encoder : name of what made the vector; vectors of different encoders cannot be compared.
-    vector : of the task's text, int8 [D] as bytes, D at most 512; empty for tags alone.
+    encoder : the name of the vector's encoder; vectors of different encoders cannot be compared.
+    vector : the embedding of the task's text, int8 [D] as bytes, D at most 512; empty for tags alone.
     agent : did:key of the only agent that may solve the task; empty for any. Beacons do not carry it.
 
     Raises
@@ -61,6 +61,6 @@ class Requirements:
             raise ValueError("skills: must name at least one skill unless vector is set")
 
 
-def _check_name(what: str, value: object) -> None:
+def _check_name(field: str, value: object) -> None:
     if type(value) is not str or not 0 < len(value) <= MAX_NAME or not all("!" <= c <= "~" for c in value):
-        raise ValueError(f"{what} = {str(value)[:40]!r}: must be 1 to {MAX_NAME} printable ASCII characters")
+        raise ValueError(f"{field} = {str(value)[:40]!r}: must be 1 to {MAX_NAME} printable ASCII characters")

@@ -1,9 +1,9 @@
-"""How an agent finds who can solve a task, and has it solved (ISEP, section 5.4.2). No clock, socket or randomness.
+"""Search for an agent that can solve a task, and the contract with it (ISEP, section 5.4.2). Sans-IO.
 
-beacon.py        what is needed, signed, with a proof of how far it came
-beacon_log.py    which beacons were here before, and whose are refused; rate_limit.py: how many per second
-relay.py         where a beacon goes next
-contract.py      bid, award and answer: what the two agents sign
+beacon.py        the signed task announcement, with a proof of its hop count
+beacon_log.py    duplicate detection and bans; rate_limit.py: token buckets
+relay.py         the choice of next hops
+contract.py      the signed bid, award and answer
 provider.py      the side that solves
-requester.py     the side that asks; round_trip.py: how long it waits
+requester.py     the side that asks; round_trip.py: its timeouts
 """

@@ -1,4 +1,4 @@
-"""A beacon: what an agent needs done, signed, on its way through the network (ISEP, section 5.4.2).
+"""Beacons: signed task announcements that are forwarded through the network (ISEP, section 5.4.2).
 
     on the wire = hops (1 byte) | hop proof (16 bytes) | statement
     statement   = [version, number, request, deadline, scope, anchor, addresses, kind, urgency, skills, encoder, vector]
@@ -40,7 +40,7 @@ _DOMAIN = b"symphony-fl/beacon/1\0"
 
 @dataclass(frozen=True)
 class Beacon:
-    """A statement that was opened.
+    """A verified beacon.
 
     Attributes
     ----------
@@ -50,9 +50,9 @@ class Beacon:
     deadline : seconds since 1970, for the answer.
     scope : hops it may travel, 1..8.
     anchor : end of the hash chain that proves the hops.
-    addresses : `ip:port` each, where the author waits for bids; unchecked: who answers there must hold its key.
-    requirements : what is asked for.
-    data : the signed bytes, to be passed on.
+    addresses : `ip:port` each, where the author waits for bids; unverified, but connections authenticate its key.
+    requirements : the task's requirements.
+    data : the signed bytes, for forwarding.
     """
 
     author: str
@@ -73,14 +73,14 @@ class Beacon:
 
 @dataclass(frozen=True)
 class Hop:
-    """How far a beacon has come, and the proof: H^count(seed)."""
+    """A beacon's hop count and its proof, H^count(seed)."""
 
     count: int
     proof: bytes
 
     def next(self) -> Hop:
-        """What the next agent is told."""
-        return Hop(self.count + 1, _hashed(self.proof, 1))
+        """Return the hop to send to the next agent."""
+        return Hop(self.count + 1, _hash_chain(self.proof, 1))
 
 
 def seal_beacon(
@@ -92,63 +92,63 @@ def seal_beacon(
     requirements: Requirements,
     addresses: Sequence[str] = (),
 ) -> tuple[Beacon, Hop]:
-    """The beacon, and the hop that its author's neighbours are told.
+    """Sign a beacon, and return it with the hop to send to the author's neighbours.
 
     Raises
     ------
     ValueError
-        No receiver would read it; the message says why.
+        Receivers would reject the statement.
     """
     secret = b"symphony-fl/hops/1\0" + private_key + number.to_bytes(8, "big")
     seed = hashlib.sha256(secret).digest()[:PROOF_BYTES]
     wanted = requirements
-    fields = [_VERSION, number, request, round(deadline * 1000), scope, _hashed(seed, scope)]
+    fields = [_VERSION, number, request, round(deadline * 1000), scope, _hash_chain(seed, scope)]
     fields.append(list(addresses))
     fields += [wanted.kind, wanted.urgency, list(wanted.skills), wanted.encoder, wanted.vector]
     author = did_from_public_key(public_key_of(private_key))
     try:
-        _read(author, fields, b"")
+        _parse_beacon(author, fields, b"")
     except refusals.Refusal as error:
         raise ValueError(str(error)) from None
-    return _read(author, fields, seal_statement(_DOMAIN, private_key, fields)), Hop(0, seed).next()
+    return _parse_beacon(author, fields, seal_statement(_DOMAIN, private_key, fields)), Hop(0, seed).next()
 
 
 def open_beacon(data: bytes) -> Beacon:
-    """The beacon behind signed bytes; whether it is new, and of now, is for `BeaconLog`.
+    """Verify and parse a beacon. `BeaconLog` checks that it is new and current.
 
     Raises
     ------
-    Refusal
-        Oversized, Truncated, WrongVersion, Malformed or BadSignature, looked for in this order.
+    Oversized, Truncated, WrongVersion, Malformed, BadSignature
+        Checked in this order.
     """
     author, fields = open_statement(_DOMAIN, data, "beacon", _VERSION, BEACON_LIMIT - _HEAD)
-    return _read(author, fields, data)
+    return _parse_beacon(author, fields, data)
 
 
 def pack_beacon(hop: Hop, data: bytes) -> bytes:
-    """The beacon as it travels."""
+    """Prefix a signed beacon with its hop, for sending."""
     return bytes([hop.count]) + hop.proof + data
 
 
 def unpack_beacon(wire: bytes) -> tuple[Hop, bytes]:
-    """(hop, statement), neither of them checked. Raises Truncated where there is no room for both."""
+    """Split a message into an unverified (hop, statement). Raises Truncated if it is too short."""
     if len(wire) <= _HEAD:
         raise refusals.Truncated(f"the beacon is too short ({len(wire)} bytes)")
     return Hop(wire[0], wire[1:_HEAD]), wire[_HEAD:]
 
 
 def check_hop(beacon: Beacon, hop: Hop) -> None:
-    """Raise WrongHops unless the beacon may have come this far, and has."""
+    """Raise WrongHops unless the hop count is within the beacon's scope and its proof is valid."""
     if not 1 <= hop.count <= beacon.scope:
         raise WrongHops(f"the beacon's hop count is {hop.count}, expected 1 to {beacon.scope}")
-    if _hashed(hop.proof, beacon.scope - hop.count) != beacon.anchor:
+    if _hash_chain(hop.proof, beacon.scope - hop.count) != beacon.anchor:
         raise WrongHops(f"the relay's proof for hop {hop.count} is invalid")
 
 
-def _read(author: str, fields: list[Any], data: bytes) -> Beacon:
+def _parse_beacon(author: str, fields: list[Any], data: bytes) -> Beacon:
     try:
-        _, number, request, deadline, scope, anchor, addresses, *wanted = fields
-        kind, urgency, skills, encoder, vector = wanted
+        _, number, request, deadline, scope, anchor, addresses, *requirement_fields = fields
+        kind, urgency, skills, encoder, vector = requirement_fields
         if not isinstance(skills, list):
             raise ValueError("skills: must be a list")
         requirements = Requirements(tuple(skills), kind, urgency, encoder, vector)
@@ -161,17 +161,19 @@ def _read(author: str, fields: list[Any], data: bytes) -> Beacon:
         check_addresses(addresses)
     except (TypeError, ValueError) as error:
         raise refusals.Malformed(f"beacon: {error}") from None
-    place = tuple(addresses)
-    return Beacon(author, number, request, deadline / 1000, scope, anchor, place, requirements, data)
+    author_addresses = tuple(addresses)
+    return Beacon(
+        author, number, request, deadline / 1000, scope, anchor, author_addresses, requirements, data
+    )
 
 
-def _hashed(value: bytes, times: int) -> bytes:
-    """H^times(value)."""
+def _hash_chain(value: bytes, times: int) -> bytes:
+    """Return H^times(value)."""
     for _ in range(times):
         value = hashlib.sha256(value).digest()[:PROOF_BYTES]
     return value
 
 
-def _check_number(what: str, value: object, least: int, most: int) -> None:
-    if type(value) is not int or not least <= value <= most:
-        raise ValueError(f"{what} = {str(value)[:40]}: must be an integer from {least} to {most}")
+def _check_number(field: str, value: object, low: int, high: int) -> None:
+    if type(value) is not int or not low <= value <= high:
+        raise ValueError(f"{field} = {str(value)[:40]}: must be an integer from {low} to {high}")

@@ -1,10 +1,10 @@
-"""Which beacons were here before, and whose are not accepted: duplicates, replays, equivocation, storms.
+"""Admission of beacons, with protection against duplicates, replays, equivocation and floods.
 
-A beacon is remembered for as long as its time stamp would let it in again, so nothing can be replayed. Memory is
-bounded: each author has a rate, and beyond `MOST` beacons all new ones are refused until old ones expire.
+A beacon is remembered for as long as its timestamp would be accepted, so it cannot be replayed. Memory is bounded:
+each author is rate-limited, and beyond `MOST` beacons all new ones are rejected until old ones expire.
 
-Two different beacons of one author under one number are proof that the author lies (equivocation). The author is banned
-for a while, and the two statements are passed on for others to check.
+Two different beacons with the same author and number prove equivocation. The author is banned temporarily, and both
+statements are forwarded for others to verify.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ from symphony_fl.society.beacons.beacon import CLOCK_SKEW, LIFETIME, Beacon, Hop
 from symphony_fl.society.beacons.rate_limit import RateLimit
 from symphony_fl.society.refusals import Banned, TooFast
 
-MOST = 1 << 15  # beacons remembered
-MAX_AUTHORS = 4096  # with a rate, and banned
+MOST = 1 << 15  # maximum beacons remembered
+MAX_AUTHORS = 4096  # maximum rate-limited authors, and maximum banned ones
 AUTHOR_RATE, AUTHOR_BURST = 10.0, 50.0  # beacons per second of one author
 BAN = 3600.0  # seconds
 
@@ -27,12 +27,12 @@ OpenBeacon = Callable[[bytes], Beacon]
 
 
 class BeaconLog:
-    """What one agent remembers of beacons.
+    """One agent's record of recent beacons and banned authors.
 
     Parameters
     ----------
-    admits : whether that did:key is a member who may send beacons
-    open_beacon : `beacon.open_beacon`; a simulation of many agents in one process may remember its results
+    admits : returns whether a did:key may send beacons
+    open_beacon : `beacon.open_beacon`; a simulation of many agents in one process may cache its results
     """
 
     def __init__(self, admits: Callable[[str], bool], open_beacon: OpenBeacon = open_beacon) -> None:
@@ -40,7 +40,9 @@ class BeaconLog:
         self._open = open_beacon
         self._numbers: dict[tuple[str, int], bytes] = {}  # (author, number) -> the beacon's bytes
         self._digests: set[bytes] = set()
-        self._order: deque[tuple[float, tuple[str, int], bytes]] = deque()  # when to forget what
+        self._order: deque[tuple[float, tuple[str, int], bytes]] = (
+            deque()
+        )  # (expiry, key, digest), oldest first
         self._authors = RateLimit(AUTHOR_RATE, AUTHOR_BURST, MAX_AUTHORS)
         self._banned: dict[str, float] = {}
 
@@ -48,15 +50,15 @@ class BeaconLog:
         return len(self._numbers)
 
     def accept(self, hop: Hop, data: bytes, now: float) -> Beacon | None:
-        """The beacon if it is new, None if it was here before. What is cheap to check comes before the signature.
+        """Validate a beacon and return it, or None for a duplicate. Cheap checks precede the signature's.
 
         Raises
         ------
         Refusal
-            As `open_beacon`; then FromTheFuture, Expired, WrongHops, Banned, UnknownSender, Equivocation (see
-            `contradicted`), TooFast or Crowded, looked for in this order.
+            The errors of `open_beacon`, then FromTheFuture, Expired, WrongHops, Banned, UnknownSender, Equivocation
+            (see `contradicted`), TooFast or Crowded, checked in this order.
         """
-        self._forget(now)
+        self._evict_expired(now)
         digest = hashlib.sha256(data).digest()
         if digest in self._digests:
             return None
@@ -81,17 +83,17 @@ class BeaconLog:
         return beacon
 
     def contradicted(self, data: bytes) -> bytes:
-        """After Equivocation: the statement that came first; the two together prove it."""
+        """Return the earlier statement that conflicts with `data`. The pair proves an Equivocation."""
         beacon = self._open(data)
         return self._numbers[beacon.author, beacon.number]
 
     def convict(self, first: bytes, second: bytes, now: float) -> bool:
-        """Ban the author of two contradicting beacons; False where it is banned already.
+        """Ban the author of two conflicting beacons. Return False if it is already banned.
 
         Raises
         ------
         Refusal
-            They prove nothing.
+            The proof is invalid, or the ban list is full.
         """
         one, two = self._open(first), self._open(second)
         if (one.author, one.number) != (two.author, two.number) or first == second:
@@ -111,7 +113,7 @@ class BeaconLog:
         if min(beacon.issued + LIFETIME + CLOCK_SKEW, beacon.deadline) < now:
             raise refusals.Expired(f"the beacon was issued {now - beacon.issued:.0f} s ago and has expired")
 
-    def _forget(self, now: float) -> None:
+    def _evict_expired(self, now: float) -> None:
         while self._order and self._order[0][0] < now:
             _, key, digest = self._order.popleft()
             del self._numbers[key]

@@ -1,13 +1,13 @@
-"""What follows a beacon, each signed: a bid, an award and an answer.
+"""The signed messages that follow a beacon: a bid, an award and an answer.
 
 The roles are those of the contract net protocol (Smith, "The Contract Net Protocol", IEEE Transactions on Computers
-1980): task announcement, bid, award, result. These three travel straight between the two agents.
+1980): task announcement, bid, award, result. These three are sent directly between the two agents.
 
     bid    = [version, beacon, confidence, match, load, seconds, cost]
     award  = [version, beacon, key of the provider, payload]
     answer = [version, award, done, adapter, payload]
 
-`beacon` and `award` are digests of the statements referred to, so an answer proves which task it is of.
+`beacon` and `award` are digests of the statements referred to, so an answer proves which task it belongs to.
 
     progress = [version, award, payload]
 
@@ -31,7 +31,7 @@ BID_LIMIT = 256  # bytes
 PAYLOAD_LIMIT = 256 << 10  # bytes of a task or of its answer
 MAX_SECONDS = 24 * 3600.0
 MAX_COST = 1e6
-_OVERHEAD = 256  # bytes of an award or answer beside its payload, at most
+_OVERHEAD = 256  # maximum bytes of an award or answer besides its payload
 _VERSION = 1
 _BID, _AWARD, _ANSWER = (f"symphony-fl/{name}/1\0".encode() for name in ("bid", "award", "answer"))
 
@@ -40,15 +40,15 @@ T = TypeVar("T")
 
 @dataclass(frozen=True)
 class Terms:
-    """On what terms an agent would solve a task; all of it is the agent's own word.
+    """An agent's self-reported terms for solving a task.
 
     Attributes
     ----------
     confidence : probability that the answer will be right, calibrated against outcomes.
     match : similarity of the requirements and the agent's skills, 0..1.
-    load : share of the agent's time that is taken, 0..1.
-    seconds : until the answer, as far as the agent can tell.
-    cost : what it asks, in a unit that the network agrees on, 0..10^6.
+    load : share of the agent's time that is in use, 0..1.
+    seconds : the estimated time until the answer.
+    cost : the price, in a unit that the network agrees on, 0..10^6.
     """
 
     confidence: float
@@ -59,14 +59,14 @@ class Terms:
 
     def __post_init__(self) -> None:
         bounds = (1.0, 1.0, 1.0, MAX_SECONDS, MAX_COST)
-        for (name, value), most in zip(vars(self).items(), bounds, strict=True):
-            if type(value) is not float or not 0 <= value <= most:  # NaN fails, too
-                raise ValueError(f"{name} = {str(value)[:40]}: must be a float from 0 to {most:g}")
+        for (name, value), limit in zip(vars(self).items(), bounds, strict=True):
+            if type(value) is not float or not 0 <= value <= limit:  # NaN fails, too
+                raise ValueError(f"{name} = {str(value)[:40]}: must be a float from 0 to {limit:g}")
 
 
 @dataclass(frozen=True)
 class Bid:
-    """An opened bid. provider: did:key. beacon: digest of the beacon."""
+    """A verified bid by the did:key `provider` on the beacon with digest `beacon`."""
 
     provider: str
     beacon: bytes
@@ -75,7 +75,7 @@ class Bid:
 
 @dataclass(frozen=True)
 class Award:
-    """An opened award. author, provider: did:keys of who asked, and of whom. digest: what the answer refers to."""
+    """A verified award from the did:key `author` to `provider`. The answer refers to it by `digest`."""
 
     author: str
     provider: str
@@ -86,16 +86,16 @@ class Award:
 
 @dataclass(frozen=True)
 class Result:
-    """An opened answer.
+    """A verified answer.
 
     Attributes
     ----------
     provider : did:key.
     award : digest of the award.
-    done : False where the agent gave the task up; another one can be asked at once.
+    done : False if the agent abandoned the task; another one can be asked at once.
     adapter : digest of the adapter that answered, 16 bytes, or empty.
     payload : the answer itself.
-    data : the signed bytes: evidence of who answered what.
+    data : the signed bytes: evidence of the answer and its author.
     """
 
     provider: str
@@ -107,28 +107,28 @@ class Result:
 
 
 def digest_of(data: bytes) -> bytes:
-    """The 16 bytes by which a later message names an earlier one."""
+    """Return the 16-byte digest by which a later message refers to an earlier one."""
     return hashlib.sha256(data).digest()[:DIGEST_BYTES]
 
 
 def seal_bid(private_key: bytes, beacon: bytes, terms: Terms) -> bytes:
-    """A bid on the beacon with that digest."""
+    """Sign a bid on the beacon with the given digest."""
     return seal_statement(_BID, private_key, [_VERSION, beacon, *vars(terms).values()])
 
 
 def open_bid(data: bytes) -> Bid:
-    """The bid behind signed bytes. Raises Refusal as `open_statement`, and Malformed."""
+    """Verify and parse a bid. Raises the errors of `open_statement`."""
     provider, fields = open_statement(_BID, data, "bid", _VERSION, BID_LIMIT)
 
     def read() -> Bid:
         _, beacon, *terms = fields
-        return Bid(provider, _digest(beacon), Terms(*terms))
+        return Bid(provider, _check_digest(beacon), Terms(*terms))
 
-    return _read("bid", read)
+    return _parse_fields("bid", read)
 
 
 def seal_award(private_key: bytes, bid: Bid, payload: bytes) -> bytes:
-    """The task itself, for the agent whose bid was chosen.
+    """Sign an award, which sends the task's payload to the chosen bidder.
 
     Raises
     ------
@@ -141,19 +141,19 @@ def seal_award(private_key: bytes, bid: Bid, payload: bytes) -> bytes:
 
 
 def open_award(data: bytes) -> Award:
-    """The award behind signed bytes. Raises Refusal as `open_statement`, and Malformed."""
+    """Verify and parse an award. Raises the errors of `open_statement`."""
     author, fields = open_statement(_AWARD, data, "award", _VERSION, PAYLOAD_LIMIT + _OVERHEAD)
 
     def read() -> Award:
         _, beacon, key, payload = fields
-        provider = did_from_public_key(_bytes(key))
-        return Award(author, provider, _digest(beacon), _bytes(payload), digest_of(data))
+        provider = did_from_public_key(_check_bytes(key))
+        return Award(author, provider, _check_digest(beacon), _check_bytes(payload), digest_of(data))
 
-    return _read("award", read)
+    return _parse_fields("award", read)
 
 
 def seal_answer(private_key: bytes, award: bytes, payload: bytes, adapter: bytes, *, done: bool) -> bytes:
-    """The answer to the award with that digest.
+    """Sign the answer to the award with the given digest.
 
     Raises
     ------
@@ -165,17 +165,17 @@ def seal_answer(private_key: bytes, award: bytes, payload: bytes, adapter: bytes
 
 
 def open_answer(data: bytes) -> Result:
-    """The answer behind signed bytes. Raises Refusal as `open_statement`, and Malformed."""
+    """Verify and parse an answer. Raises the errors of `open_statement`."""
     provider, fields = open_statement(_ANSWER, data, "answer", _VERSION, PAYLOAD_LIMIT + _OVERHEAD)
 
     def read() -> Result:
         _, award, done, adapter, payload = fields
         if type(done) is not bool:
             raise ValueError("done: must be true or false")
-        known = _digest(adapter) if adapter else _bytes(adapter)
-        return Result(provider, _digest(award), done, known, _bytes(payload), data)
+        adapter_digest = _check_digest(adapter) if adapter else _check_bytes(adapter)
+        return Result(provider, _check_digest(award), done, adapter_digest, _check_bytes(payload), data)
 
-    return _read("answer", read)
+    return _parse_fields("answer", read)
 
 
 def pack_progress(award: bytes, payload: bytes) -> bytes:
@@ -184,38 +184,38 @@ def pack_progress(award: bytes, payload: bytes) -> bytes:
 
 
 def unpack_progress(data: bytes) -> tuple[bytes, bytes]:
-    """Return the award's digest and the partial answer. Raises Refusal if they are malformed."""
+    """Return the award's digest and the partial answer. Raises Oversized, Malformed or WrongVersion."""
     if len(data) > PAYLOAD_LIMIT + _OVERHEAD:
         raise refusals.Oversized(f"the partial answer has {len(data)} bytes; the limit is {PAYLOAD_LIMIT}")
     fields = unpack(data, "progress", _VERSION)
 
     def read() -> tuple[bytes, bytes]:
         _, award, payload = fields
-        return _digest(award), _bytes(payload)
+        return _check_digest(award), _check_bytes(payload)
 
-    return _read("progress", read)
+    return _parse_fields("progress", read)
 
 
 def check_payload(payload: bytes) -> None:
-    """Raise ValueError where a task or an answer is too long to travel."""
+    """Raise ValueError if a task or an answer is too long to send."""
     if len(payload) > PAYLOAD_LIMIT:
         raise ValueError(f"payload of {len(payload)} bytes: must be at most {PAYLOAD_LIMIT}")
 
 
-def _read(what: str, read: Callable[[], T]) -> T:
+def _parse_fields(kind: str, read: Callable[[], T]) -> T:
     try:
         return read()
     except (TypeError, ValueError) as error:
-        raise refusals.Malformed(f"{what}: {error}") from None
+        raise refusals.Malformed(f"{kind}: {error}") from None
 
 
-def _digest(value: Any) -> bytes:
-    if len(_bytes(value)) != DIGEST_BYTES:
+def _check_digest(value: Any) -> bytes:
+    if len(_check_bytes(value)) != DIGEST_BYTES:
         raise ValueError(f"a digest is not {DIGEST_BYTES} bytes")
     return bytes(value)
 
 
-def _bytes(value: Any) -> bytes:
+def _check_bytes(value: Any) -> bytes:
     if type(value) is not bytes:
         raise ValueError("bytes are expected")
     return value

@@ -1,6 +1,6 @@
-"""The side that solves: bids on beacons that suit it, and takes the tasks it was awarded.
+"""The provider's side of the protocol: bidding on suitable beacons and accepting awarded tasks.
 
-Only who asked can award, only on a bid of this agent, and once. So no stranger can make it work.
+Only a beacon's author can award its task, only on this agent's bid, and only once, so strangers cannot make it work.
 """
 
 from __future__ import annotations
@@ -22,15 +22,15 @@ from symphony_fl.society.beacons.contract import (
 from symphony_fl.society.refusals import NotOffered
 from symphony_fl.society.requirements import Requirements
 
-HOLDS = 60.0  # seconds for which a bid holds
-MOST = 1024  # bids that hold at a time, and tasks under way
+HOLDS = 60.0  # a bid's lifetime in seconds
+MOST = 1024  # maximum open bids, and maximum tasks in progress
 
 Offer = Callable[[Requirements, float], Terms | None]
-"""Requirements and the seconds left -> on what terms this agent would solve the task; None where it would not."""
+"""Maps requirements and the seconds left to this agent's terms, or to None to decline."""
 
 
 @dataclass(frozen=True)
-class _Promise:
+class _OpenBid:
     beacon: Beacon
     until: float
 
@@ -40,59 +40,59 @@ class Provider:
 
     Parameters
     ----------
-    did, private_key : of the agent
-    offer : decides on what terms
+    did, private_key : the agent's identity
+    offer : returns the terms of a bid
     """
 
     def __init__(self, did: str, private_key: bytes, offer: Offer) -> None:
         self._did = did
         self._key = private_key
         self._offer = offer
-        self._promises: dict[bytes, _Promise] = {}  # digest of the beacon -> what was bid; oldest first
-        self._requests: set[tuple[str, int]] = set()  # (author, request) with a bid that holds
-        self._tasks: dict[bytes, Beacon] = {}  # digest of the award -> what its author waits for
+        self._open_bids: dict[bytes, _OpenBid] = {}  # open bids by beacon digest, oldest first
+        self._requests: set[tuple[str, int]] = set()  # (author, request) of the open bids
+        self._tasks: dict[bytes, Beacon] = {}  # tasks in progress: award digest -> beacon
 
     def consider(self, beacon: Beacon, now: float) -> list[Action]:
-        """Bid, or do not. A wider beacon of a request that has a bid already gets no second one."""
-        self._forget(now)
-        asked = beacon.author, beacon.request
-        if asked in self._requests or len(self._promises) >= MOST:
+        """Bid on a beacon if `offer` returns terms. A request gets one bid, however many beacons it sends."""
+        self._evict_expired(now)
+        request_key = beacon.author, beacon.request
+        if request_key in self._requests or len(self._open_bids) >= MOST:
             return []
         terms = self._offer(beacon.requirements, beacon.deadline - now)
         if terms is None:
             return []
         digest = digest_of(beacon.data)
-        self._promises[digest] = _Promise(beacon, min(now + HOLDS, beacon.deadline))
-        self._requests.add(asked)
+        self._open_bids[digest] = _OpenBid(beacon, min(now + HOLDS, beacon.deadline))
+        self._requests.add(request_key)
         return [Send(beacon.author, "bid", seal_bid(self._key, digest, terms), beacon.addresses)]
 
     def awarded(self, data: bytes, now: float) -> list[Action]:
-        """Take the task.
+        """Accept an awarded task.
 
         Raises
         ------
         Refusal
-            The award is malformed, for another agent, not of the beacon's author, or of no bid that holds.
+            The award is malformed, addressed to another agent, not from the beacon's author, or matches no open bid.
         """
-        self._forget(now)
+        self._evict_expired(now)
         award = open_award(data)
         if award.provider != self._did:
             raise refusals.Misdirected(f"the task is addressed to {award.provider}")
-        promise = self._promises.get(award.beacon)
-        if promise is None:
+        bid = self._open_bids.get(award.beacon)
+        if bid is None:
             raise NotOffered(f"{award.author} awarded a task without a valid bid")
-        if promise.beacon.author != award.author:
+        if bid.beacon.author != award.author:
             raise refusals.UnknownSender(f"{award.author} awarded a task that another agent announced")
         if len(self._tasks) >= MOST:
             raise refusals.Crowded(f"reached the limit of {MOST} tasks in progress")
-        self._drop(award.beacon)
-        self._tasks[award.digest] = promise.beacon
-        return [Work(award, promise.beacon.requirements, promise.beacon.deadline)]
+        self._drop_bid(award.beacon)
+        self._tasks[award.digest] = bid.beacon
+        return [Work(award, bid.beacon.requirements, bid.beacon.deadline)]
 
     def answer(
         self, award: bytes, payload: bytes, adapter: bytes = b"", *, done: bool = True
     ) -> list[Action]:
-        """Send the answer to the award with that digest; done: False to give the task up.
+        """Send the answer to the award with the given digest. `done=False` abandons the task.
 
         Raises
         ------
@@ -112,14 +112,14 @@ class Provider:
             return []
         return [Send(beacon.author, "progress", pack_progress(award, payload), beacon.addresses)]
 
-    def _forget(self, now: float) -> None:
-        """HOLDS is the same for all, but a deadline may end a bid before those in front of it: they wait for them."""
-        while self._promises:
-            digest, promise = next(iter(self._promises.items()))
-            if promise.until > now:
+    def _evict_expired(self, now: float) -> None:
+        """Evict expired bids, oldest first. One that an early deadline ended waits for those before it."""
+        while self._open_bids:
+            digest, bid = next(iter(self._open_bids.items()))
+            if bid.until > now:
                 return
-            self._drop(digest)
+            self._drop_bid(digest)
 
-    def _drop(self, digest: bytes) -> None:
-        beacon = self._promises.pop(digest).beacon
+    def _drop_bid(self, digest: bytes) -> None:
+        beacon = self._open_bids.pop(digest).beacon
         self._requests.discard((beacon.author, beacon.request))

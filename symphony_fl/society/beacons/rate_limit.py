@@ -1,4 +1,4 @@
-"""Token buckets: how much each sender may bring per second."""
+"""Token buckets that limit each sender's message rate."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ class RateLimit:
     ----------
     rate : tokens per second
     burst : tokens of a full bucket
-    most : keys that are remembered; beyond them, new keys wait until a bucket is full again
+    most : the maximum number of keys; beyond it, new keys wait until a bucket is full again
     """
 
     def __init__(self, rate: float, burst: float, most: int) -> None:
@@ -21,16 +21,16 @@ class RateLimit:
         return len(self._buckets)
 
     def take(self, key: str, now: float) -> bool:
-        """Take one token; False where there is none."""
+        """Take one token from a key's bucket. Return False if it is empty."""
         tokens, when = self._buckets.pop(key, (self.burst, now))
         tokens = min(self.burst, tokens + max(0.0, now - when) * self.rate)
-        if key not in self._buckets and len(self._buckets) >= self.most and not self._forget(now):
+        if key not in self._buckets and len(self._buckets) >= self.most and not self._evict_full(now):
             return False
         self._buckets[key] = (tokens - 1 if tokens >= 1 else tokens, now)
         return tokens >= 1
 
-    def _forget(self, now: float) -> bool:
-        """Drop the buckets at the front that are full by now; True where there is room again."""
+    def _evict_full(self, now: float) -> bool:
+        """Drop the oldest buckets that have refilled. Return whether a new key fits."""
         for key, (tokens, when) in list(self._buckets.items()):
             if tokens + (now - when) * self.rate < self.burst:
                 break

@@ -1,9 +1,9 @@
-"""Where a beacon goes next.
+"""The choice of a beacon's next hops.
 
-An agent knows what its neighbours say that they can do. It passes a beacon on to those who may fit, and, where the
-beacon may travel further, to a few others that look on. So the messages of a beacon grow with its scope, not with the
-size of the network, and its last hop reaches only agents that can bid. Which of the others it takes follows from the
-beacon and the agent: they differ from beacon to beacon, and no relay needs a random number.
+An agent knows its neighbours' advertised skills. It forwards a beacon to those that match and, if the beacon may
+travel further, to a few others that continue the search. A beacon's message count therefore grows with its scope, not
+with the size of the network, and its last hop reaches only agents that can bid. The others are chosen by a hash of
+the beacon and the agent, so they vary between beacons without any relay needing randomness.
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from collections.abc import Mapping
 from symphony_fl.society.beacons.beacon import Beacon
 from symphony_fl.society.matching import FITS, Profile, similarity
 
-FITTING = 4  # neighbours that may fit are told at most, by who passes a beacon on
-OTHERS = 2  # others are told, where the beacon goes on
+FITTING = 4  # maximum matching neighbours that a relay forwards to
+OTHERS = 2  # further neighbours, if the beacon has more hops left
 
 
 def next_hops(
@@ -26,23 +26,23 @@ def next_hops(
     neighbours: Mapping[str, Profile],
     most_fitting: int = FITTING,
 ) -> list[str]:
-    """The neighbours that are told.
+    """Return the neighbours to which a beacon is forwarded.
 
     Parameters
     ----------
-    hops : that the beacon has come so far; 0 at its author.
-    agent, came_from : did:keys of who passes it on, and of who brought it.
-    most_fitting : of those who may fit.
+    hops : the hops travelled so far; 0 at its author.
+    agent, came_from : the did:keys of this relay and of the previous one.
+    most_fitting : the maximum number of matching neighbours.
     """
-    left = beacon.scope - hops
-    if left <= 0:
+    hops_left = beacon.scope - hops
+    if hops_left <= 0:
         return []
-    here = beacon.anchor + agent.encode()
+    salt = beacon.anchor + agent.encode()
     others = [did for did in neighbours if did not in (came_from, beacon.author)]
-    others.sort(key=lambda did: hashlib.sha256(here + did.encode()).digest())
+    others.sort(key=lambda did: hashlib.sha256(salt + did.encode()).digest())
     fitting = [did for did in others if similarity(beacon.requirements, neighbours[did]) >= FITS][
         :most_fitting
     ]
-    if left == 1:
+    if hops_left == 1:
         return fitting
     return fitting + [did for did in others if did not in fitting][:OTHERS]

@@ -1,4 +1,4 @@
-"""How long to wait for answers from agents so many hops away: as long as they took so far (RFC 6298)."""
+"""Timeouts from smoothed per-hop round-trip times, as in RFC 6298."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ class RoundTrip:
         self._deviation = 0.0
 
     def measured(self, seconds: float, hops: int) -> None:
-        """An answer to a message of that scope took so long."""
+        """Record the round-trip time of a message with a scope of `hops`."""
         sample = max(0.0, seconds) / hops
         if not self._mean:
             self._mean, self._deviation = sample, sample / 2
@@ -23,6 +23,6 @@ class RoundTrip:
         self._mean += (sample - self._mean) / 8
 
     def patience(self, hops: int) -> float:
-        """Seconds after which hardly an answer is still to come."""
+        """Return the timeout in seconds for a message with a scope of `hops`."""
         per_hop = self._mean + 4 * self._deviation if self._mean else FIRST
         return hops * max(LEAST, per_hop)

@@ -1,6 +1,6 @@
-"""Who is there: agents register, registries agree, others look them up (appendix A, Discovery Service).
+"""Discovery of live agents through replicated registries (appendix A, Discovery Service).
 
-lease.py         what an agent registers with
-registry.py      one of several registries; wire.py: what they and the agents tell each other
-directory.py     an agent's side: it stays registered, and looks others up
+lease.py         an agent's signed registration
+registry.py      one of several registries; wire.py: the messages between them and the agents
+directory.py     the client, which renews an agent's lease and looks up others
 """

@@ -1,10 +1,10 @@
-"""A lease: "I am here, and can be reached there", signed, for ten minutes (section 5.4.1, auto-registration).
+"""Leases: an agent's signed presence and addresses, valid for ten minutes (section 5.4.1, auto-registration).
 
     lease = [version, number, leaves, load, addresses, capabilities]
 
-`capabilities` is the agent's signed statement (`identity/capabilities.py`). The agent signs both, so registries pass
-leases on and cannot change them. `number` is its clock in milliseconds: a newer lease replaces an older one. Signing a
-fresh lease proves possession of the key.
+`capabilities` is the agent's signed statement (`identity/capabilities.py`). The agent signs both, so registries can
+forward leases but cannot change them. `number` is its clock in milliseconds: a newer lease replaces an older one.
+Signing a fresh lease proves possession of the key.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from symphony_fl.identity.capabilities import CAPABILITIES_LIMIT, CLOCK_SKEW, Ca
 from symphony_fl.identity.signatures import open_statement, seal_statement
 from symphony_fl.society.addresses import check_addresses
 
-SECONDS = 600.0  # an agent that was not heard of for so long is gone
+SECONDS = 600.0  # a lease's lifetime
 LEASE_LIMIT = CAPABILITIES_LIMIT + 1024  # bytes
 _NUMBER_LIMIT = 1 << 52
 _VERSION = 1
@@ -27,16 +27,16 @@ _DOMAIN = b"symphony-fl/lease/1\0"
 
 @dataclass(frozen=True)
 class Lease:
-    """A lease that was opened.
+    """A verified lease.
 
     Attributes
     ----------
     number : milliseconds since 1970.
-    leaves : whether the agent says that it is gone.
-    load : share of the agent's time that is taken, 0..1.
-    addresses : `ip:port` each, unchecked: who answers there must hold the agent's key.
-    capabilities : what it can do, and on what machine.
-    data : the signed bytes, to be passed on.
+    leaves : whether the agent announces its departure.
+    load : share of the agent's time that is in use, 0..1.
+    addresses : `ip:port` each; unverified, but connections authenticate the agent's key.
+    capabilities : its skills and hardware.
+    data : the signed bytes, for forwarding.
     """
 
     number: int
@@ -57,16 +57,16 @@ class Lease:
         return frozenset(one.skill for one in self.capabilities.skills)
 
     def promises(self, skills: Collection[str]) -> float:
-        """The scores that the agent measured at these skills, as far as it has time."""
+        """Return the sum of the agent's scores on these skills, scaled by its idle fraction."""
         scores = {one.skill: one.score for one in self.capabilities.skills}
         return (1 - self.load) * sum(scores.get(skill, 0.0) for skill in skills)
 
     def holds(self, now: float) -> bool:
-        """Whether the agent is there, as far as it says."""
+        """Return whether the lease is unexpired and does not announce a departure."""
         return not self.leaves and now < self.number / 1000 + SECONDS
 
     def matters(self, now: float) -> bool:
-        """Whether it holds, or must be remembered because an older lease of the agent could still be passed on."""
+        """Return whether the lease must still be stored, because it or an older one could still be accepted."""
         return now < self.number / 1000 + SECONDS + CLOCK_SKEW
 
 
@@ -79,12 +79,12 @@ def seal_lease(
     *,
     leaves: bool = False,
 ) -> bytes:
-    """A lease from `now` on, in seconds since 1970.
+    """Sign a lease that starts at the Unix time `now`.
 
     Raises
     ------
     ValueError
-        No registry would read it; the message says why.
+        Registries would reject the lease.
     """
     fields = [_VERSION, round(now * 1000), leaves, load, list(addresses), capabilities]
     data = seal_statement(_DOMAIN, private_key, fields)
@@ -96,36 +96,33 @@ def seal_lease(
 
 
 def open_lease(data: bytes, now: float) -> Lease:
-    """The lease behind signed bytes.
+    """Verify and parse a lease.
 
-    Raises
-    ------
-    Refusal
-        As `open_statement` and `open_capabilities`; UnknownSender where the capabilities are another agent's;
-        FromTheFuture or Expired.
+    Raises the errors of `open_statement` and `open_capabilities`, UnknownSender if the capabilities are another
+    agent's, FromTheFuture or Expired.
     """
     agent, fields = open_statement(_DOMAIN, data, "lease", _VERSION, LEASE_LIMIT)
-    number, leaves, load, addresses, statement = _checked(fields)
+    issued_ms, leaves, load, addresses, statement = _parse_fields(fields)
     capabilities = open_capabilities(statement, now)
     if capabilities.issuer != agent:
         raise refusals.UnknownSender(f"{agent} sends the capabilities of {capabilities.issuer}")
-    lease = Lease(number, leaves, load, addresses, capabilities, data)
-    if number / 1000 > now + CLOCK_SKEW:
-        raise refusals.FromTheFuture(f"the lease is dated {number / 1000 - now:.0f} s in the future")
+    lease = Lease(issued_ms, leaves, load, addresses, capabilities, data)
+    if issued_ms / 1000 > now + CLOCK_SKEW:
+        raise refusals.FromTheFuture(f"the lease is dated {issued_ms / 1000 - now:.0f} s in the future")
     if not lease.matters(now):
-        raise refusals.Expired(f"the lease was issued {now - number / 1000:.0f} s ago and has expired")
+        raise refusals.Expired(f"the lease was issued {now - issued_ms / 1000:.0f} s ago and has expired")
     return lease
 
 
-def _checked(fields: list[Any]) -> tuple[int, bool, float, tuple[str, ...], bytes]:
+def _parse_fields(fields: list[Any]) -> tuple[int, bool, float, tuple[str, ...], bytes]:
     types = [int, int, bool, float, list, bytes]
     if [type(field) for field in fields] != types:
         raise refusals.Malformed("lease: not (version, number, leaves, load, addresses, capabilities)")
-    _, number, leaves, load, addresses, statement = fields
-    if not 0 <= number < _NUMBER_LIMIT or not 0 <= load <= 1:
+    _, issued_ms, leaves, load, addresses, statement = fields
+    if not 0 <= issued_ms < _NUMBER_LIMIT or not 0 <= load <= 1:
         raise refusals.Malformed("lease: number or load is out of range")
     try:
         check_addresses(addresses)
     except ValueError as error:
         raise refusals.Malformed(f"lease: {error}") from None
-    return number, leaves, load, tuple(addresses), statement
+    return issued_ms, leaves, load, tuple(addresses), statement

@@ -1,8 +1,8 @@
-"""A registry: which agents are there, what they can do, where they are (appendix A, Discovery Service).
+"""A registry of live agents, their skills and their addresses (appendix A, Discovery Service).
 
-Several registries hold the same leases. Each passes on what is new to it, and compares a page of what it holds with one
-of the others every few seconds, so they agree again after losses; the death of one loses nothing. They need not trust
-each other: leases are signed by the agents. Only members with the right role are served.
+Several registries replicate the same leases. Each forwards new ones, and compares one page of its leases with another
+registry every few seconds, so they converge after message loss and survive the failure of one. They need not trust
+each other, because agents sign their leases. Only members with the required role are served.
 """
 
 from __future__ import annotations
@@ -26,28 +26,28 @@ from symphony_fl.society.discovery.wire import (
 )
 from symphony_fl.society.refusals import WrongRole
 
-MOST = 1 << 14  # leases
-PAGES = 16  # in which registries compare what they hold
+MOST = 1 << 14  # maximum leases
+PAGES = 16  # partitions of the leases for anti-entropy
 COMPARE = 5.0  # seconds between two comparisons
 ROLES = {"register": {"compute"}, "lookup": {"core", "requester"}}
 """Message -> roles of section 5.2 that may send it."""
 
 Roles = Callable[[str], Collection[str]]
-"""did:key -> its roles; none for a stranger."""
+"""Maps a did:key to its roles, which are empty for a stranger."""
 
 
 class Registry:
-    """One of several.
+    """One replica of the registry.
 
     Parameters
     ----------
-    did : of the agent that runs it
+    did : the did:key of the hosting agent
     others : did:keys of the other registries
-    roles : of an agent
+    roles : returns an agent's roles
 
     Attributes
     ----------
-    refused : messages by name of the refusal.
+    refused : rejection counts by error name.
     """
 
     def __init__(self, did: str, others: Sequence[str], roles: Roles) -> None:
@@ -60,14 +60,14 @@ class Registry:
         self._compare_at = 0.0
         self._turn = 0  # counts comparisons
         self._receivers = {
-            "register": self._register,
-            "lookup": self._lookup,
-            "leases": self._take,
-            "held": self._held,
+            "register": self._handle_register,
+            "lookup": self._handle_lookup,
+            "leases": self._handle_leases,
+            "held": self._handle_summary,
         }
 
     def receive(self, peer: str, kind: str, data: bytes, now: float) -> list[Send]:
-        """Answer a message of the agent `peer`. What is refused is counted by name and changes nothing."""
+        """Handle a message from `peer`. A rejected one is counted by name and changes nothing."""
         try:
             self._check_access(peer, kind)
             return self._receivers[kind](peer, data, now)
@@ -76,45 +76,50 @@ class Registry:
             return []
 
     def wake_at(self) -> float:
-        """When `wake` is to be called next."""
+        """Return the time at which `wake` is next due."""
         return self._compare_at
 
     def wake(self, now: float) -> list[Send]:
-        """Forget who is gone, and show one of the other registries a page of what is held."""
+        """Evict expired leases, and send another registry a summary of one page."""
         for lease in [lease for lease in self._leases.values() if not lease.matters(now)]:
-            self._drop(lease)
+            self._drop_lease(lease)
         self._compare_at = now + COMPARE
         if not self._others:
             return []
         page, other = self._turn % PAGES, self._others[self._turn // PAGES % len(self._others)]
         self._turn += 1
-        return [Send(other, "held", pack_message(page, b"".join(sorted(self._page(page)))))]
+        return [Send(other, "held", pack_message(page, b"".join(sorted(self._read_page(page)))))]
 
     def find(self, skills: Collection[str], memory: int, now: float) -> list[Lease]:
-        """Agents with at least one of the skills and so many MiB; first those that have most of them, do
-        well at them and are idle."""
+        """Return agents with at least one of the skills and `memory` MiB, by matching skills and then by idle score."""
         able: set[str] = set().union(*(self._by_skill.get(skill, ()) for skill in skills))
-        found = [self._leases[agent] for agent in able]
-        found = [
-            lease for lease in found if lease.holds(now) and lease.capabilities.resources.memory >= memory
+        leases = [self._leases[agent] for agent in able]
+        leases = [
+            lease for lease in leases if lease.holds(now) and lease.capabilities.resources.memory >= memory
         ]
-        found.sort(key=lambda one: (-len(one.skills & set(skills)), -one.promises(skills), one.agent))
-        return found[:MAX_FOUND]
+        leases.sort(
+            key=lambda candidate: (
+                -len(candidate.skills & set(skills)),
+                -candidate.promises(skills),
+                candidate.agent,
+            )
+        )
+        return leases[:MAX_FOUND]
 
     def sample(self, agent: str, now: float) -> list[Lease]:
-        """Others for that agent's neighbours: always the same for one agent, and different ones for each."""
+        """Return candidate neighbours for an agent: a deterministic sample that differs between agents."""
 
-        def place(lease: Lease) -> bytes:
+        def hash_pair(lease: Lease) -> bytes:
             return hashlib.sha256((agent + lease.agent).encode()).digest()
 
-        there = (lease for lease in self._leases.values() if lease.holds(now) and lease.agent != agent)
-        return heapq.nsmallest(MAX_FOUND, there, key=place)
+        live = (lease for lease in self._leases.values() if lease.holds(now) and lease.agent != agent)
+        return heapq.nsmallest(MAX_FOUND, live, key=hash_pair)
 
     def status(self, now: float) -> dict[str, Any]:
-        """For people: agents that are there, agents by skill, refusals by name."""
-        there = {agent for agent, lease in self._leases.items() if lease.holds(now)}
-        skills = {skill: len(agents & there) for skill, agents in sorted(self._by_skill.items())}
-        return {"agents": len(there), "skills": skills, "refused": dict(self.refused)}
+        """Return counts for display: live agents, agents by skill, and rejections by name."""
+        live = {agent for agent, lease in self._leases.items() if lease.holds(now)}
+        skills = {skill: len(agents & live) for skill, agents in sorted(self._by_skill.items())}
+        return {"agents": len(live), "skills": skills, "refused": dict(self.refused)}
 
     def _check_access(self, peer: str, kind: str) -> None:
         if kind not in self._receivers:
@@ -129,45 +134,45 @@ class Registry:
         if not roles & ROLES[kind]:
             raise WrongRole(f"{peer} may not {kind}: must be {' or '.join(sorted(ROLES[kind]))}")
 
-    def _register(self, peer: str, data: bytes, now: float) -> list[Send]:
+    def _handle_register(self, peer: str, data: bytes, now: float) -> list[Send]:
         lease = open_lease(data, now)
         if lease.agent != peer:
             raise refusals.UnknownSender(f"{peer} cannot register on behalf of {lease.agent}")
-        passed_on = self._keep([lease])
-        return [Send(peer, "registered", pack_message(lease.number)), *passed_on]
+        forwards = self._store_leases([lease])
+        return [Send(peer, "registered", pack_message(lease.number)), *forwards]
 
-    def _lookup(self, peer: str, data: bytes, now: float) -> list[Send]:
-        number, skills, memory = read_lookup(data)
-        found = self.find(skills, memory, now) if skills else self.sample(peer, now)
-        return [Send(peer, "found", pack_message(number, *(lease.data for lease in found)))]
+    def _handle_lookup(self, peer: str, data: bytes, now: float) -> list[Send]:
+        lookup_id, skills, memory = read_lookup(data)
+        leases = self.find(skills, memory, now) if skills else self.sample(peer, now)
+        return [Send(peer, "found", pack_message(lookup_id, *(lease.data for lease in leases)))]
 
-    def _take(self, peer: str, data: bytes, now: float) -> list[Send]:
+    def _handle_leases(self, peer: str, data: bytes, now: float) -> list[Send]:
         leases = [open_lease(one, now) for one in read_leases(data)]
         strangers = [lease.agent for lease in leases if not ROLES["register"] & set(self._roles(lease.agent))]
         if strangers:
             raise refusals.UnknownSender(
                 f"{peer} forwarded leases for {strangers[0]}, which may not register"
             )
-        return self._keep(leases, peer)
+        return self._store_leases(leases, peer)
 
-    def _held(self, peer: str, data: bytes, now: float) -> list[Send]:
-        """Send what the other registry lacks; it finds out what this one lacks when its turn comes."""
-        page, theirs = read_held(data)
-        missing = [lease.data for pair, lease in self._page(page).items() if pair not in theirs]
+    def _handle_summary(self, peer: str, data: bytes, now: float) -> list[Send]:
+        """Send the leases that the other registry lacks. Its own turn repairs the opposite direction."""
+        page, peer_pairs = read_held(data)
+        missing = [lease.data for pair, lease in self._read_page(page).items() if pair not in peer_pairs]
         starts = range(0, len(missing), MAX_FOUND)
         return [Send(peer, "leases", pack_message(*missing[start : start + MAX_FOUND])) for start in starts]
 
-    def _keep(self, leases: Sequence[Lease], came_from: str = "") -> list[Send]:
-        """Keep those that are newer, and pass them on."""
+    def _store_leases(self, leases: Sequence[Lease], came_from: str = "") -> list[Send]:
+        """Store the leases that are newer than the known ones, and forward them."""
         new = []
         for lease in leases:
-            known = self._leases.get(lease.agent)
-            if known is not None and known.number >= lease.number:
+            current = self._leases.get(lease.agent)
+            if current is not None and current.number >= lease.number:
                 continue
-            if known is None and len(self._leases) >= MOST:
+            if current is None and len(self._leases) >= MOST:
                 raise refusals.NoRoom(f"{MOST} agents are registered already")
-            if known is not None:
-                self._drop(known)
+            if current is not None:
+                self._drop_lease(current)
             self._leases[lease.agent] = lease
             for skill in lease.skills:
                 self._by_skill.setdefault(skill, set()).add(lease.agent)
@@ -176,15 +181,15 @@ class Registry:
             return []
         return [Send(other, "leases", pack_message(*new)) for other in self._others if other != came_from]
 
-    def _drop(self, lease: Lease) -> None:
+    def _drop_lease(self, lease: Lease) -> None:
         del self._leases[lease.agent]
         for skill in lease.skills:
             self._by_skill[skill].discard(lease.agent)
             if not self._by_skill[skill]:
                 del self._by_skill[skill]
 
-    def _page(self, page: int) -> dict[bytes, Lease]:
-        """What stands for each lease of a page -> the lease."""
+    def _read_page(self, page: int) -> dict[bytes, Lease]:
+        """Return a page's leases, keyed by their fingerprints."""
         digests = {agent: hashlib.sha256(agent.encode()).digest() for agent in self._leases}
         return {
             digest[:8] + self._leases[agent].number.to_bytes(8, "big"): self._leases[agent]

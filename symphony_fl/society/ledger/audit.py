@@ -1,11 +1,11 @@
-"""Whether copies of logs are what their authors signed, and if not, what is wrong with which record. Needs no network.
+"""Offline verification of copies of logs against their authors' signatures, locating any corrupt record.
 
-A copy is read from its beginning, and its Merkle tree is compared with every checkpoint. One checkpoint that the
-author signed proves all records before it, so for an intact copy only the newest signature is verified. Where a copy
-is damaged, the author's checkpoints around the damage say which records it concerns.
+A copy is replayed, and its Merkle tree is compared with every checkpoint. A signed checkpoint proves all earlier
+records, so an intact copy needs only its newest signature verified. In a corrupt copy, the surrounding checkpoints
+identify the affected records.
 
-What was cut off a copy together with its checkpoints shows in another copy: of a witness, or of the author's
-neighbours. So does a log of which its author showed two versions.
+A copy that was truncated together with its checkpoints is detected by comparison with a witness's or a neighbour's
+copy. So is a log whose author published two versions.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ from symphony_fl.society.ledger.merkle import Tree, consistency_proof, leaf_hash
 
 @dataclass(frozen=True)
 class Finding:
-    """What is wrong with a copy.
+    """A problem with a copy.
 
     Attributes
     ----------
     problem : edited, removed, moved, truncated, unsigned, forged or forked.
     log : did:key that names the log, and so its author.
-    text : one line that says what, and which records; the first record has number 1.
+    text : a one-line description that names the records; the first record has number 1.
     """
 
     problem: str
@@ -38,12 +38,12 @@ class Finding:
 
 @dataclass(frozen=True)
 class Audit:
-    """What is known of a copy.
+    """The result of auditing a copy.
 
     Attributes
     ----------
-    signed : how many records, from the first on, the author signed as they stand.
-    signers : did:keys that speak for the log in this copy.
+    signed : the length of the longest prefix that the author signed.
+    signers : did:keys that may sign the log in this copy.
     """
 
     copy: Copy
@@ -53,10 +53,10 @@ class Audit:
 
 
 def audit(copy: Copy) -> Audit:
-    """Compare a copy with what its author and its witnesses signed."""
+    """Verify a copy against the signatures of its author and its witnesses."""
     replay = _Replay(copy)
     signed = replay.newest_signed()
-    findings = [*_damage(copy, replay, signed), *_cosignatures(copy, replay)]
+    findings = [*_find_corruption(copy, replay, signed), *_check_cosignatures(copy, replay)]
     if copy.fork is not None:
         try:
             copy.fork.check(replay.signers)
@@ -70,13 +70,13 @@ def audit(copy: Copy) -> Audit:
 
 
 def compare(audits: Sequence[Audit]) -> list[Finding]:
-    """What copies of the same logs say about each other."""
+    """Compare audited copies of the same logs, to find forks and truncations."""
     findings = []
     for log in dict.fromkeys(one.copy.log for one in audits):
         copies = sorted((one for one in audits if one.copy.log == log), key=lambda one: -one.signed)
         leaves = [leaf_hash(data) for data in copies[0].copy.records[: copies[0].signed]]
         for other in copies[1:]:
-            fork = _fork(copies[0], other, leaves)
+            fork = _prove_fork(copies[0], other, leaves)
             if fork is not None:
                 text = f"its author signed two histories: {copies[0].copy.source} and {other.copy.source}"
                 findings.append(Finding("forked", log, text))
@@ -87,13 +87,13 @@ def compare(audits: Sequence[Audit]) -> list[Finding]:
 
 
 class _Replay:
-    """A copy read from its beginning, up to a missing record."""
+    """The replay of a copy, up to its first missing record."""
 
     def __init__(self, copy: Copy) -> None:
         self.records = copy.records if copy.missing is None else copy.records[: copy.missing]
         self.signers = {copy.log}
-        self.matching: list[tuple[Checkpoint, str]] = []  # of these records, and who had to sign each
-        self.others: list[Checkpoint] = []  # of other records than these, or of more
+        self.matching: list[tuple[Checkpoint, str]] = []  # checkpoints whose root matches, with their signers
+        self.others: list[Checkpoint] = []  # mismatched, or beyond the last record
         self.roots: dict[int, bytes] = {}  # at the sizes that witnesses saw
         checkpoints = {one.size: one for one in copy.checkpoints}
         seen = {one.size for one in copy.cosignatures}
@@ -112,20 +112,20 @@ class _Replay:
         self.others += checkpoints.values()
 
     def is_true(self, checkpoint: Checkpoint) -> bool:
-        """Whether the author signed it, as far as its keys are known here."""
+        """Return whether any of the author's known keys signed a checkpoint."""
         return any(checkpoint.is_signed_by(did) for did in self.signers)
 
     def newest_signed(self) -> int:
-        """Records up to the newest checkpoint that is of these records and signed by the author."""
+        """Return the size of the newest checkpoint that matches the records and has a valid signature, or 0."""
         for checkpoint, signer in reversed(self.matching):
             if checkpoint.is_signed_by(signer):
                 return checkpoint.size
         return 0
 
 
-def _damage(copy: Copy, replay: _Replay, signed: int) -> list[Finding]:
+def _find_corruption(copy: Copy, replay: _Replay, signed: int) -> list[Finding]:
     count = len(replay.records)
-    first = next((place for place, one in enumerate(replay.others) if replay.is_true(one)), None)
+    first = next((index for index, one in enumerate(replay.others) if replay.is_true(one)), None)
     findings = []
     if first != 0 and replay.others:
         text = f"checkpoint {replay.others[0].size} does not match the author's signature"
@@ -138,15 +138,15 @@ def _damage(copy: Copy, replay: _Replay, signed: int) -> list[Finding]:
             text = f"records {count + 1} to {last} are missing at the end"
             findings.append(Finding("truncated", copy.log, text))
         else:
-            findings.append(_explained(copy, signed, replay.others[first], removed=last > count))
+            findings.append(_diagnose_mismatch(copy, signed, replay.others[first], removed=last > count))
     elif signed < count:
         which = f"records {signed + 1} to {count}" if signed + 1 < count else f"record {count}"
         findings.append(Finding("unsigned", copy.log, f"{which}: not signed by the author"))
     return findings
 
 
-def _explained(copy: Copy, signed: int, wrong: Checkpoint, *, removed: bool) -> Finding:
-    """What happened between the last checkpoint that fits and the first that does not."""
+def _diagnose_mismatch(copy: Copy, signed: int, wrong: Checkpoint, *, removed: bool) -> Finding:
+    """Diagnose the change between the last matching checkpoint and the first mismatched one."""
     which = (
         f"record {wrong.size}" if wrong.size == signed + 1 else f"one of records {signed + 1} to {wrong.size}"
     )
@@ -154,38 +154,38 @@ def _explained(copy: Copy, signed: int, wrong: Checkpoint, *, removed: bool) -> 
         before = Tree()
         for data in copy.records[:signed]:
             before.append(leaf_hash(data))
-        for place in range(signed, len(copy.records)):
+        for index in range(signed, len(copy.records)):
             tree = Tree.restored(signed, before.nodes)
-            tree.append(leaf_hash(copy.records[place]))
+            tree.append(leaf_hash(copy.records[index]))
             if tree.root == wrong.root:
-                return Finding("moved", copy.log, f"{which} was moved to position {place + 1}")
+                return Finding("moved", copy.log, f"{which} was moved to position {index + 1}")
     if removed:
         return Finding("removed", copy.log, f"{which} was removed")
     return Finding("edited", copy.log, f"{which} does not match the author's signature")
 
 
-def _cosignatures(copy: Copy, replay: _Replay) -> list[Finding]:
+def _check_cosignatures(copy: Copy, replay: _Replay) -> list[Finding]:
     findings = []
-    for one in copy.cosignatures:
-        if one.log != copy.log or not one.is_signed:
-            text = f"the cosignature of {one.witness} is invalid"
+    for cosignature in copy.cosignatures:
+        if cosignature.log != copy.log or not cosignature.is_signed:
+            text = f"the cosignature of {cosignature.witness} is invalid"
             findings.append(Finding("forged", copy.log, text))
-        elif one.size > len(replay.records):
-            text = f"{one.witness} cosigned {one.size} records, but this copy has {len(replay.records)}"
+        elif cosignature.size > len(replay.records):
+            text = f"{cosignature.witness} cosigned {cosignature.size} records, but this copy has {len(replay.records)}"
             findings.append(Finding("truncated", copy.log, text))
-        elif replay.roots.get(one.size) != one.root:
-            text = f"{one.witness} cosigned different records up to {one.size}"
+        elif replay.roots.get(cosignature.size) != cosignature.root:
+            text = f"{cosignature.witness} cosigned different records up to {cosignature.size}"
             findings.append(Finding("edited", copy.log, text))
     return findings
 
 
-def _fork(longer: Audit, other: Audit, leaves: Sequence[bytes]) -> Fork | None:
-    """The proof that the author signed both copies although one does not continue the other."""
-    mine = {one.size: one for one in longer.copy.checkpoints}.get(longer.signed)
-    theirs = {one.size: one for one in other.copy.checkpoints}.get(other.signed)
-    if mine is None or theirs is None:
+def _prove_fork(longer: Audit, other: Audit, leaves: Sequence[bytes]) -> Fork | None:
+    """Return a proof that the author signed two inconsistent copies, or None."""
+    later = {one.size: one for one in longer.copy.checkpoints}.get(longer.signed)
+    earlier = {one.size: one for one in other.copy.checkpoints}.get(other.signed)
+    if later is None or earlier is None:
         return None
-    fork = Fork(theirs, mine, tuple(consistency_proof(leaves, other.signed)))
+    fork = Fork(earlier, later, tuple(consistency_proof(leaves, other.signed)))
     try:
         fork.check(longer.signers | other.signers)
     except Refusal:

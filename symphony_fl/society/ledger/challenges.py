@@ -1,8 +1,8 @@
-"""Whether a device has what it says: the base model, memory, and a processor free to use them (section 5.2, (2)).
+"""Challenges that test whether a device has the base model, memory and a free CPU (section 5.2, (2)).
 
 The challenger sends a nonce. The answer is scrypt (RFC 7914) over samples of the base model's weights. The nonce and
 the answering agent's did:key choose them. It takes the whole model, 64 MiB of memory and a few tenths of a second of
-one core. An agent that has the model computes the same answer, so it can judge; it allows `SECONDS`.
+one core. An agent that has the model computes the same answer, so it can verify it; it allows `SECONDS`.
 
 A device that asks another one to compute for it in that time passes, too.
 """
@@ -15,7 +15,7 @@ from typing import Protocol
 NONCE_BYTES = 32
 ANSWER_BYTES = 32
 SECONDS = 10.0
-"""For an answer: many times what it takes, since an agent may be learning on the same processor."""
+"""The timeout for an answer: many times its cost, since the agent may be training on the same CPU."""
 
 _DOMAIN = b"symphony-fl/challenge/1\0"
 _SAMPLES, _SAMPLE_BYTES = 256, 1024
@@ -32,7 +32,7 @@ class Weights(Protocol):
 
 
 def solve(nonce: bytes, did: str, weights: Weights) -> bytes:
-    """What the agent with that did:key has to answer, 32 bytes.
+    """Compute the 32-byte answer that the agent `did` must give to a challenge.
 
     Raises
     ------

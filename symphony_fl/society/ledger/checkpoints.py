@@ -6,8 +6,8 @@ A checkpoint says how many records a log has and the root of their Merkle tree, 
     42                       records
     <root hash, base64>
 
-A witness that has followed the log cosigns the same text with the time at which it looked. With its signatures the text
-is a signed note (c2sp.org/signed-note), which other implementations read.
+A witness that has verified the log cosigns the same text with a timestamp. With its signatures the text is a signed
+note (c2sp.org/signed-note), which other implementations read.
 """
 
 from __future__ import annotations
@@ -32,13 +32,13 @@ _CHECKPOINT_KEY, _COSIGNATURE_KEY = b"\x01", b"\x04"  # signature types of signe
 
 @dataclass(frozen=True)
 class Checkpoint:
-    """What a log's author signed.
+    """A log's state, signed by its author.
 
     Attributes
     ----------
     log : did:key that names the log.
-    size : records.
-    root : of their Merkle tree, 32 bytes.
+    size : the number of records.
+    root : the root of their Merkle tree, 32 bytes.
     signature : 64 bytes, by the author's key at that size (`history.py`).
     """
 
@@ -49,21 +49,21 @@ class Checkpoint:
 
     @property
     def text(self) -> str:
-        """What is signed."""
+        """The signed text."""
         return checkpoint_text(self.log, self.size, self.root)
 
     def is_signed_by(self, did: str) -> bool:
-        """Whether that key signed it."""
-        return _verifies(did, self.signature, self.text.encode())
+        """Return whether the given key signed this checkpoint."""
+        return _is_valid_signature(did, self.signature, self.text.encode())
 
 
 @dataclass(frozen=True)
 class Cosignature:
-    """What a witness saw of a log.
+    """A witness's signature of a log's state.
 
     Attributes
     ----------
-    log, size, root : as of the checkpoint.
+    log, size, root : the same as in the checkpoint.
     witness : did:key.
     time : seconds since 1970, by the witness's clock.
     signature : 64 bytes.
@@ -79,53 +79,63 @@ class Cosignature:
     @property
     def is_signed(self) -> bool:
         """Whether the witness signed it."""
-        return _verifies(self.witness, self.signature, _cosigned(self.log, self.size, self.root, self.time))
+        return _is_valid_signature(
+            self.witness, self.signature, _build_cosigned_text(self.log, self.size, self.root, self.time)
+        )
 
 
 def checkpoint_text(log: str, size: int, root: bytes) -> str:
-    """The three lines of a checkpoint."""
+    """Format the three lines of a checkpoint."""
     return f"{log}\n{size}\n{base64.b64encode(root).decode()}\n"
 
 
 def sign_checkpoint(private_key: bytes, log: str, size: int, root: bytes) -> Checkpoint:
-    """The author's statement. It must not sign two that do not continue each other."""
+    """Sign a checkpoint as the log's author, which must never sign two inconsistent ones."""
     signature = load_private_key(private_key).sign(checkpoint_text(log, size, root).encode())
     return Checkpoint(log, size, root, signature)
 
 
 def cosign(private_key: bytes, seen: Checkpoint, time: int) -> Cosignature:
-    """A witness's statement about the newest checkpoint it has followed the log to."""
-    signature = load_private_key(private_key).sign(_cosigned(seen.log, seen.size, seen.root, time))
+    """Sign, as a witness, the newest checkpoint up to which a log was verified."""
+    signature = load_private_key(private_key).sign(_build_cosigned_text(seen.log, seen.size, seen.root, time))
     witness = did_from_public_key(public_key_of(private_key))
     return Cosignature(seen.log, seen.size, seen.root, witness, time, signature)
 
 
 def signed_note(checkpoint: Checkpoint, signer: str, cosignatures: Iterable[Cosignature]) -> str:
-    """The checkpoint as text for people and other programs, with those cosignatures that are about it.
+    """Format a checkpoint and its matching cosignatures as a signed note.
 
     Parameters
     ----------
     signer : did:key whose signature the checkpoint has.
     """
-    lines = [_signature_line(signer, _CHECKPOINT_KEY, checkpoint.signature)]
-    for one in cosignatures:
-        if (one.log, one.size, one.root) == (checkpoint.log, checkpoint.size, checkpoint.root):
+    lines = [_format_signature_line(signer, _CHECKPOINT_KEY, checkpoint.signature)]
+    for cosignature in cosignatures:
+        if (cosignature.log, cosignature.size, cosignature.root) == (
+            checkpoint.log,
+            checkpoint.size,
+            checkpoint.root,
+        ):
             lines.append(
-                _signature_line(one.witness, _COSIGNATURE_KEY, one.time.to_bytes(8, "big") + one.signature)
+                _format_signature_line(
+                    cosignature.witness,
+                    _COSIGNATURE_KEY,
+                    cosignature.time.to_bytes(8, "big") + cosignature.signature,
+                )
             )
     return checkpoint.text + "\n" + "".join(lines)
 
 
-def _signature_line(name: str, kind: bytes, signature: bytes) -> str:
+def _format_signature_line(name: str, kind: bytes, signature: bytes) -> str:
     key_id = hashlib.sha256(name.encode() + b"\n" + kind + public_key_from_did(name)).digest()[:4]
     return f"— {name} {base64.b64encode(key_id + signature).decode()}\n"
 
 
-def _cosigned(log: str, size: int, root: bytes, time: int) -> bytes:
+def _build_cosigned_text(log: str, size: int, root: bytes, time: int) -> bytes:
     return f"cosignature/v1\ntime {time}\n{checkpoint_text(log, size, root)}".encode()
 
 
-def _verifies(did: str, signature: bytes, message: bytes) -> bool:
+def _is_valid_signature(did: str, signature: bytes, message: bytes) -> bool:
     try:
         Ed25519PublicKey.from_public_bytes(public_key_from_did(did)).verify(signature, message)
     except InvalidSignature:

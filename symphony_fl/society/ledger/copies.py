@@ -1,6 +1,6 @@
-"""Copies of logs as they lie in files, to be checked: a ledger on disk, or a file that was exported from one.
+"""Reading and exporting copies of logs, from a ledger on disk or an exported file.
 
-What is read here is not verified yet: that is what `audit.py` does. A file can be any stranger's.
+The files are untrusted, and `audit.py` verifies their contents.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _VERSION = 1
 
 @dataclass(frozen=True)
 class Copy:
-    """One log as a file has it.
+    """One log as stored in a file.
 
     Attributes
     ----------
@@ -45,7 +45,7 @@ class Copy:
     log : did:key that names the log.
     own : whether the log's author keeps this copy; false in exported files, which could claim it.
     records : in order.
-    missing : the place of the first record that is not there although later ones are, if any.
+    missing : the index of the first gap in the records, if any.
     checkpoints : the shortest first.
     """
 
@@ -60,12 +60,12 @@ class Copy:
 
 
 def read_copies(path: Path) -> list[Copy]:
-    """The logs in a file, or in the ledger of an agent's home.
+    """Read the logs in a file, or in the ledger of an agent's state directory.
 
     Raises
     ------
     LedgerError
-        Nothing is there, or something else than a ledger.
+        The file is missing or is not a ledger.
     """
     file = path / LEDGER_FILE if path.is_dir() else path
     try:
@@ -82,7 +82,7 @@ def read_copies(path: Path) -> list[Copy]:
 
 
 def export_copies(copies: Sequence[Copy]) -> bytes:
-    """The content of a file that `read_copies` reads anywhere."""
+    """Serialize copies to a portable file for `read_copies`."""
     rows = [
         [
             public_key_from_did(copy.log),
@@ -113,7 +113,7 @@ def _read_row(source: str, row: Any) -> Copy:
         source,
         log,
         False,
-        tuple(map(_record, records)),
+        tuple(map(_check_record, records)),
         missing,
         tuple(read_checkpoint(log, one) for one in checkpoints),
         tuple(map(read_cosignature, cosignatures)),
@@ -122,7 +122,7 @@ def _read_row(source: str, row: Any) -> Copy:
 
 
 def _read_database(file: Path) -> list[Copy]:
-    """Reads only: the ledger may be in use, or another agent's."""
+    """Read a ledger without writing to it, since it may be in use or another agent's."""
     with closing(
         sqlite3.connect(f"{file.absolute().as_uri()}?mode=ro", uri=True, isolation_level=None)
     ) as database:
@@ -130,7 +130,7 @@ def _read_database(file: Path) -> list[Copy]:
         version = database.execute("PRAGMA user_version").fetchone()[0]
         if version != FORMAT or not has_schema(database):
             raise ValueError(f"its format ({version}) or its tables do not match format {FORMAT}")
-        database.execute("BEGIN")  # one state of it, while its agent may go on writing
+        database.execute("BEGIN")  # read one snapshot while the agent keeps writing
         logs = database.execute("SELECT name, own, fork FROM log ORDER BY own DESC, name").fetchall()
         return [_read_log(database, str(file), *row) for row in logs]
 
@@ -139,12 +139,12 @@ def _read_log(database: sqlite3.Connection, source: str, log: str, own: int, for
     public_key_from_did(log)
     records: list[bytes] = []
     missing = None
-    for place, data in database.execute(
+    for index, data in database.execute(
         "SELECT place, data FROM record WHERE log = ? ORDER BY place", (log,)
     ):
-        if place != len(records) and missing is None:
+        if index != len(records) and missing is None:
             missing = len(records)
-        records.append(_record(data))
+        records.append(_check_record(data))
     checkpoints = database.execute(
         "SELECT size, root, signature FROM checkpoint WHERE log = ? ORDER BY size", (log,)
     )
@@ -165,7 +165,7 @@ def _read_log(database: sqlite3.Connection, source: str, log: str, own: int, for
     )
 
 
-def _record(data: Any) -> bytes:
+def _check_record(data: Any) -> bytes:
     if type(data) is not bytes:
         raise ValueError("a record is not bytes")
     return data

@@ -1,14 +1,14 @@
-"""Neighbours keep copies of each other's logs, witness them, and find forks (sans-IO: no clock, no socket, no chance).
+"""Replication and witnessing of logs between neighbours, with fork detection. Sans-IO.
 
-Each message says what its sender holds of every log, and brings what the receiver lacked by its own last message. So do
-van Renesse et al., "Efficient Reconciliation and Flow Control for Anti-Entropy Protocols" (2008). So copies agree after
-any loss and after a partition, and nothing is sent twice for long.
+Each message lists its sender's state of every log, and carries the records that the receiver lacked according to its
+last message, as in van Renesse et al., "Efficient Reconciliation and Flow Control for Anti-Entropy Protocols" (2008).
+Copies therefore converge after any loss or partition, and duplicates soon stop.
 
-An agent that writes to a log's author cosigns the newest state it has followed that log to. Other agents get these
-cosignatures with the log's next records.
+An agent that writes to a log's author cosigns the newest state of that log that it has verified. Other agents receive
+these cosignatures with the log's next records.
 
-If two copies of a log had different roots at one size, the holder of the longer copy sends a consistency proof.
-Together with the checkpoint of the other copy it proves a fork. The proof is kept and passed on, and its holders take
+If two copies of a log have different roots at one size, the holder of the longer copy sends a consistency proof.
+Together with the other copy's checkpoint, it proves a fork. The proof is stored and forwarded, and its holders accept
 no further records of that log.
 """
 
@@ -38,31 +38,31 @@ from symphony_fl.society.ledger.wire import (
 )
 
 PART_BYTES = 64 << 10
-"""Of records in one message; one more step from checkpoint to checkpoint may go beyond it."""
+"""The budget for records in one message. The records of a single checkpoint may exceed it."""
 MAX_COSIGNATURES = 8
-"""Of one log in one message."""
+"""The maximum number of cosignatures per log in one message."""
 MAX_REREADINGS = 8
-"""Logs that are read from their beginning for one message, since the neighbour stands between two checkpoints."""
+"""The maximum number of logs replayed for one message, for a neighbour whose copy ends between two checkpoints."""
 
 
 class LedgerGossip:
-    """One agent's side of it.
+    """One agent's side of ledger replication.
 
     Parameters
     ----------
-    ledger : the agent's.
-    private_key : the agent's, 32 raw bytes: a witness signs.
+    ledger : the agent's ledger.
+    private_key : the agent's key, 32 raw bytes, for cosigning.
     authors : did:keys whose logs are copied.
     """
 
     def __init__(self, ledger: Ledger, private_key: bytes, authors: Collection[str]) -> None:
         self.ledger = ledger
         self.authors = authors
-        self.refused: Counter[str] = Counter()  # by name of the refusal, since the agent began
+        self.refused: Counter[str] = Counter()  # cumulative rejections by error name
         self._key = private_key
 
     def receive(self, peer: str, data: bytes) -> None:
-        """Take a message that a neighbour, a did:key, brought. What is refused is counted by name."""
+        """Process a message from the neighbour with did:key `peer`. Rejections are counted by name."""
         try:
             message = unpack_message(data)
         except Refusal as error:
@@ -74,35 +74,34 @@ class LedgerGossip:
             self.ledger.keep_holdings(peer, pack_holdings(message.holdings))
             for item in items:
                 try:
-                    self._take(item)
+                    self._store_item(item)
                 except Refusal as error:  # raised before anything of the item is written
                     self.refused[error.name] += 1
 
     def message_for(self, peer: str, now: float) -> bytes:
-        """What that neighbour is to be told. now: seconds since 1970."""
-        return pack_message(self._compose(peer, int(now)))
+        """Build the next message for a neighbour at the Unix time `now`."""
+        return pack_message(self._build_message(peer, int(now)))
 
-    # --- what came
+    # --- receiving
 
-    def _take(self, item: Fork | Dispute | Part | Cosignature) -> None:
-        """Raises Refusal."""
+    def _store_item(self, item: Fork | Dispute | Part | Cosignature) -> None:
+        """Validate and store one item of a message."""
         if isinstance(item, Fork):
             self.ledger.keep_fork(item)
         elif isinstance(item, Dispute):
-            mine = self.ledger.checkpoint_at(item.checkpoint.log, item.size)
-            if mine is not None:
-                self.ledger.keep_fork(Fork(mine, item.checkpoint, item.nodes))
+            local = self.ledger.checkpoint_at(item.checkpoint.log, item.size)
+            if local is not None:
+                self.ledger.keep_fork(Fork(local, item.checkpoint, item.nodes))
         elif isinstance(item, Part):
-            self._admit(item)
+            self._check_new_log(item)
             self.ledger.extend(item.start, item.records, item.checkpoint)
-        elif item.witness not in self.authors:  # or any number of made-up witnesses would be kept
+        elif item.witness not in self.authors:  # otherwise invented witnesses could fill the store
             raise UnknownSender(f"{item.log}: cosigned by unknown witness {item.witness}")
         elif item.log in self.ledger.logs():
             self.ledger.keep_cosignature(item)
 
-    def _admit(self, part: Part) -> None:
-        """A new log is taken if its author is known, by the key that names the log or by the one that signs it now, and
-        has no other log."""
+    def _check_new_log(self, part: Part) -> None:
+        """Raise UnknownSender for a new log, unless its first or current key is a known author without another log."""
         log = part.checkpoint.log
         if log in self.authors or log in self.ledger.logs():
             return
@@ -113,61 +112,68 @@ class LedgerGossip:
         if part.start or history.signer not in self.authors or history.signer in signers:
             raise UnknownSender(f"{log}: not the log of a known agent")
 
-    # --- what goes
+    # --- sending
 
-    def _compose(self, peer: str, now: int) -> Message:
-        """For a neighbour, by what it said last that it holds."""
-        said = self.ledger.holdings_of(peer)
-        known = {one.log: one for one in unpack_message(said).holdings} if said else {}
+    def _build_message(self, peer: str, now: int) -> Message:
+        """Build a message from the difference between the ledger and the neighbour's last reported holdings."""
+        reported = self.ledger.holdings_of(peer)
+        peer_holdings = {one.log: one for one in unpack_message(reported).holdings} if reported else {}
         holdings: list[Holding] = []
         parts: list[Part] = []
-        seen: list[Cosignature] = []
+        cosignatures: list[Cosignature] = []
         disputes: list[Dispute] = []
         forks: list[Fork] = []
-        room, rereadings = PART_BYTES, MAX_REREADINGS
+        bytes_left, rereadings = PART_BYTES, MAX_REREADINGS
         for log in self.ledger.logs():
             history, fork = self.ledger.history(log), self.ledger.fork(log)
             hint = sender_hint(public_key_from_did(log))
             root = history.tree.root[:ROOT_HINT_BYTES]
             holdings.append(Holding(hint, history.size, root, fork is not None))
-            theirs = known.get(hint, Holding(hint, 0, b"", False))
+            peer_holding = peer_holdings.get(hint, Holding(hint, 0, b"", False))
             if fork is not None:
-                if not theirs.forked and len(forks) < MAX_FORKS:
+                if not peer_holding.forked and len(forks) < MAX_FORKS:
                     forks.append(fork)
                 continue
             newest = self.ledger.checkpoint_at(log, history.size)
-            if newest is None or theirs.forked or theirs.size > history.size:
+            if newest is None or peer_holding.forked or peer_holding.size > history.size:
                 continue
             if history.signer == peer:
-                seen.insert(0, cosign(self._key, newest, now))  # where there are too many, it is not left out
-            if theirs.size and self.ledger.checkpoint_at(log, theirs.size) is None:
+                cosignatures.insert(
+                    0, cosign(self._key, newest, now)
+                )  # first, so that truncation cannot drop it
+            if peer_holding.size and self.ledger.checkpoint_at(log, peer_holding.size) is None:
                 rereadings -= 1
                 if rereadings < 0:
                     continue
-            if theirs.size and self.ledger.root_at(log, theirs.size)[:ROOT_HINT_BYTES] != theirs.root:
+            if (
+                peer_holding.size
+                and self.ledger.root_at(log, peer_holding.size)[:ROOT_HINT_BYTES] != peer_holding.root
+            ):
                 if len(disputes) < MAX_FORKS:
-                    disputes.append(self._dispute(theirs.size, newest))
-            elif theirs.size < history.size and room > 0:
-                parts.append(self._part(log, theirs.size, room))
-                room -= size_of(parts[-1].records)
+                    disputes.append(self._build_dispute(peer_holding.size, newest))
+            elif peer_holding.size < history.size and bytes_left > 0:
+                parts.append(self._build_part(log, peer_holding.size, bytes_left))
+                bytes_left -= size_of(parts[-1].records)
                 witnesses = sorted(self.ledger.cosignatures(log), key=lambda one: -one.size)
-                seen += witnesses[:MAX_COSIGNATURES]
-        return Message(tuple(holdings), tuple(parts), tuple(seen[:MAX_LISTED]), tuple(disputes), tuple(forks))
+                cosignatures += witnesses[:MAX_COSIGNATURES]
+        return Message(
+            tuple(holdings), tuple(parts), tuple(cosignatures[:MAX_LISTED]), tuple(disputes), tuple(forks)
+        )
 
-    def _part(self, log: str, start: int, room: int) -> Part:
-        """Records from `start` on, up to the last checkpoint that `room` bytes reach, or to the next one."""
+    def _build_part(self, log: str, start: int, bytes_left: int) -> Part:
+        """Return records from `start` to the last checkpoint within the budget, or at least to the next one."""
         records: list[bytes] = []
         end: Checkpoint | None = None
         for checkpoint in self.ledger.checkpoints(log, start, MAX_LISTED):
             step = self.ledger.records(log, start + len(records), checkpoint.size)
-            room -= size_of(step)
-            if end is not None and room < 0:
+            bytes_left -= size_of(step)
+            if end is not None and bytes_left < 0:
                 break
             records += step
             end = checkpoint
         assert end is not None  # a log ends at a checkpoint
         return Part(start, tuple(records), end)
 
-    def _dispute(self, size: int, newest: Checkpoint) -> Dispute:
+    def _build_dispute(self, size: int, newest: Checkpoint) -> Dispute:
         leaves = [leaf_hash(data) for data in self.ledger.records(newest.log)]
         return Dispute(size, newest, tuple(consistency_proof(leaves, size)))

@@ -1,8 +1,8 @@
-"""A log read from its beginning: how many records, their Merkle tree, and whose key signs for it by now.
+"""Replay of a log, which yields its size, its Merkle tree and its current signing key, and proofs of forks.
 
-An author that signs two checkpoints which do not continue each other has forked its log, as to tell two neighbours
-different things. Both checkpoints together with a consistency proof show this to anyone. An honest author cannot be
-accused so, since no other agent can sign its checkpoints. The proof is kept for good.
+An author that signs two inconsistent checkpoints has forked its log, for example to show two neighbours different
+records. The two checkpoints and a consistency proof demonstrate this to anyone. An honest author cannot be framed,
+since no other agent can sign its checkpoints. Proofs are stored permanently.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from symphony_fl.society.refusals import WrongHistory
 
 
 class History:
-    """A log up to some record.
+    """The state of a log after a prefix of its records.
 
     Parameters
     ----------
@@ -28,17 +28,17 @@ class History:
 
     def __init__(self, log: str) -> None:
         self.log = log
-        self.signer = log  # did:key whose signature checkpoints need from here on
+        self.signer = log  # did:key that must sign checkpoints from here on
         self.rotation = 0  # counter of the rotation that led to it
         self.tree = Tree()
 
     @property
     def size(self) -> int:
-        """Records."""
+        """The number of records."""
         return self.tree.size
 
     def append(self, data: bytes) -> None:
-        """Read one more record. A change of keys counts if the present key and the next one signed it."""
+        """Replay one more record. A key rotation takes effect if the current and the next key both signed it."""
         self.tree.append(leaf_hash(data))
         if not is_rotation(data):
             return
@@ -52,14 +52,14 @@ class History:
             self.signer, self.rotation = steps[0].new, steps[0].counter
 
     def check(self, checkpoint: Checkpoint) -> None:
-        """That the author signed exactly this.
+        """Verify that the author signed exactly this state.
 
         Raises
         ------
         WrongHistory
-            The checkpoint is of other records.
+            The checkpoint does not match these records.
         BadSignature
-            It is not signed by the key that speaks for the log here.
+            It is not signed by the log's current key.
         """
         if (checkpoint.log, checkpoint.size, checkpoint.root) != (self.log, self.size, self.tree.root):
             raise WrongHistory(f"{self.log}: checkpoint {checkpoint.size} does not match these records")
@@ -74,7 +74,7 @@ class Fork:
     Attributes
     ----------
     earlier, later : checkpoints of one log; `later` is at least as long.
-    nodes : consistency proof within `later`: what stood there when it was as long as `earlier`.
+    nodes : consistency proof within `later`, which gives its root at the size of `earlier`.
     """
 
     earlier: Checkpoint
@@ -86,7 +86,7 @@ class Fork:
 
         Parameters
         ----------
-        signers : did:keys that have spoken for the log, by the reader's own copy of it.
+        signers : did:keys that have signed the log, according to the verifier's own copy.
         """
         log, size = self.later.log, self.earlier.size
         if self.earlier.log != log or not 0 < size <= self.later.size:

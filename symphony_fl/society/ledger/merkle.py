@@ -1,8 +1,8 @@
 """The Merkle tree of a log, as RFC 9162 (section 2.1) defines it, over SHA-256.
 
-A tree is kept as the roots of its maximal perfect subtrees, largest first: at most log2 n + 1 hashes, from which both
-the root and every later tree follow. The proof that one tree continues another is made of the same: the subtrees of the
-earlier tree, then those that follow up to the later one.
+A tree is stored as the roots of its maximal perfect subtrees, largest first: at most log2 n + 1 hashes, from which
+both the root and every later tree follow. A consistency proof has the same form: the subtrees of the earlier tree,
+then those that follow up to the later one.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ HASH_BYTES = 32
 
 
 def leaf_hash(data: bytes) -> bytes:
-    """The hash of one record."""
+    """Return the leaf hash of a record."""
     return hashlib.sha256(b"\0" + data).digest()
 
 
-def _join(left: bytes, right: bytes) -> bytes:
+def _hash_children(left: bytes, right: bytes) -> bytes:
     return hashlib.sha256(b"\1" + left + right).digest()
 
 
@@ -31,7 +31,7 @@ class Tree:
 
     @classmethod
     def restored(cls, size: int, nodes: Sequence[bytes]) -> Tree:
-        """The tree of that size whose `nodes` these are. Raises ValueError where there are more or fewer."""
+        """Rebuild a tree from its size and its `nodes`. Raises ValueError for a wrong number of nodes."""
         tree = cls()
         tree.grow(nodes, size)
         return tree
@@ -67,19 +67,19 @@ class Tree:
             return hashlib.sha256().digest()
         root = self._subtrees[-1][1]
         for _, node in reversed(self._subtrees[:-1]):
-            root = _join(node, root)
+            root = _hash_children(node, root)
         return root
 
     def _push(self, node: bytes, height: int) -> None:
         self.size += 1 << height
         while self._subtrees and self._subtrees[-1][0] == height:
-            node = _join(self._subtrees.pop()[1], node)
+            node = _hash_children(self._subtrees.pop()[1], node)
             height += 1
         self._subtrees.append((height, node))
 
 
 def subtrees(start: int, end: int) -> Iterator[tuple[int, int]]:
-    """(first leaf, height) of the perfect subtrees that cover the leaves from `start` to `end`, in order."""
+    """Yield (first leaf, height) of the perfect subtrees that cover the leaves from `start` to `end`, in order."""
     while start < end:
         height = (end - start).bit_length() - 1
         if start:
@@ -89,33 +89,33 @@ def subtrees(start: int, end: int) -> Iterator[tuple[int, int]]:
 
 
 def consistency_proof(leaves: Sequence[bytes], earlier: int) -> list[bytes]:
-    """Nodes that show how the tree over all `leaves` continues the one over the first `earlier` of them."""
+    """Return the nodes that prove that the tree over `leaves` extends the one over the first `earlier`."""
     cover = [*subtrees(0, earlier), *subtrees(earlier, len(leaves))]
-    return [_root(leaves[start : start + (1 << height)]) for start, height in cover]
+    return [_compute_root(leaves[start : start + (1 << height)]) for start, height in cover]
 
 
 def earlier_root(nodes: Sequence[bytes], earlier: int, size: int, root: bytes) -> bytes:
-    """The root that the tree of `size` leaves with this root had at `earlier` leaves.
+    """Verify a consistency proof, and return the root that the tree of `size` leaves had at `earlier` leaves.
 
     Parameters
     ----------
-    nodes : as `consistency_proof` makes them.
+    nodes : the output of `consistency_proof`.
 
     Raises
     ------
     ValueError
         The nodes do not lead to `root`.
     """
-    kept = len(list(subtrees(0, earlier)))
-    tree = Tree.restored(earlier, nodes[:kept])
-    found = tree.root
-    tree.grow(nodes[kept:], size)
+    prefix_nodes = len(list(subtrees(0, earlier)))
+    tree = Tree.restored(earlier, nodes[:prefix_nodes])
+    prefix_root = tree.root
+    tree.grow(nodes[prefix_nodes:], size)
     if tree.root != root:
         raise ValueError(f"the proof does not lead to the root at {size}")
-    return found
+    return prefix_root
 
 
-def _root(leaves: Sequence[bytes]) -> bytes:
+def _compute_root(leaves: Sequence[bytes]) -> bytes:
     tree = Tree()
     for leaf in leaves:
         tree.append(leaf)

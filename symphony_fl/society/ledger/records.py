@@ -1,8 +1,8 @@
-"""What stands in a log (appendix A): contributions, capabilities, measurements of others, roles, changes of keys.
+"""The records of a log (appendix A): contributions, capabilities, endorsements, roles and key rotations.
 
 A record is canonical msgpack, `[version, kind, ...]`. It has no signature of its own: the log's checkpoints sign all
-records (`checkpoints.py`). It has no time either, since an author could name any; cosignatures tell when a witness saw
-it. Statements that also travel alone, such as capabilities, stand in a record as they were signed.
+records (`checkpoints.py`). It has no time either, since an author could name any; cosignatures show when a witness
+saw it. Standalone statements, such as capabilities, are embedded with their signatures.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _VERSION = 1
 
 @dataclass(frozen=True)
 class Contribution:
-    """What an agent did in one round of a run. Others confirm it by naming the round among those they merged.
+    """An agent's work in one round of a run. Others confirm it by listing that round among those they merged.
 
     Attributes
     ----------
@@ -59,12 +59,12 @@ class Contribution:
         check_number("round", self.round, 0, MAX_COUNT)
         check_number("sent", self.sent, 0, 1 << 62)
         check_digest("adapter", self.adapter)
-        for skill, mean, count in _rows("rewards", self.rewards, 3, MAX_SKILLS):
+        for skill, mean, count in _check_rows("rewards", self.rewards, 3, MAX_SKILLS):
             check_name("skill", skill)
             check_number("attempts", count, 1, MAX_COUNT)
             if type(mean) is not float or not 0 <= mean <= 1:
                 raise ValueError(f"reward = {str(mean)[:40]}: must be a float from 0 to 1")
-        for hint, round in _rows("merged", self.merged, 2, MAX_MERGED):
+        for hint, round in _check_rows("merged", self.merged, 2, MAX_MERGED):
             check_number("round", round, 0, MAX_COUNT)
             if type(hint) is not bytes or len(hint) != SENDER_HINT_BYTES:
                 raise ValueError(f"merged: a key hint must have {SENDER_HINT_BYTES} bytes")
@@ -72,7 +72,7 @@ class Contribution:
 
 @dataclass(frozen=True)
 class CapabilityRecord:
-    """What the author says that it can do: a signed statement (`identity/capabilities.py`)."""
+    """The author's signed capability statement (`identity/capabilities.py`)."""
 
     statement: bytes
 
@@ -82,7 +82,7 @@ class CapabilityRecord:
 
 @dataclass(frozen=True)
 class EndorsementRecord:
-    """What the author measured of another agent: a signed statement (`identity/endorsements.py`)."""
+    """The author's signed measurement of another agent (`identity/endorsements.py`)."""
 
     statement: bytes
 
@@ -92,7 +92,7 @@ class EndorsementRecord:
 
 @dataclass(frozen=True)
 class RoleRecord:
-    """The author grants a role to an agent, a did:key, or takes it back."""
+    """The author grants a role to the did:key `subject`, or revokes it."""
 
     subject: str
     role: str
@@ -130,7 +130,7 @@ _ROTATION = pack([_VERSION, "rotation", b""])[:-2]
 
 
 def encode(record: Record) -> bytes:
-    """The bytes that stand in the log."""
+    """Serialize a record."""
     if isinstance(record, RoleRecord):
         fields: list[object] = [public_key_from_did(record.subject), record.role, record.granted]
     else:
@@ -139,12 +139,12 @@ def encode(record: Record) -> bytes:
 
 
 def decode(data: bytes) -> Record:
-    """The record behind bytes of a log.
+    """Parse a record.
 
     Raises
     ------
-    Refusal
-        Oversized, WrongVersion or Malformed; the author wrote no record that this version reads.
+    Oversized, WrongVersion, Malformed
+        The bytes are not a record that this version can read.
     """
     if len(data) > RECORD_LIMIT:
         raise Oversized(f"a record has {len(data)} bytes; the limit is {RECORD_LIMIT}")
@@ -165,16 +165,16 @@ def decode(data: bytes) -> Record:
 
 
 def is_rotation(data: bytes) -> bool:
-    """Whether a record changes the key; told from its first bytes, since every record of a long log is asked."""
+    """Return whether a record is a key rotation. Reads only its prefix, since replay tests every record."""
     return data.startswith(_ROTATION)
 
 
-def _rows(what: str, rows: Any, width: int, most: int) -> Any:
-    if type(rows) is not tuple or len(rows) > most or any(len(row) != width for row in rows):
-        raise ValueError(f"{what}: must be at most {most} rows of {width}")
+def _check_rows(field: str, rows: Any, width: int, limit: int) -> Any:
+    if type(rows) is not tuple or len(rows) > limit or any(len(row) != width for row in rows):
+        raise ValueError(f"{field}: must be at most {limit} rows of {width}")
     return rows
 
 
-def _check_bytes(what: str, value: Any, most: int) -> None:
-    if type(value) is not bytes or not 0 < len(value) <= most:
-        raise ValueError(f"{what}: must be 1 to {most} bytes")
+def _check_bytes(field: str, value: Any, limit: int) -> None:
+    if type(value) is not bytes or not 0 < len(value) <= limit:
+        raise ValueError(f"{field}: must be 1 to {limit} bytes")

@@ -1,10 +1,10 @@
-"""The tables of a ledger file, and that a file has these and no others.
+"""The schema of a ledger file, and a check that a file has exactly these tables.
 
-log          one row per log: where it stands, whose key signs it, the proof of a fork if there is one
-record       what stands in the logs
-checkpoint   what their authors signed
-cosignature  the newest statement of every witness
-peer         what each neighbour said last that it holds
+log          one row per log: its size and tree, its signing key, and any proof of a fork
+record       the logs' records
+checkpoint   the authors' signatures
+cosignature  each witness's newest signature
+peer         each neighbour's last reported holdings
 """
 
 from __future__ import annotations
@@ -32,11 +32,11 @@ PRAGMA user_version = {FORMAT};
 
 
 def has_schema(database: sqlite3.Connection) -> bool:
-    """Whether a file holds exactly these tables. Another user's file could have views in their place that never end."""
+    """Return whether a database has exactly these tables. An untrusted file could hold endless views instead."""
     with closing(sqlite3.connect(":memory:")) as fresh:
         fresh.executescript(SCHEMA)
-        return _objects(database) == _objects(fresh)
+        return _list_objects(database) == _list_objects(fresh)
 
 
-def _objects(database: sqlite3.Connection) -> list[tuple[str, str, str]]:
+def _list_objects(database: sqlite3.Connection) -> list[tuple[str, str, str]]:
     return database.execute("SELECT type, name, sql FROM sqlite_master ORDER BY name").fetchall()

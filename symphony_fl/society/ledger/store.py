@@ -1,8 +1,9 @@
-"""A ledger on disk: the agent's own log, copies of others' logs, and what is known about them, in one SQLite file.
+"""A ledger in one SQLite file: the agent's own log, copies of other logs, and their signatures.
 
-Records are only ever added. Each addition is one transaction in SQLite's write-ahead log with full synchronisation.
-Once `append` returns, the records survive a kill and a power cut, and none is there by half. The file keeps the state
-of every log's Merkle tree, so adding takes the same time however long a log is; `audit.py` trusts none of that.
+Records are append-only. Each addition is one transaction in SQLite's write-ahead log with full synchronisation, so
+once `append` returns, the records survive a kill or a power cut, and none is partly written. The file stores the
+state of every log's Merkle tree, so appending takes the same time however long a log is. `audit.py` trusts none of
+that.
 """
 
 from __future__ import annotations
@@ -25,30 +26,30 @@ from symphony_fl.society.ledger.wire import pack_fork, unpack_fork
 from symphony_fl.society.refusals import Forked, WrongHistory
 
 BATCH_BYTES = 256 << 10
-"""Of records that are added at once, each with `ROW_BYTES` more: they travel in one message."""
+"""The maximum size of a batch of records, counting `ROW_BYTES` extra for each, so that it fits in one message."""
 MAX_LOGS = 1024
 MAX_LOG_BYTES = 64 << 20
-"""Of records copied from one other agent, each with `ROW_BYTES` more."""
+"""The maximum size of the records copied from one other agent, counting `ROW_BYTES` extra for each."""
 ROW_BYTES = 128
 
 
 class LedgerError(LocalError, RuntimeError):
-    """A ledger that cannot be read, or must not be written; the message names the file and what is wrong."""
+    """A ledger cannot be read, or must not be written. The message names the file and the problem."""
 
 
 class Ledger:
-    """An agent's ledger, held open.
+    """An agent's open ledger.
 
     Parameters
     ----------
-    path : the file, made when it is not there; SQLite keeps `-wal` and `-shm` beside it while it is open.
-    private_key : the agent's, 32 raw bytes.
-    rotations : the agent's changes of keys; those that the log does not know yet are recorded now.
+    path : the file, created if it is missing; SQLite adds `-wal` and `-shm` files while it is open.
+    private_key : the agent's key, 32 raw bytes.
+    rotations : the agent's key rotations; any that the log lacks are recorded now.
 
     Raises
     ------
     LedgerError
-        The file is no ledger, is damaged, or holds the log of a key that did not sign over to this one.
+        The file is not a ledger, is corrupt, or holds the log of a key that was not rotated to this one.
     """
 
     def __init__(self, path: Path, private_key: bytes, rotations: bytes = b"") -> None:
@@ -57,9 +58,9 @@ class Ledger:
         self.did = did_from_public_key(public_key_of(private_key))
         self._database = sqlite3.connect(path, isolation_level=None)  # transactions are begun explicitly
         try:
-            self._open()
+            self._prepare_database()
             with self.transaction():
-                self.log = self._own_log(rotations)  # did:key that names the agent's own log
+                self.log = self._open_own_log(rotations)  # did:key that names the agent's own log
         except sqlite3.DatabaseError as error:
             self._database.close()
             raise LedgerError(f"{path}: cannot be opened as a ledger ({error})") from None
@@ -72,7 +73,7 @@ class Ledger:
 
     @contextmanager
     def transaction(self) -> Iterator[None]:
-        """All that is written in this block is on disk at its end, or none of it. Blocks may be nested."""
+        """Commit the block's writes atomically and durably. Blocks may be nested."""
         if self._database.in_transaction:
             yield
             return
@@ -92,7 +93,7 @@ class Ledger:
         Raises
         ------
         ValueError
-            A record that others would refuse, or more than `BATCH_BYTES` at once, which no message could carry.
+            A record exceeds the size that others accept, or the batch exceeds `BATCH_BYTES`.
         """
         if any(len(data) > RECORD_LIMIT for data in records):
             raise ValueError(f"a record has {max(map(len, records))} bytes; the limit is {RECORD_LIMIT}")
@@ -102,12 +103,12 @@ class Ledger:
             return self._append(records)
 
     def append_once(self, record: bytes, place: int) -> None:
-        """Add a record that was made when the own log had `place` records, unless it is there already.
+        """Append a record idempotently. It was created when the agent's log had `place` records.
 
         Raises
         ------
         LedgerError
-            The log has become shorter since: signing on would fork it.
+            The log has become shorter since: signing further records would fork it.
         """
         with self.transaction():
             if self.history(self.log).size < place:
@@ -131,17 +132,22 @@ class Ledger:
     # --- copies of others' logs
 
     def extend(self, start: int, records: Sequence[bytes], checkpoint: Checkpoint) -> int:
-        """Continue the copy of a log by records that its author signed; returns how many were new.
+        """Extend the copy of a log with records that its author signed, and return how many were new.
 
         Parameters
         ----------
-        start : records of the log before these.
+        start : the number of the log's records before these.
 
         Raises
         ------
-        Refusal
-            WrongHistory, BadSignature: not what the author signed, or not next. Forked: the author signed two
-            histories. NoRoom: as many logs, or bytes of one, as are kept. Oversized: no message could pass them on.
+        WrongHistory, BadSignature
+            The records do not follow the copy, or the author did not sign them.
+        Forked
+            The author signed two histories.
+        NoRoom
+            The limit on logs, or on one log's bytes, is reached.
+        Oversized
+            The batch is too large to forward in one message.
         """
         if size_of(records) > BATCH_BYTES:
             raise Oversized(
@@ -155,30 +161,29 @@ class Ledger:
                 raise WrongHistory(
                     f"{checkpoint.log}: the received records start at {start}, but only {history.size} are known"
                 )
-            known, new = history.size, records[history.size - start :]
+            stored_size, new = history.size, records[history.size - start :]
             if not new:
                 return 0
-            used = self._number("SELECT bytes FROM log WHERE name = ?", checkpoint.log)
-            if used + size_of(new) > MAX_LOG_BYTES or (not known and len(self.logs()) >= MAX_LOGS):
+            used = self._query_int("SELECT bytes FROM log WHERE name = ?", checkpoint.log)
+            if used + size_of(new) > MAX_LOG_BYTES or (not stored_size and len(self.logs()) >= MAX_LOGS):
                 raise NoRoom(f"{checkpoint.log}: {len(new)} more records would exceed the storage limit")
             for data in new:
                 signer = history.signer
                 history.append(data)
-                if (
-                    is_rotation(data) and history.signer == signer
-                ):  # each would cost every reader of the log time
+                # An invalid rotation would cost every reader of the log a signature check.
+                if is_rotation(data) and history.signer == signer:
                     raise WrongHistory(f"{checkpoint.log}: record {history.size} is not a valid key rotation")
             history.check(checkpoint)
-            self._write(history, known, new, checkpoint)
+            self._write(history, stored_size, new, checkpoint)
             return len(new)
 
     def keep_fork(self, fork: Fork) -> bool:
-        """Keep the proof that an author signed two histories; False if one is kept already.
+        """Store a proof that an author signed two histories. Return False if the log is unknown or already has one.
 
         Raises
         ------
-        Refusal
-            It proves nothing about a log that is known here.
+        WrongHistory, BadSignature
+            The proof is invalid.
         """
         log = fork.later.log
         if log not in self.logs() or self.fork(log) is not None:
@@ -188,13 +193,12 @@ class Ledger:
         return True
 
     def keep_cosignature(self, seen: Cosignature) -> bool:
-        """Keep a witness's newest statement about a log; False if it says nothing new, or is about no checkpoint that
-        is known here."""
-        known = self._number(
+        """Store a witness's newest cosignature. Return False if it is old, invalid or of an unknown checkpoint."""
+        stored_size = self._query_int(
             "SELECT max(size) FROM cosignature WHERE log = ? AND witness = ?", seen.log, seen.witness
         )
         signed = self.checkpoint_at(seen.log, seen.size)
-        if seen.size <= known or signed is None or signed.root != seen.root or not seen.is_signed:
+        if seen.size <= stored_size or signed is None or signed.root != seen.root or not seen.is_signed:
             return False
         row = (seen.log, seen.witness, seen.size, seen.root, seen.time, seen.signature)
         self._database.execute("REPLACE INTO cosignature VALUES (?, ?, ?, ?, ?, ?)", row)
@@ -203,51 +207,50 @@ class Ledger:
     # --- reading
 
     def logs(self) -> list[str]:
-        """The did:keys that name the logs held here, the agent's own first."""
+        """Return the did:keys that name the stored logs, the agent's own first."""
         return [name for (name,) in self._database.execute("SELECT name FROM log ORDER BY own DESC, name")]
 
     def history(self, log: str) -> History:
-        """Where a log stands; an empty history for one that is not held here."""
+        """Return a log's current state, which is empty for an unknown log."""
         history = History(log)
         query = "SELECT size, nodes, signer, rotation FROM log WHERE name = ?"
         row = self._database.execute(query, (log,)).fetchone()
         if row is not None:
             size, nodes, history.signer, history.rotation = row
-            pieces = [nodes[at : at + HASH_BYTES] for at in range(0, len(nodes), HASH_BYTES)]
-            history.tree = Tree.restored(size, pieces)
+            hashes = [nodes[offset : offset + HASH_BYTES] for offset in range(0, len(nodes), HASH_BYTES)]
+            history.tree = Tree.restored(size, hashes)
         return history
 
     def records(self, log: str, start: int = 0, end: int = 1 << 62) -> list[bytes]:
-        """The records of a log from `start` up to `end`."""
+        """Return the records of a log from `start` up to `end`."""
         query = "SELECT data FROM record WHERE log = ? AND place >= ? AND place < ? ORDER BY place"
         return [data for (data,) in self._database.execute(query, (log, start, end))]
 
     def checkpoints(self, log: str, start: int, most: int) -> list[Checkpoint]:
-        """What the author signed of a log beyond its first `start` records: the `most` shortest, in order."""
+        """Return a log's first `most` checkpoints beyond `start` records, in order."""
         query = "SELECT log, size, root, signature FROM checkpoint WHERE log = ? AND size > ? ORDER BY size LIMIT ?"
         return [Checkpoint(*row) for row in self._database.execute(query, (log, start, most))]
 
     def cosignatures(self, log: str) -> list[Cosignature]:
-        """The newest statement of every witness of a log."""
+        """Return the newest statement of every witness of a log."""
         query = (
             "SELECT log, size, root, witness, time, signature FROM cosignature WHERE log = ? ORDER BY witness"
         )
         return [Cosignature(*row) for row in self._database.execute(query, (log,))]
 
     def fork(self, log: str) -> Fork | None:
-        """The proof that the log's author signed two histories, if there is one."""
+        """Return the proof that the log's author signed two histories, if there is one."""
         row = self._database.execute("SELECT fork FROM log WHERE name = ?", (log,)).fetchone()
         return None if row is None or row[0] is None else unpack_fork(row[0])
 
     def checkpoint_at(self, log: str, size: int) -> Checkpoint | None:
-        """What the author signed at that size, if that is known here."""
+        """Return a log's checkpoint at this size, if it is stored."""
         query = "SELECT log, size, root, signature FROM checkpoint WHERE log = ? AND size = ?"
         row = self._database.execute(query, (log, size)).fetchone()
         return None if row is None else Checkpoint(*row)
 
     def root_at(self, log: str, size: int) -> bytes:
-        """The root that the log's tree had at that size, which is at most the present one. Reads the log where there is
-        no checkpoint."""
+        """Return a log's root at a size up to the current one. Replays the log if no checkpoint has that size."""
         signed = self.checkpoint_at(log, size)
         if signed is not None:
             return signed.root
@@ -257,27 +260,27 @@ class Ledger:
         return tree.root
 
     def signers(self, log: str) -> set[str]:
-        """The did:keys that have spoken for a log."""
-        history, found = History(log), {log}
+        """Return all did:keys that have been a log's signing key."""
+        history, keys = History(log), {log}
         query = "SELECT data FROM record WHERE log = ? AND length(data) BETWEEN 196 AND 256 ORDER BY place"
         for (data,) in self._database.execute(query, (log,)):
             if is_rotation(data):
                 history.append(data)
-                found.add(history.signer)
-        return found
+                keys.add(history.signer)
+        return keys
 
-    # --- what neighbours hold
+    # --- neighbours' holdings
 
     def holdings_of(self, peer: str) -> bytes:
-        """What `keep_holdings` was last given for a neighbour."""
+        """Return a neighbour's last reported holdings, or empty bytes."""
         row = self._database.execute("SELECT holdings FROM peer WHERE name = ?", (peer,)).fetchone()
         return b"" if row is None else bytes(row[0])
 
     def keep_holdings(self, peer: str, holdings: bytes) -> None:
-        """Remember what a neighbour said that it holds."""
+        """Store a neighbour's reported holdings."""
         self._database.execute("REPLACE INTO peer VALUES (?, ?)", (peer, holdings))
 
-    # --- inside
+    # --- internals
 
     def _write(self, history: History, start: int, records: Sequence[bytes], checkpoint: Checkpoint) -> None:
         rows = ((history.log, start + offset, data) for offset, data in enumerate(records))
@@ -291,16 +294,16 @@ class Ledger:
             (history.log, *state, size_of(records)),
         )
 
-    def _open(self) -> None:
-        if not self._number("SELECT count(*) FROM sqlite_master"):
+    def _prepare_database(self) -> None:
+        if not self._query_int("SELECT count(*) FROM sqlite_master"):
             self._database.execute("PRAGMA journal_mode = WAL")
             self._database.executescript(f"BEGIN IMMEDIATE; {SCHEMA} COMMIT;")
-        elif self._number("PRAGMA user_version") != FORMAT or not has_schema(self._database):
+        elif self._query_int("PRAGMA user_version") != FORMAT or not has_schema(self._database):
             raise LedgerError(f"{self.path}: not a ledger of format {FORMAT}")
         self._database.execute("PRAGMA synchronous = FULL")
 
-    def _own_log(self, rotations: bytes) -> str:
-        """Found the agent's log, or find it and bring its key up to date."""
+    def _open_own_log(self, rotations: bytes) -> str:
+        """Create the agent's log, or find it and record any new key rotations. Return its name."""
         row = self._database.execute("SELECT name, signer, rotation FROM log WHERE own = 1").fetchone()
         if row is None:
             self._database.execute(
@@ -318,11 +321,11 @@ class Ledger:
             self.append([encode(RotationRecord(step.data)) for step in steps])
         return self.log
 
-    def _number(self, query: str, *values: object) -> int:
+    def _query_int(self, query: str, *values: object) -> int:
         row = self._database.execute(query, values).fetchone()
         return int(row[0] or 0) if row else 0
 
 
 def size_of(records: Sequence[bytes]) -> int:
-    """Bytes that records take on disk, roughly."""
+    """Estimate the bytes that records take on disk."""
     return sum(map(len, records)) + ROW_BYTES * len(records)

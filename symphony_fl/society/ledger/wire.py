@@ -1,10 +1,10 @@
-"""How ledgers travel: messages between neighbours, and files that anyone can check. Canonical msgpack, bounded.
+"""The wire formats of ledger messages and exported files, in size-limited canonical msgpack.
 
     message = mark (4 bytes) | [version, holdings, parts, cosignatures, disputes, forks]
     file    = mark (4 bytes) | [version, [copy of a log, ...]]
 
-Neither is signed: all that matters in them carries its author's signature. Only what a neighbour says that it holds is
-taken at its word, and decides no more than what is sent to it.
+Neither is signed, because their contents carry their authors' signatures. Only a neighbour's holdings are taken on
+trust, and they affect only the records sent to that neighbour.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ from symphony_fl.society.ledger.merkle import HASH_BYTES
 from symphony_fl.society.ledger.records import RECORD_LIMIT
 
 MARK = b"SFLG"
-"""The first bytes of a ledger message. As the length of an envelope's header they would be out of range."""
+"""The magic bytes of a ledger message. Read as an envelope's header length, they are out of range."""
 FILE_MARK = b"SFLX"
 MESSAGE_LIMIT = 1 << 20  # bytes
 FILE_LIMIT = 1 << 30
 ROOT_HINT_BYTES = 16
 MAX_SIZE = 1 << 40  # records of a log
-MAX_LISTED = 1024  # entries of each list of a message
+MAX_LISTED = 1024  # maximum length of each list in a message
 MAX_FORKS = 8  # proofs of forks in a message, and as many disputes: checking one reads a log
 
 _VERSION = 1
@@ -39,8 +39,7 @@ _T = TypeVar("_T")
 
 @dataclass(frozen=True)
 class Holding:
-    """What a neighbour has of a log: hint of the key that names it, records, first bytes of the root, whether it knows
-    of a fork."""
+    """A neighbour's state of a log: its key's hint, its size, a prefix of its root, and whether a fork is known."""
 
     log: bytes
     size: int
@@ -59,7 +58,7 @@ class Part:
 
 @dataclass(frozen=True)
 class Dispute:
-    """The receiver's copy of a log had another root at `size` than the log that leads to this checkpoint."""
+    """A consistency proof for a receiver whose copy of a log has a different root at `size`."""
 
     size: int
     checkpoint: Checkpoint
@@ -68,7 +67,7 @@ class Dispute:
 
 @dataclass(frozen=True)
 class Message:
-    """What one neighbour tells another."""
+    """A ledger message between neighbours."""
 
     holdings: tuple[Holding, ...] = ()
     parts: tuple[Part, ...] = ()
@@ -78,26 +77,26 @@ class Message:
 
 
 def is_ledger_message(data: bytes) -> bool:
-    """Whether these bytes claim to be a ledger message."""
+    """Return whether unverified bytes are marked as a ledger message."""
     return data.startswith(MARK)
 
 
 def pack_message(message: Message) -> bytes:
-    """The bytes of a message."""
+    """Serialize a message."""
     return MARK + pack(
         [
             _VERSION,
             [[one.log, one.size, one.root, one.forked] for one in message.holdings],
-            [[one.start, list(one.records), _checkpoint(one.checkpoint)] for one in message.parts],
+            [[one.start, list(one.records), _encode_checkpoint(one.checkpoint)] for one in message.parts],
             [cosignature_fields(one) for one in message.cosignatures],
-            [[one.size, _checkpoint(one.checkpoint), list(one.nodes)] for one in message.disputes],
-            [_fork(one) for one in message.forks],
+            [[one.size, _encode_checkpoint(one.checkpoint), list(one.nodes)] for one in message.disputes],
+            [_encode_fork(one) for one in message.forks],
         ]
     )
 
 
 def unpack_message(data: bytes) -> Message:
-    """The message behind bytes. Nothing in it is verified yet. Raises Oversized, WrongVersion or Malformed."""
+    """Parse a message without verifying its signatures. Raises Oversized, WrongVersion or Malformed."""
     if len(data) > MESSAGE_LIMIT:
         raise Oversized(f"the ledger message has {len(data)} bytes; the limit is {MESSAGE_LIMIT}")
     if not is_ledger_message(data):
@@ -107,71 +106,76 @@ def unpack_message(data: bytes) -> Message:
     def read() -> Message:
         _, holdings, parts, cosignatures, disputes, forks = fields
         return Message(
-            _each(holdings, _read_holding),
-            _each(parts, _read_part),
-            _each(cosignatures, read_cosignature),
-            _each(disputes, _read_dispute, MAX_FORKS),
-            _each(forks, _read_fork, MAX_FORKS),
+            _read_list(holdings, _read_holding),
+            _read_list(parts, _read_part),
+            _read_list(cosignatures, read_cosignature),
+            _read_list(disputes, _read_dispute, MAX_FORKS),
+            _read_list(forks, _read_fork, MAX_FORKS),
         )
 
     return checked("ledger message", read)
 
 
 def pack_fork(fork: Fork) -> bytes:
-    """The bytes of a proof, to be kept."""
-    return pack([_VERSION, _fork(fork)])
+    """Serialize a proof of a fork for storage."""
+    return pack([_VERSION, _encode_fork(fork)])
 
 
 def unpack_fork(data: bytes) -> Fork:
-    """What `pack_fork` was given. Raises WrongVersion or Malformed."""
+    """Parse the output of `pack_fork`. Raises WrongVersion or Malformed."""
     fields = unpack(data, "proof of a fork", _VERSION)
     return checked("proof of a fork", lambda: _read_fork(fields[1]))
 
 
 def pack_holdings(holdings: Sequence[Holding]) -> bytes:
-    """What a neighbour holds, to be kept."""
+    """Serialize a neighbour's holdings for storage."""
     return pack_message(Message(tuple(holdings)))
 
 
 def checkpoint_fields(one: Checkpoint) -> list[object]:
-    """A checkpoint without its log's name."""
+    """Return a checkpoint's wire fields, without its log's name."""
     return [one.size, one.root, one.signature]
 
 
 def read_checkpoint(log: str, row: Any) -> Checkpoint:
-    """What `checkpoint_fields` was given. Raises ValueError or TypeError."""
+    """Parse the output of `checkpoint_fields`. Raises ValueError or TypeError."""
     size, root, signature = row
     check_number("size", size, 0, MAX_SIZE)
-    return Checkpoint(log, size, _bytes(root, HASH_BYTES), _bytes(signature, SIGNATURE_BYTES))
+    return Checkpoint(log, size, _check_bytes(root, HASH_BYTES), _check_bytes(signature, SIGNATURE_BYTES))
 
 
 def cosignature_fields(one: Cosignature) -> list[object]:
-    """A cosignature as it travels."""
+    """Return a cosignature's wire fields."""
     keys = public_key_from_did(one.log), public_key_from_did(one.witness)
     return [*keys, one.size, one.root, one.time, one.signature]
 
 
 def read_cosignature(row: Any) -> Cosignature:
-    """What `cosignature_fields` was given. Raises ValueError or TypeError."""
+    """Parse the output of `cosignature_fields`. Raises ValueError or TypeError."""
     log, witness, size, root, time, signature = row
     check_number("size", size, 0, MAX_SIZE)
     check_number("time", time, 0, TIME_LIMIT)
     names = did_from_public_key(log), did_from_public_key(witness)
     return Cosignature(
-        names[0], size, _bytes(root, HASH_BYTES), names[1], time, _bytes(signature, SIGNATURE_BYTES)
+        names[0],
+        size,
+        _check_bytes(root, HASH_BYTES),
+        names[1],
+        time,
+        _check_bytes(signature, SIGNATURE_BYTES),
     )
 
 
 def checked(what: str, read: Callable[[], _T]) -> _T:
-    """The result of reading unpacked fields; Malformed where they are not as they should be."""
+    """Call `read` and return its result, converting parsing errors to Malformed."""
     try:
         return read()
     except (TypeError, ValueError, IndexError) as error:
         raise Malformed(f"{what}: {error}") from None
 
 
-def _checkpoint(one: Checkpoint) -> list[object]:
-    return [public_key_from_did(one.log), *checkpoint_fields(one)]
+def _encode_checkpoint(checkpoint: Checkpoint) -> list[object]:
+    return [public_key_from_did(checkpoint.log), *checkpoint_fields(checkpoint)]
 
 
 def _read_checkpoint(row: Any) -> Checkpoint:
@@ -179,13 +183,13 @@ def _read_checkpoint(row: Any) -> Checkpoint:
     return read_checkpoint(did_from_public_key(log), fields)
 
 
-def _fork(fork: Fork) -> list[object]:
-    return [_checkpoint(fork.earlier), _checkpoint(fork.later), list(fork.nodes)]
+def _encode_fork(fork: Fork) -> list[object]:
+    return [_encode_checkpoint(fork.earlier), _encode_checkpoint(fork.later), list(fork.nodes)]
 
 
 def _read_fork(row: Any) -> Fork:
     earlier, later, nodes = row
-    return Fork(_read_checkpoint(earlier), _read_checkpoint(later), _each(nodes, _read_node))
+    return Fork(_read_checkpoint(earlier), _read_checkpoint(later), _read_list(nodes, _read_node))
 
 
 def _read_holding(row: Any) -> Holding:
@@ -193,7 +197,7 @@ def _read_holding(row: Any) -> Holding:
     check_number("size", size, 0, MAX_SIZE)
     if type(forked) is not bool:
         raise ValueError("forked: must be true or false")
-    return Holding(_bytes(log, SENDER_HINT_BYTES), size, _bytes(root, ROOT_HINT_BYTES), forked)
+    return Holding(_check_bytes(log, SENDER_HINT_BYTES), size, _check_bytes(root, ROOT_HINT_BYTES), forked)
 
 
 def _read_part(row: Any) -> Part:
@@ -204,29 +208,29 @@ def _read_part(row: Any) -> Part:
     for data in records:
         if type(data) is not bytes or len(data) > RECORD_LIMIT:
             raise ValueError(f"a record must be at most {RECORD_LIMIT} bytes")
-    found = _read_checkpoint(checkpoint)
-    if start + len(records) != found.size:
+    end = _read_checkpoint(checkpoint)
+    if start + len(records) != end.size:
         raise ValueError("records do not end at their checkpoint")
-    return Part(start, tuple(records), found)
+    return Part(start, tuple(records), end)
 
 
 def _read_dispute(row: Any) -> Dispute:
     size, checkpoint, nodes = row
     check_number("size", size, 1, MAX_SIZE)
-    return Dispute(size, _read_checkpoint(checkpoint), _each(nodes, _read_node))
+    return Dispute(size, _read_checkpoint(checkpoint), _read_list(nodes, _read_node))
 
 
 def _read_node(value: Any) -> bytes:
-    return _bytes(value, HASH_BYTES)
+    return _check_bytes(value, HASH_BYTES)
 
 
-def _each(rows: Any, read: Callable[[Any], _T], most: int = MAX_LISTED) -> tuple[_T, ...]:
+def _read_list(rows: Any, read: Callable[[Any], _T], most: int = MAX_LISTED) -> tuple[_T, ...]:
     if not isinstance(rows, list) or len(rows) > most:
         raise ValueError(f"must be a list of at most {most}")
     return tuple(map(read, rows))
 
 
-def _bytes(value: Any, length: int) -> bytes:
+def _check_bytes(value: Any, length: int) -> bytes:
     if type(value) is not bytes or len(value) != length:
         raise ValueError(f"must be {length} bytes")
     return value

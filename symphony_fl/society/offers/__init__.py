@@ -1,9 +1,9 @@
-"""What answers ask, and who is answered first where many wait (section 7, "agent economies"). No currency.
+"""Prices of answers, and the priority of waiting requests (section 7, "agent economies"). No currency is involved.
 
-A bid names what an answer asks, in the unit that the recipe names. When an answer has been judged, who asked for it
-credits its giver with worth times what was asked, in the own ledger. Who gave more than it took is answered first.
+A bid states an answer's price, in the recipe's unit. Once the answer is judged, the requester credits the provider
+with reward times price in its own ledger. Agents that have given more than they have taken are served first.
 
-accounts.py      the rule: what counts as given and as taken
-settlements.py   one agent's part in it: what it credits to others, and what it did for them
-line.py          requests that wait, by precedence
+accounts.py      the rules for counting given and taken work
+settlements.py   one agent's totals: its credits to others, and its work for them
+line.py          a priority queue of requests
 """

@@ -1,13 +1,13 @@
-"""What an agent gave and took, as a reader of ledgers sees it.
+"""The work that each agent has given and taken, from the viewpoint of one reader of ledgers.
 
-1. Given is what others credit to an agent. The reader's own credits count in full; those of another agent count, all
-   together, at most as much as the reader itself credits to that agent (`ledger/standing.py`).
-2. Taken is what an agent credits to others, by its own word, and what the reader did for it, whatever it says of that.
-3. Precedence is given less taken, and never below that of an agent of whom nothing is known.
+1. Given is the sum of others' credits to an agent. The reader's own credits count in full. Another agent's count, in
+   total, at most as much as the reader has credited that agent (`ledger/standing.py`).
+2. Taken is the sum of the agent's own credits to others, and the reader's work for it, acknowledged or not.
+3. Precedence is given minus taken, and never below that of an unknown agent.
 
-So an agent that denies what it got is still charged by everyone who worked for it. Agents that credit each other gain
-nothing with a reader that got nothing from any of them. A new identity is never better off than the old one. And what
-others write about an agent cannot take away what it gave the reader.
+An agent that denies receiving work is therefore still charged by every agent that worked for it. Agents that credit
+each other gain nothing with a reader that received nothing from any of them. A new identity is never better off than
+the old one, and others' records cannot reduce the credit that an agent has with the reader.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ from symphony_fl.society.ledger.standing import Evidence, counted
 
 @dataclass(frozen=True)
 class Account:
-    """In units of the recipe."""
+    """An agent's given and taken work, in the recipe's unit."""
 
     given: float = 0.0
     taken: float = 0.0
 
     @property
     def precedence(self) -> float:
-        """Who has more is answered first."""
+        """The agent's priority; higher is served first."""
         return max(0.0, self.given - self.taken)
 
 
@@ -37,25 +37,28 @@ NOTHING = Account()
 
 
 def accounts(evidence: Iterable[Evidence], reader: str, done: Mapping[str, float]) -> dict[str, Account]:
-    """The account of every agent that gave or took something.
+    """Return the account of every agent that has given or taken work.
 
     Parameters
     ----------
-    evidence : from ledgers; of topic OFFERS.
-    reader : did:key of who wants to know.
-    done : agent -> what the reader did for it.
+    evidence : evidence from ledgers, of which only the topic OFFERS counts.
+    reader : the did:key whose viewpoint is taken.
+    done : agent -> the reader's work for it.
     """
-    credits = [one for one in evidence if one.topic == OFFERS]
-    others = [one for one in credits if one.subject != reader]
-    given = {agent: outcomes.successes for (agent, _), outcomes in counted(others, [reader]).items()}
-    elsewhere: dict[str, float] = defaultdict(float)
-    here = defaultdict(float, done)
-    for one in credits:
-        if one.checker == reader or one.checker == one.subject:
+    credits = [item for item in evidence if item.topic == OFFERS]
+    others = [item for item in credits if item.subject != reader]
+    given_totals = {agent: outcomes.successes for (agent, _), outcomes in counted(others, [reader]).items()}
+    taken_elsewhere: dict[str, float] = defaultdict(float)
+    taken_from_reader = defaultdict(float, done)
+    for item in credits:
+        if item.checker == reader or item.checker == item.subject:
             continue
-        if one.subject == reader:
-            here[one.checker] = max(here[one.checker], one.outcomes.successes)
+        if item.subject == reader:
+            taken_from_reader[item.checker] = max(taken_from_reader[item.checker], item.outcomes.successes)
         else:
-            elsewhere[one.checker] += one.outcomes.successes
-    agents = given.keys() | elsewhere.keys() | here.keys()
-    return {agent: Account(given.get(agent, 0.0), elsewhere[agent] + here[agent]) for agent in agents}
+            taken_elsewhere[item.checker] += item.outcomes.successes
+    agents = given_totals.keys() | taken_elsewhere.keys() | taken_from_reader.keys()
+    return {
+        agent: Account(given_totals.get(agent, 0.0), taken_elsewhere[agent] + taken_from_reader[agent])
+        for agent in agents
+    }

@@ -1,18 +1,18 @@
-"""Requests that wait, by precedence; none waits for ever."""
+"""A priority queue of requests that prevents starvation."""
 
 from __future__ import annotations
 
 from typing import Generic, TypeVar
 
-PASSED = 4  # times that the oldest one is passed over, at most
+PASSED = 4  # maximum times that the oldest request is passed over
 
 T = TypeVar("T")
 
 
 class Line(Generic[T]):
-    """The one with most precedence goes first, and the oldest at the latest after `PASSED` others.
+    """A queue that serves the highest precedence first, but the oldest request after at most `PASSED` others.
 
-    So with k older ones, a request leaves with take number (k + 1) (PASSED + 1), whatever comes after it.
+    A request with k older ones is thus served within (k + 1) (PASSED + 1) takes, regardless of later arrivals.
     """
 
     def __init__(self) -> None:
@@ -23,22 +23,22 @@ class Line(Generic[T]):
         return len(self._waiting)
 
     def add(self, one: T, precedence: float) -> None:
-        """It waits from now on."""
+        """Enqueue a request."""
         self._waiting.append((precedence, one))
 
     def take(self) -> T:
-        """The next one; it waits no longer. Raises IndexError where none waits."""
-        place = 0
+        """Remove and return the next request. Raises IndexError if the queue is empty."""
+        index = 0
         if self._passed < PASSED:
-            place = max(range(len(self._waiting)), key=lambda n: self._waiting[n][0], default=0)
-        _, one = self._waiting.pop(place)
-        self._passed = self._passed + 1 if place else 0
-        return one
+            index = max(range(len(self._waiting)), key=lambda n: self._waiting[n][0], default=0)
+        _, request = self._waiting.pop(index)
+        self._passed = self._passed + 1 if index else 0
+        return request
 
     def drop(self, one: T) -> None:
-        """It has given up, if it still waits."""
-        for place, (_, other) in enumerate(self._waiting):
+        """Remove an abandoned request if it is still queued."""
+        for index, (_, other) in enumerate(self._waiting):
             if other is one:
-                del self._waiting[place]
-                self._passed = self._passed if place else 0
+                del self._waiting[index]
+                self._passed = self._passed if index else 0
                 return

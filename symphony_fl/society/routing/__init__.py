@@ -1,7 +1,7 @@
-"""Who solves a task: the meta-controller pi^m of RQ5, which chooses among bids and learns from rewards.
+"""Routers, the meta-controller pi^m of RQ5: they choose among bids and learn from rewards.
 
-router.py        what all routers have in common; track_record.py: what is known of an agent
+router.py        the protocol of routers; track_record.py: per-agent statistics and features
 fixed_rule.py    the paper's rule: skill match, past performance, cost
 ucb.py           a bandit per agent and skill
-lin_ucb.py       one model over all that is known of a bid: the default
+lin_ucb.py       one linear model over a bid's features: the default
 """

@@ -17,12 +17,12 @@ WEIGHTS = {"similarity": 0.1, "past": 0.8}
 
 
 class FixedRule:
-    """A weighted sum of features, less the weighted cost. Past performance is the plain mean: nothing fades.
+    """A weighted sum of features, minus the weighted cost. Past performance is an undiscounted mean.
 
     Parameters
     ----------
-    weights : by names of FEATURES; others count nothing
-    cost_weight : of one unit of cost
+    weights : weights by name in FEATURES; missing ones are 0
+    cost_weight : the weight of one unit of cost
     """
 
     def __init__(self, weights: Mapping[str, float] = WEIGHTS, cost_weight: float = 0.1) -> None:
@@ -34,7 +34,7 @@ class FixedRule:
         self._record = TrackRecord(keep=1.0, half_life=math.inf)
 
     def rank(self, requirements: Requirements, bids: Sequence[Bid], seconds: float) -> list[Choice]:
-        """All bids, the one to be taken first."""
+        """Rank the bids, best first."""
         choices = self._record.observe(requirements, bids, seconds)
         features = np.stack([choice.features for choice in choices])  # [K, F]
         return ranked(choices, features @ self._weights - self._cost_weight * costs(choices))
@@ -44,9 +44,9 @@ class FixedRule:
         self._record.learn(choice, reward)
 
     def state(self) -> dict[str, Any]:
-        """All that it has learnt, as JSON takes it."""
+        """Return the learned state as JSON-compatible values."""
         return self._record.state()
 
     def load_state(self, state: Mapping[str, Any]) -> None:
-        """Bring back what `state` gave."""
+        """Restore the values returned by `state`."""
         self._record.load_state(state)

@@ -1,15 +1,15 @@
-"""LinUCB over what is known of each bid: the learnt meta-controller (RQ5).
+"""LinUCB over the features of each bid: the learned meta-controller (RQ5).
 
-Li et al., "A contextual-bandit approach to personalized news article recommendation" (WWW 2010), with one model for all
-agents, since an agent's features describe it. Old outcomes are discounted as in D-LinUCB (Russac, Vernade and Cappe,
-"Weighted linear bandits for non-stationary environments", NeurIPS 2019), so the model follows what drifts:
+Li et al., "A contextual-bandit approach to personalized news article recommendation" (WWW 2010), with one model for
+all agents, since an agent's features describe it. Old outcomes are discounted as in D-LinUCB (Russac, Vernade and
+Cappe, "Weighted linear bandits for non-stationary environments", NeurIPS 2019), so the model tracks drift:
 
     A = gamma A + x x^T + (1 - gamma) I      b = gamma b + r x + (1 - gamma) theta_0      theta = A^-1 b
     score = theta^T x + alpha sqrt(x^T A^-1 x) + beta / sqrt(n + PRIOR) - cost
 
-theta_0 expects of an agent what its record says. The third term is ours: n outcomes are known of this agent at this
-skill, which the shared model cannot tell. River's
-LinUCB has a model per agent, which would have to learn each one from nothing.
+theta_0 predicts an agent's past mean reward. The third term is our addition: a bonus for having only n outcomes of
+this agent on this skill, which the shared model cannot represent. River's LinUCB has one model per agent, each of
+which would start from nothing.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ from symphony_fl.society.routing.track_record import FEATURES, PRIOR, TrackRecor
 
 
 class LinUCB:
-    """Learns what features are worth, and which agents keep their word.
+    """A router that learns the weights of features, and the reliability of each agent's bids.
 
     Parameters
     ----------
-    alpha, beta : how much uncertainty of the model and of an agent is worth
+    alpha, beta : exploration bonuses for uncertainty about the model and about an agent
     gamma : discount per outcome
-    cost_weight : reward that one unit of cost is worth
+    cost_weight : the reward equivalent of one unit of cost
     """
 
     def __init__(
@@ -50,7 +50,7 @@ class LinUCB:
         self._b = self._prior.copy()
 
     def rank(self, requirements: Requirements, bids: Sequence[Bid], seconds: float) -> list[Choice]:
-        """All bids, the one to be taken first."""
+        """Rank the bids, best first."""
         choices = self._record.observe(requirements, bids, seconds)
         x = np.stack([choice.features for choice in choices])  # [K, F]
         inverse = np.linalg.inv(self._A)
@@ -61,21 +61,21 @@ class LinUCB:
         )
 
     def learn(self, choice: Choice, reward: float | None) -> None:
-        """One step of ridge regression, and the agent's record."""
+        """Update the ridge regression and the agent's track record."""
         x = choice.features
         self._A = self._gamma * self._A + np.outer(x, x) + (1 - self._gamma) * np.eye(x.size)
         self._b = self._gamma * self._b + (reward or 0.0) * x + (1 - self._gamma) * self._prior
         self._record.learn(choice, reward)
 
     def worth(self) -> dict[str, float]:
-        """What the model has learnt a feature to be worth, by name."""
+        """Return the learned weight of each feature, by name."""
         return dict(zip(FEATURES, np.linalg.solve(self._A, self._b).tolist(), strict=True))
 
     def state(self) -> dict[str, Any]:
-        """All that it has learnt, as JSON takes it."""
+        """Return the learned state as JSON-compatible values."""
         return {"A": self._A.tolist(), "b": self._b.tolist(), "record": self._record.state()}
 
     def load_state(self, state: Mapping[str, Any]) -> None:
-        """Bring back what `state` gave."""
+        """Restore the values returned by `state`."""
         self._A, self._b = np.array(state["A"]), np.array(state["b"])
         self._record.load_state(state["record"])

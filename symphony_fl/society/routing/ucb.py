@@ -1,5 +1,7 @@
-"""UCB per agent and skill, discounted (Garivier and Moulines, "On upper-confidence bound policies for switching bandit
-problems", ALT 2011). It knows nothing of a bid but its cost, so it must try every agent at every skill.
+"""Discounted UCB per agent and skill.
+
+Garivier and Moulines, "On upper-confidence bound policies for switching bandit problems", ALT 2011. It uses only a
+bid's cost, so it must try every agent on every skill.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ class UCB:
     Parameters
     ----------
     bonus : xi of the paper
-    cost_weight : reward that one unit of cost is worth
+    cost_weight : the reward equivalent of one unit of cost
     """
 
     def __init__(self, bonus: float = 0.2, cost_weight: float = COST_WEIGHT) -> None:
@@ -31,7 +33,7 @@ class UCB:
         self._record = TrackRecord(keep=1.0, half_life=500.0)
 
     def rank(self, requirements: Requirements, bids: Sequence[Bid], seconds: float) -> list[Choice]:
-        """All bids, the one to be taken first."""
+        """Rank the bids, best first."""
         choices = self._record.observe(requirements, bids, seconds)
         cells = [self._record.outcomes_of(choice) for choice in choices]
         total = max(1.0, sum(outcomes for _, outcomes in cells))
@@ -45,13 +47,13 @@ class UCB:
         return ranked(choices, scores - self._cost_weight * costs(choices))
 
     def learn(self, choice: Choice, reward: float | None) -> None:
-        """Add to the cell's mean."""
+        """Add to the mean of the agent and skill."""
         self._record.learn(choice, reward)
 
     def state(self) -> dict[str, Any]:
-        """All that it has learnt, as JSON takes it."""
+        """Return the learned state as JSON-compatible values."""
         return self._record.state()
 
     def load_state(self, state: Mapping[str, Any]) -> None:
-        """Bring back what `state` gave."""
+        """Restore the values returned by `state`."""
         self._record.load_state(state)
