@@ -1,4 +1,4 @@
-"""What the tests of the exchange share: a small run of known agents."""
+"""Fixtures for the exchange tests: a small run of known agents."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from symphony_fl.identity.did_key import did_from_public_key, public_key_of
 
 @dataclass(frozen=True)
 class Run:
-    """Two keys, terms, and what a receiver expects."""
+    """Two keys, a session, and a receiver's expectation."""
 
     session: Session
     keys: tuple[bytes, ...]

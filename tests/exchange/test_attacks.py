@@ -1,4 +1,4 @@
-"""What hostile agents of an experiment send."""
+"""The updates that Byzantine agents send in experiments."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def test_simple_attacks() -> None:
 
 
 @pytest.mark.parametrize("name", ["random", "collude"])
-def test_noise_has_the_length_asked_for_and_no_direction_of_ours(name: str) -> None:
+def test_noise_has_the_requested_norm_and_is_uncorrelated_with_the_update(name: str) -> None:
     noise = sent(name)
     assert np.linalg.norm(noise) == pytest.approx(10 * np.linalg.norm(MOVEMENT), rel=1e-4)
     assert abs(noise @ MOVEMENT) / (np.linalg.norm(noise) * np.linalg.norm(MOVEMENT)) < 0.1
@@ -34,6 +34,6 @@ def test_colluders_agree_and_random_ones_do_not() -> None:
     assert np.array_equal(sent("random"), sent("random"))
 
 
-def test_an_unknown_attack_is_refused() -> None:
+def test_an_unknown_attack_is_rejected() -> None:
     with pytest.raises(ValueError, match="attack='bribe'"):
         sent("bribe")

@@ -1,4 +1,4 @@
-"""`average`: the two-agent truth test, consensus on the true mean, and what an absence or a restart may not change."""
+"""`average`: a round computed by hand, consensus on the true mean, and invariance to absences and restarts."""
 
 from __future__ import annotations
 
@@ -137,7 +137,7 @@ def test_state_survives_a_restart() -> None:
         Average(29).load_state(rule.state)
 
 
-def test_every_rule_is_listed_and_refuses_a_wrong_alpha() -> None:
+def test_every_rule_is_listed_and_rejects_a_wrong_alpha() -> None:
     assert "average" in RULES
     for alpha in (0.0, -1.0, 1.5, float("nan")):
         with pytest.raises(MergeError, match="alpha"):

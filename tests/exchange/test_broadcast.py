@@ -1,4 +1,4 @@
-"""The public copy: the same bits at the trainer and at every worker, whatever is left out, late or lost."""
+"""The public copy is bit-identical on the trainer and every worker, despite sparse, late or lost messages."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ def test_the_copy_is_the_same_to_the_last_bit(
         worker = restored
 
 
-def test_what_is_left_out_comes_later() -> None:
+def test_unsent_changes_arrive_later() -> None:
     """Error feedback: once the weights stand still, the copy reaches them."""
     publisher, _ = pair("difference", coding="sign")
     theta = publisher.copy.public + np.random.default_rng(1).standard_normal(P).astype(np.float32)
@@ -116,7 +116,7 @@ def test_a_missing_change_is_noticed_and_waited_for() -> None:
             worker.take(data, TRAINER)
 
 
-def test_whoever_missed_a_change_or_is_new_catches_up_with_whole_weights() -> None:
+def test_a_new_or_lagging_worker_catches_up_with_full_weights() -> None:
     publisher, worker = pair("difference", chunk=4096, momentum=0.5, whole_every=3)
     theta, worker_of_old = publisher.copy.public, worker
     for step in range(1, 6):
@@ -128,7 +128,7 @@ def test_whoever_missed_a_change_or_is_new_catches_up_with_whole_weights() -> No
     assert worker is worker_of_old and same(worker.copy.policy, publisher.copy.policy)
 
 
-def test_of_whole_weights_the_newest_wins() -> None:
+def test_the_newest_full_version_wins() -> None:
     publisher, worker = pair("values", density=1.0, coding="float32", chunk=1024)
     theta = publisher.copy.public
     for step in (1, 2, 3):
@@ -140,7 +140,7 @@ def test_of_whole_weights_the_newest_wins() -> None:
     assert worker.arrays().keys() == {"public", "policy", "version"}
 
 
-def test_how_old_weights_are_follows_from_their_bytes() -> None:
+def test_lag_follows_from_version_size_and_bandwidth() -> None:
     """A link of 2,000 bytes a step: 8,000 bytes of weights take over four steps, a change of 200 none."""
     ages = {}
     for kind in ("values", "difference"):
@@ -159,14 +159,14 @@ def test_how_old_weights_are_follows_from_their_bytes() -> None:
     assert ages["difference"] == 0 and 4 <= ages["values"] <= 8
 
 
-def test_another_key_is_no_trainer() -> None:
+def test_another_key_is_rejected_as_the_trainer() -> None:
     publisher, worker = pair("difference", chunk=4096)
     other = Publisher(publisher.session, bytes([8] * 32), Copy(publisher.copy.public, 0.0), chunk=4096)
     with pytest.raises(refusals.UnknownSender):
         worker.take(other.publish(publisher.copy.public + 1, 1)[0], TRAINER)
 
 
-def test_a_publisher_goes_on_where_it_stopped() -> None:
+def test_a_restored_publisher_resumes() -> None:
     straight, _ = pair("values", density=1.0, coding="float32", chunk=1024, bandwidth=1500)
     stopped, _ = pair("values", density=1.0, coding="float32", chunk=1024, bandwidth=1500)
     theta = straight.copy.public
@@ -178,7 +178,7 @@ def test_a_publisher_goes_on_where_it_stopped() -> None:
         stopped = resumed
 
 
-def test_no_more_is_gathered_than_weights_can_take() -> None:
+def test_more_chunks_than_the_weights_need_are_rejected() -> None:
     publisher, worker = pair("difference", chunk=1024)
     longest = max(worker.whole.max_bytes, worker.session.max_bytes) // 1024 + 2
     first, *_ = cut(publisher.session.run, KEY, 1, bytes(1024 * longest), 1024)

@@ -1,4 +1,4 @@
-"""The shared state: the same bits everywhere, whatever the order, the graph and its gaps."""
+"""The shared state is bit-identical on all agents, for any arrival order, graph or partition."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def _epidemic(agents: int, size: int, **options: object) -> list[Rule]:
 
 @pytest.mark.parametrize("combine", ["senders", "agents", "clip", "median", "trimmed"])
 @pytest.mark.parametrize("name", ["ring", "full", "k_regular"])
-def test_all_agents_hold_the_same_bits_once_all_mail_has_arrived(combine: str, name: str) -> None:
+def test_all_agents_hold_the_same_bits_once_all_updates_have_arrived(combine: str, name: str) -> None:
     size = 40
     options = {"combine": combine} if combine in ("senders", "agents") else {"robust": combine}
     network = Network(
@@ -47,7 +47,7 @@ def test_all_agents_hold_the_same_bits_once_all_mail_has_arrived(combine: str, n
 
 
 def flood(network: Network) -> None:
-    """Delivers what is under way, without a new round."""
+    """Deliver the messages in transit, without a new round."""
     delivered = network.waiting
     network.waiting = {}
     for (_, receiver), mail in sorted(delivered.items(), reverse=True):
@@ -104,8 +104,8 @@ def test_the_order_of_arrival_does_not_matter(order: list[int], combine: str) ->
     assert one.tobytes() == two.tobytes()
 
 
-def test_scalings_by_hand() -> None:
-    """Entry 0 from both neighbours, entry 1 from one: mean over senders, and mean over the three agents."""
+def test_combiners_by_hand() -> None:
+    """Coordinate 0 from both neighbours, coordinate 1 from one: mean over senders, and mean over the three agents."""
     updates = [
         Received(1, 0.3, 1, np.array([0, 1]), np.array([3.0, 6.0], dtype=F)),
         Received(2, 0.3, 1, np.array([0]), np.array([1.0], dtype=F)),
@@ -118,8 +118,8 @@ def test_scalings_by_hand() -> None:
     assert np.allclose(median.merge(np.zeros(2, dtype=F), [*updates, own], 1), [2.0, 0.0])
 
 
-def test_no_update_is_longer_than_the_median_one_times_the_clip() -> None:
-    """Lengths 3, 4 and 500: the last is cut to twice the lower median's 4, whichever comes first."""
+def test_updates_are_clipped_to_a_multiple_of_the_median_norm() -> None:
+    """Norms 3, 4 and 500: the last is clipped to twice the lower median, in any arrival order."""
     updates = [
         Received(1, 0.3, 1, np.array([0]), np.array([3.0], dtype=F)),
         Received(2, 0.3, 1, np.array([1]), np.array([-4.0], dtype=F)),
@@ -132,8 +132,8 @@ def test_no_update_is_longer_than_the_median_one_times_the_clip() -> None:
 
 
 @pytest.mark.parametrize("density", [1.0, 0.1])
-def test_flipped_signs_are_found_and_different_work_is_not(density: float) -> None:
-    """Three agents agree on two entries in three; the fourth sends the opposite, or something of its own."""
+def test_the_sign_test_drops_flipped_updates_but_not_unrelated_ones(density: float) -> None:
+    """Three agents agree on two coordinates in three; the fourth sends the opposite, or something of its own."""
     rng = np.random.default_rng(1)
     common = rng.standard_normal(4000)
 
@@ -171,7 +171,7 @@ def test_colluders_do_not_vouch_for_each_other() -> None:
     assert np.allclose(merged, expected, atol=1e-6)
 
 
-def test_keep_starts_from_what_was_not_sent() -> None:
+def test_keep_adds_the_residual_to_the_starting_point() -> None:
     for keep in (0.0, 0.5, 1.0):
         rule = build_rule("epidemic", 3, agents=2, combine="agents", keep=keep)
         theta = rule.start(np.zeros(3, dtype=F)) + np.array([4.0, 2.0, 1.0], dtype=F)
@@ -181,7 +181,7 @@ def test_keep_starts_from_what_was_not_sent() -> None:
         assert again.values.tolist() == [0.0, 2.0, 1.0]
 
 
-def test_epidemic_passes_on_within_its_hops() -> None:
+def test_epidemic_forwards_only_within_its_hop_limit() -> None:
     rule = RULES["epidemic"](3, 0, 4, hops=2)
     assert [rule.passes_on(5, round) for round in (5, 6, 7)] == [True, True, False]
 
@@ -191,8 +191,8 @@ def _one(sender: int, round: int, values: list[float]) -> Received:
 
 
 @pytest.mark.parametrize("robust", ["clip", "median", "trimmed"])
-def test_who_is_alone_in_a_round_is_not_its_own_median(robust: str) -> None:
-    """Four agents were heard in round 1, so two are needed in round 2. The second makes it count."""
+def test_a_lone_sender_does_not_reach_the_quorum(robust: str) -> None:
+    """Four agents sent updates in round 1, so two are needed in round 2. The second makes it count."""
     rule = build_rule("epidemic", 2, agents=4, robust=robust)
     before = rule.merge(np.zeros(2, dtype=F), [_one(n, 1, [0.0, 0.0]) for n in range(4)], 1)
     assert np.array_equal(rule.merge(before, [_one(3, 2, [300.0, 400.0])], 2), before)
@@ -201,8 +201,7 @@ def test_who_is_alone_in_a_round_is_not_its_own_median(robust: str) -> None:
 
 
 def test_a_round_without_a_quorum_is_closed_without_effect_and_stops_nothing() -> None:
-    """Of four agents three fall silent. Rounds of one update count once the three have not been heard for eight
-    rounds."""
+    """Of four agents three fall silent. Rounds of one update count once the three have been silent for eight rounds."""
     rule = build_rule("epidemic", 1, agents=4, robust="clip", window=4, hops=4)
     theta = rule.merge(np.zeros(1, dtype=F), [_one(n, 1, [4.0]) for n in range(4)], 1)
     assert theta.tolist() == [4.0]
@@ -236,8 +235,10 @@ def test_a_robust_state_is_the_same_after_any_order_and_any_reopening(
     st.sampled_from(["senders", "agents", "clip", "median"]),
     st.booleans(),
 )
-def test_what_is_taken_back_was_never_there(author: int, first: int, combine: str, late: bool) -> None:
-    """Rounds 1 to 3 of four agents, the last round not whole; from one round on an author is taken back."""
+def test_reverting_updates_equals_never_merging_them(
+    author: int, first: int, combine: str, late: bool
+) -> None:
+    """Rounds 1 to 3 of four agents, the last one incomplete. One author's updates are reverted from some round on."""
     rng = np.random.default_rng(9)
     options = {"combine": combine} if combine in ("senders", "agents") else {"robust": combine}
     names = [(n, round) for round in (1, 2, 3) for n in range(4) if (n, round) != (2, 3)]

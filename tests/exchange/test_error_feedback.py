@@ -1,4 +1,4 @@
-"""What was not sent is kept: nothing is lost."""
+"""Error feedback retains every unsent change."""
 
 from __future__ import annotations
 

@@ -24,7 +24,7 @@ def test_order_is_that_of_sorted_names() -> None:
     assert layout.slices() == {"a": slice(0, 2), "b": slice(2, 4)}
 
 
-def test_layout_digest_names_names_and_shapes() -> None:
+def test_layout_digest_covers_names_and_shapes() -> None:
     one = Layout(("a", "b"), ((2, 3), (4,)))
     assert len(one.digest) == 16
     assert one.digest == Layout(("a", "b"), ((2, 3), (4,))).digest
@@ -32,13 +32,13 @@ def test_layout_digest_names_names_and_shapes() -> None:
     assert one.digest != Layout(("a", "c"), ((2, 3), (4,))).digest
 
 
-def test_vector_digest_names_the_bits() -> None:
+def test_vector_digest_covers_the_exact_bits() -> None:
     vector = np.array([1.0, 2.0], dtype=np.float32)
     assert digest(vector) == digest(vector.astype(">f4"))
     assert digest(vector) != digest(np.nextafter(vector, np.float32(9)))
 
 
-def test_wrong_arrays_are_refused() -> None:
+def test_wrong_arrays_are_rejected() -> None:
     with pytest.raises(LayoutError, match="int64"):
         flatten({"a": np.arange(3)})
     with pytest.raises(LayoutError, match="sorted"):

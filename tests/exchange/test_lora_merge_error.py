@@ -1,4 +1,4 @@
-"""The cross-term error against products that are written down."""
+"""The cross-term error, compared with explicit matrix products."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def brute_force(adapters: list[np.ndarray]) -> float:
 
 
 @pytest.mark.parametrize("count", [1, 2, 5])
-def test_equals_the_products_written_down(count: int) -> None:
+def test_matches_the_explicit_products(count: int) -> None:
     rng = np.random.default_rng(count)
     adapters = [rng.standard_normal(LAYOUT.size).astype(np.float32) for _ in range(count)]
     assert lora_merge_error(LAYOUT, adapters) == pytest.approx(brute_force(adapters), rel=1e-9, abs=1e-7)
@@ -43,7 +43,7 @@ def test_agents_that_share_a_factor_lose_nothing() -> None:
     assert lora_merge_error(LAYOUT, adapters) == pytest.approx(0.0, abs=1e-7)
 
 
-def test_nothing_to_say_without_two_factors_and_zero_at_the_start() -> None:
+def test_error_is_none_without_factor_pairs_and_zero_at_the_start() -> None:
     core = Layout(names=("q.lora_B.core",), shapes=((2, 2),))
     assert lora_merge_error(core, [np.ones(4, np.float32)]) is None
     assert lora_merge_error(LAYOUT, [np.zeros(LAYOUT.size, np.float32)] * 2) == 0.0

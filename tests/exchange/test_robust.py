@@ -14,7 +14,7 @@ from symphony_fl.exchange.topology import build_topology
 
 
 def _damage(robust: str, attack: Callable[[np.ndarray], np.ndarray], name: str = "average") -> float:
-    """Distance of the honest agents from their common goal, with one of eight hostile."""
+    """Distance of the honest agents from their common goal, with one of eight Byzantine."""
     size = 20
     network = Network(
         [build_rule(name, size, robust=robust, number=me, agents=8) for me in range(8)],
@@ -40,7 +40,7 @@ def test_robust_variants_hold_where_the_plain_rule_breaks(attack: Callable[[np.n
     assert _damage("clip", attack, "epidemic") < _damage("none", attack, "epidemic") / 3
 
 
-def test_clipping_bounds_what_one_sender_moves() -> None:
+def test_clipping_bounds_the_influence_of_one_sender() -> None:
     rule = build_rule("average", 4, robust="clip", clip=1.0)
     theta = rule.start(np.zeros(4, dtype=F)) + F(0.5)  # moved by a norm of 1
     rule.record(theta, np.arange(4), theta, 1)

@@ -1,4 +1,4 @@
-"""Every rule: restarts and refusals."""
+"""Restarts and argument validation of every rule."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def test_a_restart_after_any_call_changes_nothing(name: str, robust: str) -> Non
         ("average", {"robust": "trimmed", "trim": 0.5}, "trim"),
     ],
 )
-def test_wrong_arguments_are_refused(name: str, options: dict, words: str) -> None:
+def test_wrong_arguments_are_rejected(name: str, options: dict, words: str) -> None:
     with pytest.raises(MergeError, match=words):
         build_rule(name, 5, **options)
 

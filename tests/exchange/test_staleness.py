@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from symphony_fl.exchange.staleness import staleness, staleness_weight
 
 
-def test_agents_in_step_are_never_stale_and_a_slow_sender_is_by_the_rounds_it_took() -> None:
+def test_staleness_is_zero_in_step_and_counts_the_rounds_of_a_slow_sender() -> None:
     assert [staleness(round, round - 1) for round in range(1, 5)] == [0, 0, 0, 0]
     assert staleness(1, 0) == 0, "the first update of all"
     assert staleness(10, 0) == 9
@@ -22,6 +22,6 @@ def test_the_weight_by_hand() -> None:
 
 
 @given(st.integers(0, 10_000), st.floats(0, 10), st.integers(0, 1000))
-def test_it_is_a_weight_and_falls(stale: int, power: float, most: int) -> None:
+def test_the_weight_is_in_the_unit_interval_and_decreases(stale: int, power: float, most: int) -> None:
     weight = staleness_weight(stale, power, most)
     assert 0.0 <= staleness_weight(stale + 1, power, most) <= weight <= 1.0

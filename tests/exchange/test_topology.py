@@ -89,7 +89,7 @@ def test_the_same_arguments_give_the_same_graphs() -> None:
         ("edges", 4, [], "list of pairs"),
     ],
 )
-def test_errors_name_field_value_and_what_is_allowed(
+def test_errors_name_the_field_its_value_and_the_allowed_values(
     name: str, agents: int, edges: list[list[int]] | None, words: str
 ) -> None:
     with pytest.raises(TopologyError, match=words):
@@ -99,7 +99,7 @@ def test_errors_name_field_value_and_what_is_allowed(
 @pytest.mark.parametrize(
     "name", ["ring", "full", "torus", "hypercube", "k_regular", "exponential", "small_world"]
 )
-def test_news_reaches_every_agent_exactly_once_on_the_tree(name: str) -> None:
+def test_an_update_reaches_every_agent_exactly_once_on_the_tree(name: str) -> None:
     topology = build_topology(name, 16)
     for origin in range(16):
         heard, told = [origin], [origin]

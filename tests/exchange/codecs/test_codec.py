@@ -29,8 +29,8 @@ def test_error_stays_within_the_stated_bound(name: str, block: int, values: np.n
 
 
 @given(st.sampled_from(_NAMES), _VALUES)
-def test_coding_never_lengthens_a_vector_much(name: str, values: np.ndarray) -> None:
-    """|x - C(x)| <= |x|: what error feedback needs (a contraction, up to the scale's 8 bits)."""
+def test_coding_error_does_not_exceed_the_vector_norm(name: str, values: np.ndarray) -> None:
+    """Error feedback needs a contraction: |x - C(x)| <= |x|, up to the scale's 8 bits."""
     codec = build_codec(name, 32)
     error = codec.decode(codec.encode(values), values.size).astype(np.float64) - values
     rounding = np.abs(values).max() * 2.0**-8 * np.sqrt(values.size) + 1e-37
@@ -65,19 +65,19 @@ def test_known_codes() -> None:
 
 @pytest.mark.parametrize("name", _NAMES)
 @pytest.mark.parametrize("bad", [np.nan, np.inf, -np.inf])
-def test_values_that_are_not_finite_are_refused(name: str, bad: float) -> None:
+def test_values_that_are_not_finite_are_rejected(name: str, bad: float) -> None:
     with pytest.raises(CodingError, match="finite"):
         build_codec(name).encode(np.array([1.0, bad], dtype=np.float32))
 
 
 @pytest.mark.parametrize(("name", "value"), [("float16", 65520.0), ("bfloat16", 3.4e38)])
-def test_values_beyond_the_range_are_refused(name: str, value: float) -> None:
+def test_values_beyond_the_range_are_rejected(name: str, value: float) -> None:
     with pytest.raises(CodingError, match="range"):
         build_codec(name).encode(np.array([value], dtype=np.float32))
 
 
 @given(st.sampled_from(_NAMES), st.integers(1, 40), st.binary(max_size=200))
-def test_any_bytes_decode_or_are_refused(name: str, count: int, data: bytes) -> None:
+def test_any_bytes_decode_or_are_rejected(name: str, count: int, data: bytes) -> None:
     codec = build_codec(name, 8)
     for sample in (data, (data * 200)[: codec.nbytes(count)]):
         try:
@@ -86,7 +86,7 @@ def test_any_bytes_decode_or_are_refused(name: str, count: int, data: bytes) -> 
             pass
 
 
-def test_extremes() -> None:
+def test_extreme_magnitudes_stay_finite_and_within_the_bound() -> None:
     for name in _NAMES:
         for scale in (1e-45, 1e-38, 1e-30, 6e4 if name == "float16" else 3e38):
             values = (np.array([1, -1, 0.5, 0, 0.001]) * scale).astype(np.float32)
@@ -96,7 +96,7 @@ def test_extremes() -> None:
             assert (np.abs(decoded.astype(np.float64) - values) <= codec.bound(values) * (1 + 1e-6)).all()
 
 
-def test_unknown_name_and_block() -> None:
+def test_unknown_name_and_invalid_block_are_rejected() -> None:
     with pytest.raises(CodingError, match="int8"):
         build_codec("int7")
     with pytest.raises(CodingError, match="block"):

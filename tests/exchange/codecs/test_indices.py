@@ -28,7 +28,7 @@ def test_round_trip(chosen: set[int]) -> None:
     st.lists(st.integers(0, 2**31), min_size=1, max_size=20)
     | st.lists(st.integers(0, 40), min_size=250, max_size=300)
 )
-def test_golomb_alone(numbers: list[int]) -> None:
+def test_golomb_round_trip(numbers: list[int]) -> None:
     array = np.array(numbers, dtype=np.int64)
     data = golomb_encode(array)
     assert len(data) == golomb_length(array)
@@ -59,7 +59,7 @@ def test_layers_of_different_density_cost_less_than_the_entropy_of_their_mean() 
 
 
 @given(st.integers(1, 300), st.integers(1, 4), st.binary(max_size=120))
-def test_any_bytes_decode_or_are_refused(count: int, kind: int, data: bytes) -> None:
+def test_any_bytes_decode_or_are_rejected(count: int, kind: int, data: bytes) -> None:
     for sample in (data, bytes([kind - 1]) + data):
         try:
             indices = decode_indices(sample, count, 1000)

@@ -18,7 +18,7 @@ def test_round_trip(envelopes: dict[str, bytes]) -> None:
     assert len(data) <= pieces + 3 * len(envelopes)
 
 
-def test_any_bytes_are_a_bundle_in_one_way_only_or_refused() -> None:
+def test_arbitrary_bytes_parse_canonically_or_are_rejected() -> None:
     outcomes: Counter[str] = Counter()
 
     @given(st.binary(max_size=60))
@@ -36,7 +36,7 @@ def test_any_bytes_are_a_bundle_in_one_way_only_or_refused() -> None:
     assert outcomes["read"] and outcomes["refused"]
 
 
-def test_refusals() -> None:
+def test_invalid_bundles_are_rejected() -> None:
     for data, error in (
         (b"\x05abc", Truncated),
         (b"\x01a", Truncated),

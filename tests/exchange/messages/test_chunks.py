@@ -1,4 +1,4 @@
-"""Weights in chunks: whole again whatever the order, and nothing but the trainer's own chunks gets in."""
+"""Chunks reassemble in any order, and only the trainer's are accepted."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def opened(data: bytes, size: int = SIZE) -> Chunk:
     chance=st.randoms(use_true_random=False),
 )
 @examples(40)
-def test_chunks_in_any_order_are_the_envelope_again(data: bytes, version: int, chance: object) -> None:
+def test_chunks_reassemble_in_any_order(data: bytes, version: int, chance: object) -> None:
     pieces = cut(RUN, KEYS[0], version, data, SIZE)
     assert len(pieces) == -(-len(data) // SIZE) and all(len(p) <= SIZE + AROUND for p in pieces)
     chance.shuffle(pieces)  # type: ignore[attr-defined]
@@ -52,11 +52,11 @@ def test_chunks_in_any_order_are_the_envelope_again(data: bytes, version: int, c
     assert restored.arrays() == {}
 
 
-def test_what_fits_travels_as_it_is() -> None:
+def test_a_small_envelope_is_not_chunked() -> None:
     assert cut(RUN, KEYS[0], 1, b"x" * SIZE, SIZE) == [b"x" * SIZE]
 
 
-def test_damage_is_refused_by_name() -> None:
+def test_corruption_is_rejected_by_name() -> None:
     outcomes: Counter[str] = Counter()
 
     @given(kind=st.integers(0, KINDS), seed=st.integers(0, 2**32 - 1))
@@ -79,7 +79,7 @@ def test_damage_is_refused_by_name() -> None:
     assert outcomes["hurt"] > 10
 
 
-def test_each_reason_has_its_name() -> None:
+def test_each_failed_check_raises_its_own_error() -> None:
     piece = cut(RUN, KEYS[0], 7, b"w" * 100, SIZE)[0]
     forged = cut(RUN, KEYS[1], 7, b"w" * 100, SIZE)[0]
     other_run = cut(b"S" * 16, KEYS[0], 7, b"w" * 100, SIZE)[0]
@@ -98,7 +98,7 @@ def test_each_reason_has_its_name() -> None:
     assert is_chunk(piece)
 
 
-def test_a_chunk_counts_once_and_the_oldest_envelope_in_the_making_goes() -> None:
+def test_duplicate_chunks_are_rejected_and_the_oldest_partial_envelope_is_evicted() -> None:
     assembly = Assembly()
     assembly.add(Chunk(1, 0, 2, b"a"))
     with pytest.raises(refusals.Replayed):

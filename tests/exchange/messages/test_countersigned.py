@@ -1,4 +1,4 @@
-"""Signatures that agents add to a late envelope: each key once, two at most, and nothing forged."""
+"""Countersignatures of late envelopes: at most two, one per key, and unforgeable."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ DIDS = [did_from_public_key(public_key_of(key)) for key in KEYS]
 ENVELOPE = b"what an author signed" + bytes(64)
 
 
-def test_signatures_add_up_to_the_most() -> None:
+def test_countersignatures_accumulate_up_to_the_limit() -> None:
     data, signed = ENVELOPE, []
     for key, did in zip(KEYS, DIDS, strict=True):
         found = open_countersigned(data, RUN, DIDS)
@@ -24,8 +24,8 @@ def test_signatures_add_up_to_the_most() -> None:
         signed = [*signed, did][:MOST]
 
 
-def test_the_author_s_signature_is_not_part_of_what_is_signed() -> None:
-    """Its key can make several for the same words."""
+def test_countersignatures_do_not_cover_the_authors_signature() -> None:
+    """The author's key can produce several signatures of the same content."""
     data = countersign(ENVELOPE, RUN, KEYS[0])
     assert open_countersigned(data[:-64] + b"1" * 64, RUN, DIDS).by == {DIDS[0]}
 
@@ -40,12 +40,12 @@ def test_the_author_s_signature_is_not_part_of_what_is_signed() -> None:
         (lambda data: MARK + b"\2" + 2 * data[5:77] + ENVELOPE, refusals.Malformed),
     ],
 )
-def test_altered_ones_are_refused(change, error: type[refusals.Refusal]) -> None:
+def test_altered_countersignatures_are_rejected(change, error: type[refusals.Refusal]) -> None:
     with pytest.raises(error):
         open_countersigned(change(countersign(ENVELOPE, RUN, KEYS[0])), RUN, DIDS)
 
 
-def test_strangers_and_signatures_of_other_runs_are_refused() -> None:
+def test_strangers_and_signatures_of_other_runs_are_rejected() -> None:
     data = countersign(ENVELOPE, RUN, KEYS[0])
     with pytest.raises(refusals.UnknownSender):
         open_countersigned(data, RUN, DIDS[1:])

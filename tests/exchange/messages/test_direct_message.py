@@ -1,4 +1,4 @@
-"""Deliveries: what was packed comes out, and whatever else comes is refused by name."""
+"""Deliveries round-trip, and invalid ones are rejected by name."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ PIECES = st.lists(st.binary(max_size=300), min_size=1, max_size=20)
 
 
 @given(round=st.integers(1, 2**32 - 1), pieces=PIECES)
-def test_what_was_packed_comes_out(round: int, pieces: list[bytes]) -> None:
+def test_delivery_round_trip(round: int, pieces: list[bytes]) -> None:
     data = pack_direct_message(RUN, round, pieces)
     head = read_head(data[:HEAD_BYTES], RUN, last_round=2**32 - 1)
     assert (head.run, head.round, head.size) == (RUN, round, len(data) - HEAD_BYTES)
     assert read_body(data[HEAD_BYTES:]) == pieces
 
 
-def test_a_damaged_delivery_is_refused_by_name_or_is_another_delivery() -> None:
+def test_a_corrupt_delivery_is_rejected_or_parses_as_a_different_one() -> None:
     outcomes: Counter[str] = Counter()
 
     @examples(300)
@@ -60,7 +60,7 @@ def test_a_damaged_delivery_is_refused_by_name_or_is_another_delivery() -> None:
 
 
 @given(st.binary(max_size=HEAD_BYTES + 2))
-def test_any_bytes_are_a_head_or_refused(data: bytes) -> None:
+def test_arbitrary_headers_parse_or_are_rejected(data: bytes) -> None:
     with pytest.raises(Refusal):
         read_head(data, RUN, last_round=5)
 
@@ -82,7 +82,7 @@ def _head(magic: bytes = b"SFD1", run: bytes = RUN, round: int = 1, size: int = 
         (_head(size=DELIVERY_LIMIT + 1), "oversized"),
     ],
 )
-def test_every_refusal_of_a_head_has_its_name(head: bytes, name: str | None) -> None:
+def test_each_failed_header_check_raises_its_own_error(head: bytes, name: str | None) -> None:
     if name is None:
         assert read_head(head, RUN, last_round=5).round == 1
         return
@@ -101,7 +101,7 @@ def test_a_body_is_labelled_in_order() -> None:
         read_body(pack_bundle({str(place): b"" for place in range(MAX_PIECES + 1)}))
 
 
-def test_what_is_out_of_bounds_is_not_packed() -> None:
+def test_out_of_range_arguments_are_not_packed() -> None:
     for run, round, pieces in ((b"short", 1, [b""]), (RUN, 0, [b""]), (RUN, 1 << 32, [b""]), (RUN, 1, [])):
         with pytest.raises(ValueError, match="delivery"):
             pack_direct_message(run, round, pieces)

@@ -30,7 +30,7 @@ MakeRun = Callable[..., Run]
 def _resigned(
     run: Run, data: bytes, change: Callable[[list], None], payload: bytes | None = None, agent: int = 0
 ) -> bytes:
-    """A known sender that signs what no honest one would: header fields changed, payload replaced."""
+    """Sign an envelope with altered header fields or payload, as a Byzantine but known sender could."""
     length = int.from_bytes(data[:2], "big")
     fields = msgpack.unpackb(data[2 : 2 + length])
     change(fields)
@@ -58,7 +58,7 @@ def _refused(run: Run, data: bytes, error: type[refusals.Refusal], **newest: int
 
 @pytest.mark.parametrize("selection", sorted(SELECTIONS))
 @pytest.mark.parametrize("coding", sorted(CODECS))
-def test_what_is_opened_is_what_was_sealed(make_run: MakeRun, selection: str, coding: str) -> None:
+def test_envelope_round_trip(make_run: MakeRun, selection: str, coding: str) -> None:
     run = make_run(selection, coding)
     sealed = run.seal(agent=1, round=4)
     update = open_envelope(sealed.data, run.expectation(a1=3))
@@ -69,7 +69,7 @@ def test_what_is_opened_is_what_was_sealed(make_run: MakeRun, selection: str, co
     assert len(sealed.data) <= run.session.max_bytes
 
 
-def test_reports_travel(make_run: MakeRun) -> None:
+def test_reward_reports_round_trip(make_run: MakeRun) -> None:
     run = make_run()
     indices = run.session.selection.select(np.zeros(2000), 0)
     reports = (RewardReport("add", 0.25, 64), RewardReport("größer", -1.0, 0))
@@ -97,12 +97,12 @@ def test_overhead_is_at_most_200_bytes(make_run: MakeRun) -> None:
     assert len(sealed.data) - run.session.codec.nbytes(sealed.update.indices.size) <= 140
 
 
-def test_half_a_million_entries_at_half_a_percent_fit_5800_bytes(make_run: MakeRun) -> None:
+def test_half_a_million_coordinates_at_half_a_percent_fit_5800_bytes(make_run: MakeRun) -> None:
     run = make_run("random", "bfloat16", size=540_672, density=0.005)
     assert len(run.seal().data) <= 5800
 
 
-def test_every_named_refusal(make_run: MakeRun) -> None:
+def test_each_failed_check_raises_its_own_error(make_run: MakeRun) -> None:
     run = make_run()
     data = run.seal(round=3).data
     plain = run.session.codec.encode(np.ones(100, dtype=np.float32))
@@ -134,7 +134,7 @@ def test_every_named_refusal(make_run: MakeRun) -> None:
 
 
 @pytest.mark.parametrize("coding", ["float32", "bfloat16", "float16", "int8", "sign"])
-def test_values_that_are_not_finite_are_refused(make_run: MakeRun, coding: str) -> None:
+def test_values_that_are_not_finite_are_rejected(make_run: MakeRun, coding: str) -> None:
     run = make_run(coding=coding)
     data = run.seal().data
     ones = b"\xff" * run.session.codec.nbytes(100)
@@ -143,7 +143,7 @@ def test_values_that_are_not_finite_are_refused(make_run: MakeRun, coding: str) 
     _refused(run, _resigned(run, data, _set(11, 0), ones), refusals.NotFinite)
 
 
-def test_decompression_bombs(make_run: MakeRun) -> None:
+def test_decompression_bombs_are_rejected(make_run: MakeRun) -> None:
     run = make_run()
     data = run.seal().data
     expected = run.session.codec.nbytes(100)
@@ -168,7 +168,7 @@ def test_decompression_bombs(make_run: MakeRun) -> None:
     _refused(run, _resigned(run, data, compressed, honest[:-1]), refusals.Malformed)
 
 
-def test_indices_of_a_hostile_sender(make_run: MakeRun) -> None:
+def test_invalid_indices_are_rejected(make_run: MakeRun) -> None:
     run = make_run("topk", "int8")
     data = run.seal().data
     values = run.session.codec.encode(np.ones(100, dtype=np.float32))
@@ -190,7 +190,7 @@ def test_indices_of_a_hostile_sender(make_run: MakeRun) -> None:
     _refused(run, with_indices(b""), refusals.BadIndices)
 
 
-def test_forwarded_rounds_may_come_late_but_once(make_run: MakeRun) -> None:
+def test_a_late_forwarded_round_is_accepted_once(make_run: MakeRun) -> None:
     run = make_run()
     data = run.seal(round=3).data
     waiting = Expectation(run.session, run.dids, {run.dids[0]: 5}, missing={run.dids[0]: {3}})
@@ -199,7 +199,7 @@ def test_forwarded_rounds_may_come_late_but_once(make_run: MakeRun) -> None:
         open_envelope(data, replace(waiting, missing={run.dids[0]: {4}}))
 
 
-def test_the_run_binds_beyond_its_hint(make_run: MakeRun) -> None:
+def test_the_signature_binds_the_full_run_digest(make_run: MakeRun) -> None:
     run = make_run()
     twin = replace(run.session, run=run.session.run[:4] + b"x" * 12)
     with pytest.raises(refusals.BadSignature):
@@ -210,7 +210,7 @@ def test_the_run_binds_beyond_its_hint(make_run: MakeRun) -> None:
     ("name", "error"),
     [("run", refusals.WrongRun), ("base", refusals.WrongBase), ("layout", refusals.WrongLayout)],
 )
-def test_an_honest_agent_of_another_run_base_or_layout_is_told_so(
+def test_a_run_base_or_layout_mismatch_is_reported_as_such(
     make_run: MakeRun, name: str, error: type[refusals.Refusal]
 ) -> None:
     run = make_run()
@@ -227,7 +227,7 @@ def test_another_block_size_is_not_misread(make_run: MakeRun) -> None:
         open_envelope(run.seal().data, Expectation(session, run.dids))
 
 
-def test_names_are_stable_and_unique() -> None:
+def test_error_names_are_stable_and_unique() -> None:
     names = [error.name for error in refusal_order.REFUSALS]
     assert len(set(names)) == len(names)
     assert {"oversized", "truncated", "bomb", "wrong_run", "replayed", "bad_signature", "not_finite"} < set(
@@ -282,7 +282,7 @@ def test_thousands_of_mutations_none_accepted_none_crashes(make_run: MakeRun) ->
 
 
 def test_signed_nonsense_from_a_known_sender_never_crashes(make_run: MakeRun) -> None:
-    """Mutations behind the signature: what a hostile member of the run can send."""
+    """Mutate the content before signing, as a Byzantine member of the run could."""
     rng = np.random.default_rng(21)
     outcomes: Counter[str] = Counter()
     for selection, coding in (
@@ -313,7 +313,7 @@ def test_signed_nonsense_from_a_known_sender_never_crashes(make_run: MakeRun) ->
 
 @examples(300)
 @given(data=st.binary(max_size=400), head=st.integers(0, 100))
-def test_any_bytes_are_refused(make_run: MakeRun, data: bytes, head: int) -> None:
+def test_any_bytes_are_rejected(make_run: MakeRun, data: bytes, head: int) -> None:
     run = make_run()
     for sample in (data, run.seal().data[:head] + data):
         with pytest.raises(refusals.Refusal):
@@ -333,7 +333,7 @@ def test_any_bytes_are_refused(make_run: MakeRun, data: bytes, head: int) -> Non
         max_size=16,
     )
 )
-def test_any_signed_header_is_refused(make_run: MakeRun, fields: list) -> None:
+def test_any_signed_header_is_rejected(make_run: MakeRun, fields: list) -> None:
     run = make_run()
     header = msgpack.packb([1, *fields])
     body = len(header).to_bytes(2, "big") + header + bytes(50)

@@ -1,4 +1,4 @@
-"""Rollouts on the wire: what is sealed is what is opened; damage and impossible completions are refused by name."""
+"""Rollouts round-trip, and corrupt messages and impossible completions are rejected by name."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ FORM = Form(run=b"R" * 16, vocabulary=50, ends=(1, 2), longest=4, rows=6)
 
 
 def some(rng: np.random.Generator, form: Form = FORM, rows: int = 6) -> Rollouts:
-    """Completions as sampling gives them."""
+    """Build completions that sampling could have produced."""
     lengths = rng.integers(1, form.longest + 1, rows)
     ids = rng.integers(3, form.vocabulary, int(lengths.sum()))
     for last, length in zip(np.cumsum(lengths) - 1, lengths, strict=True):
@@ -41,7 +41,7 @@ def some(rng: np.random.Generator, form: Form = FORM, rows: int = 6) -> Rollouts
 
 @given(seed=st.integers(0, 2**32 - 1), vocabulary=st.sampled_from([50, 1 << 16, 1 << 17]))
 @examples(50)
-def test_what_is_sealed_is_what_is_opened(seed: int, vocabulary: int) -> None:
+def test_rollouts_round_trip(seed: int, vocabulary: int) -> None:
     form = replace(FORM, vocabulary=vocabulary)
     ours = some(np.random.default_rng(seed), form)
     data = seal_rollouts(form, KEYS[0], ours)
@@ -54,7 +54,7 @@ def test_what_is_sealed_is_what_is_opened(seed: int, vocabulary: int) -> None:
         assert np.array_equal(getattr(ours, name), getattr(theirs, name)), name
 
 
-def test_damage_is_refused_by_name() -> None:
+def test_corruption_is_rejected_by_name() -> None:
     outcomes: Counter[str] = Counter()
 
     @given(kind=st.integers(0, KINDS), seed=st.integers(0, 2**32 - 1))
@@ -77,7 +77,7 @@ def test_damage_is_refused_by_name() -> None:
     assert outcomes["hurt"] > 10
 
 
-def test_who_may_not_send() -> None:
+def test_unknown_senders_other_runs_and_oversized_messages_are_rejected() -> None:
     ours = some(np.random.default_rng(0))
     with pytest.raises(refusals.UnknownSender):
         open_rollouts(seal_rollouts(FORM, KEYS[2], ours), FORM, DIDS[:2])
@@ -92,7 +92,7 @@ def rollouts(lengths: list[int], ids: list[int], logprobs: list[float] | None = 
     return Rollouts(3, 1, 2, b"p" * 16, np.array(lengths), np.array(ids), given)
 
 
-def test_completions_that_sampling_cannot_give() -> None:
+def test_impossible_completions_are_rejected() -> None:
     check_completions(rollouts([2, 4, 4], [9, 1, 9, 9, 9, 9, 9, 9, 9, 1]), FORM, 3)
     for wrong, error in (
         (rollouts([2], [9, 1]), refusals.WrongTask),

@@ -1,4 +1,4 @@
-"""Parcels: what comes out is what went in, and nothing else comes out, whatever is done to the bytes on their way."""
+"""Sealed boxes round-trip, and any tampering is rejected."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ FEW = st.lists(st.binary(max_size=300), max_size=5)
 
 
 @given(FEW, st.integers(0, 2**31 - 1))
-def test_what_went_in_comes_out_and_costs_little(pieces: list[bytes], sequence: int) -> None:
+def test_round_trip_has_small_overhead(pieces: list[bytes], sequence: int) -> None:
     parcel = EDGES[0].seal(DIDS[1], sequence, pieces)
     assert EDGES[1].open(parcel, DIDS[0], 2**31 - 1) == (sequence, pieces)
     assert OVERHEAD == 33
     assert len(parcel) <= 33 + sum(4 + len(piece) for piece in pieces)
 
 
-def test_two_equal_mails_look_unlike_and_show_nothing() -> None:
+def test_equal_plaintexts_give_unrelated_ciphertexts() -> None:
     secret = bytes(range(256)) * 8
     first, second = (EDGES[0].seal(DIDS[1], 7, [secret]) for _ in range(2))
     head = HEAD_BYTES + 4  # version, recipient, sequence: what shows
@@ -47,12 +47,12 @@ def test_no_byte_can_be_changed(place: int, change: int) -> None:
 
 
 @given(st.one_of(st.binary(max_size=120), st.binary(max_size=120).map(lambda data: PARCEL[:5] + data)))
-def test_garbage_is_refused_by_name(data: bytes) -> None:
+def test_garbage_is_rejected_by_name(data: bytes) -> None:
     with pytest.raises(refusal_order.SEALED_BOX_REFUSALS):
         EDGES[1].open(data, DIDS[0], 100)
 
 
-def test_every_way_to_misuse_a_parcel_has_its_name() -> None:
+def test_each_misuse_raises_its_own_error() -> None:
     other_run = SealedBoxes(b"another run here", KEYS[0]).seal(DIDS[1], 7, PIECES)
     back = EDGES[1].seal(DIDS[0], 7, PIECES)
     renumbered = bytearray(PARCEL)
@@ -80,8 +80,7 @@ def test_every_way_to_misuse_a_parcel_has_its_name() -> None:
             receiver.open(data, sender, most)
 
 
-def test_an_edge_carries_a_parcel_one_way() -> None:
-    """The same two agents share one secret; each direction has its own key."""
+def test_each_direction_of_an_edge_has_its_own_key() -> None:
     there = EDGES[0].seal(DIDS[1], 7, PIECES)
     back = EDGES[1].seal(DIDS[0], 7, PIECES)
     reflected = back[:HEAD_BYTES] + there[HEAD_BYTES:]  # to its sender, under the right hint
@@ -89,7 +88,7 @@ def test_an_edge_carries_a_parcel_one_way() -> None:
         EDGES[0].open(reflected, DIDS[1], 100)
 
 
-def test_a_neighbour_with_a_key_can_seal_nonsense_and_no_more() -> None:
+def test_a_malformed_plaintext_from_a_neighbour_is_rejected() -> None:
     inside = EDGES[0]._derive_cipher(
         public_key_of(KEYS[1]), sender=public_key_of(KEYS[0]), recipient=public_key_of(KEYS[1])
     )
@@ -99,7 +98,7 @@ def test_a_neighbour_with_a_key_can_seal_nonsense_and_no_more() -> None:
             EDGES[1].open(head + nonce + inside.encrypt(nonce, plain, head), DIDS[0], 100)
 
 
-def test_what_cannot_be_sealed() -> None:
+def test_invalid_arguments_are_not_sealed() -> None:
     with pytest.raises(ValueError, match="out of range"):
         EDGES[0].seal(DIDS[1], 2**31, [])
     with pytest.raises(ValueError, match=r"message count \(4097\)"):

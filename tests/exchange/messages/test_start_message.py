@@ -1,4 +1,4 @@
-"""theta_0 in a message: what comes out is what went in, or a refusal by name."""
+"""The initial adapter round-trips, and invalid messages are rejected by name."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ START = np.array([0.5, -1.25, 3e-8], dtype=np.float32)
 SEALED = seal_start(BOUND, KEY, START)
 
 
-def test_every_bit_arrives() -> None:
+def test_round_trip_is_bit_exact() -> None:
     opened = open_start(SEALED, BOUND, 3, [DID])
     assert opened.dtype == np.float32 and opened.tobytes() == START.tobytes()
     assert len(SEALED) == 8 + 3 * 4 + 64
@@ -35,7 +35,7 @@ def test_every_bit_arrives() -> None:
         (b"", BOUND, 3, [DID], refusals.Truncated),
     ],
 )
-def test_what_is_refused(
+def test_invalid_messages_are_rejected(
     data: bytes, bound: bytes, size: int, senders: list[str], refusal: type[refusals.Refusal]
 ) -> None:
     with pytest.raises(refusal):
@@ -51,6 +51,6 @@ def test_no_changed_byte_passes(place: int, change: int) -> None:
 
 
 @given(st.binary(max_size=200))
-def test_anything_else_is_refused(data: bytes) -> None:
+def test_arbitrary_bytes_are_rejected(data: bytes) -> None:
     with pytest.raises(refusals.Refusal):
         open_start(data, BOUND, 3, [DID])

@@ -48,14 +48,14 @@ shared_tasks = st.builds(
 
 
 def opened(data: bytes, **newest: int) -> TaskMessage:
-    """What a neighbour that knows the first two agents makes of it."""
+    """Open a message as a neighbour that knows the first two agents."""
     return open_task_message(
         data, RUN, DIDS[:2], {DIDS[int(a[1:])]: n for a, n in newest.items()}, max_round=20
     )
 
 
 def signed(fields: Any, agent: int = 0) -> bytes:
-    """A known sender that signs what no honest one would."""
+    """Sign arbitrary content, as a Byzantine but known sender could."""
     body = MARK + (fields if isinstance(fields, bytes) else msgpack.packb(fields, use_single_float=True))
     return body + load_private_key(KEYS[agent]).sign(signed_message(_DOMAIN, RUN, body))
 
@@ -73,18 +73,18 @@ def refused(data: bytes, error: type[refusals.Refusal], **newest: int) -> None:
 
 
 @given(st.lists(shared_tasks, max_size=MAX_TASKS), st.integers(0, 20))
-def test_what_is_opened_is_what_was_sealed(tasks: list[SharedTask], round: int) -> None:
+def test_task_message_round_trip(tasks: list[SharedTask], round: int) -> None:
     tasks = fitting(tasks)
     data = seal_task_message(RUN, KEYS[1], round, tasks)
     assert is_task_message(data) and len(data) <= LETTER_LIMIT
     assert opened(data) == TaskMessage(DIDS[1], round, tuple(tasks))
 
 
-def test_a_letter_of_small_tasks_is_small() -> None:
+def test_a_message_of_small_tasks_is_small() -> None:
     assert len(seal_task_message(RUN, KEYS[0], 3, [TASK] * 4)) <= 190
 
 
-def test_what_does_not_fit_stays_at_home() -> None:
+def test_tasks_that_do_not_fit_are_left_out() -> None:
     long, longest = SharedTask("r", 1, "x" * (MAX_TEXT + 1), 0.5, 4), SharedTask("r", 1, "ß" * 256, 0.5, 4)
     assert fitting([long, TASK]) == [TASK]
     assert len(fitting([TASK] * 40)) == MAX_TASKS
@@ -106,14 +106,14 @@ def test_what_does_not_fit_stays_at_home() -> None:
         ([SharedTask("reverse", 3, "\ud800", 0.5, 4)], "surrogates"),
     ],
 )
-def test_an_honest_sender_does_not_seal_what_would_be_refused(tasks: list[SharedTask], said: str) -> None:
+def test_invalid_tasks_are_not_sealed(tasks: list[SharedTask], said: str) -> None:
     with pytest.raises(ValueError, match=said):
         seal_task_message(RUN, KEYS[0], 1, tasks)
     with pytest.raises(ValueError, match="round -1"):
         seal_task_message(RUN, KEYS[0], -1, [])
 
 
-def test_every_named_refusal() -> None:
+def test_each_failed_check_raises_its_own_error() -> None:
     data = seal_task_message(RUN, KEYS[0], 3, [TASK, TASK])
 
     def changed(place: int, value: object, agent: int = 0) -> bytes:
@@ -157,7 +157,7 @@ def test_every_named_refusal() -> None:
     assert opened(data, a0=2, a1=20).round == 3
 
 
-def test_letters_and_envelopes_are_not_mistaken_for_each_other(make_run: Callable[..., Any]) -> None:
+def test_task_messages_and_envelopes_are_not_mistaken_for_each_other(make_run: Callable[..., Any]) -> None:
     run = make_run()
     envelope, letter = run.seal().data, seal_task_message(run.session.run, run.keys[0], 3, [TASK])
     assert int.from_bytes(MARK[:2], "big") > HEADER_LIMIT and not is_task_message(envelope)
@@ -171,14 +171,14 @@ def test_letters_and_envelopes_are_not_mistaken_for_each_other(make_run: Callabl
     refused(body + load_private_key(KEYS[0]).sign(posed), refusals.BadSignature)
 
 
-def test_names_are_unique_and_each_is_met() -> None:
+def test_error_names_are_unique() -> None:
     names = [error.name for error in refusal_order.TASK_MESSAGE_REFUSALS]
     assert len(set(names)) == len(names) and {"too_many", "too_long", "replayed"} <= set(names)
 
 
 @examples(300)
 @given(data=st.binary(max_size=300), head=st.integers(0, 120))
-def test_any_bytes_are_refused(data: bytes, head: int) -> None:
+def test_any_bytes_are_rejected(data: bytes, head: int) -> None:
     whole = seal_task_message(RUN, KEYS[0], 3, [TASK, TASK])
     for sample in (data, MARK + data, whole[:head] + data):
         with pytest.raises(refusals.Refusal):

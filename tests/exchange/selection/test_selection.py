@@ -27,7 +27,7 @@ def _layout(*sizes: int) -> Layout:
 
 
 @given(st.integers(1, 3000), st.integers(0, 2**40), st.integers(0, 9))
-def test_permutation_is_one(size: int, seed: int, round: int) -> None:
+def test_permutation_is_a_bijection(size: int, seed: int, round: int) -> None:
     images = permute(np.arange(size), size, permutation_key(seed, round))
     assert np.array_equal(np.sort(images), np.arange(size))
 
@@ -66,7 +66,7 @@ def test_every_selection_is_ascending_unique_and_of_the_announced_count(
 
 @examples(25)
 @given(st.integers(1, 60), st.floats(0.01, 1.0))
-def test_cyclic_visits_all_entries_equally_often(size: int, density: float) -> None:
+def test_cyclic_visits_all_coordinates_equally_often(size: int, density: float) -> None:
     selection = build_selection("cyclic", _layout(size), density, seed=1)
     counts = np.zeros(size, dtype=int)
     for round in range(2 * size):
@@ -85,7 +85,7 @@ def test_cyclic_with_a_schedule_continues_where_it_stopped() -> None:
     )
 
 
-def test_random_draws_every_entry_alike_and_nests() -> None:
+def test_random_masks_are_uniform_and_nested() -> None:
     selection = build_selection("random", _layout(50), 0.2, seed=9)
     counts = np.zeros(50)
     for round in range(2000):
@@ -97,7 +97,7 @@ def test_random_draws_every_entry_alike_and_nests() -> None:
 
 
 @given(st.integers(1, 300), st.data())
-def test_topk_against_a_sort(size: int, data: st.DataObject) -> None:
+def test_topk_matches_a_sort(size: int, data: st.DataObject) -> None:
     values = np.array(data.draw(st.lists(st.integers(-4, 4), min_size=size, max_size=size)), dtype=np.float32)
     count = data.draw(st.integers(1, size))
     expected = np.sort(np.argsort(-np.abs(values), kind="stable")[:count])
@@ -106,7 +106,7 @@ def test_topk_against_a_sort(size: int, data: st.DataObject) -> None:
 
 @examples(15)
 @given(st.integers(8_000, 300_000), st.floats(1e-5, 0.2), st.integers(0, 4))
-def test_topk_of_long_vectors_against_a_sort(size: int, density: float, shape: int) -> None:
+def test_topk_of_long_vectors_matches_a_sort(size: int, density: float, shape: int) -> None:
     rng = np.random.default_rng(size)
     values = [
         rng.standard_normal(size),
@@ -165,7 +165,7 @@ def test_adaptive_density_follows_the_drift_within_its_bounds() -> None:
 @pytest.mark.parametrize("coding", ["sign", "int4", "bfloat16"])
 @pytest.mark.parametrize("name", ["topk", "random"])
 @pytest.mark.parametrize("budget", [400, 1500, 6000])
-def test_a_byte_budget_is_kept_and_used(
+def test_density_for_budget_fills_but_never_exceeds_it(
     make_run: Callable[..., Any], name: str, coding: str, budget: int
 ) -> None:
     bits = {"sign": 1, "int4": 4, "bfloat16": 16}[coding] + 16 / 64
@@ -177,13 +177,13 @@ def test_a_byte_budget_is_kept_and_used(
 
 
 @pytest.mark.parametrize("density", [0, 0.0, -1, 2, 1.0001, float("nan"), float("inf")])
-def test_density_outside_its_range_is_refused(density: float) -> None:
+def test_density_outside_its_range_is_rejected(density: float) -> None:
     for name in ("random", "cyclic", "topk", "threshold"):
         with pytest.raises(DensityError, match="above 0 and at most 1"):
             build_selection(name, _layout(10), density)
 
 
-def test_unknown_name_and_wrong_shape() -> None:
+def test_unknown_name_and_wrong_shape_are_rejected() -> None:
     with pytest.raises(SelectionError, match="topk"):
         build_selection("top", _layout(10), 0.1)
     with pytest.raises(SelectionError, match="shape"):
