@@ -1,4 +1,4 @@
-"""Capability statements: what was signed comes out, all else is refused by name, a newer one replaces the old."""
+"""Capability statements round-trip, invalid ones are rejected by name, and newer ones replace older ones."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def _seal(
     return seal_capabilities(KEYS[0], counter, NOW, NOW + 3600, MACHINE, skills, endorsements)
 
 
-def test_what_was_signed_comes_out() -> None:
+def test_statement_round_trip() -> None:
     endorsement = seal_endorsement(KEYS[1], DIDS[0], DIGEST, NOW, CLINICAL)
     statement = open_capabilities(_seal(7, (endorsement,), (BIOMEDICAL, CLINICAL)), NOW)
     assert (statement.issuer, statement.counter, statement.expires) == (DIDS[0], 7, NOW + 3600)
@@ -39,7 +39,7 @@ def test_what_was_signed_comes_out() -> None:
     assert (statement.endorsements[0].endorser, statement.endorsements[0].measured) == (DIDS[1], CLINICAL)
 
 
-def test_the_interval_is_wilsons() -> None:
+def test_the_interval_matches_published_wilson_values() -> None:
     """Newcombe (1998), table I: 81 of 263 gives 0.2553 to 0.3662; 0 of 20 gives 0 to 0.1611."""
     low, high = Measurement("a", "heldout", 81 / 263, 263, DIGEST).interval
     assert (round(low, 4), round(high, 4)) == (0.2553, 0.3662)
@@ -57,7 +57,7 @@ def test_a_newer_statement_replaces_the_old() -> None:
         open_capabilities(_seal(2, skills=(CLINICAL,)), NOW, known)
 
 
-def test_a_statement_has_its_time() -> None:
+def test_expired_future_and_overlong_statements_are_rejected() -> None:
     with pytest.raises(refusals.Expired):
         open_capabilities(_seal(), NOW + 3600)
     with pytest.raises(refusals.FromTheFuture):
@@ -66,7 +66,7 @@ def test_a_statement_has_its_time() -> None:
         seal_capabilities(KEYS[0], 1, NOW, NOW + MAX_LIFETIME + 1, MACHINE, ())
 
 
-def test_endorsements_are_of_the_issuer_and_by_another() -> None:
+def test_endorsements_must_be_about_the_issuer_and_by_another_agent() -> None:
     of_another = seal_endorsement(KEYS[1], DIDS[2], DIGEST, NOW, CLINICAL)
     by_itself = seal_endorsement(KEYS[0], DIDS[0], DIGEST, NOW, CLINICAL)
     good = seal_endorsement(KEYS[1], DIDS[0], DIGEST, NOW, CLINICAL)
@@ -116,8 +116,8 @@ def test_no_changed_byte_passes() -> None:
         st.none() | st.integers() | st.binary(max_size=40) | st.text(max_size=9), st.lists, max_leaves=12
     )
 )
-def test_signed_garbage_is_refused_by_name(value: object) -> None:
-    """A stranger has a key, too: the signature holds, the fields are anything."""
+def test_signed_garbage_is_rejected_by_name(value: object) -> None:
+    """Anyone can generate a key, so the signature is valid while the fields are arbitrary."""
     fields = [1, 1, NOW, NOW + 60, value, value, value]
     try:
         data = seal_statement(capabilities._DOMAIN, KEYS[0], fields)

@@ -14,7 +14,7 @@ from symphony_fl.identity.did_document import did_document
 EXAMPLE = "did:key:z6MkhaXgBZDvotDkL5257faiztiGiC2QtKLGpbnnEGta2doK"
 
 
-def test_the_methods_example() -> None:
+def test_matches_the_example_of_the_did_key_specification() -> None:
     """The X25519 key that "The did:key Method" prints for this did:key."""
     (method,) = did_document(EXAMPLE)["keyAgreement"]
     assert method["publicKeyMultibase"] == "z6LSj72tK8brWgZja8NLRwPigth2T9QRiG1uH9oKZuKjdh9p"
@@ -27,7 +27,7 @@ def test_another_implementation_reads_it() -> None:
     assert str(read.service[0].service_endpoint) == "https://example.com/a2a"
 
 
-def test_the_command(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_key_command_prints_the_document(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["key", str(tmp_path)]) == 0
     did = capsys.readouterr().out.strip()
     words = ["key", str(tmp_path), "--document", "--service", "A2A=https://example.com/a2a"]

@@ -28,7 +28,7 @@ def test_round_trip(public: bytes) -> None:
 
 
 @given(st.text(max_size=80))
-def test_anything_else_is_refused(text: str) -> None:
+def test_anything_else_is_rejected(text: str) -> None:
     for did in (text, "did:key:z" + text, "did:key:z6Mk" + text):
         try:
             assert did_from_public_key(public_key_from_did(did)) == did
@@ -36,7 +36,7 @@ def test_anything_else_is_refused(text: str) -> None:
             pass
 
 
-def test_wrong_lengths() -> None:
+def test_wrong_key_lengths_are_rejected() -> None:
     assert len(generate_private_key()) == 32
     for call in (did_from_public_key, public_key_of):
         with pytest.raises(IdentityError):

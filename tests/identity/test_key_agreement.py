@@ -1,4 +1,4 @@
-"""One key pair for signing and for agreeing on keys: the map between the curves, and the keys it must refuse."""
+"""One key pair for signing and key agreement: the map between the curves, and the keys that it must reject."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ SEED = st.binary(min_size=32, max_size=32)
 P = 2**255 - 19
 
 
-def test_a_published_pair() -> None:
+def test_matches_a_published_test_vector() -> None:
     """libsodium's test of crypto_sign_ed25519_pk_to_curve25519."""
     seed = bytes.fromhex("421151a459faeade3d247115f94aedae42318124095afabe4d1451a559faedee")
     theirs = agreement_public_key(public_key_of(seed)).public_bytes_raw()
@@ -21,7 +21,7 @@ def test_a_published_pair() -> None:
 
 
 @given(SEED, SEED)
-def test_both_ends_find_the_same_secret_and_the_halves_fit(ours: bytes, theirs: bytes) -> None:
+def test_both_ends_derive_the_same_secret_and_the_converted_keys_match(ours: bytes, theirs: bytes) -> None:
     assert (
         agreement_private_key(ours).public_key().public_bytes_raw()
         == agreement_public_key(public_key_of(ours)).public_bytes_raw()
@@ -30,13 +30,13 @@ def test_both_ends_find_the_same_secret_and_the_halves_fit(ours: bytes, theirs: 
 
 
 @pytest.mark.parametrize("y", [0, 1, P - 1, P, P + 1, 2**255 - 1])
-def test_points_that_everybody_shares_a_secret_with_are_refused(y: int) -> None:
+def test_low_order_points_are_rejected(y: int) -> None:
     with pytest.raises(IdentityError):
         shared_secret(bytes(range(32)), y.to_bytes(32, "little"))
 
 
 @pytest.mark.parametrize("length", [0, 31, 33])
-def test_other_lengths_are_refused(length: int) -> None:
+def test_other_lengths_are_rejected(length: int) -> None:
     with pytest.raises(IdentityError, match=f"got {length}"):
         agreement_public_key(bytes(length))
     with pytest.raises(IdentityError, match=f"got {length}"):

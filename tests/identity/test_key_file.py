@@ -1,4 +1,4 @@
-"""The identity on disk: made once, private or refused, changed by one rename."""
+"""The key file is created once, must be private, and is replaced by one rename."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def test_a_key_is_made_once_and_private(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o620, 0o610, 0o666])
-def test_a_key_that_others_may_use_is_refused(tmp_path: Path, mode: int) -> None:
+def test_a_key_that_others_may_use_is_rejected(tmp_path: Path, mode: int) -> None:
     open_key_file(tmp_path / "key")
     (tmp_path / "key").chmod(mode)
     with pytest.raises(
@@ -29,7 +29,7 @@ def test_a_key_that_others_may_use_is_refused(tmp_path: Path, mode: int) -> None
         open_key_file(tmp_path / "key")
 
 
-def test_a_key_of_another_user_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_key_of_another_user_is_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     open_key_file(tmp_path / "key")
     owner = os.getuid()
     monkeypatch.setattr(os, "getuid", lambda: owner + 1)
@@ -38,7 +38,7 @@ def test_a_key_of_another_user_is_refused(tmp_path: Path, monkeypatch: pytest.Mo
 
 
 @pytest.mark.parametrize("mode", [0o770, 0o707, 0o777])
-def test_a_key_that_others_may_replace_is_refused(tmp_path: Path, mode: int) -> None:
+def test_a_key_that_others_may_replace_is_rejected(tmp_path: Path, mode: int) -> None:
     home = tmp_path / "home"
     home.mkdir(mode=0o700)
     home.chmod(mode)
@@ -48,7 +48,7 @@ def test_a_key_that_others_may_replace_is_refused(tmp_path: Path, mode: int) -> 
 
 
 @pytest.mark.parametrize("size", [0, 31, 33, 32 + ROTATION_BYTES - 1])
-def test_a_damaged_file_is_refused(tmp_path: Path, size: int) -> None:
+def test_a_corrupt_file_is_rejected(tmp_path: Path, size: int) -> None:
     (tmp_path / "key").write_bytes(bytes(size))
     (tmp_path / "key").chmod(0o600)
     with pytest.raises(KeyFileError, match=f"{size} bytes; expected a 32-byte key"):

@@ -9,7 +9,7 @@ from symphony_fl.identity.replay_window import ReplayWindow
 
 
 @given(st.lists(st.tuples(st.integers(0, 2), st.integers(0, 30)), max_size=80), st.integers(0, 10))
-def test_seen_takes_every_update_once_and_survives(pairs: list[tuple[int, int]], window: int) -> None:
+def test_each_update_is_accepted_once_even_after_a_restore(pairs: list[tuple[int, int]], window: int) -> None:
     seen, had = ReplayWindow(window), set()
     for sender, round in pairs:
         newest = max((r for s, r in had if s == sender), default=-1)

@@ -1,4 +1,4 @@
-"""Changes of keys: both keys must sign, the counter must rise, and the chain is followed to its end."""
+"""Key rotations: both keys must sign, the counter must rise, and the chain is followed to its end."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def test_a_loop_back_is_not_replayed() -> None:
 
 
 @given(st.integers(0, ROTATION_BYTES - 1), st.integers(1, 255))
-def test_a_changed_statement_moves_nobody(place: int, change: int) -> None:
+def test_an_altered_rotation_is_not_followed(place: int, change: int) -> None:
     changed = bytearray(FIRST)
     changed[place] ^= change
     rotations = read_rotations(bytes(changed))
@@ -43,18 +43,18 @@ def test_a_changed_statement_moves_nobody(place: int, change: int) -> None:
         assert follow(DIDS[0], rotations) == []
 
 
-def test_nobody_hands_over_to_a_key_that_did_not_sign() -> None:
+def test_a_rotation_needs_the_signature_of_the_new_key() -> None:
     body = FIRST[:-64]
     with pytest.raises(BadRotation):  # the old key alone: its holder would take a neighbour's place
         follow(DIDS[0], read_rotations(body + FIRST[-128:-64]))
 
 
-def test_a_forgery_beside_the_true_statement_changes_nothing() -> None:
+def test_a_forgery_next_to_a_valid_rotation_changes_nothing() -> None:
     forged = read_rotations(bytes([0, 0, 0, 1]) + FIRST[4:36] + public_key_of(KEYS[3]) + bytes(128))
     assert [step.new for step in follow(DIDS[0], forged + read_rotations(FIRST))] == [DIDS[1]]
 
 
-def test_garbage_is_refused_or_moves_nobody() -> None:
+def test_garbage_is_rejected_or_not_followed() -> None:
     outcomes: Counter[str] = Counter()
 
     @given(
@@ -77,7 +77,7 @@ def test_garbage_is_refused_or_moves_nobody() -> None:
     assert outcomes["read"] and outcomes["refused"]
 
 
-def test_counters_out_of_range() -> None:
+def test_counters_out_of_range_are_rejected() -> None:
     for counter in (0, 2**31):
         with pytest.raises(ValueError, match="must be 1 to"):
             seal_rotation(KEYS[0], KEYS[1], counter)
