@@ -17,11 +17,11 @@ def test_the_error_is_the_gap_in_each_bin_weighted_by_its_answers() -> None:
     assert calibration_error(np.array([1.0]), np.array([1.0])) == 0.0
 
 
-def test_without_outcomes_a_score_is_taken_as_it_is() -> None:
+def test_without_outcomes_scores_are_unchanged() -> None:
     assert Calibration().confidence(0.3) == pytest.approx(0.3)
 
 
-def test_the_curve_is_found_again() -> None:
+def test_the_fit_recovers_a_known_distortion() -> None:
     """Scores whose log odds are 1 + 2 x the truth's: the fit must undo it."""
     rng = np.random.default_rng(0)
     truth = rng.uniform(0.05, 0.95, 20_000)
@@ -34,9 +34,7 @@ def test_the_curve_is_found_again() -> None:
 
 @pytest.mark.parametrize("right", [0.0, 0.5, 1.0])
 @pytest.mark.parametrize("scores", [[0.0, 0.5, 1.0], [1.0] * 50, [0.0] * 500, [0.2, 0.9, 0.95, 1.0] * 10])
-def test_the_fit_is_the_best_curve_also_where_scores_are_sure_and_wrong(
-    scores: list[float], right: float
-) -> None:
+def test_the_fit_is_optimal_even_for_confidently_wrong_scores(scores: list[float], right: float) -> None:
     """Against scipy, on the loss as it stands in the paper."""
     rng = np.random.default_rng(0)
     outcomes = [(score, bool(rng.random() < right)) for score in scores]
@@ -52,7 +50,7 @@ def test_the_fit_is_the_best_curve_also_where_scores_are_sure_and_wrong(
     assert fit(outcomes) == pytest.approx(found.x, abs=1e-3)
 
 
-def test_overconfident_agents_are_put_right_by_200_outcomes() -> None:
+def test_overconfident_agents_are_calibrated_by_200_outcomes() -> None:
     """Measured on the next 5,000 answers of each, in the mean over 10 agents."""
     before, after = [], []
     for seed in range(10):

@@ -71,7 +71,7 @@ def test_the_specialist_is_found_in_one_step(network: InMemoryNetwork) -> None:
     assert not any(member.refused for member in network.members.values())
 
 
-def test_nothing_is_lost_with_a_registry(network: InMemoryNetwork) -> None:
+def test_losing_a_registry_loses_nothing(network: InMemoryNetwork) -> None:
     network.leave(DIDS[0])
     society = network.as_seen_by(DIDS[4])
     for skill in SKILLS[1:4]:
@@ -108,7 +108,7 @@ KINDS = (
 
 @examples(240)
 @given(kind=st.sampled_from(KINDS), fields=st.lists(FIELDS, max_size=12), sender=st.sampled_from(DIDS[:3]))
-def test_whatever_a_member_sends_is_refused_by_name_or_harmless(
+def test_arbitrary_messages_from_a_member_are_rejected_or_harmless(
     kind: str, fields: list[object], sender: str
 ) -> None:
     registry = Registry(DIDS[0], DIDS[:3], lambda did: ("compute", "requester"))

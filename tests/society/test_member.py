@@ -18,7 +18,7 @@ from symphony_fl.society.routing.router import Choice
 
 
 class MostConfident:
-    """Keeps what it was taught."""
+    """A router that prefers the most confident bid and records its rewards."""
 
     def __init__(self) -> None:
         self.learnt: list[tuple[str, float | None]] = []
@@ -56,7 +56,7 @@ class Line:
         return Solved(0.5, did.encode() + work.award.payload, bytes(16), None if did in self.silent else True)
 
     def ask(self, skill: str, answers: int = 1) -> list[str]:
-        """Who answered agent 0."""
+        """Return the agents that answer agent 0's request."""
         society = self.network.as_seen_by(self.members[0].did)
         results = society.ask(Requirements((skill,)), b"?", 30.0, answers)
         dids = [member.did for member in self.members]
@@ -72,7 +72,7 @@ def test_a_neighbour_is_found_by_the_smallest_scope_and_a_far_agent_by_a_larger_
     assert not any(member.refused for member in line.members)
 
 
-def test_who_does_not_answer_is_replaced_and_the_router_hears_of_it() -> None:
+def test_a_silent_provider_is_replaced_and_reported_to_the_router() -> None:
     line = Line({}, {"add": 0.9}, {"add": 0.6}, {"add": 0.3})
     best = line.members[1].did
     line.silent.add(best)
@@ -99,7 +99,7 @@ def test_only_the_named_agent_answers():
 
 
 @pytest.mark.parametrize(("sender", "answered"), [(1, True), (2, False)])
-def test_only_its_own_progress_keeps_a_slow_agent_awaited(sender, answered):
+def test_only_the_providers_own_progress_extends_its_timeout(sender, answered):
     line, works, events = Line({}, {"add": 0.9}, {}), [], []
     network, asker, provider = line.network, line.members[0].did, line.members[1]
     network._solve = lambda did, work: works.append(work) or Solved(12.0, b"whole")

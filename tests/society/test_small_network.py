@@ -1,4 +1,4 @@
-"""Who asks a few agents hears all of them: the best one may be any."""
+"""In a small network, the requester waits for all bids, since any could be the best."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Beacons on the wire: what holds, and every way in which one does not."""
+"""The wire format of beacons, and every reason to reject one."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ WANTED = Requirements(("add",), "request", 1, "ngrams-256", b"\x01\xff")
 
 
 def beacon(number: int = NUMBER, scope: int = 3, key: bytes = KEY, skill: str = "add") -> tuple[Hop, bytes]:
-    """Hop and statement as a neighbour of the author gets them."""
+    """Return a hop and a statement as the author's neighbour receives them."""
     sealed, hop = seal_beacon(key, number, number, number / 1000 + 60, scope, Requirements((skill,)))
     return hop, sealed.data
 
@@ -49,7 +49,7 @@ def log() -> BeaconLog:
     return BeaconLog({AUTHOR}.__contains__)
 
 
-def test_what_is_sealed_is_opened() -> None:
+def test_beacon_round_trip() -> None:
     sealed, hop = seal_beacon(KEY, NUMBER, NUMBER - 5, NOW + 60, 3, WANTED, ["127.0.0.1:1"])
     assert unpack_beacon(pack_beacon(hop, sealed.data)) == (hop, sealed.data)
     assert open_beacon(sealed.data) == sealed
@@ -98,13 +98,13 @@ WRONG: dict[str, list[Any]] = {
 
 
 @pytest.mark.parametrize(("field", "value"), [(field, value) for field in WRONG for value in WRONG[field]])
-def test_fields_out_of_range_are_refused_though_they_are_signed(field: str, value: Any) -> None:
+def test_fields_out_of_range_are_rejected_though_they_are_signed(field: str, value: Any) -> None:
     assert open_beacon(seal_statement(_DOMAIN, KEY, list(FIELDS.values()))).scope == 3
     with pytest.raises(refusals.Malformed):
         open_beacon(seal_statement(_DOMAIN, KEY, list((FIELDS | {field: value}).values())))
 
 
-def test_a_beacon_that_asks_for_nothing_is_refused() -> None:
+def test_a_beacon_that_asks_for_nothing_is_rejected() -> None:
     fields = FIELDS | {"skills": [], "encoder": "", "vector": b""}
     with pytest.raises(refusals.Malformed, match="must name at least one"):
         open_beacon(seal_statement(_DOMAIN, KEY, list(fields.values())))
@@ -112,7 +112,7 @@ def test_a_beacon_that_asks_for_nothing_is_refused() -> None:
 
 @examples(300)
 @given(st.integers(0, 2**32), st.integers(0, KINDS))
-def test_no_damage_passes_and_none_does_harm(seed: int, kind: int) -> None:
+def test_corrupt_beacons_are_rejected_safely(seed: int, kind: int) -> None:
     rng = np.random.default_rng(seed)
     data = bytearray(beacon()[1])
     if kind == KINDS:
@@ -124,7 +124,7 @@ def test_no_damage_passes_and_none_does_harm(seed: int, kind: int) -> None:
             open_beacon(bytes(data))
 
 
-def test_a_beacon_is_new_once() -> None:
+def test_a_duplicate_beacon_is_ignored() -> None:
     seen = log()
     hop, data = beacon()
     assert seen.accept(hop, data, NOW) == open_beacon(data)
@@ -145,7 +145,7 @@ def test_a_beacon_is_new_once() -> None:
         (lambda: (beacon()[0], beacon()[1][:-1] + b"\0"), refusals.BadSignature),
     ],
 )
-def test_each_fault_has_its_name_and_leaves_no_trace(
+def test_each_failed_check_raises_its_own_error_and_changes_nothing(
     change: Callable[[], tuple[Hop, bytes]], refusal: type[Refusal]
 ) -> None:
     seen = log()
@@ -172,7 +172,7 @@ def test_two_beacons_of_one_number_convict_their_author() -> None:
             far.convict(*useless, NOW)
 
 
-def test_an_author_has_a_rate() -> None:
+def test_authors_are_rate_limited() -> None:
     seen = log()
     for number in range(round(AUTHOR_BURST)):
         seen.accept(*beacon(NUMBER + number), NOW)

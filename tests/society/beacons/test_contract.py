@@ -1,4 +1,4 @@
-"""Bids, awards and answers: what two agents sign, damaged in every way."""
+"""Bids, awards and answers: what two agents sign, corrupt in every way."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ OPEN: dict[bytes, Callable[[bytes], Any]] = {
 }
 
 
-def test_each_names_the_one_before() -> None:
+def test_bid_award_and_answer_refer_to_each_other_by_digest() -> None:
     asker, provider = (did_from_public_key(public_key_of(key)) for key in (ASKER, PROVIDER))
     assert contract.open_bid(BID) == contract.Bid(provider, DIGEST, TERMS)
     award = contract.open_award(AWARD)
@@ -44,7 +44,7 @@ def test_each_names_the_one_before() -> None:
 
 @examples(300)
 @given(st.sampled_from(sorted(OPEN)), st.integers(0, 2**32), st.integers(0, KINDS))
-def test_no_damage_passes(whole: bytes, seed: int, kind: int) -> None:
+def test_corrupt_messages_are_rejected(whole: bytes, seed: int, kind: int) -> None:
     rng = np.random.default_rng(seed)
     data = bytearray(whole)
     if kind == KINDS:
@@ -58,7 +58,7 @@ def test_no_damage_passes(whole: bytes, seed: int, kind: int) -> None:
 
 @pytest.mark.parametrize("place", range(5))
 @pytest.mark.parametrize("value", [-0.1, float("nan"), float("inf"), 1, "1", None])
-def test_terms_out_of_range_are_refused(place: int, value: Any) -> None:
+def test_terms_out_of_range_are_rejected(place: int, value: Any) -> None:
     terms = [0.5, 1.0, 0.25, 2.0, 3.0]
     terms[place] = value
     with pytest.raises(refusals.Malformed):
@@ -67,7 +67,7 @@ def test_terms_out_of_range_are_refused(place: int, value: Any) -> None:
         Terms(*terms)
 
 
-def test_what_is_too_long_is_not_sent() -> None:
+def test_oversized_payloads_are_not_sealed() -> None:
     long = bytes(contract.PAYLOAD_LIMIT + 1)
     with pytest.raises(ValueError, match="must be at most"):
         contract.seal_award(ASKER, contract.open_bid(BID), long)

@@ -1,4 +1,4 @@
-"""Registries that agree, refuse, and die."""
+"""Convergence, access control and failure of registries."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def roles(did: str) -> Collection[str]:
 
 
 class Net:
-    """Delivers between three registries and the agents' directories, 10 ms a message; the dead hear nothing."""
+    """A network of three registries and the agents' directories, with 10 ms latency. Failed nodes receive nothing."""
 
     def __init__(self) -> None:
         self.now = NOW
@@ -118,7 +118,7 @@ def test_registries_agree_again_after_losses() -> None:
     assert {registry.status(net.now)["agents"] for registry in net.registries.values()} == {1}
 
 
-def test_a_lease_ends_by_itself_or_by_a_newer_one() -> None:
+def test_a_lease_ends_by_expiry_or_replacement() -> None:
     registry = Registry(DIDS[0], (), roles)
     registry.receive(DIDS[3], "register", lease(3, NOW, "add"), NOW)
     assert [one.agent for one in registry.find(["add"], 0, NOW + SECONDS - 1)] == [DIDS[3]]
@@ -131,7 +131,7 @@ def test_a_lease_ends_by_itself_or_by_a_newer_one() -> None:
     assert registry.status(NOW + 2 * SECONDS) == {"agents": 0, "skills": {}, "refused": {}}
 
 
-def test_found_are_those_with_skill_and_memory_the_best_first() -> None:
+def test_lookup_filters_by_skill_and_memory_and_ranks_the_best_first() -> None:
     registry = Registry(DIDS[0], (), lambda did: ("compute", "core"))
     for number, skills, memory, load in (
         (1, ["add"], 10, 0.5),
@@ -160,7 +160,7 @@ def test_found_are_those_with_skill_and_memory_the_best_first() -> None:
         (4, "shout", b"", "wrong_kind"),
     ],
 )
-def test_who_may_not_is_refused_by_name(peer: int, kind: str, data: bytes, refusal: str) -> None:
+def test_unauthorized_senders_are_rejected_by_name(peer: int, kind: str, data: bytes, refusal: str) -> None:
     registry = Registry(DIDS[0], REGISTRIES, roles)
     assert registry.receive(DIDS[peer], kind, data, NOW) == []
     assert registry.status(NOW) == {"agents": 0, "skills": {}, "refused": {refusal: 1}}
@@ -168,7 +168,7 @@ def test_who_may_not_is_refused_by_name(peer: int, kind: str, data: bytes, refus
 
 @examples(200)
 @given(st.binary(max_size=200))
-def test_no_bytes_do_harm(data: bytes) -> None:
+def test_arbitrary_bytes_are_harmless(data: bytes) -> None:
     for read in (wire.read_lookup, wire.read_found, wire.read_leases, wire.read_held, wire.read_registered):
         try:
             read(data)
@@ -178,7 +178,7 @@ def test_no_bytes_do_harm(data: bytes) -> None:
         open_lease(data, NOW)
 
 
-def test_a_lease_that_no_registry_would_read_is_not_made() -> None:
+def test_an_invalid_lease_is_not_sealed() -> None:
     with pytest.raises(ValueError, match="load is out of range"):
         lease(3, load=2.0)
     assert open_lease(lease(3), NOW).addresses == ("127.0.0.1:1",)

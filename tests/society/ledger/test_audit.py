@@ -1,4 +1,4 @@
-"""Every damage is found offline and named with its author: one test for each kind, and hypothesis for all of them."""
+"""Audits detect every corruption offline and name its log: one test per kind, and a property test for all."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ def test_a_truncated_log(tmp_path: Path) -> None:
 
 
 def test_a_log_truncated_with_its_checkpoints_shows_in_another_copy(tmp_path: Path) -> None:
-    """Of itself it looks like an earlier state. A witness's copy tells."""
+    """On its own it looks like an earlier state, but a witness's copy reveals it."""
     whole = read_copies(_ledger(tmp_path / "whole"))[0]
     cut = ("DELETE FROM record WHERE place > 4", "DELETE FROM checkpoint WHERE size > 5")
     assert _damaged(tmp_path / "cut", *cut) == []
@@ -123,7 +123,7 @@ CHANGE = st.tuples(
 
 
 @given(st.lists(CHANGE, min_size=1, max_size=3))
-def test_whatever_is_done_to_the_records_is_found(changes: list[tuple[str, int, int, bytes]]) -> None:
+def test_any_change_to_the_records_is_detected(changes: list[tuple[str, int, int, bytes]]) -> None:
     records = list(RECORDS)
     for name, one, other, data in changes:
         if one < len(records):
@@ -135,7 +135,7 @@ def test_whatever_is_done_to_the_records_is_found(changes: list[tuple[str, int, 
     assert all(finding.log == DID for finding in found.findings)
 
 
-def test_an_export_is_read_as_it_was(tmp_path: Path) -> None:
+def test_export_round_trip(tmp_path: Path) -> None:
     copies = read_copies(_ledger(tmp_path / "ledger.sqlite"))
     data = export_copies([*copies, WHOLE])
     (tmp_path / "exported").write_bytes(data)
@@ -145,7 +145,7 @@ def test_an_export_is_read_as_it_was(tmp_path: Path) -> None:
 
 
 def test_no_altered_export_passes_for_signed(tmp_path: Path) -> None:
-    """Whatever bytes a stranger sends: what the audit calls signed is what the author wrote."""
+    """For arbitrary input, the records that the audit reports as signed are the author's."""
     data, file = export_copies([WHOLE]), tmp_path / "exported"
     outcomes: Counter[str] = Counter()
 

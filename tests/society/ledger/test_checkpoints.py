@@ -29,7 +29,7 @@ def test_the_note_reads_as_the_specification_says() -> None:
     Ed25519PublicKey.from_public_bytes(public_key_from_did(SEEN_BY)).verify(theirs[12:], message)
 
 
-def test_signatures_are_for_one_statement() -> None:
+def test_signatures_are_bound_to_one_statement() -> None:
     checkpoint = sign_checkpoint(AUTHOR, DID, 42, bytes(32))
     witnessed = cosign(WITNESS, checkpoint, 7)
     assert checkpoint.is_signed_by(DID) and not checkpoint.is_signed_by(SEEN_BY)

@@ -88,8 +88,8 @@ def test_partitions_merge() -> None:
 
 
 @pytest.mark.parametrize(("honest", "shown"), [(3, 3), (3, 5), (5, 3)])
-def test_a_fork_is_proven_and_told_on(tmp_path: Path, honest: int, shown: int) -> None:
-    """Agent 0 shows 1 and 4 two logs; their neighbours learn of it, and none takes more of either."""
+def test_a_fork_is_proven_and_the_proof_is_forwarded(tmp_path: Path, honest: int, shown: int) -> None:
+    """Agent 0 shows 1 and 4 two logs; their neighbours learn of it, and none accepts more of either."""
     network = Network(KEYS, tmp_path)
     twin = LedgerGossip(Ledger(Path(":memory:"), KEYS[0]), KEYS[0], DIDS)
     for number in range(honest):
@@ -115,7 +115,7 @@ def test_a_fork_is_proven_and_told_on(tmp_path: Path, honest: int, shown: int) -
 
 @examples(12)
 @given(st.integers(0, 2**32), st.lists(st.integers(0, 3), min_size=1, max_size=12))
-def test_whatever_is_lost_the_copies_agree_in_the_end(seed: int, writers: list[int]) -> None:
+def test_copies_converge_despite_any_message_loss(seed: int, writers: list[int]) -> None:
     network = Network(KEYS[:4])
     chance = random.Random(seed)
     ring = [(0, 1), (1, 2), (2, 3), (3, 0)]
@@ -131,7 +131,7 @@ def test_whatever_is_lost_the_copies_agree_in_the_end(seed: int, writers: list[i
         agent.ledger.close()
 
 
-def test_a_strangers_log_is_not_taken() -> None:
+def test_a_strangers_log_is_rejected() -> None:
     network = Network(KEYS[:2])
     stranger = bytes([77]) * 32
     other = LedgerGossip(Ledger(Path(":memory:"), stranger), stranger, DIDS)
@@ -142,7 +142,7 @@ def test_a_strangers_log_is_not_taken() -> None:
 
 
 def test_an_agent_has_one_log() -> None:
-    """Of a key that signed over to a known one, the log is taken; of a second such key it is not."""
+    """The log of a key that was rotated to a known one is accepted, but a second such log is not."""
     network = Network(KEYS[:2])
     for number, taken in ((60, 1), (61, 0)):
         earlier = bytes([number]) * 32
@@ -158,7 +158,7 @@ def test_an_agent_has_one_log() -> None:
 
 
 def test_an_author_cannot_make_others_messages_too_long() -> None:
-    """Agent 0 adds as much at once as its own message carries; with it, those of its neighbour would be refused."""
+    """Agent 0 adds as much at once as its own message carries; with it, those of its neighbour would be rejected."""
     network = Network(KEYS[:3])
     records = (b"x" * RECORD_LIMIT,) * ((MESSAGE_LIMIT - 300) // (RECORD_LIMIT + 3))
     history = History(DIDS[0])
@@ -172,8 +172,8 @@ def test_an_author_cannot_make_others_messages_too_long() -> None:
     assert network.agents[1].refused == {"oversized": 1} and not network.agents[2].refused
 
 
-def test_what_looks_like_a_change_of_keys_is_one() -> None:
-    """Each costs two signatures to check whenever the log is read, as for every proof of a fork that comes."""
+def test_an_invalid_rotation_record_is_rejected() -> None:
+    """Each one would cost two signature checks whenever the log is replayed, as for every incoming fork proof."""
     network = Network(KEYS[:2])
     forged = encode(RotationRecord(seal_rotation(KEYS[0], KEYS[1], 1)[:-1] + b"?"))
     history = History(DIDS[0])
@@ -204,7 +204,7 @@ def _key(number: int) -> bytes:
     return bytes([100 + number // 256, number % 256]) * 16
 
 
-def test_made_up_witnesses_are_not_kept() -> None:
+def test_unknown_witnesses_are_not_stored() -> None:
     network = Network(KEYS[:2])
     seen = network.agents[1].ledger.append([b"a"])
     network.talk(1, 0)
@@ -214,7 +214,7 @@ def test_made_up_witnesses_are_not_kept() -> None:
     assert network.agents[0].refused == {"unknown_sender": 9}
 
 
-def test_no_bytes_do_harm() -> None:
+def test_arbitrary_bytes_are_harmless() -> None:
     network = Network(KEYS[:2])
     network.agents[1].ledger.append([b"a", b"b"])
     sent = network.agents[1].message_for(DIDS[0], 0)

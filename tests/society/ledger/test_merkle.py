@@ -34,7 +34,7 @@ def _root(leaves: list[bytes]) -> bytes:
     return hashlib.sha256(b"\1" + _root(leaves[:split]) + _root(leaves[split:])).digest()
 
 
-def test_certificate_transparencys_vectors() -> None:
+def test_certificate_transparency_test_vectors() -> None:
     tree = Tree()
     assert tree.root.hex() == "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"
     for data, root in zip(VECTORS, ROOTS, strict=True):
@@ -43,7 +43,7 @@ def test_certificate_transparencys_vectors() -> None:
 
 
 @given(st.integers(0, 70), st.integers(0, 70), st.integers(0, 70))
-def test_every_tree_continues_every_earlier_one(a: int, b: int, changed: int) -> None:
+def test_every_tree_is_consistent_with_every_earlier_one(a: int, b: int, changed: int) -> None:
     earlier, size = sorted((a, b))
     leaves = [leaf_hash(bytes([number])) for number in range(size)]
     nodes = consistency_proof(leaves, earlier)
@@ -58,7 +58,7 @@ def test_every_tree_continues_every_earlier_one(a: int, b: int, changed: int) ->
             earlier_root(nodes, earlier, size, _root(leaves))
 
 
-def test_a_proof_has_its_length() -> None:
+def test_a_proof_of_the_wrong_length_is_rejected() -> None:
     leaves = [leaf_hash(bytes([number])) for number in range(7)]
     nodes = consistency_proof(leaves, 3)
     assert len(nodes) == 2 + 3  # 2 + 1 leaves, then 1, 2 and 1

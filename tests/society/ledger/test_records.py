@@ -1,4 +1,4 @@
-"""Records: what was written is read, and nothing else reads as a record."""
+"""Records round-trip, and nothing else parses as a record."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ RECORDS: list[Record] = [
 
 
 @pytest.mark.parametrize("record", RECORDS, ids=lambda record: type(record).__name__)
-def test_what_was_written_is_read(record: Record) -> None:
+def test_record_round_trip(record: Record) -> None:
     assert decode(encode(record)) == record
     assert is_rotation(encode(record)) == isinstance(record, RotationRecord)
 
@@ -49,7 +49,7 @@ VALUES = st.recursive(
 )  # fmt: skip
 
 
-def test_whatever_an_author_writes_has_one_form_or_is_refused() -> None:
+def test_arbitrary_records_parse_canonically_or_are_rejected() -> None:
     outcomes: Counter[str] = Counter()
     kinds = st.sampled_from(["contribution", "capabilities", "endorsement", "role", "rotation", "other"])
 

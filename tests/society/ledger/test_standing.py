@@ -1,4 +1,4 @@
-"""From evidence to standing: what counts, how much, and that agents cannot make themselves any."""
+"""The evidence that counts towards standing, and its resistance to Sybil attacks."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def _told(checker: str, subject: str, successes: float, count: float, topic: str
 
 
 def test_the_rule_by_hand() -> None:
-    """The reader saw 8 of 10 from a. So a counts for 8 outcomes, of the 16 it tells: half of each."""
+    """The reader saw 8 of 10 successes from a. So a counts for 8 of the 16 outcomes that it reports: half of each."""
     evidence = [
         _told("reader", "a", 8, 10),
         _told("a", "b", 10, 12),
@@ -50,10 +50,10 @@ def test_sybils_that_no_one_tried_gain_nothing(vouching: list[tuple[str, str, in
 
 
 @given(VOUCHING, st.integers(0, 20))
-def test_a_known_agent_lends_no_more_than_it_earned(
+def test_a_known_agent_lends_no_more_evidence_than_it_has(
     vouching: list[tuple[str, str, int]], earned: int
 ) -> None:
-    """However many identities it makes, and however loudly they vouch."""
+    """This holds for any number of identities and any size of endorsement."""
     known = [_told("reader", SYBILS[0], earned, 20)]
     vouched = [_told(one, other, count, count) for one, other, count in vouching]
     before, after = counted(known, ["reader"]), counted(known + vouched, ["reader"])

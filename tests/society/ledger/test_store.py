@@ -1,4 +1,4 @@
-"""A ledger on disk: what it returns is there after a kill, nothing is added twice, and a key may change."""
+"""A ledger on disk survives kills, appends idempotently, and supports key rotation."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ for number in range(10**6):
 
 
 def test_a_kill_loses_nothing_that_was_acknowledged(tmp_path: Path) -> None:
-    """Killed three times in the middle of appending, the log goes on where it was."""
+    """The log resumes where it was after three kills in the middle of appending."""
     acknowledged = 0
     for _ in range(3):
         command = [sys.executable, "-c", APPENDING, str(tmp_path / "ledger.sqlite")]
@@ -69,7 +69,7 @@ def test_a_record_is_added_once(tmp_path: Path) -> None:
         ledger.append_once(b"third", 4)
 
 
-def test_the_log_goes_on_under_a_new_key(tmp_path: Path) -> None:
+def test_the_log_continues_under_a_new_key(tmp_path: Path) -> None:
     path = tmp_path / "ledger.sqlite"
     first = Ledger(path, KEYS[0])
     first.append([b"by the first key"])
@@ -96,7 +96,7 @@ def _signed(ledger: Ledger, more: list[bytes], key: bytes):  # type: ignore[no-u
     return sign_checkpoint(key, ledger.log, history.size, history.tree.root)
 
 
-def test_a_copy_takes_only_what_its_author_signed(tmp_path: Path) -> None:
+def test_a_copy_accepts_only_records_that_its_author_signed(tmp_path: Path) -> None:
     mine, theirs = Ledger(tmp_path / "a", KEYS[0]), Ledger(tmp_path / "b", KEYS[1])
     records = [encode(RoleRecord(DIDS[2], "compute", granted)) for granted in (True, False, True)]
     checkpoint = theirs.append(records)
@@ -110,8 +110,8 @@ def test_a_copy_takes_only_what_its_author_signed(tmp_path: Path) -> None:
     assert mine.records(DIDS[1]) == records
 
 
-def test_tables_of_another_form_are_not_read(tmp_path: Path) -> None:
-    """A view in place of a table could go on for ever."""
+def test_another_schema_is_rejected(tmp_path: Path) -> None:
+    """A view in place of a table could run forever."""
     path = tmp_path / "ledger.sqlite"
     Ledger(path, KEYS[0]).close()
     endless = "WITH RECURSIVE n (i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n) SELECT '', i, x'00' FROM n"
@@ -124,7 +124,7 @@ def test_tables_of_another_form_are_not_read(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("content", [b"no database at all, but long enough to be one" * 99, b""])
-def test_other_files_are_refused_by_name(tmp_path: Path, content: bytes) -> None:
+def test_other_files_are_rejected_by_name(tmp_path: Path, content: bytes) -> None:
     path = tmp_path / "ledger.sqlite"
     path.write_bytes(content)
     with pytest.raises(LedgerError, match="ledger"):

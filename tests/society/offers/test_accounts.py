@@ -1,4 +1,4 @@
-"""Who gave and who took, by hand; and what liars can make of it."""
+"""Accounts computed by hand, and their resistance to false reports."""
 
 from __future__ import annotations
 
@@ -58,16 +58,14 @@ def test_liars_that_gave_the_reader_nothing_have_no_precedence(words: list[Evide
 
 @given(WORDS, st.integers(0, 20))
 @examples(200)
-def test_all_identities_of_a_liar_together_gain_at_most_what_it_gave_once_more(
-    words: list[Evidence], earned: int
-) -> None:
+def test_sybils_together_gain_at_most_twice_their_real_credit(words: list[Evidence], earned: int) -> None:
     found = accounts([_credit(READER, LIARS[0], earned), *words], READER, {})
     assert sum(found.get(liar, NOTHING).precedence for liar in LIARS) <= 2 * earned * (1 + 1e-9)
 
 
 @given(WORDS, st.floats(1, 1e6))
 @examples(200)
-def test_who_took_from_the_reader_is_charged_whatever_it_says(words: list[Evidence], took: float) -> None:
+def test_work_by_the_reader_is_charged_even_if_denied(words: list[Evidence], took: float) -> None:
     found = accounts([_credit(READER, LIARS[0], 10), *words], READER, {LIARS[0]: took})
     assert found[LIARS[0]].precedence <= max(0.0, 10 - took)
 

@@ -1,4 +1,4 @@
-"""Who has precedence goes first, and no one waits for ever."""
+"""Higher precedence is served first, and no request starves."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What an agent credits to others: no more than the recipe's unit allows, and on record in few records."""
+"""An agent's credits to others are capped by the recipe's unit, and take few ledger records."""
 
 from __future__ import annotations
 

@@ -29,7 +29,7 @@ def first(router: Router, *bids: Bid) -> str:
     return router.rank(WANTED, bids, 10.0)[0].bid.provider
 
 
-def test_sums_fade_by_entry_and_by_count() -> None:
+def test_sums_decay_by_addition_and_by_count() -> None:
     sums = Discounted(keep=0.5, half_life=10.0, most=2)
     sums.add("a", 0, 1.0)
     sums.add("a", 0, 0.0)
@@ -40,7 +40,7 @@ def test_sums_fade_by_entry_and_by_count() -> None:
     assert sums.get("a", 10) == (0.0, 0.0)
 
 
-def test_an_agents_word_counts_until_there_are_outcomes() -> None:
+def test_reported_confidence_counts_until_there_are_outcomes() -> None:
     record = TrackRecord(keep=1.0, half_life=float("inf"))
     (choice,) = record.observe(WANTED, [bid("a", 0.9, seconds=10.0)], 10.0)
     features = dict(zip(FEATURES, choice.features, strict=True))
@@ -85,7 +85,7 @@ def test_linucb_learns_by_ridge_regression() -> None:
 
 
 @pytest.mark.parametrize("make", [FixedRule, UCB, LinUCB])
-def test_what_was_learnt_survives_json(make: Callable[[], Router]) -> None:
+def test_learned_state_survives_json(make: Callable[[], Router]) -> None:
     router, restored = make(), make()
     bids = [bid("a", 0.9), bid("b", 0.6)]
     for _ in range(20):
@@ -96,7 +96,7 @@ def test_what_was_learnt_survives_json(make: Callable[[], Router]) -> None:
     assert first(restored, *bids) == first(router, *bids) == "b"
 
 
-def test_the_learnt_router_beats_the_fixed_rule_where_agents_change() -> None:
+def test_the_learned_router_beats_the_fixed_rule_where_agents_change() -> None:
     """A small case of `symphony bench routing`."""
     lost = {name: curve[-1] for name, curve in compare(draw(200, 20, 2000, 1), PAPER_RULES[4], {}).items()}
     assert lost["LinUCB"] < 0.7 * lost["fixed rule"] < 0.7 * lost["random"]
