@@ -1,4 +1,4 @@
-"""Devices out of a recipe, and what work, transfers and outages take on them, against hand-computed seconds."""
+"""Devices built from a recipe, and their compute, transfer and outage times, compared with hand calculations."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from symphony_fl.simulation.device_profiles import (
 LINKS = "clock.bandwidths=[8,2/4]"
 
 
-def test_a_recipe_deals_out_speeds_links_and_availability_in_turn() -> None:
+def test_a_recipe_assigns_speeds_links_and_availability_cyclically() -> None:
     overrides = ["clock.speeds=[rtx3060,2]", LINKS, "clock.latency=0.5", "clock.availability=[1,0.5,1,1]"]
     fleet = recipe_fleet(load_recipe("async_gossip", [*overrides, "clock.jitter=0"]))
     assert fleet.agents[0] == Hardware(1.0, 12 << 30, 8.0, 8.0, 0.5, 1.0)
@@ -38,7 +38,7 @@ def test_a_round_on_the_fleet_is_as_long_as_on_the_virtual_clock() -> None:
         assert fleet.compute(agent, 3, 1024, 1024) == pytest.approx(round_seconds(recipe, agent, 3))
 
 
-def test_without_links_nothing_takes_time_and_with_them_every_byte_does() -> None:
+def test_transfers_take_time_only_with_links() -> None:
     assert Hardware().upload(10**9) == 0.0 == Hardware().download(10**9)
     item = Hardware(up=8.0, down=80.0, latency=0.25)
     assert item.upload(2_000_000) == pytest.approx(2.25)
@@ -47,11 +47,11 @@ def test_without_links_nothing_takes_time_and_with_them_every_byte_does() -> Non
 
 
 @pytest.mark.parametrize("start", [0.0, 137.5, 90_000.25])
-def test_who_is_always_there_is_done_after_just_so_long(start: float) -> None:
+def test_a_device_without_outages_finishes_on_time(start: float) -> None:
     assert Fleet((Hardware(),)).end(0, start, 77.25) == start + 77.25
 
 
-def test_off_line_a_device_rests_and_goes_on_where_it_was() -> None:
+def test_an_offline_device_pauses_and_resumes() -> None:
     fleet = Fleet((Hardware(availability=0.5),), seed=3, outage=10.0)
     online = [fleet.end(0, 10.0 * n, 1e-9) < 10.0 * n + 1 for n in range(40)]
     assert 8 <= sum(online) <= 32
@@ -67,7 +67,7 @@ WORK = st.integers(0, 40_000).map(lambda eighths: eighths / 8)
 
 
 @given(st.integers(0, 100_000).map(float), WORK, WORK, st.floats(0.05, 1), st.integers(0, 9))
-def test_more_work_is_never_done_earlier_and_work_can_be_cut_anywhere(
+def test_end_time_is_monotonic_and_work_can_be_split_anywhere(
     start: float, first: float, second: float, share: float, seed: int
 ) -> None:
     fleet = Fleet((Hardware(availability=share),), seed=seed)
@@ -76,7 +76,7 @@ def test_more_work_is_never_done_earlier_and_work_can_be_cut_anywhere(
     assert fleet.end(0, middle, second) == pytest.approx(end, abs=1e-3)
 
 
-def test_share_of_the_time_that_a_device_is_there() -> None:
+def test_online_fraction_matches_availability() -> None:
     fleet = Fleet((Hardware(availability=0.8),), outage=300.0)
     assert 1e6 / fleet.end(0, 0.0, 1e6) == pytest.approx(0.8, abs=0.03)
 
@@ -96,13 +96,13 @@ def test_share_of_the_time_that_a_device_is_there() -> None:
         ("clock.outage=0", "clock.outage = 0.0: must be above 0"),
     ],
 )
-def test_what_no_device_can_be_is_refused_by_name(override: str, said: str) -> None:
+def test_invalid_devices_are_rejected_by_name(override: str, said: str) -> None:
     with pytest.raises(RecipeError) as caught:
         check_recipe(load_recipe("async_gossip", [override]))
     assert said in str(caught.value)
 
 
-def test_a_model_that_does_not_fit_is_refused_where_both_are_known() -> None:
+def test_a_model_that_does_not_fit_is_rejected_where_both_are_known() -> None:
     named = ["model.name=mistralai/Mistral-7B-v0.1", "clock.speeds=[rtx4090,rtx3060]"]
     with pytest.raises(
         RecipeError, match="clock.speeds = 'rtx3060': the device has 12 GiB, but the weights of mistralai"

@@ -1,4 +1,4 @@
-"""Simulated seconds of runs in step against sums done by hand, and time to accuracy."""
+"""Simulated durations of synchronous runs, compared with hand calculations, and time to accuracy."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def test_peers_wait_for_the_slowest_agent_and_its_transfers() -> None:
     )
 
 
-def test_the_servers_link_carries_everybodys_bytes() -> None:
+def test_the_servers_link_carries_all_agents_bytes() -> None:
     # The server's link is agent 0's: 9 MB go out in 9 s, 6 MB come in in 3 s; agent 2: 9 + 20 + 3.
     round = round_of([3 * MB, 3 * MB, 3 * MB], [2 * MB, 2 * MB, 2 * MB])
     assert server(FLEET, round, 0.0) == pytest.approx(32.0)
@@ -61,7 +61,7 @@ def test_one_server_generates_then_trains() -> None:
     assert alone(FLEET, round_of([9 * MB] * 3, [9 * MB] * 3), 7.0) == pytest.approx(7.0 + 5.0)
 
 
-def test_trainer_and_workers_work_side_by_side() -> None:
+def test_trainer_and_workers_run_in_parallel() -> None:
     # trainer: 10 MB at 2 MB/s + 100 samples trained at half of 0.1 s, speed 2 + 4 MB at 1 MB/s = 5 + 2.5 + 4
     # worker 2: 50 samples generated at half of 0.1 s, speed 0.5 = 5 s
     assert workers(FLEET, round_of([10 * MB, 0, 0], [4 * MB, 0, 0]), 0.0) == pytest.approx(11.5)
@@ -121,7 +121,7 @@ def test_time_to_accuracy_of_a_run(history: History) -> None:
     assert time_to_accuracy(history, 0.3, recipe, fleet) == 0.0
 
 
-def test_agents_out_of_step_lived_by_their_own_clock(tmp_path: Path) -> None:
+def test_asynchronous_runs_use_their_recorded_clock(tmp_path: Path) -> None:
     history = History(tmp_path / "history.jsonl", write=True)
     for agent, (clock, accuracy) in enumerate([(70.0, 0.5), (90.0, 0.7)]):
         history.add(Event("evaluate", 0, agent, {"accuracy/mean": 0.1}))
@@ -134,12 +134,12 @@ def test_agents_out_of_step_lived_by_their_own_clock(tmp_path: Path) -> None:
         evaluated_seconds(history, recipe, fleet.connected(1.0))
 
 
-def test_too_few_devices_are_refused(history: History) -> None:
+def test_too_few_devices_are_rejected(history: History) -> None:
     with pytest.raises(TimeError, match="devices: got 1, but each of the 2 agents needs one"):
         evaluated_seconds(history, load_recipe("gossip", ["agents=2"]), Fleet((Hardware(),)))
 
 
-def test_the_command_tells_a_row_per_link_and_refuses_what_holds_no_run(
+def test_timing_command_prints_a_row_per_link_and_rejects_an_unfinished_run(
     history: History, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     recipe = load_recipe("gossip", ["agents=2", "topology=full", "clock.speeds=[1,0.5]"])

@@ -23,7 +23,7 @@ def _mode(path: Path) -> int:
     return stat.S_IMODE(path.stat().st_mode)
 
 
-def test_what_was_left_open_is_closed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_open_directories_are_restricted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     home = tmp_path / "home"
     run = home / "runs" / "old"
     run.mkdir(parents=True)
@@ -49,7 +49,7 @@ def test_a_run_is_found_by_path_or_by_name(tmp_path: Path, monkeypatch: pytest.M
     assert named_run("mine") == tmp_path / "mine", "what is here goes first"
 
 
-def test_a_folder_of_other_things_stays_as_open_as_it_was(tmp_path: Path) -> None:
+def test_an_unrelated_directory_keeps_its_mode(tmp_path: Path) -> None:
     (tmp_path / "thesis.tex").touch()
     tmp_path.chmod(0o755)
     assert _mode(closed_run_folder(tmp_path)) == 0o755
@@ -68,7 +68,7 @@ def test_files_are_private_under_any_umask(tmp_path: Path) -> None:
     assert _mode(tmp_path / "folder") == 0o700
 
 
-def test_another_users_open_folder_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_another_users_open_folder_is_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     tmp_path.chmod(0o755)
     monkeypatch.setattr(os, "getuid", lambda: tmp_path.stat().st_uid + 1)
     with pytest.raises(FolderError, match="mode 0755.*chown"):

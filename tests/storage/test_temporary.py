@@ -1,4 +1,4 @@
-"""A temporary folder goes with its process, also by `kill -9`."""
+"""A temporary directory is removed when its process ends, even by `kill -9`."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def _lives(pid: int) -> bool:
     return psutil.pid_exists(pid) and psutil.Process(pid).status() != psutil.STATUS_ZOMBIE
 
 
-def test_it_goes_at_the_end_and_nothing_watches_it_any_more() -> None:
+def test_exit_removes_the_directory_and_its_cleaner() -> None:
     before = set(psutil.Process().children())
     with temporary_folder("symphony-test-") as folder:
         (folder.path / "a" / "b").mkdir(parents=True)
@@ -32,7 +32,7 @@ def test_it_goes_at_the_end_and_nothing_watches_it_any_more() -> None:
     assert not folder.path.exists() and set(psutil.Process().children()) == before
 
 
-def test_it_goes_when_its_process_is_killed() -> None:
+def test_a_kill_removes_the_directory() -> None:
     with subprocess.Popen([sys.executable, "-c", CODE], stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
         name, child = process.stdout.readline().split()
