@@ -1,4 +1,4 @@
-"""What of direct mail outlives processes: mail that was accepted, and who has accepted. Two agents in this process."""
+"""Accepted deliveries and their acknowledgements survive restarts. Two agents run in this process."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class Pair:
         return Service(number, lambda run: Home(home), lasting=True, endpoint=endpoint)
 
     def restart(self, number: int) -> None:
-        """As after a kill: nothing is left but the home."""
+        """As after a kill: only the state directory is left."""
         self.services[number].stop()
         self.services[number] = self.service(number)
 
@@ -77,7 +77,7 @@ def _outbox(answer: RecordDict) -> dict[str, bytes]:
     return unpack_envelopes(answer, OUTBOX)
 
 
-def test_accepted_mail_is_merged_after_a_restart_and_offered_to_no_server(pair: Pair) -> None:
+def test_accepted_deliveries_are_merged_after_a_restart_and_bypass_the_server(pair: Pair) -> None:
     first = pair.ask("train", 0, 1)
     assert _metrics(first)["delivered"] == 1 and _outbox(first) == {}
     assert _outbox(pair.hello(0)) == {}, "a server that lost its mail is given none"
@@ -91,7 +91,7 @@ def test_accepted_mail_is_merged_after_a_restart_and_offered_to_no_server(pair: 
     assert list((pair.folder / "1" / "inbox").iterdir()) == []
 
 
-def test_mail_that_is_not_accepted_stays_for_the_mailbox_until_it_is(pair: Pair) -> None:
+def test_undelivered_messages_stay_in_the_outbox_until_accepted(pair: Pair) -> None:
     pair.services[1].close()  # between two runs: no neighbour may deliver
     first = pair.ask("train", 0, 1)
     assert _metrics(first)["fallback/unknown_sender"] == 1 and list(_outbox(first)) == ["0>1"]
@@ -104,7 +104,7 @@ def test_mail_that_is_not_accepted_stays_for_the_mailbox_until_it_is(pair: Pair)
     assert _metrics(twice)["merged"] == 1, "it came both ways"
 
 
-def test_who_cannot_be_reached_is_tried_less_and_less_until_it_is_somewhere_else(
+def test_an_unreachable_agent_is_backed_off_until_its_address_changes(
     pair: Pair, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     pair.services[1].stop()
@@ -122,7 +122,7 @@ def test_who_cannot_be_reached_is_tried_less_and_less_until_it_is_somewhere_else
     assert _metrics(pair.ask("train", 0, 7))["delivered"] == 1
 
 
-def test_damage_on_disk_costs_mail_and_no_more(pair: Pair) -> None:
+def test_corrupt_delivery_files_lose_only_their_messages(pair: Pair) -> None:
     pair.ask("train", 0, 1)
     (pair.folder / "1" / "inbox" / "0-1").write_bytes(b"\xff" * 9)
     (pair.folder / "0" / "delivered.json").write_text("[")

@@ -1,4 +1,4 @@
-"""A damaged home between two rounds: said, counted, and of no consequence for any number."""
+"""A corrupt state file between two rounds is reported and counted, and changes no result."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ RECIPE = load_recipe("given_tasks", ("agents=2", f"rounds={ROUNDS}", "learner.st
 
 
 def _run(folder: Path, harmed: dict[int, list[str]]) -> tuple[list[str], dict[int, float]]:
-    """Digests of two agents' adapters at the end, and round -> whether agent 0 reported a restored home."""
+    """Digests of two agents' adapters at the end, and round -> whether agent 0 reported a restored file."""
     services = [Service(n, lambda run, n=n: Home(folder / str(n)), lasting=False) for n in (0, 1)]
     roster = {
         n: str(service.answer("hello", greeting(RECIPE)).config_records[CONFIG]["did"])
@@ -40,7 +40,7 @@ def _run(folder: Path, harmed: dict[int, list[str]]) -> tuple[list[str], dict[in
     return digests, restored
 
 
-def test_a_damaged_file_changes_no_number_and_is_told(
+def test_a_corrupt_file_changes_no_result_and_is_reported(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     logging.getLogger("flwr").propagate = True
@@ -51,6 +51,6 @@ def test_a_damaged_file_changes_no_number_and_is_told(
     assert "agent 0: HomeError:" in caplog.text and "restored from the backup copy" in caplog.text
 
 
-def test_an_agent_whose_files_are_both_damaged_refuses_by_name(tmp_path: Path) -> None:
+def test_an_agent_with_two_corrupt_copies_fails_with_a_named_error(tmp_path: Path) -> None:
     with pytest.raises(HomeError, match="state.safetensors: corrupt.*state.copy.safetensors: corrupt"):
         _run(tmp_path, {2: [STATE, COPY]})

@@ -1,4 +1,4 @@
-"""What a device's executor forks for a message."""
+"""The child that a device's executor forks for a message."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ signal.pause()
 
 
 @pytest.mark.skipif(not sys.platform.startswith("linux"), reason="the kernel ends the child")
-def test_it_ends_with_its_executor_whatever_it_waits_for() -> None:
-    """One was left behind for good: it asked a node that was gone for its message."""
+def test_a_blocked_child_exits_with_its_executor() -> None:
+    """The child is waiting for its message from a node that never answers."""
     with socket.create_server(("127.0.0.1", 0)) as silent:
         address = f"127.0.0.1:{silent.getsockname()[1]}"
         executor = subprocess.Popen([sys.executable, "-c", EXECUTOR, address])

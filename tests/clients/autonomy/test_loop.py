@@ -127,7 +127,7 @@ def test_survivors_connect_across_two_dead_neighbours(tmp_path):
     network.assert_counted_once()
 
 
-def test_sides_that_finished_apart_export_again(tmp_path):
+def test_partitions_that_finished_separately_export_again(tmp_path):
     network = Network(tmp_path, "rounds=3")
     network.sides = {2: "b", 3: "b"}
     network.run_until(lambda: all(loop.final for loop in network.loops.values()))

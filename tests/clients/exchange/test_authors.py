@@ -1,4 +1,4 @@
-"""Agents change their keys in the middle of a run: what the earlier key signed counts for all, or for none."""
+"""After a key rotation during a run, updates signed with the old key count for all agents or for none."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def states(network: Neighbourhood, *numbers: int) -> int:
     return len({network.shared(number).tobytes() for number in numbers})
 
 
-def test_what_was_under_way_when_a_key_changed_reaches_all(tmp_path: Path) -> None:
+def test_updates_in_transit_during_a_rotation_reach_all_agents(tmp_path: Path) -> None:
     network, _, _ = rotated(tmp_path)
     for _ in range(3):
         network.play(1)
@@ -34,8 +34,8 @@ def test_what_was_under_way_when_a_key_changed_reaches_all(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("new_key", [False, True])
-def test_a_new_key_hides_no_lie_of_before(tmp_path: Path, new_key: bool) -> None:
-    """Agent 3 told agent 0 something else of round 3, signed by its earlier key, or by the new one."""
+def test_a_rotation_does_not_hide_an_earlier_equivocation(tmp_path: Path, new_key: bool) -> None:
+    """Agent 3 sent agent 0 a different update for round 3, signed by its old or its new key."""
     network, old_key, old_did = rotated(tmp_path)
     liar = network.open(3)
     if not new_key:
@@ -48,7 +48,7 @@ def test_a_new_key_hides_no_lie_of_before(tmp_path: Path, new_key: bool) -> None
     assert found == [{network.roster[3] if new_key else old_did: [3, 3]}] * 3
 
 
-def test_who_holds_the_earlier_key_says_nothing_new(tmp_path: Path) -> None:
+def test_the_old_key_cannot_sign_later_rounds(tmp_path: Path) -> None:
     network, old_key, _ = rotated(tmp_path)
     network.play(1)
     thief = network.open(3)

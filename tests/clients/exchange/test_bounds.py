@@ -1,4 +1,4 @@
-"""Signed lies about rounds and magnitudes, told by real agents through the real mailbox."""
+"""Signed updates with false rounds and magnitudes, sent by real agents through the real mailbox."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ DEFAULT = "given_tasks"
 
 
 @pytest.mark.parametrize("robust", ["none", "clip"])
-def test_a_post_dated_update_is_refused_now_and_after_reopening(tmp_path: Path, robust: str) -> None:
-    """With an evaluation the mail is kept as it came; merged again it must be refused again."""
+def test_a_post_dated_update_is_rejected_now_and_after_reopening(tmp_path: Path, robust: str) -> None:
+    """Messages delivered with an evaluation are journaled unchanged, so their replay must reject the update again."""
     network = Neighbourhood(tmp_path, DEFAULT, f"exchange.robust={robust}")
     network.play(2)
     liar = network.open(3)
@@ -35,7 +35,7 @@ def test_a_post_dated_update_is_refused_now_and_after_reopening(tmp_path: Path, 
     assert again.state.last_seen[liar.did] == 2
 
 
-def test_without_a_round_barrier_the_clock_says_how_far_agents_can_be(tmp_path: Path) -> None:
+def test_without_a_round_barrier_the_clock_bounds_the_accepted_round(tmp_path: Path) -> None:
     """The strategy's clock has begun no round beyond 2. Agent 1 can send any number up to agents x rounds."""
     recipe = check_recipe(load_recipe("gossip", ["strategy=async_gossip", "agents=2", "rounds=5", *SMALL]))
     played = play(recipe, tmp_path, last=2)
@@ -49,7 +49,9 @@ def test_without_a_round_barrier_the_clock_says_how_far_agents_can_be(tmp_path: 
 @pytest.mark.parametrize(
     ("rule", "size"), combinations(("epidemic", "average", "delta", "choco", "noloco"), (3e36, 1e4, 1.0))
 )
-def test_no_size_stops_an_agent(tmp_path: Path, rule: str, size: float) -> None:
+def test_an_update_of_any_excessive_size_is_rejected_and_training_continues(
+    tmp_path: Path, rule: str, size: float
+) -> None:
     extra = ["topology=random_pairs"] if rule == "noloco" else []
     network = Neighbourhood(
         tmp_path, "gossip", "agents=2", f"exchange.rule={rule}", "exchange.codec=float32", *extra
@@ -62,8 +64,8 @@ def test_no_size_stops_an_agent(tmp_path: Path, rule: str, size: float) -> None:
     assert network.metrics[0]["merged"] == 1 and np.isfinite(network.open(0).state.adapter).all()
 
 
-def test_what_honest_agents_owe_beyond_the_bound_travels_later(tmp_path: Path) -> None:
-    """An honest agent that moved by more than the bound tells as much as others take, and keeps the rest."""
+def test_honest_changes_beyond_the_bound_are_sent_later(tmp_path: Path) -> None:
+    """An honest agent that moved by more than the bound sends the maximum, and keeps the rest in its residual."""
     network = Neighbourhood(tmp_path, DEFAULT, "exchange.codec=float32")
     agent, other = network.open(0), network.open(1)
     agent.exchange.start(agent.initial)
@@ -79,8 +81,8 @@ def test_what_honest_agents_owe_beyond_the_bound_travels_later(tmp_path: Path) -
 
 
 @pytest.mark.parametrize("rule", ["epidemic", "average"])
-def test_an_agent_whose_state_diverged_goes_back_and_goes_on(tmp_path: Path, rule: str) -> None:
-    """Homes of before the bounds may hold such a state; reopened, it used to end every round."""
+def test_an_agent_with_a_diverged_state_rolls_back_and_continues(tmp_path: Path, rule: str) -> None:
+    """A state stored without the bounds may have diverged, and must not fail every round."""
     network = Neighbourhood(tmp_path, "gossip", "agents=2", f"exchange.rule={rule}")
     network.play(1)
     agent = network.open(0)
@@ -95,7 +97,7 @@ def test_an_agent_whose_state_diverged_goes_back_and_goes_on(tmp_path: Path, rul
     assert np.abs(network.open(0).state.adapter - agent.initial).max() < 0.1
 
 
-def test_mail_from_which_nothing_can_be_learnt_is_undone(tmp_path: Path) -> None:
+def test_a_merge_that_breaks_training_is_undone(tmp_path: Path) -> None:
     network = Neighbourhood(tmp_path, "gossip", "agents=2")
     network.play(1)
     agent = network.open(0)
@@ -106,7 +108,7 @@ def test_mail_from_which_nothing_can_be_learnt_is_undone(tmp_path: Path) -> None
     assert np.abs(agent.state.adapter - committed).max() < 0.1
 
 
-def test_an_agent_that_went_back_is_told_again_what_it_forgot(
+def test_an_agent_that_rolled_back_receives_the_lost_updates_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     network = Neighbourhood(tmp_path, "gossip", "agents=5", "topology=ring", "exchange.rule=epidemic")
@@ -126,7 +128,7 @@ def test_an_agent_that_went_back_is_told_again_what_it_forgot(
     assert not network.open(1).exchange.rule.seen.is_new(0, 2)  # type: ignore[attr-defined]
 
 
-def test_the_defence_leaves_honest_agents_as_they_are(tmp_path: Path) -> None:
+def test_the_defence_does_not_affect_honest_agents(tmp_path: Path) -> None:
     """None of them is cut or left out, so their adapters are the same to the bit."""
     shared = []
     for robust in ("none", "clip"):

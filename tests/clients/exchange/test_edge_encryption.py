@@ -1,5 +1,4 @@
-"""The SuperLink's operator as an adversary: reads nothing, and whatever it tries is refused by name while honest mail
-is merged."""
+"""A malicious SuperLink operator can read nothing, and its tampering is rejected while honest updates are merged."""
 
 from __future__ import annotations
 
@@ -22,8 +21,8 @@ RULES = [
 
 
 @pytest.mark.parametrize("rule", RULES)
-def test_encrypted_agents_end_where_plain_ones_do(rule: tuple[str, ...]) -> None:
-    """Through parcels, and with the same pieces handed over by hand: the same bits, for `overhead` bytes more."""
+def test_encryption_does_not_change_the_adapters(rule: tuple[str, ...]) -> None:
+    """Sealed boxes and plain delivery of the same messages give the same bits, for `overhead` more bytes."""
     sealed, plain = Network(4, FLOATS, *rule), Network(4, FLOATS, *rule)
     for round in range(1, 6):
         for network in (sealed, plain):
@@ -58,7 +57,7 @@ def test_the_relay_reads_nothing() -> None:
     ).sum() < 400  # chi-squared, 255 degrees of freedom: mean 255, sd 23
 
 
-def test_what_encryption_costs_is_counted() -> None:
+def test_encryption_overhead_is_counted() -> None:
     network = Network(4, FLOATS)
     network.post(1)
     for node in network.nodes:
@@ -73,7 +72,7 @@ def test_what_encryption_costs_is_counted() -> None:
         assert node.figures["sealing_bytes"] <= 2 * 38
 
 
-def test_every_attempt_of_the_relay_is_refused_by_name_and_honest_mail_is_merged() -> None:
+def test_every_relay_attack_is_rejected_by_name_and_honest_updates_are_merged() -> None:
     network = Network(4, FLOATS)
     network.post(1)
     victim = network.nodes[0]  # neighbours 1 and 3
@@ -119,7 +118,7 @@ def test_every_attempt_of_the_relay_is_refused_by_name_and_honest_mail_is_merged
 
 
 @pytest.mark.parametrize("rule", RULES)
-def test_mail_in_another_order_is_accepted_by_its_own_number_once(rule: tuple[str, ...]) -> None:
+def test_reordered_boxes_are_accepted_once_by_sequence_number(rule: tuple[str, ...]) -> None:
     network = Network(2, FLOATS, *rule)
     mail: list[dict[str, bytes]] = []
     for round in range(1, 5):
@@ -130,7 +129,7 @@ def test_mail_in_another_order_is_accepted_by_its_own_number_once(rule: tuple[st
     held_back = victim.take(mail[0] | mail[1])
     merged = (
         2 if "epidemic" in rule[0] else 0
-    )  # that rule takes late updates; averaging refuses what is older
+    )  # that rule takes late updates; averaging rejects what is older
     assert held_back["merged"] == merged
     assert held_back.get("refused/replayed", 0) == 2 - merged
     again = victim.take(mail[0] | mail[1] | mail[2])
@@ -138,7 +137,7 @@ def test_mail_in_another_order_is_accepted_by_its_own_number_once(rule: tuple[st
     assert victim.take(mail[3])["merged"] == 1
 
 
-def test_what_was_had_survives_in_the_home() -> None:
+def test_replay_protection_survives_a_restart() -> None:
     network = Network(2, FLOATS)
     network.post(1)
     mail, victim = network.deliver(0), network.nodes[0]
@@ -155,7 +154,7 @@ def test_a_neighbour_whose_key_is_not_known_gets_nothing() -> None:
     assert list(node.hand_over(1)) == ["0>1"]
 
 
-def test_a_server_that_averages_adapters_cannot_be_blind() -> None:
+def test_fedavg_rejects_edge_encryption() -> None:
     encrypted = load_recipe("gossip", ["exchange.encryption=edge"])
     with pytest.raises(RecipeError, match="exchange.encryption: must be 'none' for strategy 'fedavg'"):
         check_recipe(encrypted.model_copy(update={"strategy": FedAvgOptions()}))

@@ -1,4 +1,4 @@
-"""Authors that tell their neighbours different things: found, proven, excluded, and the shared states agree again."""
+"""Equivocating authors are detected, proven and excluded, and the shared states converge again."""
 
 from __future__ import annotations
 
@@ -53,8 +53,8 @@ def test_an_update_that_only_one_neighbour_got_reaches_all(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("held_back", [True, pytest.param(False, marks=pytest.mark.slow)])
-def test_two_updates_told_long_after_their_round_leave_nothing_apart(tmp_path: Path, held_back: bool) -> None:
-    """Agent 2 says nothing in round 2, or an honest thing, and nine rounds later two other things, one to each."""
+def test_two_very_late_updates_do_not_split_the_state(tmp_path: Path, held_back: bool) -> None:
+    """Agent 2 is silent or honest in round 2. Nine rounds later, it sends each neighbour a different update for it."""
     hostile = ("adversary.agents=[2]", "adversary.attack=silent", "adversary.rounds=[2]") if held_back else ()
     network = Neighbourhood(tmp_path, "given_tasks", "agents=3", "rounds=40", "learner.prompts=1", *hostile)
     network.play(11)
@@ -66,8 +66,8 @@ def test_two_updates_told_long_after_their_round_leave_nothing_apart(tmp_path: P
     assert all(network.open(number).state.excluded == {network.roster[2]: [2, 2]} for number in (0, 1))
 
 
-def test_an_author_that_tells_one_neighbour_too_late_is_refused(tmp_path: Path) -> None:
-    """Beyond the window less the rounds until all have heard; who passes it on has the whole window."""
+def test_an_update_sent_to_one_neighbour_too_late_is_rejected(tmp_path: Path) -> None:
+    """The author's deadline is the window minus the propagation time. A forwarder has the whole window."""
     network = Neighbourhood(
         tmp_path, "given_tasks", "agents=3", "learner.prompts=1", "exchange.rule.window=8", "exchange.rule.hops=8",
         "adversary.agents=[2]", "adversary.attack=silent", "adversary.rounds=[1]",
@@ -82,7 +82,7 @@ def test_an_author_that_tells_one_neighbour_too_late_is_refused(tmp_path: Path) 
 
 @pytest.mark.slow
 def test_a_key_used_twice_by_accident_is_replaced_and_counts_again(tmp_path: Path) -> None:
-    """A copy of agent 4 told agent 3 something else. Agent 4 learns of it, is silent, and comes back with a new key."""
+    """A copy of agent 4 sent agent 3 a different update. Agent 4 learns of it, falls silent, and rotates its key."""
     network = Neighbourhood(tmp_path, "given_tasks", *RING)
     network.play(2)
     network.mailbox.post(4, 3, [3], {"7": lie(network.open(4), 2, 0.001)})

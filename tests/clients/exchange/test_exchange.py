@@ -1,4 +1,4 @@
-"""One agent's side of the exchange without a model: density schedules, byte budgets, what is measured and kept."""
+"""One agent's exchange without a model: density schedules, byte budgets, metrics and persistence."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def test_decays_fall_to_their_floor_and_both_ends_agree(selection: str) -> None:
 
 @pytest.mark.parametrize("selection", ["topk", "cyclic"])
 @pytest.mark.parametrize("coding", ["int8", "sign", "float32"])
-def test_a_budget_is_kept_and_used(selection: str, coding: str) -> None:
+def test_a_byte_budget_is_filled_but_not_exceeded(selection: str, coding: str) -> None:
     chosen = [f"exchange.selection={selection}", f"exchange.codec={coding}"]
     exchange = build(
         0, *chosen, "exchange.selection.schedule=budget", "exchange.selection.schedule.bytes=600"
@@ -79,7 +79,7 @@ def test_a_budget_is_kept_and_used(selection: str, coding: str) -> None:
     assert min(sizes) >= 500
 
 
-def test_an_adaptive_density_rises_while_neighbours_are_apart_and_survives_in_the_home() -> None:
+def test_adaptive_density_rises_with_drift_and_is_persisted() -> None:
     chosen = [
         "exchange.selection=topk",
         "exchange.selection.schedule=adaptive",
@@ -99,7 +99,7 @@ def test_an_adaptive_density_rises_while_neighbours_are_apart_and_survives_in_th
     assert reopened.seal(moved(0), 7).metrics == apart.seal(moved(0), 7).metrics
 
 
-def test_what_is_measured_where_values_travel() -> None:
+def test_metrics_of_rules_that_send_values() -> None:
     """Two agents that moved in opposite directions by the same length."""
     ours, theirs = build(0, "exchange.codec=float32"), build(1, "exchange.codec=float32")
     state, other = moved(3), State(adapter=2 * INITIAL - moved(3).adapter)
@@ -115,7 +115,7 @@ def test_what_is_measured_where_values_travel() -> None:
     )
 
 
-def test_with_error_feedback_drift_is_what_the_others_do_not_know() -> None:
+def test_with_error_feedback_drift_is_the_unsent_change() -> None:
     exchange = build(
         0, "exchange.rule=epidemic", "exchange.selection=topk", "exchange.selection.density=0.25"
     )
@@ -127,7 +127,7 @@ def test_with_error_feedback_drift_is_what_the_others_do_not_know() -> None:
 
 
 def out_of_step(rule: str, *overrides: str) -> tuple[Exchange, Exchange, State]:
-    """A sender, a receiver that has done ten rounds since it last heard it, and the receiver's state."""
+    """Return a sender, a receiver that last merged from it ten rounds ago, and the receiver's state."""
     chosen = ["strategy=async_gossip", "agents=2", "rounds=50", "exchange.codec=float32", FAST]
     recipe = check_recipe(load_recipe("gossip", [*chosen, f"exchange.rule={rule}", *overrides]))
     sender, receiver = (
@@ -137,8 +137,8 @@ def out_of_step(rule: str, *overrides: str) -> tuple[Exchange, Exchange, State]:
     return sender, receiver, state
 
 
-def test_what_is_learnt_without_a_partner_is_kept() -> None:
-    """Of three agents in pairs one sits out each round. It goes on from what it learnt, and tells it later."""
+def test_progress_without_a_partner_is_retained() -> None:
+    """Of three agents in pairs, one sits out each round. It continues from its own progress and sends it later."""
     chosen = ("exchange.selection=dense", "exchange.codec=float32", "topology=random_pairs", "agents=3")
     begun, told = {}, {}
     for rule in ("noloco", "delta"):
@@ -172,7 +172,7 @@ def test_a_stale_update_weighs_less_and_the_next_one_counts_again(rule: str) -> 
     assert receiver.merge(state, {"0/2/0": second.outbox["0"]}).metrics["staleness"] == 0
 
 
-def test_beyond_the_bound_it_is_refused_counted_and_the_next_one_is_taken() -> None:
+def test_a_too_stale_update_is_rejected_and_counted_and_the_next_is_accepted() -> None:
     sender, receiver, state = out_of_step("average", "strategy.max_staleness=8")
     outcome = receiver.merge(state, {"0/1/0": sender.seal(moved(3), 1).outbox["0"]})
     assert outcome.metrics == {"refused/too_stale": 1, "merged": 0.0}
@@ -184,7 +184,7 @@ def test_beyond_the_bound_it_is_refused_counted_and_the_next_one_is_taken() -> N
     assert again.metrics["refused/replayed"] == 1, "what was refused as too stale does not come in later"
 
 
-def test_choco_keeps_its_copy_true_where_the_update_itself_moves_nothing() -> None:
+def test_choco_updates_its_copy_even_at_weight_zero() -> None:
     sender, receiver, state = out_of_step("choco", "strategy.max_staleness=8", "exchange.rule.gamma=1.0")
     for exchange in (sender, receiver):
         exchange.start(INITIAL)
@@ -194,7 +194,7 @@ def test_choco_keeps_its_copy_true_where_the_update_itself_moves_nothing() -> No
     assert np.array_equal(copy, sender.rule.state["public"]) and not np.array_equal(copy, INITIAL)
 
 
-def test_a_fast_agent_passes_on_what_a_slow_one_says() -> None:
+def test_a_fast_agent_forwards_the_updates_of_a_slow_one() -> None:
     """In step an envelope is one round older with every hop; here a slow origin's rounds say nothing of its age."""
     chosen = [
         "strategy=async_gossip",
@@ -221,7 +221,7 @@ def test_a_fast_agent_passes_on_what_a_slow_one_says() -> None:
 @pytest.mark.parametrize("strategy", ["isolated", "fedavg"])
 @pytest.mark.parametrize("recipe", ["gossip", "choco", "given_tasks"])
 def test_without_neighbours_a_round_starts_from_the_adapter(recipe: str, strategy: str) -> None:
-    """From what the agent has learnt, or what the server has averaged, whatever the recipe's exchange."""
+    """It starts from the agent's own progress or the server's average, regardless of the recipe's exchange."""
     alone = build(0, f"strategy={strategy}", recipe=recipe)
     state = moved(2)
     sealed = alone.seal(state, 1)

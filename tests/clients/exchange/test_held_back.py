@@ -1,4 +1,4 @@
-"""Two neighbours who are both hostile hold updates back and tell single agents late: the others still agree."""
+"""Honest agents still agree when two Byzantine neighbours withhold updates and send them late to single agents."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ WINDOW = 12  # three times the rounds in which an update reaches everyone
 
 
 class Told(NamedTuple):
-    """What one hostile agent hands over of what the other wrote; signed: with its countersignature."""
+    """One Byzantine agent's delivery of the other's update. `signed` adds its countersignature."""
 
     author: int
     round: int
@@ -33,7 +33,7 @@ class Told(NamedTuple):
 
 @pytest.fixture(scope="module")
 def silent(tmp_path_factory: pytest.TempPathFactory) -> Neighbourhood:
-    """Four agents, of whom two have said nothing for longer than an update may be late."""
+    """Return four agents, two of which have been silent for longer than an update may be late."""
     network = Neighbourhood(
         tmp_path_factory.mktemp("silent"), "given_tasks", "agents=4", "topology=full", "rounds=40",
         "learner.prompts=1", f"exchange.rule.window={WINDOW}", f"exchange.rule.hops={WINDOW}",
@@ -44,7 +44,7 @@ def silent(tmp_path_factory: pytest.TempPathFactory) -> Neighbourhood:
 
 
 def again(network: Neighbourhood, folder: Path) -> Neighbourhood:
-    """A copy that goes its own way."""
+    """Return an independent copy of a network."""
     copytree(network.folder, folder, dirs_exist_ok=True)
     other = copy(network)
     other.folder, other.mailbox = folder, deepcopy(network.mailbox)
@@ -64,13 +64,13 @@ def tell(network: Neighbourhood, all_told: Sequence[Told]) -> None:
 
 
 def states(network: Neighbourhood) -> int:
-    """How many different ones the honest agents share in the end."""
+    """Return the number of distinct final states among the honest agents."""
     network.play(3)
     network.drain()
     return len({network.shared(number).tobytes() for number in (0, 1)})
 
 
-def test_an_update_told_to_one_agent_at_any_time_counts_for_all_or_none(
+def test_an_update_sent_to_one_agent_at_any_time_counts_for_all_or_none(
     silent: Neighbourhood, tmp_path: Path
 ) -> None:
     network = again(silent, tmp_path)
@@ -82,10 +82,10 @@ def test_an_update_told_to_one_agent_at_any_time_counts_for_all_or_none(
 
 
 @pytest.mark.parametrize("seed", range(few_or(60) // 5))
-def test_whatever_two_hostile_neighbours_tell_whom_and_when_the_others_agree(
+def test_honest_agents_agree_under_any_schedule_of_two_byzantine_neighbours(
     silent: Neighbourhood, tmp_path: Path, seed: int
 ) -> None:
-    """Two things of one round among them."""
+    """The schedules include equivocation."""
     network, rng = again(silent, tmp_path), np.random.default_rng(seed)
     for _ in range(3):
         tell(

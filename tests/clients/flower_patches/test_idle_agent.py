@@ -1,4 +1,4 @@
-"""What stands in for Ray's agents says that it has no ports, and does not outlive the raylet."""
+"""The stub for Ray's agents reports no ports, and does not outlive the raylet."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pathlib import Path
 from clients.flower_patches import idle_agent
 
 
-def test_an_agent_whose_raylet_is_gone_before_it_looks_ends(tmp_path: Path) -> None:
+def test_the_stub_exits_if_its_raylet_is_already_gone(tmp_path: Path) -> None:
     """Its parent is another process by then, here this one."""
     command = [sys.executable, "-ISB", str(Path(idle_agent.__file__)), "ray/dashboard/agent.py"]
     command += ["--node-id=abc", f"--session-dir={tmp_path}"]

@@ -23,7 +23,7 @@ def _load(before: str, **environment: str) -> subprocess.CompletedProcess[str]:
     )
 
 
-def test_it_is_protected_whatever_the_environment_says() -> None:
+def test_ray_is_secured_regardless_of_the_environment() -> None:
     done = _load("pass", RAY_AUTH_MODE="disabled", RAY_AUTH_TOKEN="known", RAY_AUTH_TOKEN_PATH="/dev/null")
     assert done.stdout.strip() == "loaded", done.stderr
 
@@ -35,7 +35,9 @@ def test_it_is_protected_whatever_the_environment_says() -> None:
         ("pass", {"RAY_ADDRESS": "127.0.0.1:6379"}, "RAY_ADDRESS = '127.0.0.1:6379': must not be set"),
     ],
 )
-def test_it_is_refused_with_the_cure(before: str, environment: dict[str, str], said: str) -> None:
+def test_an_unsecurable_ray_is_rejected_with_the_remedy(
+    before: str, environment: dict[str, str], said: str
+) -> None:
     done = _load(before, **environment)
     assert done.returncode != 0 and "loaded" not in done.stdout.split()
     assert said in done.stderr

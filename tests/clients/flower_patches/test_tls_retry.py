@@ -1,4 +1,4 @@
-"""Flower goes on when a connection breaks off in a TLS handshake, and still gives up over a certificate."""
+"""Flower retries an interrupted TLS handshake, and still gives up on a certificate error."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from clients.flower_patches.tls_retry import patient
 
 
 def _raised(cause: Exception) -> httpx.ConnectError:
-    """As httpx tells of it: the same words, and where they come from."""
+    """Wrap an error as httpx does: with the same message, and the original as its cause."""
     try:
         raise httpx.ConnectError(str(cause)) from cause
     except httpx.ConnectError as error:
@@ -32,7 +32,7 @@ def _raised(cause: Exception) -> httpx.ConnectError:
         (ssl.SSLError(1, "[SSL: WRONG_VERSION_NUMBER] wrong version number"), True),
     ],
 )
-def test_what_is_tried_again(cause: Exception, gives_up: bool) -> None:
+def test_only_interrupted_connections_are_retried(cause: Exception, gives_up: bool) -> None:
     flower, ours = make_simple_http_retry_invoker(), patient(make_simple_http_retry_invoker())
     assert flower.should_giveup is not None and ours.should_giveup is not None
     assert flower.should_giveup(_raised(cause)), (

@@ -1,4 +1,4 @@
-"""The agent's home: what is committed comes back to the bit, and a kill at any instant leaves a whole round."""
+"""A state directory restores commits bit for bit, and a kill at any instant leaves a complete round."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def _state(round: int, entries: int = 50) -> State:
     )
 
 
-def test_a_new_home_is_empty(tmp_path: Path) -> None:
+def test_a_new_directory_has_no_state(tmp_path: Path) -> None:
     assert Home(tmp_path / "home").load() is None
 
 
@@ -65,7 +65,7 @@ def test_commit_and_load_give_back_every_bit(tmp_path: Path) -> None:
     rows=st.booleans(),
 )
 @examples(100)
-def test_whole_numbers_come_back_whatever_their_size(numbers: list[int], shift: int, rows: bool) -> None:
+def test_integers_of_any_size_round_trip(numbers: list[int], shift: int, rows: bool) -> None:
     array = np.array(numbers, np.int64) >> shift
     if rows:
         array = np.stack([array, -array])
@@ -78,7 +78,7 @@ def test_whole_numbers_come_back_whatever_their_size(numbers: list[int], shift: 
         assert found.dtype == np.int64 and found.shape == array.shape and np.array_equal(found, array)
 
 
-def test_what_is_there_twice_is_stored_once_and_comes_back_apart(tmp_path: Path) -> None:
+def test_identical_arrays_are_stored_once_and_loaded_as_copies(tmp_path: Path) -> None:
     adapter = np.random.default_rng(0).standard_normal(10_000).astype(np.float32)
     grid = (adapter * 2.0**30).astype(np.int64)
     Home(tmp_path).commit(State(adapter, {"rule/start": adapter.copy(), "rule/residual": grid}))
@@ -89,7 +89,7 @@ def test_what_is_there_twice_is_stored_once_and_comes_back_apart(tmp_path: Path)
     assert np.array_equal(state.adapter, adapter)
 
 
-def test_octets_are_not_taken_for_the_numbers_they_could_be(tmp_path: Path) -> None:
+def test_byte_arrays_are_not_confused_with_narrowed_integers(tmp_path: Path) -> None:
     octets = np.array([[1], [2]], np.uint8)
     Home(tmp_path).commit(State(np.ones(3, np.float32), {"a": octets, "b": np.array([1, 2], np.int64)}))
     state = Home(tmp_path).load()
@@ -113,7 +113,7 @@ def _kept(folder: Path) -> tuple[KeptMail | None, str]:
     return home.kept_mail()
 
 
-def test_mail_is_kept_until_a_commit_holds_it(tmp_path: Path) -> None:
+def test_messages_are_journaled_until_the_next_commit(tmp_path: Path) -> None:
     home = _keeping(tmp_path)
     assert _kept(tmp_path) == (SENT, "")
     old = (tmp_path / MAIL).read_bytes()
@@ -125,7 +125,7 @@ def test_mail_is_kept_until_a_commit_holds_it(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("name", [MAIL, MAIL_COPY])
 @pytest.mark.parametrize("damage", ["truncate", "empty", "gone"])
-def test_a_damaged_file_of_kept_mail_is_replaced_by_the_other(tmp_path: Path, name: str, damage: str) -> None:
+def test_a_corrupt_journal_is_restored_from_its_copy(tmp_path: Path, name: str, damage: str) -> None:
     _keeping(tmp_path)
     if damage == "gone":
         (tmp_path / name).unlink()
@@ -137,7 +137,7 @@ def test_a_damaged_file_of_kept_mail_is_replaced_by_the_other(tmp_path: Path, na
     assert (tmp_path / MAIL).read_bytes() == (tmp_path / MAIL_COPY).read_bytes()
 
 
-def test_kept_mail_of_which_no_file_is_whole_is_refused(tmp_path: Path) -> None:
+def test_a_journal_with_two_corrupt_copies_is_rejected(tmp_path: Path) -> None:
     _keeping(tmp_path)
     for name in (MAIL, MAIL_COPY):
         _harm(tmp_path / name, "truncate")
@@ -145,7 +145,7 @@ def test_kept_mail_of_which_no_file_is_whole_is_refused(tmp_path: Path) -> None:
         _kept(tmp_path)
 
 
-def test_only_the_last_rounds_are_kept(tmp_path: Path) -> None:
+def test_only_the_last_rounds_are_stored(tmp_path: Path) -> None:
     state = _state(5)
     state.outbox = {number: {"0": b"x"} for number in range(6)}
     state.reports = {number: {"adapter": str(number)} for number in range(6)}
@@ -155,14 +155,14 @@ def test_only_the_last_rounds_are_kept(tmp_path: Path) -> None:
     assert sorted(loaded.outbox) == sorted(loaded.reports) == [4, 5]
 
 
-def test_a_device_keeps_one_key_beside_its_homes(tmp_path: Path) -> None:
+def test_a_device_has_one_key_for_all_runs(tmp_path: Path) -> None:
     tmp_path.chmod(0o700)
     key = Home(tmp_path / "a", tmp_path).key()
     assert Home(tmp_path / "b", tmp_path).key() == key
     assert not (tmp_path / "a" / "key").exists()
 
 
-def test_a_home_held_is_not_shared_until_released(tmp_path: Path) -> None:
+def test_an_acquired_directory_is_locked_until_released(tmp_path: Path) -> None:
     home = Home(tmp_path)
     home.acquire()
     with pytest.raises(HomeError, match="another process"), Home(tmp_path).locked(timeout=0.05):
@@ -172,20 +172,20 @@ def test_a_home_held_is_not_shared_until_released(tmp_path: Path) -> None:
         pass
 
 
-def test_the_key_is_private_and_lasting(tmp_path: Path) -> None:
+def test_the_key_is_private_and_persistent(tmp_path: Path) -> None:
     key = Home(tmp_path).key()
     assert len(key) == 32 and Home(tmp_path).key() == key
     assert stat.S_IMODE((tmp_path / "key").stat().st_mode) == 0o600
 
 
-def test_a_key_of_the_wrong_length_is_refused(tmp_path: Path) -> None:
+def test_a_key_of_the_wrong_length_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "key").write_bytes(b"short")
     (tmp_path / "key").chmod(0o600)
     with pytest.raises(KeyFileError, match="expected a 32-byte key"):
         Home(tmp_path).key()
 
 
-def test_a_home_belongs_to_one_run_and_recipe(tmp_path: Path) -> None:
+def test_a_directory_belongs_to_one_run_and_recipe(tmp_path: Path) -> None:
     home = Home(tmp_path)
     home.found("run-a", "{}")
     home.found("run-a", "{}")
@@ -214,7 +214,7 @@ DAMAGES = ["truncate", "flip", "type", "empty"]
 
 
 @pytest.mark.parametrize("damage", DAMAGES)
-def test_damage_of_both_files_is_noticed(tmp_path: Path, damage: str) -> None:
+def test_corruption_of_both_files_is_noticed(tmp_path: Path, damage: str) -> None:
     home = Home(tmp_path)
     home.commit(_state(1))
     for name in (STATE, COPY):
@@ -226,7 +226,7 @@ def test_damage_of_both_files_is_noticed(tmp_path: Path, damage: str) -> None:
 
 @pytest.mark.parametrize("name", [STATE, COPY])
 @pytest.mark.parametrize("damage", [*DAMAGES, "gone"])
-def test_a_damaged_file_is_replaced_by_the_other(tmp_path: Path, name: str, damage: str) -> None:
+def test_a_corrupt_file_is_replaced_by_the_other(tmp_path: Path, name: str, damage: str) -> None:
     home = Home(tmp_path)
     home.commit(_state(4))
     whole = (tmp_path / STATE).read_bytes()
@@ -246,7 +246,7 @@ def test_a_damaged_file_is_replaced_by_the_other(tmp_path: Path, name: str, dama
 
 @given(where=st.integers(0, 1 << 30), mask=st.integers(1, 255), both=st.booleans())
 @examples(150)
-def test_no_flipped_byte_is_taken_for_the_state(where: int, mask: int, both: bool) -> None:
+def test_any_flipped_byte_is_detected(where: int, mask: int, both: bool) -> None:
     with tempfile.TemporaryDirectory() as folder:
         home = Home(Path(folder))
         home.commit(_state(2))
@@ -269,7 +269,7 @@ def test_no_flipped_byte_is_taken_for_the_state(where: int, mask: int, both: boo
         assert found.outbox == _state(2).outbox
 
 
-def test_killed_between_the_two_files_it_is_the_newer_commit_that_both_hold_before_anything_is_said(
+def test_opening_after_a_kill_between_the_renames_restores_the_newer_commit_in_both_copies(
     tmp_path: Path,
 ) -> None:
     home = Home(tmp_path)
@@ -284,7 +284,7 @@ def test_killed_between_the_two_files_it_is_the_newer_commit_that_both_hold_befo
     assert state is not None and state.round == 2 and "corrupt" in said
 
 
-def test_a_home_of_another_version_is_no_damaged_one(tmp_path: Path) -> None:
+def test_another_format_version_is_not_reported_as_corruption(tmp_path: Path) -> None:
     home = Home(tmp_path)
     home.commit(_state(1))
     for name in (STATE, COPY):
@@ -294,7 +294,7 @@ def test_a_home_of_another_version_is_no_damaged_one(tmp_path: Path) -> None:
         home.open()
 
 
-def test_a_home_in_use_is_not_shared(tmp_path: Path) -> None:
+def test_a_directory_in_use_is_locked(tmp_path: Path) -> None:
     with Home(tmp_path).locked(), pytest.raises(HomeError, match="another process"):
         with Home(tmp_path).locked(timeout=0.05):
             pass

@@ -1,4 +1,4 @@
-"""Mail that was accepted directly: there after a kill, bounded for every sender by itself."""
+"""Directly delivered messages survive a kill, and each sender has its own quota."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from clients.protocol.addressing import mail_order, narrowed, recipients_in
 from symphony_fl.refusals import NoRoom
 
 
-def test_it_outlives_the_process_and_what_was_half_written_does_not(tmp_path: Path) -> None:
+def test_deliveries_survive_a_restart_and_partial_files_do_not(tmp_path: Path) -> None:
     folder = tmp_path / "inbox"
     inbox = Inbox(folder)
     inbox.put(1, 4, b"four", 100)
@@ -25,7 +25,7 @@ def test_it_outlives_the_process_and_what_was_half_written_does_not(tmp_path: Pa
     assert Inbox(folder).names(before=9) == [(1, 4)]
 
 
-def test_a_sender_that_floods_crowds_out_its_own_mail_only(tmp_path: Path) -> None:
+def test_a_flood_displaces_only_its_senders_messages(tmp_path: Path) -> None:
     inbox = Inbox(tmp_path / "inbox")
     inbox.put(1, 1, bytes(60), 100)
     assert inbox.room(1, 2, 100) == 40
@@ -40,7 +40,7 @@ def test_a_sender_that_floods_crowds_out_its_own_mail_only(tmp_path: Path) -> No
     assert inbox.room(3, INBOX_ROUNDS + 1, 100) == 100
 
 
-def test_a_full_disk_is_a_refusal(tmp_path: Path) -> None:
+def test_a_full_disk_rejects_the_delivery(tmp_path: Path) -> None:
     inbox = Inbox(tmp_path / "inbox")
     (tmp_path / "inbox").rmdir()  # as good as full: nothing can be written
     with pytest.raises(NoRoom, match="cannot write to the inbox"):
@@ -48,7 +48,7 @@ def test_a_full_disk_is_a_refusal(tmp_path: Path) -> None:
     assert inbox.names(before=9) == []
 
 
-def test_labels_of_what_is_left_and_the_order_of_mail() -> None:
+def test_narrowed_labels_and_mailbox_order() -> None:
     assert [narrowed(label, [2, 3]) for label in ("0", "1>2,3,4", "letter")] == [
         "0>2,3",
         "1>2,3",

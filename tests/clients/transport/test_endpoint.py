@@ -1,4 +1,4 @@
-"""QUIC endpoints on loopback, and peers that mean no good: refused by name, counted, and the next one is served."""
+"""QUIC endpoints on loopback. Malicious peers are rejected by name and counted, and the next peer is served."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ DIDS = {name: did_from_public_key(public_key_of(key)) for name, key in KEYS.item
 
 
 class MailHandler:
-    """Admits some, keeps what comes, and counts."""
+    """A handler that admits some peers, stores their deliveries and counts rejections."""
 
     def __init__(self, *names: str) -> None:
         self.known = {DIDS[name] for name in names}
@@ -69,7 +69,7 @@ def endpoints() -> Iterator[dict[str, Endpoint]]:
 
 @pytest.fixture
 def handler(endpoints: dict[str, Endpoint]) -> Iterator[MailHandler]:
-    """Of bob, who knows ann and not eve."""
+    """Return bob's handler, which admits ann but not eve."""
     found = MailHandler("ann")
     endpoints["bob"].serve(found)
     yield found
@@ -80,13 +80,15 @@ def letter(endpoints: dict[str, Endpoint], delivery: bytes, to: str = "bob") -> 
     return {1: Destination(DIDS[to], tuple(endpoints["bob"].addresses()), delivery)}
 
 
-def test_mail_arrives_from_whose_key_it_is(endpoints: dict[str, Endpoint], handler: MailHandler) -> None:
+def test_a_delivery_is_attributed_to_the_senders_key(
+    endpoints: dict[str, Endpoint], handler: MailHandler
+) -> None:
     pieces = [bytes(3_000_000), b"", b"three"]
     assert endpoints["ann"].hand_over(letter(endpoints, pack_direct_message(RUN, 2, pieces))) == {1: ""}
     assert handler.kept == [(DIDS["ann"], 2, pieces)] and handler.counts == []
 
 
-def test_questions_are_answered_in_time_or_not_at_all(
+def test_challenges_are_answered_in_time_or_not_at_all(
     endpoints: dict[str, Endpoint], handler: MailHandler
 ) -> None:
     question = Destination(DIDS["bob"], tuple(endpoints["bob"].addresses()), b"abc")
@@ -97,17 +99,17 @@ def test_questions_are_answered_in_time_or_not_at_all(
     handler.open.set()
 
 
-def test_a_key_that_is_not_known_is_turned_away(endpoints: dict[str, Endpoint], handler: MailHandler) -> None:
+def test_an_unknown_key_is_rejected(endpoints: dict[str, Endpoint], handler: MailHandler) -> None:
     delivery = pack_direct_message(RUN, 1, [b"x"])
     assert endpoints["eve"].hand_over(letter(endpoints, delivery)) == {1: "unknown_sender"}
     assert handler.kept == [] and handler.counts == ["unknown_sender"]
     assert endpoints["ann"].hand_over(letter(endpoints, delivery)) == {1: ""}
 
 
-def test_whoever_answers_at_an_address_must_hold_the_key(
+def test_the_peer_at_an_address_must_hold_the_expected_key(
     endpoints: dict[str, Endpoint], handler: MailHandler
 ) -> None:
-    """The server may hand out a false address: the mail does not go there."""
+    """The server may hand out a false address, and the delivery must not go there."""
     delivery = pack_direct_message(RUN, 1, [b"x"])
     assert endpoints["ann"].hand_over(letter(endpoints, delivery, to="eve")) == {1: "unreachable"}
     assert handler.kept == []
@@ -132,7 +134,7 @@ def test_whoever_answers_at_an_address_must_hold_the_key(
         (pack_direct_message(RUN, 1, [b"xx"])[:HEAD_BYTES] + b"\x01\x31\x02xx", "malformed"),
     ],
 )
-def test_what_a_neighbour_sends_amiss_has_its_name(
+def test_invalid_deliveries_are_rejected_by_name(
     endpoints: dict[str, Endpoint], handler: MailHandler, data: bytes, name: str
 ) -> None:
     assert endpoints["ann"].hand_over(letter(endpoints, data)) == {1: name}
@@ -141,7 +143,7 @@ def test_what_a_neighbour_sends_amiss_has_its_name(
 
 
 def _as(name: str, to: Endpoint, act: Callable[[Any], Awaitable[None]], alpn: bytes = ALPN) -> None:
-    """Connect with that key, without our code, and do something there."""
+    """Connect with a key through iroh directly, and run an action on the connection."""
 
     async def go() -> None:
         options = iroh.EndpointOptions(
@@ -161,7 +163,7 @@ def _as(name: str, to: Endpoint, act: Callable[[Any], Awaitable[None]], alpn: by
     asyncio.run(go())
 
 
-def test_a_connection_of_another_protocol_harms_nobody(
+def test_a_connection_of_another_protocol_is_harmless(
     endpoints: dict[str, Endpoint], handler: MailHandler
 ) -> None:
     async def nothing(connection: Any) -> None:
@@ -172,7 +174,7 @@ def test_a_connection_of_another_protocol_harms_nobody(
     assert endpoints["ann"].hand_over(letter(endpoints, pack_direct_message(RUN, 1, [b"x"]))) == {1: ""}
 
 
-def test_who_says_nothing_or_stops_in_the_middle_is_dropped_in_time(
+def test_silent_and_stalled_peers_time_out(
     endpoints: dict[str, Endpoint], handler: MailHandler, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(module, "STEP_SECONDS", 0.3)
@@ -210,7 +212,7 @@ def test_a_neighbour_has_one_connection_at_a_time(
     assert answers == [{1: ""}] and handler.counts == ["crowded"]
 
 
-def test_who_does_not_hang_up_takes_no_place_of_others(
+def test_a_lingering_connection_does_not_block_other_peers(
     endpoints: dict[str, Endpoint], handler: MailHandler
 ) -> None:
     """A delivery that was accepted still is the neighbour's one connection until it ends."""
@@ -236,7 +238,7 @@ def test_handshakes_are_bounded(
     assert set(handler.counts) == {refusals.Crowded.name}
 
 
-def test_an_endpoint_that_serves_nobody_and_one_that_is_closed() -> None:
+def test_idle_and_closed_endpoints_accept_no_deliveries() -> None:
     ann, bob = Endpoint(KEYS["ann"], "127.0.0.1:0"), Endpoint(KEYS["bob"], "127.0.0.1:0")
     to_bob = {1: Destination(DIDS["bob"], tuple(bob.addresses()), pack_direct_message(RUN, 1, [b"x"]))}
     assert ann.hand_over(to_bob) == {1: "unknown_sender"}, "between two runs"
@@ -245,7 +247,7 @@ def test_an_endpoint_that_serves_nobody_and_one_that_is_closed() -> None:
     ann.close()
 
 
-def test_addresses_announced_come_first_and_a_port_that_is_taken_is_said(
+def test_the_announced_address_comes_first_and_a_taken_port_is_reported(
     endpoints: dict[str, Endpoint],
 ) -> None:
     taken = endpoints["bob"].addresses()[0]

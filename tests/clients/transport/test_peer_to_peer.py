@@ -1,4 +1,4 @@
-"""Agents that hand their mail to each other over QUIC: real agent processes, Flower's real grid, the real server."""
+"""Direct delivery over QUIC, with real agent processes, Flower's grid and the server."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def devices(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Devices]:
     ],
     ids=["default", "encrypted", "changing"],
 )
-def test_no_parameter_goes_through_the_server_and_the_numbers_are_the_same(
+def test_updates_bypass_the_server_and_give_the_same_results(
     devices: Devices, uri: str, overrides: tuple[str, ...], request: pytest.FixtureRequest
 ) -> None:
     name = request.node.callspec.id
@@ -74,10 +74,10 @@ def test_no_parameter_goes_through_the_server_and_the_numbers_are_the_same(
 
 
 @pytest.mark.slow
-def test_mail_for_an_agent_that_cannot_be_reached_goes_by_the_mailbox_and_this_is_said(
+def test_messages_for_an_unreachable_agent_fall_back_to_the_mailbox_and_are_counted(
     devices: Devices, uri: str
 ) -> None:
-    """Agent 1's endpoint is closed whenever the others have mail for it; what it has for them goes directly."""
+    """Agent 1's endpoint is closed whenever the others deliver to it. Its own deliveries are direct."""
     overrides = ("rounds=2", "tasks.evaluate_every=2")
     mailed = devices.play(recipe_of("superlink", *overrides), uri, "mailed")
     devices.mortal = {1}
@@ -96,7 +96,7 @@ def test_mail_for_an_agent_that_cannot_be_reached_goes_by_the_mailbox_and_this_i
         assert "relaying messages for agent 1 through the server: unreachable" in devices.said(number)
 
 
-def test_what_only_devices_can_do_is_refused_elsewhere(
+def test_direct_transport_is_rejected_where_it_is_unsupported(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with pytest.raises(RecipeError, match="must be 'superlink' in simulation"):

@@ -1,4 +1,4 @@
-"""What a device keeps of the requests it made, where several of its user's programs ask at once."""
+"""A device persists its request state safely when several programs send requests at once."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Devices that answer each other's requests after a run: real agent processes, the real embedded model."""
+"""Devices that answer each other's requests after a run: real agent processes, the real bundled toy model."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ OPTIONS = (
 
 
 def _until_all_are_there(device: Path) -> None:
-    """Agents register after their evaluation, and look who is there every few seconds."""
+    """Agents register after their evaluation, and look up their peers every few seconds."""
     end = time.monotonic() + 60
     while health(device)["society"] != {"registered": 1, "neighbours": 2, "registry": 3}:
         assert time.monotonic() < end, health(device)

@@ -1,4 +1,4 @@
-"""Neighbours that challenge each other's resources over QUIC, on the real embedded model."""
+"""Neighbours that challenge each other's resources over QUIC, on the real bundled toy model."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def test_a_neighbour_that_has_the_model_passes(services: list[Service], tmp_path
     assert found == (services[1].agent.did, 1.0)
 
 
-def test_one_that_answers_without_it_does_not(
+def test_a_neighbour_without_the_model_fails(
     services: list[Service], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     guess = WeightBytes({"weight": torch.zeros(1 << 20)})
@@ -75,7 +75,7 @@ def test_one_that_answers_without_it_does_not(
     assert score == 0.0
 
 
-def test_answers_are_rationed(services: list[Service], tmp_path: Path) -> None:
+def test_challenges_are_rate_limited(services: list[Service], tmp_path: Path) -> None:
     _trained(services, tmp_path)
     assert services[1].peer_to_peer is not None
     with pytest.raises(Crowded):

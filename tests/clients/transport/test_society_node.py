@@ -113,7 +113,7 @@ def test_a_skill_that_no_agent_has_ends_without_an_answer(devices: list[Device])
     assert devices[4].node.ask(Requirements(("sing",)), b"?", 3.0) == ()
 
 
-def test_strangers_and_what_is_no_message_are_turned_away(devices: list[Device]) -> None:
+def test_strangers_and_invalid_messages_are_rejected(devices: list[Device]) -> None:
     addresses, near = devices[4].endpoint.addresses(), devices[1].endpoint
     stranger = Endpoint(KEYS[-1], "127.0.0.1:0")
     try:
@@ -126,7 +126,7 @@ def test_strangers_and_what_is_no_message_are_turned_away(devices: list[Device])
     near.loop.wait(near.links.send(DIDS[4], addresses, "beacon", bytes(MESSAGE_LIMIT + 1)), 10)
 
     def refused() -> bool:
-        """What is sent over a connection that is being closed is lost."""
+        """A message sent over a connection that is being closed is lost."""
         near.loop.wait(near.links.send(DIDS[4], addresses, "shout", b"x"), 10)
         return set(devices[4].member.refused) == {"wrong_kind"}
 
