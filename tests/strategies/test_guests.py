@@ -1,4 +1,4 @@
-"""Agents that join a running network and leave it: real agents with homes, on Flower's own grid."""
+"""Late joiners that enter and leave a running network: real agents with state directories, on Flower's grid."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ class Network:
         self.strategy = strategy
 
     def join(self) -> None:
-        """The guest's node connects, and the agent behind it introduces itself."""
+        """The late joiner's node connects, and the agent behind it introduces itself."""
         if GUEST not in self.loop.nodes:
             self.loop.join(GUEST)
         with self.loop.working() as grid:
@@ -108,7 +108,7 @@ class Network:
         return Agent(Home(home_folder(self.folder, number)), number, self.recipe, RUN)
 
     def states(self, *numbers: int) -> int:
-        """How many different states these agents have in common, up to the round of which all have heard."""
+        """Return the number of distinct shared states among these agents, up to the settled round."""
         return len({_common(self.open(number)).digest for number in numbers})
 
     def _answer(self, agent: int, message: Message) -> Message:
@@ -142,7 +142,7 @@ def _figures(network: Network, round: int, agent: int) -> dict[str, float]:
     return network.history.metrics("train", round, agent)
 
 
-def test_a_guest_goes_on_from_what_the_others_share_and_they_learn_from_it(tmp_path: Path) -> None:
+def test_a_late_joiner_continues_from_the_shared_state_and_the_others_learn_from_it(tmp_path: Path) -> None:
     network = Network(tmp_path, "guests.most=1", "guests.after=6", liars=[0])
     network.join()
     network.play(6)
@@ -175,7 +175,7 @@ def test_a_guest_goes_on_from_what_the_others_share_and_they_learn_from_it(tmp_p
     assert network.states(*range(5)) == 1, "it missed two rounds, and was given what it lacked"
 
 
-def test_a_state_that_most_agents_do_not_vouch_for_is_refused(tmp_path: Path) -> None:
+def test_a_state_that_most_agents_do_not_vouch_for_is_rejected(tmp_path: Path) -> None:
     network = Network(tmp_path, "guests.most=1", liars=[0, 1])
     network.play(5)
     network.join()
@@ -197,8 +197,8 @@ def test_a_state_that_most_agents_do_not_vouch_for_is_refused(tmp_path: Path) ->
     )
 
 
-def test_what_is_taken_back_after_a_guest_joined_is_not_in_its_state(tmp_path: Path) -> None:
-    """Agent 3 contradicts what it said in the first round: that is in the sum which the guest was given."""
+def test_a_late_joiner_converges_after_an_earlier_update_is_reverted(tmp_path: Path) -> None:
+    """Agent 3 equivocates on its first round's update, which is part of the sum that the joiner received."""
     network = Network(tmp_path, "guests.most=1")
     network.play(6)
     network.join()
@@ -209,7 +209,7 @@ def test_what_is_taken_back_after_a_guest_joined_is_not_in_its_state(tmp_path: P
     assert network.roster.guests == {GUEST} and network.states(0, 1, 2, GUEST) == 1
 
 
-def test_a_host_that_tells_only_the_guest_tells_all(tmp_path: Path) -> None:
+def test_an_update_sent_only_to_the_late_joiner_reaches_all_agents(tmp_path: Path) -> None:
     silent = ("adversary.agents=[0]", "adversary.attack=silent", "adversary.rounds=[2]")
     network = Network(tmp_path, "guests.most=1", *silent)
     network.play(6)
@@ -219,7 +219,7 @@ def test_a_host_that_tells_only_the_guest_tells_all(tmp_path: Path) -> None:
     assert network.roster.guests == {GUEST} and network.states(1, 2, 3, GUEST) == 1
 
 
-def test_places_that_stay_empty_change_nothing(tmp_path: Path) -> None:
+def test_unused_joiner_slots_change_nothing(tmp_path: Path) -> None:
     found = []
     for most in (0, 1):
         folder = tmp_path / str(most)
@@ -243,7 +243,7 @@ def test_places_that_stay_empty_change_nothing(tmp_path: Path) -> None:
         ("guests.after=99",),
     ],
 )
-def test_runs_that_cannot_take_guests_refuse_the_option(overrides: tuple[str, ...]) -> None:
+def test_runs_without_support_for_late_joiners_reject_the_option(overrides: tuple[str, ...]) -> None:
     with pytest.raises(RecipeError, match=overrides[0].partition("=")[0]):
         check_recipe(load_recipe("given_tasks", ("guests.most=1", *overrides)))
 

@@ -1,4 +1,4 @@
-"""What the executor starts for a task of Flower's: a process that shows no token and loads the run's own code."""
+"""The executor runs a Flower task in a process that exposes no token and loads the run's own code."""
 
 from __future__ import annotations
 
@@ -67,8 +67,8 @@ def test_tasks_of_another_kind_are_not_started() -> None:
     assert not Starter().start(SimpleNamespace(task_type="flwr-agentapp"))
 
 
-def test_a_task_that_has_said_itself_how_it_failed_does_not_end_the_executor() -> None:
-    """Its token holds no longer, and Flower interrupts a process whose token is refused."""
+def test_a_task_that_reported_its_own_failure_does_not_end_the_executor() -> None:
+    """Its token is no longer valid, and Flower interrupts a process whose token is rejected."""
     asked: list[str] = []
 
     class Refusing(BaseHTTPRequestHandler):

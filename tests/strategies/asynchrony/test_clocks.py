@@ -1,4 +1,4 @@
-"""Virtual time passes in the order of ends, whatever is answered first; the wall clock takes what is there."""
+"""The virtual clock orders jobs by end time, whatever the reply order. The wall clock uses the order of arrival."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from strategies.asynchrony.clocks import VirtualClock, WallClock
 from symphony_fl.simulation.device_profiles import Fleet, Hardware
 
 
-def test_the_earliest_end_is_waited_for_and_later_answers_are_kept() -> None:
+def test_the_earliest_job_is_awaited_and_later_replies_are_buffered() -> None:
     clock = VirtualClock(lambda agent, round: (3.0, 1.0, 2.0)[agent])
     for agent in range(3):
         clock.begin(agent, 1)
@@ -25,7 +25,7 @@ def test_the_earliest_end_is_waited_for_and_later_answers_are_kept() -> None:
     assert clock.ready([]) == []
 
 
-def test_what_takes_no_time_ends_now_and_a_resumed_job_began_then() -> None:
+def test_an_instant_job_ends_now_and_a_resumed_job_keeps_its_start() -> None:
     clock = VirtualClock(lambda agent, round: 10.0)
     clock.begin(0, 1, at=5.0)
     clock.begin(1, 1, at=2.0)
@@ -78,7 +78,7 @@ def test_behind_a_barrier_every_round_is_as_long_as_its_slowest_agent() -> None:
     assert clock.behind_barrier(3, 4) == 2 * (1 + 2 + 3 + 4)
 
 
-def test_the_wall_clock_takes_answers_as_they_come_and_goes_on_after_a_resume() -> None:
+def test_the_wall_clock_uses_arrival_order_and_continues_after_a_resume() -> None:
     times = iter([100.0, 107.0])
     clock = WallClock(passed=50.0, time_source=lambda: next(times))
     clock.begin(0, 1)
@@ -91,7 +91,7 @@ MB = 1_000_000
 LINKS = Fleet(tuple(Hardware(up=8, down=80) for _ in range(3)))  # up 1 MB/s, down 10 MB/s
 
 
-def test_mail_takes_its_way_and_what_is_shared_too() -> None:
+def test_downloads_and_uploads_take_time() -> None:
     clock = VirtualClock(lambda agent, round: 10.0, LINKS)
     clock.begin(0, 1, received=20 * MB)
     clock.begin(1, 1)
@@ -102,7 +102,7 @@ def test_mail_takes_its_way_and_what_is_shared_too() -> None:
     assert clock.ready([0]) == [0] and clock.now == 16.0
 
 
-def test_the_way_of_an_evaluations_mail_is_part_of_the_next_round() -> None:
+def test_the_download_of_an_evaluation_is_charged_to_the_next_round() -> None:
     clock = VirtualClock(lambda agent, round: 10.0, LINKS)
     clock.begin(0, 0, received=50 * MB)
     assert clock.ready([0]) == [0] and clock.now == 0.0
@@ -112,7 +112,7 @@ def test_the_way_of_an_evaluations_mail_is_part_of_the_next_round() -> None:
     assert clock.ready([0]) == [0] and clock.now == 26.0, "it is paid for once"
 
 
-def test_a_device_that_is_off_line_ends_later() -> None:
+def test_an_offline_device_ends_later() -> None:
     fleet = Fleet((Hardware(availability=0.3), Hardware()), seed=1, outage=5.0)
     clock = VirtualClock(lambda agent, round: 10.0, fleet)
     clock.begin(0, 1)

@@ -1,4 +1,4 @@
-"""Deadlines follow what an agent needs, are not moved by one bad night, and double with every failure."""
+"""Timeouts follow an agent's reply times, ignore an outlier, and double with every failure."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from strategies.grids.adaptive_timeouts import ENOUGH, FIRST_SECONDS, OTHERS, REMEMBERED, AdaptiveTimeouts
 
 
-def test_who_has_not_answered_enough_gets_some_of_what_the_slowest_took() -> None:
+def test_a_new_agent_gets_a_multiple_of_the_slowest_time() -> None:
     timeouts = AdaptiveTimeouts(6.0, 5.0, 3600.0)
     assert timeouts.of(0, "train", 0) == FIRST_SECONDS and timeouts.of(0, "train", 1) == 2 * FIRST_SECONDS
     for _ in range(ENOUGH - 1):
@@ -23,7 +23,7 @@ def test_who_has_not_answered_enough_gets_some_of_what_the_slowest_took() -> Non
     assert AdaptiveTimeouts(6.0, 5.0, 60.0).of(0, "train", 0) == 60.0, "and never more than the most"
 
 
-def test_median_and_deviation_by_hand_and_one_night_asleep_changes_nothing() -> None:
+def test_median_and_deviation_by_hand_ignore_an_outlier() -> None:
     timeouts = AdaptiveTimeouts(2.0, 1.0, 1e6)
     for seconds in (10.0, 20.0, 30.0, 40.0, 50.0):
         timeouts.answered(3, "train", seconds)
@@ -33,7 +33,7 @@ def test_median_and_deviation_by_hand_and_one_night_asleep_changes_nothing() -> 
     assert timeouts.of(3, "train", 0) < 2 * before
 
 
-def test_failures_double_it_up_to_the_most_and_an_agent_slow_for_good_is_believed() -> None:
+def test_failures_double_the_timeout_and_lasting_slowness_raises_it() -> None:
     timeouts = AdaptiveTimeouts(6.0, 5.0, 600.0)
     for _ in range(ENOUGH):
         timeouts.answered(0, "train", 10.0)
@@ -45,7 +45,7 @@ def test_failures_double_it_up_to_the_most_and_an_agent_slow_for_good_is_believe
 
 
 @given(st.lists(st.floats(0, 1e5), min_size=1, max_size=40), st.integers(0, 50), st.floats(0.1, 100))
-def test_it_stays_within_its_bounds(seconds: list[float], failures: int, k: float) -> None:
+def test_the_timeout_stays_within_its_bounds(seconds: list[float], failures: int, k: float) -> None:
     timeouts = AdaptiveTimeouts(k, 5.0, 600.0)
     for value in seconds:
         timeouts.answered(0, "train", value)

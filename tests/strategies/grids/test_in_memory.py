@@ -1,4 +1,4 @@
-"""The grid in memory: every message gets one reply, whatever becomes of workers."""
+"""The in-memory grid gives every message one reply, even if workers die."""
 
 from __future__ import annotations
 
@@ -95,7 +95,7 @@ def test_a_node_has_one_message_at_a_time_in_their_order(grids: list[InMemoryGri
     assert workers.most == {0: 1, 1: 1} and workers.hired == 2
 
 
-def test_what_an_agent_raises_is_an_error_with_flowers_code(grids: list[InMemoryGrid]) -> None:
+def test_an_agents_exception_becomes_an_error_with_flowers_code(grids: list[InMemoryGrid]) -> None:
     def fail(node: int, kind: str, content: RecordDict) -> RecordDict:
         raise ValueError("HomeError: the disk is full")
 
@@ -135,7 +135,7 @@ def test_a_dead_worker_is_replaced_and_its_message_given_to_the_new_one(
     assert workers.hired == deaths + 1 and workers.closed == deaths
 
 
-def test_a_message_whose_time_is_over_is_an_error_and_is_not_begun(grids: list[InMemoryGrid]) -> None:
+def test_an_expired_message_gets_an_error_and_is_not_started(grids: list[InMemoryGrid]) -> None:
     free, seen = threading.Event(), []
 
     def wait(node: int, kind: str, content: RecordDict) -> RecordDict:

@@ -1,4 +1,4 @@
-"""Many agents behind one node: each is asked and answers as if it had its own; what one node says badly stays there.
+"""Many agents behind one node behave as if each had its own, and a bad reply affects only that node's agents.
 
 The network between the two halves is a list here; real Flower carries them in `end_to_end/test_many.py`.
 """
@@ -43,7 +43,7 @@ def train(message: Message, context: Context) -> Message:
 
 
 class Loop(Grid):
-    """Two nodes that answer at once; `damage` is done to the replies of the second."""
+    """Two nodes that answer at once; `damage` is applied to the replies of the second."""
 
     def __init__(self, damage: Damage | None = None) -> None:
         self.damage = damage
@@ -84,7 +84,7 @@ class Loop(Grid):
 
 
 def _ask(loop: Loop) -> dict[int, str]:
-    """Node id as the strategy sees it -> what came back."""
+    """Return the replies by virtual node id."""
     grid = MultiplexGrid(loop, 3)
     nodes = list(grid.get_node_ids())
     assert nodes == list(grid.get_node_ids()), "ids last"
@@ -101,13 +101,13 @@ def _ask(loop: Loop) -> dict[int, str]:
     }
 
 
-def test_each_agent_is_asked_its_own_and_one_that_fails_harms_no_other() -> None:
+def test_each_agent_gets_its_own_message_and_failures_are_isolated() -> None:
     said = _ask(Loop())
     wanted = {place + 1: f"{place} heard w{place + 1}, home /agents/{place:04d}" for place in range(6)}
     assert said == wanted | {5: "RuntimeError: agent 4 is not well"}
 
 
-def test_what_a_node_says_badly_is_an_error_of_its_agents_only() -> None:
+def test_a_malformed_reply_fails_only_the_agents_of_its_node() -> None:
     strange = pack_content(RecordDict({"config": ConfigRecord({"said": "me"})}))
     cases: list[tuple[Damage, str]] = [
         (lambda parts: RecordDict(), "the node's reply has no result for this agent"),
@@ -126,7 +126,7 @@ def test_what_a_node_says_badly_is_an_error_of_its_agents_only() -> None:
         assert all(said[node].startswith(reason) for node in (4, 6)), (said, reason)
 
 
-def test_replies_are_pulled_by_their_own_numbers() -> None:
+def test_replies_are_pulled_by_their_own_ids() -> None:
     grid = MultiplexGrid(Loop(), 2)
     nodes = list(grid.get_node_ids())
     content = RecordDict({"config": ConfigRecord({"word": "w"})})

@@ -1,4 +1,4 @@
-"""Every reply is taken in by itself: one that does not end holds up no other, and is given up at last."""
+"""Each reply is fetched separately: a stalled one blocks no other, and is eventually abandoned."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from strategies.grids.per_message import PUSHES, PerMessageGrid
 
 
 class Grid(AtOnce):
-    """As Flower's for devices: a call does not return before every reply in it is there as a whole."""
+    """A fake of Flower's grid for devices, whose calls block until every reply in them is complete."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -88,7 +88,7 @@ def _nodes(replies: Iterable[Message]) -> list[int]:
     return sorted(reply.metadata.src_node_id for reply in replies)
 
 
-def test_a_reply_that_does_not_end_holds_up_no_other_and_is_had_when_it_is_there(grid: Grid) -> None:
+def test_a_stalled_reply_blocks_no_other_and_is_returned_once_complete(grid: Grid) -> None:
     apart = _apart(grid)
     grid.cut = {12}
     ids = list(apart.push_messages(_messages([11, 12, 13])))
@@ -106,7 +106,7 @@ def test_a_reply_that_does_not_end_holds_up_no_other_and_is_had_when_it_is_there
     assert grid.asked_after[ids[1]] == 1
 
 
-def test_a_reply_is_given_no_longer_than_a_moment_by_the_clock_of_the_machine(
+def test_pull_returns_without_waiting_for_a_stalled_reply(
     grid: Grid, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(per_message, "BRIEFLY", 0.01)
@@ -136,7 +136,7 @@ def test_messages_of_which_a_superlink_lost_track_are_pushed_again(
     assert _nodes(apart.pull_messages(apart.push_messages(_messages([11, 12])))) == [11, 12]
 
 
-def test_one_that_takes_too_long_is_given_up_by_an_error_that_names_it(grid: Grid) -> None:
+def test_a_reply_that_takes_too_long_becomes_an_error_for_its_message(grid: Grid) -> None:
     apart = _apart(grid, longest=1.5)
     grid.cut = {12}
     replies = list(apart.send_and_receive(_messages([11, 12, 13]), timeout=20.0))
@@ -146,7 +146,7 @@ def test_one_that_takes_too_long_is_given_up_by_an_error_that_names_it(grid: Gri
     assert grid.clock.now == 2.0, "at the first look after that"
 
 
-def test_more_messages_than_are_asked_after_at_once_all_have_their_turn(grid: Grid) -> None:
+def test_pulls_rotate_through_more_messages_than_fit_in_one_call(grid: Grid) -> None:
     apart = _apart(grid)
     grid.cut = {1, 2, 3}
     waiting = set(apart.push_messages(_messages(range(40))))
@@ -159,7 +159,7 @@ def test_more_messages_than_are_asked_after_at_once_all_have_their_turn(grid: Gr
     assert _nodes(found) == [0, *range(4, 40)]
 
 
-def test_what_nobody_answers_ends_with_the_time_given(grid: Grid) -> None:
+def test_unanswered_messages_end_at_the_timeout(grid: Grid) -> None:
     apart = _apart(grid)
     grid.cut = {12}
     assert _nodes(apart.send_and_receive(_messages([11, 12]), timeout=2.0)) == [11]
@@ -174,7 +174,7 @@ def test_an_error_of_the_grid_is_raised_where_the_reply_is_asked_for(grid: Grid)
         apart.pull_messages(ids)
 
 
-def test_replies_that_nobody_asks_for_any_more_are_forgotten(grid: Grid) -> None:
+def test_abandoned_pulls_are_dropped(grid: Grid) -> None:
     apart = _apart(grid, longest=1.5)
     grid.cut = {11}
     old, new = (list(apart.push_messages(_messages([node]))) for node in (11, 12))

@@ -20,7 +20,7 @@ def identity() -> None:
 
 
 class Grid(AtOnce):
-    """Its node 13 answers at the third look."""
+    """A grid whose node 13 replies at the third poll."""
 
     def __init__(self) -> None:
         super().__init__()

@@ -1,4 +1,4 @@
-"""What a node fetched and took with it when it died is asked again; rounds in step wait for it no longer than usual."""
+"""A message that was lost with its node is resent, so a synchronous round does not wait for its full timeout."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ PAUSE = 0.5  # seconds between two looks: a sum of them has no rounding
 
 
 class Nodes(AtOnce):
-    """Nodes that swallow some of what they are asked, and note when they were asked."""
+    """Nodes that drop some of their messages, and record when they received them."""
 
     def __init__(self, swallow: dict[int, int]) -> None:
         super().__init__()
@@ -74,14 +74,14 @@ def _asked(grid: RetryGrid, timeout: float | None = None) -> list[int]:
     return sorted(reply.metadata.src_node_id for reply in replies)
 
 
-def test_a_message_that_is_lost_is_sent_again_with_growing_patience() -> None:
+def test_a_lost_message_is_resent_with_growing_timeouts() -> None:
     nodes = Nodes({12: 3})
     assert _asked(_grid(nodes, least=10.0)) == [11, 12, 13] and nodes.asked == {11: 1, 12: 4, 13: 1}
     # Each time at the first look after 10, 20 and 40 s from the beginning.
     assert nodes.times[12] == [0.0, 10 + PAUSE, 20 + PAUSE, 40 + PAUSE]
 
 
-def test_whoever_answered_before_is_known_and_nobody_is_asked_early() -> None:
+def test_earlier_replies_set_the_timeout_and_nothing_is_resent_early() -> None:
     nodes = Nodes({})
     grid = _grid(nodes, least=10.0)
     for _ in range(3):
@@ -92,7 +92,7 @@ def test_whoever_answered_before_is_known_and_nobody_is_asked_early() -> None:
     assert nodes.times == {key: [0.0, 0.0, 0.0, 0.0, 10 + PAUSE] for key in (11, 12, 13)}
 
 
-def test_where_nobody_has_ever_answered_it_waits_for_long() -> None:
+def test_the_first_timeout_is_long() -> None:
     nodes = Nodes({11: 1, 12: 1, 13: 1})
     grid = _grid(nodes, least=10.0)
     assert _asked(grid, timeout=FIRST_SECONDS / 2) == []
@@ -104,7 +104,7 @@ def test_where_nobody_has_ever_answered_it_waits_for_long() -> None:
 
 
 def test_an_error_of_a_lost_message_does_not_overrule_the_one_sent_after_it() -> None:
-    """Given up while its reply was arriving, say: the copy's answer is still to come."""
+    """For example, a reply is abandoned while it arrives, and the resent message's reply is still to come."""
 
     class Late(Nodes):
         def pull_messages(self, message_ids: Iterable[str]) -> list[Message]:
@@ -123,7 +123,7 @@ def test_an_error_of_a_lost_message_does_not_overrule_the_one_sent_after_it() ->
     assert not reply.has_error() and nodes.asked == {11: 2}
 
 
-def test_flowers_word_that_a_node_is_away_is_an_answer() -> None:
+def test_an_offline_node_error_is_returned_without_a_retry() -> None:
     nodes = Nodes({})
     nodes.away = {12}
     replies = list(_grid(nodes, least=10.0).send_and_receive(_messages([11, 12])))
@@ -132,7 +132,7 @@ def test_flowers_word_that_a_node_is_away_is_an_answer() -> None:
 
 
 def test_real_agents_end_as_if_nothing_had_been_lost(play: Callable[..., History], tmp_path: Path) -> None:
-    """An agent has done its round, and its reply is lost: asked again it answers the same, and books are true."""
+    """A finished round's reply is lost. The retry gives the same reply, and the recorded metrics are correct."""
     small = ("agents=2", "rounds=2", "learner.steps=1", "learner.prompts=2", "tasks.evaluate_every=2")
     recipe = check_recipe(load_recipe("smoke", (*small, "tracking.agents=false", "tracking.plots=false")))
     lost: set[int] = set()
