@@ -15,7 +15,7 @@ from symphony_fl.cli.main import main
 
 
 def test_the_installed_flower_is_the_known_one() -> None:
-    """Names what is relied on: a release that changes any of these functions fails here first."""
+    """A release that changes any of the pinned functions fails here first."""
     flower_internals.check()
     assert {name for _, name in flower_internals.SOURCES} == {
         "start_client_internal",
@@ -38,7 +38,7 @@ def test_the_declared_requirement_admits_only_the_checked_release() -> None:
 
 
 def _pull_and_store_message(**arguments: object) -> None:
-    """Another one than Flower's."""
+    """A function that differs from Flower's."""
 
 
 @pytest.mark.parametrize(
@@ -67,7 +67,7 @@ def test_no_program_starts_with_a_changed_function(
     assert said.endswith("_pull_and_store_message differs from the one that devices rely on")
 
 
-def test_another_version_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_another_version_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(flower_internals, "version", lambda name: "1.43.0")
     with pytest.raises(
         flower_internals.UnknownFlower, match=r"flwr 1\.43\.0 is installed; devices run with flwr 1\.42\.x"
@@ -75,7 +75,7 @@ def test_another_version_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
         flower_internals.check()
 
 
-def test_symphony_up_refuses_to_start(
+def test_symphony_up_does_not_start_with_a_changed_flower(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     other = tmp_path / "other" / "flwr-1.43.0.dist-info"

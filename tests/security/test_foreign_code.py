@@ -86,7 +86,7 @@ def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Open]:
         loopback.close()
 
 
-def test_the_app_s_name_is_the_one_in_the_project_file() -> None:
+def test_the_app_name_matches_the_project_file() -> None:
     values = tomllib.loads(PYPROJECT.read_text())
     assert f"{values['tool']['flwr']['app']['publisher']}/{values['project']['name']}" == APP
 
@@ -125,7 +125,7 @@ def test_the_node_answers_for_another_app_and_asks_for_no_bundle(tmp_path: Path)
     assert read_refused_runs(tmp_path) == {"foreign_app": 1}
 
 
-def test_under_our_name_the_message_comes_without_its_bundle(tmp_path: Path) -> None:
+def test_a_message_of_our_app_arrives_without_its_bundle(tmp_path: Path) -> None:
     state, asked = _received(tmp_path, APP)
     (message,) = state.get_messages_legacy(is_reply=False)
     assert message.metadata.message_type == "query.hello"
@@ -135,7 +135,7 @@ def test_under_our_name_the_message_comes_without_its_bundle(tmp_path: Path) -> 
 
 
 @pytest.mark.slow
-def test_a_run_of_another_app_is_refused_by_name_and_counted(network: Open, tmp_path: Path) -> None:
+def test_a_run_of_another_app_is_rejected_by_name_and_counted(network: Open, tmp_path: Path) -> None:
     marks, replies = tmp_path / "marks", tmp_path / "replies.json"
     network.flwr_run(foreign_app.make(tmp_path / "app", "mallory/mallory", marks, replies))
     network.wait(replies.exists, 120)
@@ -147,7 +147,7 @@ def test_a_run_of_another_app_is_refused_by_name_and_counted(network: Open, tmp_
 
 @pytest.mark.slow
 def test_another_module_under_our_name_is_never_imported(network: Open, tmp_path: Path) -> None:
-    """What answers is the installed app: it says what is wrong with the attacker's greeting."""
+    """The installed app answers, and reports the error in the attacker's handshake."""
     marks, replies = tmp_path / "marks", tmp_path / "replies.json"
     network.flwr_run(foreign_app.make(tmp_path / "app", APP, marks, replies))
     network.wait(replies.exists, 180)

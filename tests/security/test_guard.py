@@ -1,4 +1,4 @@
-"""Flower's own SuperLink behind its guard: every route it has, with and without what is due."""
+"""Flower's own SuperLink behind its guard: every route it has, with and without the required credential."""
 
 from __future__ import annotations
 
@@ -119,7 +119,7 @@ def test_with_the_credential_operators_and_the_proxy_are_served(guard: Guard) ->
     assert _ask(guard, "GET", "/health").status_code == 200
 
 
-def test_tasks_are_given_to_who_knows_flowers_secret_only(guard: Guard) -> None:
+def test_acquiring_a_task_requires_flowers_secret(guard: Guard) -> None:
     request = AcquireTaskRequest(supported_task_types=["flwr-serverapp"])
     path, method = "/v1/runtime/acquire-task", "/flwr.proto.Runtime/AcquireTask"
     body = request.SerializeToString(deterministic=True)
@@ -132,7 +132,7 @@ def test_tasks_are_given_to_who_knows_flowers_secret_only(guard: Guard) -> None:
     assert _ask(guard, "POST", path, headers=PROTOBUF, content=bytes(1 << 20)).status_code == 413
 
 
-def test_the_insides_of_flower_that_are_relied_on_are_there_and_others_are_refused(
+def test_the_pinned_flower_internals_exist_and_changed_ones_are_rejected(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     from flwr.supercore.superexec.executor import SubprocessExecutor
@@ -162,7 +162,7 @@ def test_the_insides_of_flower_that_are_relied_on_are_there_and_others_are_refus
 def refused_start(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> Callable[[], str]:
-    """refused_start() -> why the program does not start without Flower's secret; that it came to serve is an error."""
+    """Return a function that starts the guard without Flower's secret and returns its error. Serving fails the test."""
 
     def start() -> str:
         operator, _ = credentials(tmp_path)
@@ -176,18 +176,18 @@ def refused_start(
 
 
 @pytest.mark.parametrize("name", ["FLWR_INTERNAL_GRPC_CONTROL_API", "FLWR_INTERNAL_GRPC_FLEET_API"])
-def test_flowers_other_doors_stay_shut(
+def test_flowers_unguarded_grpc_ports_are_rejected(
     refused_start: Callable[[], str], monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
     monkeypatch.setenv(name, "1")
     assert f"{name}: must not be set" in refused_start()
 
 
-def test_without_flowers_secret_there_is_no_superlink(refused_start: Callable[[], str]) -> None:
+def test_the_superlink_does_not_start_without_flowers_secret(refused_start: Callable[[], str]) -> None:
     assert "anyone could claim a task" in refused_start()
 
 
-def test_as_a_process_it_refuses_too(tmp_path: Path) -> None:
+def test_the_guard_process_exits_on_an_unsafe_setup(tmp_path: Path) -> None:
     operator, _ = credentials(tmp_path)
     done = subprocess.run(
         [sys.executable, "-m", "strategies.superlink.guard", "--operator", str(operator), "--", "--insecure"],

@@ -1,4 +1,4 @@
-"""An identity that is damaged, lost or exchanged is refused by name: never a new one, never an unexpected error."""
+"""A corrupt, lost or swapped identity is rejected by name, never replaced silently or met with an unexpected error."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ def folder(tmp_path: Path) -> Path:
     return home
 
 
-def test_no_flipped_bit_of_a_key_is_taken_for_one(folder: Path) -> None:
+def test_any_flipped_bit_of_a_key_is_detected(folder: Path) -> None:
     rotate_key(folder / "key")
     whole = (folder / "key").read_bytes()
     did = open_key_file(folder / "key").did
@@ -85,7 +85,7 @@ def test_no_flipped_bit_of_a_key_is_taken_for_one(folder: Path) -> None:
 
 
 @pytest.mark.parametrize("harm", HARMS)
-def test_a_harmed_key_is_refused_and_stays_as_it_is(folder: Path, harm: Harm) -> None:
+def test_a_corrupt_key_is_rejected_and_left_unchanged(folder: Path, harm: Harm) -> None:
     harm(folder / "key")
     before = sorted((path.name, path.lstat().st_mtime_ns) for path in folder.iterdir())
     with pytest.raises(KeyFileError, match="home/key: "):
@@ -95,7 +95,7 @@ def test_a_harmed_key_is_refused_and_stays_as_it_is(folder: Path, harm: Harm) ->
     assert sorted((path.name, path.lstat().st_mtime_ns) for path in folder.iterdir()) == before
 
 
-def test_a_key_of_another_agent_is_refused_until_its_owner_says_so(
+def test_another_agents_key_is_rejected_until_the_owner_accepts_it(
     folder: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     other = tmp_path / "other"
@@ -113,7 +113,7 @@ def test_a_key_of_another_agent_is_refused_until_its_owner_says_so(
     assert open_key_file(folder / "key").did != theirs.did
 
 
-def test_key_and_record_lost_together_are_missed_beside_a_state(tmp_path: Path) -> None:
+def test_a_lost_key_and_record_are_noticed_if_state_exists(tmp_path: Path) -> None:
     Home(tmp_path / "homes" / "run").commit(State(adapter=ADAPTER))
     for place in (tmp_path, tmp_path / "homes" / "run"):
         place.chmod(0o700)
@@ -127,7 +127,9 @@ def test_key_and_record_lost_together_are_missed_beside_a_state(tmp_path: Path) 
         open_key_file(tmp_path / "key")
 
 
-def test_a_raw_key_is_taken_into_a_new_home_only_and_gets_a_checksum(folder: Path, tmp_path: Path) -> None:
+def test_a_raw_key_is_adopted_only_in_a_new_directory_and_gets_a_checksum(
+    folder: Path, tmp_path: Path
+) -> None:
     new = tmp_path / "new"
     new.mkdir(mode=0o700)
     for place in (new, folder):
@@ -139,7 +141,7 @@ def test_a_raw_key_is_taken_into_a_new_home_only_and_gets_a_checksum(folder: Pat
         open_key_file(folder / "key")
 
 
-def test_killed_between_key_and_record_it_goes_on(folder: Path) -> None:
+def test_a_kill_between_writing_the_key_and_the_record_is_recovered(folder: Path) -> None:
     did = open_key_file(folder / "key").did
     record = (folder / "identity.json").read_bytes()
     (folder / "identity.json").unlink()
@@ -151,14 +153,14 @@ def test_killed_between_key_and_record_it_goes_on(folder: Path) -> None:
 
 
 @pytest.mark.parametrize("harm", [_dangling, _folder, _empty, _pipe])
-def test_a_harmed_record_is_refused(folder: Path, harm: Harm) -> None:
+def test_a_corrupt_record_is_rejected(folder: Path, harm: Harm) -> None:
     harm(folder / "identity.json")
     with pytest.raises(KeyFileError, match=r"identity\.json: corrupt"):
         open_key_file(folder / "key")
 
 
 @pytest.mark.parametrize("harm", HARMS[:5])
-def test_pins_that_were_there_are_missed(folder: Path, harm: Harm) -> None:
+def test_removed_pins_are_noticed(folder: Path, harm: Harm) -> None:
     pins = folder / "peers.json"
     pins.write_text(json.dumps({"agents": {"0": open_key_file(folder / "key").did}}))
     assert Home(folder).pins() is not None
@@ -178,7 +180,7 @@ def test_pins_that_were_there_are_missed(folder: Path, harm: Harm) -> None:
 
 
 @pytest.mark.parametrize("harm", HARMS)
-def test_what_a_home_was_founded_for_is_missed_beside_its_state(tmp_path: Path, harm: Harm) -> None:
+def test_a_lost_run_binding_is_noticed_if_state_exists(tmp_path: Path, harm: Harm) -> None:
     home = Home(tmp_path)
     home.found("run", RECIPE.to_json())
     home.commit(State(adapter=ADAPTER))
@@ -191,14 +193,14 @@ def test_what_a_home_was_founded_for_is_missed_beside_its_state(tmp_path: Path, 
 @pytest.mark.parametrize(
     "text", ["[]", "{}", "null", "[" * 100_000, '{"run": 1, "recipe_json": 2, "sha256": 3}']
 )
-def test_a_founding_that_is_none(tmp_path: Path, text: str) -> None:
+def test_a_corrupt_run_binding_is_rejected(tmp_path: Path, text: str) -> None:
     (tmp_path / FOUNDING).write_text(text)
     with pytest.raises(HomeError, match="corrupt"):
         Home(tmp_path).founding()
 
 
 @pytest.mark.parametrize("harm", [_dangling, _folder, _pipe])
-def test_a_state_that_is_no_file_is_no_new_one(tmp_path: Path, harm: Harm) -> None:
+def test_an_unreadable_state_is_not_treated_as_new(tmp_path: Path, harm: Harm) -> None:
     home = Home(tmp_path)
     home.commit(State(adapter=ADAPTER))
     for name in (STATE, COPY):
@@ -209,7 +211,7 @@ def test_a_state_that_is_no_file_is_no_new_one(tmp_path: Path, harm: Harm) -> No
 
 @pytest.mark.parametrize("harm", HARMS)
 @pytest.mark.parametrize("name", ["node.key", "node.pub"])
-def test_a_harmed_pair_of_a_node_is_refused(folder: Path, harm: Harm, name: str) -> None:
+def test_a_corrupt_node_key_pair_is_rejected(folder: Path, harm: Harm, name: str) -> None:
     node_key(folder)
     harm(folder / name)
     if (harm, name) == (_gone, "node.pub"):
@@ -221,14 +223,14 @@ def test_a_harmed_pair_of_a_node_is_refused(folder: Path, harm: Harm, name: str)
 
 @pytest.mark.parametrize("harm", HARMS)
 @pytest.mark.parametrize("name", ["ca.pem", "server.pem", "server.key"])
-def test_harmed_certificates_of_a_network_are_refused(folder: Path, harm: Harm, name: str) -> None:
+def test_corrupt_certificates_of_a_network_are_rejected(folder: Path, harm: Harm, name: str) -> None:
     certificates(folder, [])
     harm(folder / name)
     with pytest.raises(EdgeError, match="restore it|cannot be read|is not a regular file"):
         certificates(folder, [])
 
 
-def test_keys_of_another_network_are_refused(folder: Path, tmp_path: Path) -> None:
+def test_keys_of_another_network_are_rejected(folder: Path, tmp_path: Path) -> None:
     other = tmp_path / "other"
     other.mkdir()
     certificates(folder, []), certificates(other, [])
@@ -241,7 +243,7 @@ def test_keys_of_another_network_are_refused(folder: Path, tmp_path: Path) -> No
     certificates(folder, [])
 
 
-def test_a_greeting_that_fails_makes_nothing(tmp_path: Path) -> None:
+def test_a_failed_handshake_creates_nothing(tmp_path: Path) -> None:
     service = Service(0, Homes(tmp_path).home_of, lasting=True)
     tmp_path.chmod(0o700)
     for harm in (
@@ -264,8 +266,8 @@ def test_a_greeting_that_fails_makes_nothing(tmp_path: Path) -> None:
     assert not (tmp_path / "homes").exists()
 
 
-def test_a_home_that_cannot_be_opened_takes_up_no_place(tmp_path: Path) -> None:
-    """The greeting is right as far as can be read, and the model cannot be loaded."""
+def test_a_directory_that_cannot_be_opened_uses_no_slot(tmp_path: Path) -> None:
+    """The handshake is well-formed, but the model cannot be loaded."""
     tmp_path.chmod(0o700)
     service = Service(0, Homes(tmp_path).home_of, lasting=True)
     strange = load_recipe("smoke", ("agents=2", "model.device=abacus"))
@@ -276,9 +278,7 @@ def test_a_home_that_cannot_be_opened_takes_up_no_place(tmp_path: Path) -> None:
         service.answer("train", greeting(strange, "a-run"))
 
 
-def test_homes_that_were_not_trained_in_give_way_and_others_never(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_only_untrained_directories_are_evicted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(homes_module, "MAX_HOMES", 4)
     homes = Homes(tmp_path)
     for number in range(12):
@@ -301,7 +301,7 @@ def test_homes_that_were_not_trained_in_give_way_and_others_never(
         Homes(tmp_path).home_of("one-more").make()
 
 
-def test_a_device_on_its_socket_is_not_locked_out_and_refuses_a_harmed_key(tmp_path: Path) -> None:
+def test_a_device_on_its_socket_is_not_locked_out_and_rejects_a_corrupt_key(tmp_path: Path) -> None:
     """The deployed way: agent process and messenger."""
     device = tmp_path / "device"
     process = fork_agent(device, 0)
