@@ -211,7 +211,9 @@ class Subscriber:
         self._waiting: dict[int, bytes] = {}  # version -> its envelope, signature checked
 
     def take(self, data: bytes, trainer: str) -> None:
-        """Verify and buffer a chunk, or an envelope that fits in one. Data that does not raise is new.
+        """Verify and buffer a chunk, or an envelope that fits in one.
+
+        If this returns, the data was new and should be forwarded.
 
         Parameters
         ----------

@@ -83,7 +83,7 @@ def open_chunk(data: bytes, run: bytes, sender: str, size: int) -> Chunk:
     Raises
     ------
     Refusal
-        One of `CHUNK_REFUSALS`, checked in that order, whatever the bytes; nothing else.
+        One of `CHUNK_REFUSALS`, checked in that order. No input raises anything else.
     """
     if len(data) > size + AROUND:
         raise refusals.Oversized(f"the message has {len(data)} bytes; the limit is {size + AROUND}")

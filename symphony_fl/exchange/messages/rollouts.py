@@ -112,7 +112,7 @@ def open_rollouts(data: bytes, form: Form, senders: Collection[str]) -> tuple[st
     Raises
     ------
     Refusal
-        One of the first seven of `ROLLOUT_REFUSALS`, whatever the bytes; nothing else.
+        One of the first seven of `ROLLOUT_REFUSALS`. No input raises anything else.
     """
     if len(data) > form.max_bytes:
         raise refusals.Oversized(f"the message has {len(data)} bytes; the limit is {form.max_bytes}")

@@ -108,7 +108,7 @@ class SealedBoxes:
         Raises
         ------
         Refusal
-            One of `SEALED_BOX_REFUSALS`, whatever the bytes; nothing else.
+            One of `SEALED_BOX_REFUSALS`. No input raises anything else.
         """
         if len(data) > PARCEL_LIMIT:
             raise refusals.Oversized(f"the message has {len(data)} bytes; the limit is {PARCEL_LIMIT}")

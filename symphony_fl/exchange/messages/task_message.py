@@ -138,7 +138,7 @@ def open_task_message(
     Raises
     ------
     Refusal
-        One of `TASK_MESSAGE_REFUSALS`, checked in that order, whatever the bytes; nothing else.
+        One of `TASK_MESSAGE_REFUSALS`, checked in that order. No input raises anything else.
     """
     if len(data) > LETTER_LIMIT:
         raise refusals.Oversized(f"the message has {len(data)} bytes; the limit is {LETTER_LIMIT}")
