@@ -85,9 +85,7 @@ def train(
     ] = False,
     epochs: Annotated[
         float | None,
-        typer.Option(
-            metavar="N", help="Passes over the rows. Default: 1, capped at an estimated 20 minutes."
-        ),
+        typer.Option(metavar="N", help="Passes over the rows. Default: 1, capped at 25 minutes."),
     ] = None,
     minutes: Annotated[float | None, typer.Option(metavar="N", help="Time limit of the run.")] = None,
 ) -> int:

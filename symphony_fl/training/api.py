@@ -62,7 +62,7 @@ def train(
     documents : read `data` as unlabelled text even if it holds a table; `prompt` names the text column.
     reward, reward_weights : TRL reward functions, as callables, "file.py:function" or "model:NAME[:LABEL]", and their
         weights.
-    epochs, minutes : passes over the rows, and a time limit. By default one pass, capped at an estimated 20 minutes.
+    epochs, minutes : passes over the rows, and a time limit. By default one pass, capped at 25 minutes.
     rounds, seed, in_process, folder, progress : as for `run`.
 
     Raises

@@ -14,9 +14,11 @@ from symphony_fl.launch.progress import counted, duration
 if TYPE_CHECKING:
     from symphony_fl.training.duration import Durations
 
-DEFAULT_MINUTES = 20.0
+DEFAULT_MINUTES = 25.0
+PLANNED_SHARE = (
+    0.8  # of a time limit; the rest absorbs errors of the estimate, so that a rate schedule completes
+)
 MIN_ROUNDS = 14  # of a default run; one epoch of a small file is too few steps
-MIN_CAPPED_ROUNDS = 2  # the default cap never goes below this
 VALIDATION_SHARE = 0.15  # of the training time, at most
 MIN_VALIDATIONS = 4  # after the start, if there are that many rounds
 MAX_VALIDATIONS = 50
@@ -24,17 +26,18 @@ MAX_VALIDATIONS = 50
 
 @dataclass(frozen=True)
 class RunLength:
-    """The rounds of a run, their validation interval, and a note about the limit that set them."""
+    """The rounds of a run, their validation interval, its time limit (0: none), and a note about their choice."""
 
     rounds: int
     validate_every: int
-    note: str = ""
+    minutes: float
+    note: str
 
 
 def choose_length(
     recipe: Recipe, durations: Durations, *, rounds: int | None, epochs: float | None, minutes: float | None
 ) -> RunLength:
-    """Return `rounds` if given, or else the rounds of `epochs` that fit in `minutes`.
+    """Return `rounds` if given, or else as many rounds of `epochs` as fit in `minutes`.
 
     With neither rounds nor epochs, the aim is one epoch, and the time is capped even if `minutes` is None.
     """
@@ -46,18 +49,18 @@ def choose_length(
             MIN_ROUNDS,
             f"one epoch is too short, so the run has {MIN_ROUNDS} rounds; --epochs sets another length",
         )
-    cap = minutes or (DEFAULT_MINUTES if is_default else math.inf)
+    cap = minutes or (DEFAULT_MINUTES if is_default else 0.0)
 
     def estimate(count: int) -> float:
         return durations.estimate_total(count, _choose_interval(count, durations))
 
-    fitting = bisect_right(range(1, wanted + 1), 60 * cap, key=estimate)
-    chosen = min(wanted, max(fitting, 1 if minutes else MIN_CAPPED_ROUNDS))
+    fitting = bisect_right(range(1, wanted + 1), 60 * PLANNED_SHARE * (cap or math.inf), key=estimate)
+    chosen = rounds or max(fitting, 1)
     if chosen < wanted:
         limit = f"--minutes {minutes:g}" if minutes else f"the default cap of {cap:g} minutes"
         fix = "raise --minutes" if minutes else "set --minutes or --epochs for a longer run"
         note = f"{limit} applies: {counted(wanted, 'round')} would take about {duration(estimate(wanted))}; {fix}"
-    return RunLength(chosen, _choose_interval(chosen, durations), note)
+    return RunLength(chosen, _choose_interval(chosen, durations), cap, note)
 
 
 def describe_length(recipe: Recipe, durations: Durations, *, is_sample: bool = False) -> str:
@@ -66,8 +69,9 @@ def describe_length(recipe: Recipe, durations: Durations, *, is_sample: bool = F
         return f"open-ended, about {duration(durations.round)} per round"
     sizes, draws = _count_rows(recipe), recipe.rounds * _count_draws(recipe)
     total = duration(durations.estimate_total(recipe.rounds, recipe.tasks.validate_every))
+    total += f", at most {recipe.limits.minutes:g} min" if recipe.limits.minutes else ""
     if is_sample:
-        return f"{counted(recipe.rounds, 'round')} on {draws:,} rows per device, an estimated {total} on this hardware"
+        return f"{counted(recipe.rounds, 'round')} on {draws:,} rows per device, on this hardware an estimated {total}"
     if recipe.tasks.order == "shuffled":
         seen, qualifier = sum(min(size, draws) for size in sizes), ""
     else:  # with replacement

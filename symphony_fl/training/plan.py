@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 import tempfile
 import textwrap
@@ -196,25 +197,30 @@ def _size_run(
 
     draft = check_recipe(_load(values, overrides))
     durations = estimate_durations(draft, model, on_devices=request.on_devices)
-    has_rounds = any(item.startswith("rounds=") for item in overrides)
-    # A sample does not show the size of the devices' data, and an epoch of cloze questions has no meaning of its own.
-    is_fixed = has_rounds or (not request.epochs and (request.on_devices or draft.tasks.rows[0].documents))
+    keys = {item.partition("=")[0] for item in overrides}
+    # A sample does not show the size of the devices' data, and documents do not gain from an epoch of cloze questions.
+    is_fixed = "rounds" in keys or (
+        not request.epochs and (request.on_devices or draft.tasks.rows[0].documents)
+    )
+    can_stop = draft.strategy.name in STOPPABLE_STRATEGIES
+    if request.minutes and is_fixed and not (can_stop or draft.autonomous):
+        raise LocalRecipeError(
+            f"--minutes: strategy {draft.strategy.name!r} cannot stop early; give only rounds=N"
+        )
     length = choose_length(
         draft,
         durations,
         rounds=draft.rounds if is_fixed else None,
         epochs=request.epochs,
-        minutes=request.minutes,
+        minutes=request.minutes or (draft.limits.minutes or math.inf if "limits.minutes" in keys else None),
     )
-    values["rounds"] = values["tasks"]["evaluate_every"] = draft.rounds if has_rounds else length.rounds
+    values["rounds"] = values["tasks"]["evaluate_every"] = length.rounds
     if draft.tasks.validation:
         values["tasks"]["validate_every"] = length.validate_every
-    if request.minutes and draft.strategy.name in STOPPABLE_STRATEGIES:
-        values["limits"] = {"minutes": request.minutes}
+    if can_stop and "limits.minutes" not in keys:
+        values["limits"] = {"minutes": length.minutes}
     elif request.minutes and draft.autonomous:
         values["strategy"] = {"name": draft.strategy.name, "seconds": 60.0 * request.minutes}
-    elif request.minutes and has_rounds:
-        raise LocalRecipeError(f"--minutes: strategy {draft.strategy.name!r} cannot stop early; omit rounds")
     recipe = check_recipe(_load(values, overrides))
     lines = [describe_length(recipe, durations, is_sample=request.on_devices)]
     return recipe, [*lines, length.note] if length.note and not recipe.open_ended else lines

@@ -27,15 +27,18 @@ def size(chat_model, write_tickets, monkeypatch):
 
 def test_the_default_is_one_epoch(size):
     recipe, text = size(64 + 2 * 24 * 16)
-    assert (recipe.rounds, recipe.tasks.evaluate_every, recipe.limits.minutes) == (16, 16, 0)
-    assert "16 rounds on 100% of the training rows (768 of 768, 1.0 epochs), an estimated 17 min" in text
+    assert (recipe.rounds, recipe.tasks.evaluate_every, recipe.limits.minutes) == (16, 16, 25)
+    assert (
+        "16 rounds on 100% of the training rows (768 of 768, 1.0 epochs), an estimated 17 min, at most 25 min"
+        in text
+    )
     assert "note:" not in text
 
 
 def test_the_default_cap_is_stated(size):
     recipe, text = size(64 + 4800)
     assert recipe.rounds == 19 and "19 rounds on 19% of the training rows (912 of 4,800)" in text
-    assert "the default cap of 20 minutes applies: 100 rounds would take about 101 min" in text
+    assert "the default cap of 25 minutes applies: 100 rounds would take about 101 min" in text
 
 
 def test_a_small_file_gets_several_epochs(size):
@@ -48,7 +51,7 @@ def test_a_small_file_gets_several_epochs(size):
     [
         ({"epochs": 2}, [], 200),
         ({"epochs": 0.5}, ["learner.steps=6"], 25),
-        ({"minutes": 41}, [], 40),
+        ({"minutes": 50}, [], 39),
         ({"minutes": 41, "epochs": 0.1}, [], 10),
         ({"minutes": 0.1}, [], 1),
         ({"minutes": 5}, ["rounds=50"], 50),

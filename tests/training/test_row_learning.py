@@ -7,7 +7,12 @@ from dataclasses import replace
 import pytest
 from in_this_process import play
 
-from symphony_fl.build.components import count_partitions, held_out_tasks, install_sources
+from symphony_fl.build.components import (
+    count_partitions,
+    held_out_tasks,
+    install_sources,
+    list_validation_tasks,
+)
 from symphony_fl.build.learners import recipe_learner, recipe_memory, recipe_policy
 from symphony_fl.build.samplers import build_row_sampler
 from symphony_fl.learning.memory.episodes import Counts
@@ -23,7 +28,10 @@ from symphony_fl.metrics.history import History
 def draw_numbers(recipe, agent):
     install_sources(recipe, agent)
     held_out_tasks(recipe)  # an evaluation in between must not change the agent's rows
-    tasks = build_row_sampler(recipe, agent, 0, {}).sample(1200, 1, 0)
+    return list_numbers(build_row_sampler(recipe, agent, 0, {}).sample(1200, 1, 0))
+
+
+def list_numbers(tasks):
     return {int(task.example.columns["text"].split()[0]) for task in tasks}
 
 
@@ -43,19 +51,20 @@ def make_learner(tmp_path):
 
 
 @pytest.mark.parametrize("partition", ["iid", "dirichlet:0.5", "column:shop"])
-def test_agents_divide_all_rows_except_the_test_rows(plan, write_tickets, partition):
+def test_agents_divide_all_rows_except_test_and_validation_rows(plan, write_tickets, partition):
     recipe = plan(
         write_tickets(), partition=partition, test=write_tickets("test.csv", [*range(100, 130), 129])
     )
     shares = [draw_numbers(recipe, agent) for agent in range(4)]
-    assert sorted(number for share in shares for number in share) == list(range(100))
+    validation = list_numbers(list_validation_tasks(recipe))
+    assert sorted([*validation, *(number for share in shares for number in share)]) == list(range(100))
     assert [sum(counts.values()) for counts in count_partitions(recipe)["tickets"]] == list(map(len, shares))
     assert len(held_out_tasks(recipe)) == 31
 
 
 def test_each_agent_trains_on_its_own_file(plan, write_tickets):
     recipe = plan([write_tickets("a.csv", range(40)), write_tickets("b.csv", range(40, 120))])
-    held_out = {int(task.example.columns["text"].split()[0]) for task in held_out_tasks(recipe)}
+    held_out = list_numbers([*held_out_tasks(recipe), *list_validation_tasks(recipe)])
     assert draw_numbers(recipe, 0) == set(range(40)) - held_out
     assert draw_numbers(recipe, 1) == set(range(40, 120)) - held_out
 
@@ -79,7 +88,7 @@ def test_supervised_targets_teach_labels_that_are_never_sampled(
 
 
 def test_the_curriculum_and_the_shared_reward_choose_among_labels(plan, write_tickets):
-    recipe = plan(write_tickets(), "reward.weight=0.9", partition="none")
+    recipe = plan(write_tickets(), "reward.weight=0.9", "tasks.order=random", partition="none")
     shared = {"0.1": 1.0, "0.2": 0.0, "0.3": 1.0}
     assert (
         Counter(task.answer for task in build_row_sampler(recipe, 0, 0, shared).sample(300, 1, 0))["late"]
