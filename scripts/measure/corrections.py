@@ -98,7 +98,7 @@ def main() -> None:
     folder.mkdir(parents=True)
     files = write_rows(folder / "snips.csv", pool[:FIRST_ROWS]), write_rows(folder / "test.csv", test)
     first = folder / "first"
-    settings = ["selfplay=none", "limits.threads=1"]
+    settings = ["selfplay=none", "limits.threads=1", "tasks.validation=0", "tasks.order=random"]
     sf.train(files[0], MODEL, settings, test=files[1], agents=2, rounds=2, in_process=True, folder=first)
     use_gateway(first, test, pool[FIRST_ROWS:])
     for name, overrides in (("taught", teaching_of(first)), ("control", [f"adapter.start={first}"])):

@@ -91,7 +91,7 @@ def build_recipe(folder: Path, overrides: list[str]) -> Recipe:
     tasks.write_text(
         "".join(json.dumps({"prompt": f"Say {n}.", "chosen": f"It is {n}."}) + "\n" for n in range(60))
     )
-    settings = [*SETTINGS, f"feedback.source.path={folder / 'train.jsonl'}", *overrides]
+    settings = [*SETTINGS, "tasks.validation=0", f"feedback.source.path={folder / 'train.jsonl'}", *overrides]
     return plan_training(TrainRequest([str(tasks)], MODEL, rows=rows, overrides=settings), lambda line: None)
 
 

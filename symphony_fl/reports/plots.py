@@ -10,6 +10,7 @@ from pathlib import Path
 import numpy as np
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
+from matplotlib.text import Text
 
 from symphony_fl.config.options import Recipe
 from symphony_fl.metrics.affinity import affinity
@@ -73,7 +74,18 @@ def run_figures(history: History, recipe: Recipe) -> Mapping[str, Callable[[], F
         ),
         "diversity": ("Agent diversity", partial(_diversity, skills=recipe.tasks.skills)),
     }
-    return {name: partial(_figure, history, *plot) for name, plot in plots.items()}
+    figures = {name: partial(_figure, history, *plot) for name, plot in plots.items()}
+    return {name: partial(label_scores, draw, recipe) for name, draw in figures.items()}
+
+
+def label_scores(draw: Callable[[], Figure], recipe: Recipe) -> Figure:
+    """Draw a figure of accuracies. A run without answers stores scaled rewards under those keys, and says so."""
+    figure = draw()
+    for text in () if recipe.has_answers else figure.findobj(Text):
+        text.set_text(
+            text.get_text().replace("accuracy", "scaled reward").replace("Accuracy", "Scaled reward")
+        )
+    return figure
 
 
 def overview(history: History) -> Figure:
