@@ -53,6 +53,7 @@ from symphony_fl.exchange.selection.density import (
 )
 from symphony_fl.exchange.selection.selection import SELECTIONS, Selection, build_selection
 from symphony_fl.exchange.topology import TOPOLOGIES, Topology, build_topology
+from symphony_fl.learning.prompts.role_check import TemplateCheck
 from symphony_fl.learning.skills import (
     SKILLS,
     SkillError,
@@ -106,7 +107,15 @@ def build_row_skill(recipe: Recipe, options: RowsOptions, agent: int = 0) -> Pro
         agent=owners.index(agent) if agent in owners else 0,
         description=rows.description,
         example_requests=tuple(rows.examples),
+        layout=rows.layout,
+        check_roles=build_role_check(recipe),
+        skips_reasoning=bool(getattr(recipe.learner, "supervised", 0)) and not recipe.tasks.thinking,
     )
+
+
+def build_role_check(recipe: Recipe) -> TemplateCheck | None:
+    """Return the check of conversations against the model's chat template; None for plain prompts."""
+    return TemplateCheck(recipe.model.name, recipe.model.revision) if recipe.tasks.prompt == "chat" else None
 
 
 def list_owners(recipe: Recipe, skill: str) -> list[int]:

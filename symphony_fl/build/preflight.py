@@ -17,8 +17,11 @@ from symphony_fl.build.resources import check_local_memory
 from symphony_fl.config.learning import CellsOptions, LearnerOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import LocalRecipeError
+from symphony_fl.data.conversations import has_chat_markup
+from symphony_fl.data.turns import THINK_END
 from symphony_fl.learning.memory.episodes import SOLVED
 from symphony_fl.learning.skills import SkillError, Task
+from symphony_fl.learning.skills.corruptions import corrupt_answer
 from symphony_fl.learning.skills.datasets.documents import DocumentSkill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.skills.datasets.sources import describe_test_splits
@@ -30,6 +33,8 @@ if TYPE_CHECKING:
 Report = Callable[[str], None]
 SAMPLE_ROWS = 2000
 """Rows of a source, evenly spaced, that are scored and tokenized before training."""
+CORRUPTED_ROWS = 100
+CORRUPTED_SHARE = 0.05  # of those rows, from which a lenient metric is reported
 
 
 def preflight(recipe: Recipe, report: Report, *, local: bool) -> None:
@@ -144,8 +149,9 @@ def _report_rows(recipe: Recipe, skill: PromptAnswer, report: Report) -> None:
 def _check_rows(recipe: Recipe, skill: PromptAnswer, model: TextModel, report: Report) -> None:
     from symphony_fl.build.learners import task_form
     from symphony_fl.learning.prompts.context import readable
+    from symphony_fl.learning.prompts.markers import encode_completions
     from symphony_fl.learning.prompts.stop_strings import before_stop
-    from symphony_fl.learning.rl.supervised import format_target
+    from symphony_fl.learning.prompts.targets import format_target
 
     tasks = _sample_tasks(skill)
     form, limit = task_form(recipe), recipe.learner.max_new_tokens
@@ -165,17 +171,37 @@ def _check_rows(recipe: Recipe, skill: PromptAnswer, model: TextModel, report: R
         f"exceed the model's context of {model.context} tokens; shorten them or lower learner.max_new_tokens",
         fatal=True,
     )
+    rendered = [bool(form.read_rendered(model, task)) for task in tasks]
+    flag(
+        [has_chat_markup(task.prompt) and not is_used for task, is_used in zip(tasks, rendered, strict=True)],
+        "have chat markup that is read as ordinary text; write them as messages, or use their own model's template "
+        "with tasks.prompt=chat and layout: auto",
+        fatal=False,
+    )
+    if any(rendered):
+        ignored = ", without tasks.system" if form.system else ""
+        report(f"{Path(skill.path).name}: prompts that carry the chat template are used as written{ignored}")
     targets = [format_target(model.tokenizer, p, task.answer) for p, task in zip(prompts, tasks, strict=True)]
     if skill.rewards is not None:  # a missing column fails here instead of in round 1
         texts = [target or task.prompt for target, task in zip(targets[:2], tasks, strict=False)]
-        skill.score(tasks[:2], texts, model.tokenizer(texts, add_special_tokens=False)["input_ids"])
+        skill.score(tasks[:2], texts, encode_completions(model.tokenizer, texts))
     if skill.metric in ("python", "reward"):  # their answers are not completions
         return
     flag(
-        [skill.verify(task, task.answer) < SOLVED for task in tasks],
+        [skill.verify(task, _get_gold_completion(task)) < SOLVED for task in tasks],
         f"have an answer that does not score 1 with metric {skill.metric!r}; choose another metric",
         fatal=True,
     )
+    _check_corruptions(skill, tasks, report)
+    if getattr(recipe.learner, "supervised", 0):
+        flag(
+            [
+                THINK_END in task.answer and THINK_END not in target
+                for task, target in zip(tasks, targets, strict=True)
+            ],
+            "have reasoning that is not trained on; set tasks.thinking=true to train on it",
+            fatal=False,
+        )
     # With the other metrics, a completion shorter than the gold answer can still be rewarded.
     verbatim = skill.metric in ("exact", "match", "contains") or getattr(recipe.learner, "supervised", 0) > 0
     flag(
@@ -183,12 +209,34 @@ def _check_rows(recipe: Recipe, skill: PromptAnswer, model: TextModel, report: R
         "have an answer that a stop string cuts off; set multiline: true, or change stop",
         fatal=verbatim,
     )
-    lengths = list(map(len, model.tokenizer(targets, add_special_tokens=False)["input_ids"]))
+    lengths = list(map(len, encode_completions(model.tokenizer, targets)))
     flag(
         [length > limit for length in lengths],
         f"have an answer longer than {limit} tokens; set learner.max_new_tokens={max(lengths) + 1}",
         fatal=verbatim,
     )
+
+
+def _check_corruptions(skill: PromptAnswer, tasks: Sequence[Task], report: Report) -> None:
+    """Warn if the metric gives full marks to answers with a wrong digit, sign, separator or order."""
+    checked = tasks[:: -(-len(tasks) // CORRUPTED_ROWS)]
+    accepted: dict[str, list[tuple[Task, str]]] = {}
+    for task in checked:
+        for kind, wrong in corrupt_answer(skill.metric, _get_gold_completion(task)).items():
+            is_alternative = task.example is not None and wrong in task.example.answers
+            if not is_alternative and skill.verify(task, wrong) >= SOLVED:
+                accepted.setdefault(kind, []).append((task, wrong))
+    for kind, cases in accepted.items():
+        if len(cases) >= CORRUPTED_SHARE * len(checked):
+            report(
+                f"warning: {skill.path}: metric {skill.metric!r} gives full marks to {len(cases):,} of "
+                f"{len(checked):,} checked answers with {kind} ({_list_rows([task for task, _ in cases])}), such as "
+                f"{cases[0][1]!r:.80}; if that is wrong, choose a stricter metric or a reward function"
+            )
+
+
+def _get_gold_completion(task: Task) -> str:
+    return task.answer.removeprefix(task.example.prefill if task.example else "")
 
 
 def _sample_tasks(skill: PromptAnswer) -> list[Task]:

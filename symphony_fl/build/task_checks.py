@@ -86,6 +86,7 @@ def _check_row_options(recipe: Recipe, rows: RowsOptions) -> None:
             and all(text.strip() and len(text) <= MAX_EXAMPLE_LENGTH for text in rows.examples),
             f"must be at most {MAX_EXAMPLES} requests of 1 to {MAX_EXAMPLE_LENGTH} characters",
         ),
+        ("layout", not rows.documents, "cannot be combined with documents"),
         ("passage_words", rows.documents, "needs documents"),
         ("labels", rows.levels == "auto", "needs levels auto"),
         ("reward_range", len(bounds) == 2 and bounds[0] < bounds[1], "must be [low, high] with low < high"),

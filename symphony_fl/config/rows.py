@@ -39,12 +39,17 @@ class RowsOptions(Options):
         "exact", "match", "numeric", "f1", "contains", "math", "python", "json", "tool_calls", "set", "reward"
     ] = option(
         "exact",
-        "comparison of a completion with the answer; match ignores case, punctuation and articles; reward uses "
+        "comparison of a completion with the answer; match ignores case, emphasis and articles; reward uses "
         "`rewards` and needs no answers",
     )
     prompt: str = option("", "column with the prompt; empty: inferred")
     answer: str = option("", "column with the answer; empty: inferred")
     template: str = option("", "prompt template with column names in braces, such as 'Text: {text}'")
+    layout: Literal["plain", "auto"] = option(
+        "plain",
+        "plain reads only prompt and answer; auto, which `symphony train` sets, also reads system, history, tools, "
+        "options and reasoning, every reply of a conversation, and spelling variants of `labels`",
+    )
     labels: list[str] = option([], "all possible answers of a classification task")
     levels: Literal["auto", "none"] = option(
         "auto",

@@ -85,6 +85,7 @@ ADDED: dict[type[Options], dict[str, Any]] = {
         "passage_words": 60,
         "description": "",
         "examples": [],
+        "layout": "plain",
     },
 }
 

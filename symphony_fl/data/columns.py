@@ -2,146 +2,181 @@
 
 from __future__ import annotations
 
-import re
-import unicodedata
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
-from typing import Any
 
-from symphony_fl.data.conversations import encode_conversation
 from symphony_fl.data.errors import DataError, RowError
+from symphony_fl.data.layouts import CHOICE_NAMES, Layout, Row, detect_layout, find_flags
+from symphony_fl.data.names import (
+    drop_identifiers,
+    find_column,
+    list_names,
+    list_nested_names,
+    normalize_name,
+    select_names,
+)
 from symphony_fl.data.templates import Template, parse_template
-from symphony_fl.data.values import Messages, is_conversation, to_answers, to_messages, to_text
+from symphony_fl.data.turns import flatten_messages, unpack_conversation
+from symphony_fl.data.values import get_cell, is_conversation, to_answers
 
 _CHAT_NAMES = ("messages", "conversations", "conversation")
 PROMPT_NAMES = (
     *("prompt", "question", "instruction", "problem", "query", "input", "inputs"),
     *("text", "sentence", "utterance", *_CHAT_NAMES),
 )
-ANSWER_NAMES = (
-    *("answer", "answers", "completion", "output", "response", "target", "targets", "solution"),
-    *("ground_truth", "label", "labels", "label_text", "category", "intent", "class", "sentiment"),
+_REPLY_NAMES = (
+    "answer",
+    "answers",
+    "completion",
+    "output",
+    "response",
+    "target",
+    "targets",
+    "solution",
+    "ground_truth",
 )
+ANSWER_NAMES = (*_REPLY_NAMES, "label", "labels", "label_text", "category", "intent", "class", "sentiment")
 KNOWN_NAMES = frozenset((*PROMPT_NAMES, *ANSWER_NAMES, "chosen", "rejected"))
 
-_IDENTIFIER = re.compile(r"(.*_)?(id|idx|index|uuid)|(column|unnamed:)_\d+|_index_level_\d+_")
-_ALPACA_LITERALS = ("", "\n\n", "")
+_MULTILABEL_NAMES = (
+    "label",
+    "labels",
+    "category",
+    "categories",
+    "intent",
+    "intents",
+    "class",
+    "classes",
+    "tags",
+    "topics",
+    "genres",
+)
+_CHOICE_ANSWER_NAMES = ("answerkey", "answer_key", "answer_idx", "answer_index", "correct_answer")
+_VERL_ANSWER = "reward_model.ground_truth"
 
 
 @dataclass(frozen=True)
 class Columns:
-    """The mapping from a row to a prompt and answers. `parsed` is `template` with the table's spellings."""
+    """The columns that a row's prompt and answers come from.
+
+    Attributes
+    ----------
+    parsed : `template` with the table's spellings
+    conversational : the prompt column holds messages
+    layout : further columns in use; None if only prompt and answer are read
+    has_prefill : a last assistant message in the prompt is the start of the reply
+    has_label_lists : the answer column holds lists of labels that apply together
+    """
 
     prompt: str
     answer: str
     template: str
     parsed: Template | None
     conversational: bool
+    layout: Layout | None = None
+    has_prefill: bool = False
+    has_label_lists: bool = False
 
-    def read_prompt(self, row: Mapping[str, Any]) -> tuple[str, Messages]:
-        """Return a row's prompt text and messages. Raises `RowError` if it has no usable prompt."""
-        messages: Messages = ()
-        value = row.get(self.prompt)
-        if self.parsed:
-            values = [to_text(row.get(field)) for field in self.parsed.fields]
-            if self.parsed.literals == _ALPACA_LITERALS:
-                text = "\n\n".join(filter(str.strip, values))
-            else:
-                text = self.parsed.render(values) if any(map(str.strip, values)) else ""
-        elif self.conversational:
-            messages = to_messages(value)
-            if messages and messages[-1]["role"] == "assistant":
-                messages = messages[:-1]
-            if not any(message["role"] == "user" and message["content"].strip() for message in messages):
-                raise RowError(f"no user message in {self.prompt!r}")
-            text = encode_conversation(messages)
-        elif isinstance(value, list | dict):
-            raise RowError(f"{self.prompt!r} must be text; use `template` to include nested values")
-        else:
-            text = to_text(value)
-        if not text.strip():
-            raise RowError(f"{self.prompt!r} is empty")
-        return text, messages
-
-    def read_answers(self, row: Mapping[str, Any]) -> tuple[str, ...]:
-        """Return a row's accepted answers, if any."""
-        value = row.get(self.answer) if self.answer else None
-        if self.conversational and self.answer == self.prompt and not is_conversation(value):
-            return ()
-        return to_answers(value)
-
-
-def normalize_name(name: str) -> str:
-    """Fold the letter case and separators of a column name."""
-    return re.sub(r"[\s_-]+", "_", unicodedata.normalize("NFKC", name).strip().casefold())
-
-
-def list_names(names: Iterable[object], limit: int = 20) -> str:
-    """Quote names for a message."""
-    quoted = [repr(str(name)[:60]) for name in names]
-    return ", ".join(quoted[:limit]) + (f" and {len(quoted) - limit:,} more" if len(quoted) > limit else "")
-
-
-def find_column(names: Sequence[str], name: str, option: str = "") -> str:
-    """Return the table's spelling of a column name. Raises `DataError` unless exactly one column matches."""
-    matches = [name] if name in names else _select(names, normalize_name(name))
-    if len(matches) != 1:
-        origin = f" (named by `{option}`)" if option else ""
-        raise DataError(f"no column {name!r}{origin}; the columns are {list_names(names)}")
-    return matches[0]
+    def list_used(self) -> dict[str, tuple[str, ...]]:
+        """Return the columns in use, by their purpose."""
+        used = {"prompt": tuple(dict.fromkeys(self.parsed.fields)) if self.parsed else (self.prompt,)}
+        used |= {"answer": (self.answer,)} if self.answer else {}
+        return used | (self.layout.list_columns() if self.layout else {})
 
 
 def choose_columns(
     names: Sequence[str],
-    sample: Sequence[Mapping[str, Any]],
+    sample: Sequence[Row],
     *,
     prompt: str,
     answer: str,
     template: str,
     require_answer: bool,
+    use_layout: bool,
 ) -> Columns:
     """Resolve the options that are set and infer the others. Raises `DataError` if the choice is ambiguous."""
-    prompt = prompt and find_column(names, prompt, "prompt")
-    answer = answer and find_column(names, answer, "answer")
-    available = [name for name in names if name != answer]
-    chats = [name for name in names if any(is_conversation(row.get(name)) for row in sample)]
+    known = list(dict.fromkeys([*names, *list_nested_names(sample)]))
+    prompt = prompt and find_column(known, prompt, "prompt")
+    answer = answer and find_column(known, answer, "answer")
+    unpack = unpack_conversation if use_layout else lambda value: value
+    chats = [
+        name
+        for name in dict.fromkeys([*names, prompt])
+        if any(is_conversation(unpack(get_cell(row, name))) for row in sample)
+    ]
     if not template:
         prompt = prompt or _infer_prompt(names, answer, chats)
-        if normalize_name(prompt) == "instruction" and (inputs := _select(available, "input")):
+        inputs = select_names((name for name in names if name != answer), "input")
+        if normalize_name(prompt) == "instruction" and inputs:
             template = f"{{{prompt}}}\n\n{{{inputs[0]}}}"
     parsed = None
     if template:
-        parsed = parse_template(template)
-        parsed = replace(parsed, fields=tuple(find_column(names, name, "template") for name in parsed.fields))
+        parsed = _resolve_template(template, known, prompt, answer, chats)
         prompt = prompt or parsed.fields[0]
-        if prompt not in parsed.fields:
-            raise DataError(f"`template` does not use the prompt column; add {{{prompt}}} or remove `prompt`")
-        if listed := [name for name in parsed.fields if name in chats]:
-            raise DataError(f"column {listed[0]!r} holds chat messages, which take no `template`; remove it")
-    used = parsed.fields if parsed else (prompt,)
-    if parsed and answer in used:
-        raise DataError(f"`template` contains the answer column {answer!r}; remove that field")
+    others = [name for name in names if name not in (parsed.fields if parsed else (prompt,))]
+    # As in TRL, a `prompt` column that ends with an assistant message asks for its continuation.
+    may_prefill = use_layout and prompt in chats and normalize_name(prompt) == "prompt"
     if not answer:
-        others = [name for name in names if name not in used]
-        if prompt in chats and not _select(others, "answer") and _has_replies(sample, prompt):
+        is_continued = may_prefill and (
+            not require_answer or select_names(others, *_REPLY_NAMES) or _VERL_ANSWER in known
+        )
+        if (
+            prompt in chats
+            and not is_continued
+            and not select_names(others, "answer")
+            and _has_replies(sample, prompt)
+        ):
             answer = prompt
         else:
-            answer = _infer_answer(names, others, require_answer)
-    return Columns(prompt, answer, template, parsed, prompt in chats)
+            candidates = _list_answer_candidates(others)
+            if use_layout:
+                candidates = _refine_candidates(candidates, others, known, sample)
+            answer = _require_one(candidates, "answer", names) if candidates or require_answer else ""
+    columns = Columns(prompt, answer, template, parsed, prompt in chats)
+    if not use_layout:
+        return columns
+    layout = detect_layout(
+        [name for name in others if name != answer],
+        sample,
+        has_replies=answer in chats or normalize_name(answer) in ("completion", "output", "response"),
+        is_chat=columns.conversational,
+    )
+    has_lists = normalize_name(answer) in _MULTILABEL_NAMES and any(
+        isinstance(value := get_cell(row, answer), list) and len(value) != 1 for row in sample
+    )
+    return replace(
+        columns, layout=layout, has_prefill=may_prefill and answer != prompt, has_label_lists=has_lists
+    )
 
 
-def _select(names: Iterable[str], *wanted: str) -> list[str]:
-    return [name for name in names if normalize_name(name) in wanted]
+def resolve_choices(columns: Columns, rows: Iterable[Row]) -> Columns:
+    """Infer from all rows how the answers name their option. Columns such as `a` and `b` need letters to count."""
+    if columns.layout is None or (choices := columns.layout.choices) is None:
+        return columns
+    choices = choices.infer_notation(rows, columns.answer)
+    is_doubtful = all(len(name) == 1 for name in choices.columns) and choices.notation != "a letter"
+    return replace(columns, layout=replace(columns.layout, choices=None if is_doubtful else choices))
 
 
-def _drop_identifiers(names: Iterable[str]) -> list[str]:
-    return [name for name in names if not _IDENTIFIER.fullmatch(normalize_name(name))]
+def _resolve_template(
+    template: str, names: Sequence[str], prompt: str, answer: str, chats: list[str]
+) -> Template:
+    parsed = parse_template(template)
+    parsed = replace(parsed, fields=tuple(find_column(names, name, "template") for name in parsed.fields))
+    if prompt and prompt not in parsed.fields:
+        raise DataError(f"`template` does not use the prompt column; add {{{prompt}}} or remove `prompt`")
+    if listed := [name for name in parsed.fields if name in chats]:
+        raise DataError(f"column {listed[0]!r} holds chat messages, which take no `template`; remove it")
+    if answer in parsed.fields:
+        raise DataError(f"`template` contains the answer column {answer!r}; remove that field")
+    return parsed
 
 
-def _has_replies(sample: Sequence[Mapping[str, Any]], column: str) -> bool:
+def _has_replies(sample: Sequence[Row], column: str) -> bool:
     for row in sample:
+        value = unpack_conversation(get_cell(row, column))
         try:
-            if is_conversation(row.get(column)) and to_answers(row[column]):
+            if is_conversation(value) and to_answers(flatten_messages(value)):
                 return True
         except RowError:
             continue
@@ -152,25 +187,34 @@ def _infer_prompt(names: Sequence[str], answer: str, chats: list[str]) -> str:
     if "prompt" in names and (answer or "answer") in set(names) - {"prompt", *chats}:
         return "prompt"
     available = [name for name in names if name != answer]
-    answers = [answer] if answer else _select(names, *ANSWER_NAMES)
-    candidates = _select(chats, *_CHAT_NAMES) or _select(available, "prompt")
-    if not candidates and _select(available, "input"):
-        candidates = _select(available, "instruction")
-    candidates = candidates or _select(available, *PROMPT_NAMES) or chats
+    answers = [answer] if answer else select_names(names, *ANSWER_NAMES)
+    candidates = select_names(chats, *_CHAT_NAMES) or select_names(available, "prompt")
+    if not candidates and select_names(available, "input"):
+        candidates = select_names(available, "instruction")
+    candidates = candidates or select_names(available, *PROMPT_NAMES) or chats
     if not candidates and answers:
-        candidates = _drop_identifiers(name for name in available if name not in answers)
+        candidates = drop_identifiers(name for name in available if name not in answers)
     return _require_one(candidates, "prompt", names)
 
 
-def _infer_answer(names: Sequence[str], others: list[str], required: bool) -> str:
+def _list_answer_candidates(others: list[str]) -> list[str]:
     if "answer" in others:
-        return "answer"
-    candidates = _select(others, "answer") or _select(others, *ANSWER_NAMES)
+        return ["answer"]
+    candidates = select_names(others, "answer") or select_names(others, *ANSWER_NAMES)
     if sorted(map(normalize_name, candidates)) == ["label", "label_text"]:
-        candidates = _select(candidates, "label_text")
-    if not candidates and not required:
-        return ""
-    return _require_one(candidates, "answer", names)
+        return select_names(candidates, "label_text")
+    return candidates
+
+
+def _refine_candidates(
+    candidates: list[str], others: list[str], known: list[str], sample: Sequence[Row]
+) -> list[str]:
+    """Apply the conventions of KTO, multiple-choice and verl datasets to the possible answer columns."""
+    if select_names(candidates, "completion", "output", "response"):
+        return [name for name in candidates if name not in find_flags(candidates, sample)]
+    if not candidates and select_names(others, *CHOICE_NAMES):
+        return select_names(others, *_CHOICE_ANSWER_NAMES)
+    return candidates or select_names(known, _VERL_ANSWER)
 
 
 def _require_one(candidates: list[str], option: str, names: Sequence[str]) -> str:
@@ -182,7 +226,7 @@ def _require_one(candidates: list[str], option: str, names: Sequence[str]) -> st
     other = (
         "combine several with `template`" if option == "prompt" else "train without answers with `rewards`"
     )
-    header = "" if _select(names, *KNOWN_NAMES) else ". If these are data, add a header row"
+    header = "" if select_names(names, *KNOWN_NAMES) else ". If these are data, add a header row"
     raise DataError(
         f"{problem}; set `{option}` to one of the columns {list_names(names)}, or {other}{header}"
     )

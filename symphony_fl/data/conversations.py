@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-import ast
 import json
 import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
 from symphony_fl.data.errors import RowError
-from symphony_fl.data.values import Messages, is_conversation, to_messages
+from symphony_fl.data.values import Messages, is_conversation, parse_nested, to_messages
 
 ASSISTANT_TURN = "\n\nAssistant:"
 
 _SPEAKER = re.compile(r"(?:\A|\n\n)(Human|Assistant):")
+_CHAT_MARKUP = re.compile(r"\s*(?:<s>\s*|<bos>)?(?:<[|｜][^<>\s]{1,40}>|\[INST\]|\[gMASK\]|<start_of_turn>)")
 _MESSAGE_LIST = re.compile(r"""\[\s*\{\s*["'](role|content|from|value)["']\s*:""")
 
 
@@ -52,14 +52,14 @@ def parse_cell(cell: str) -> Any:
     """Return the messages in a spreadsheet cell, as JSON or as pandas writes them, or else the cell itself."""
     if not _MESSAGE_LIST.match(cell):
         return cell
-    for parse in (json.loads, _parse_repr):
-        try:
-            value = parse(cell)
-        except (ValueError, SyntaxError, TypeError, RecursionError, MemoryError):
-            continue
-        return value if is_conversation(value) else cell
-    raise RowError(f"{cell[:40]!r} starts a list of messages but is not valid JSON; save the data as JSONL")
+    value = parse_nested(cell)
+    if value is None:
+        raise RowError(
+            f"{cell[:40]!r} starts a list of messages but is not valid JSON; save the data as JSONL"
+        )
+    return value if is_conversation(value) else cell
 
 
-def _parse_repr(cell: str) -> Any:
-    return ast.literal_eval(cell.replace("}\n {", "}, {"))  # NumPy omits the commas
+def has_chat_markup(text: str) -> bool:
+    """Return whether a text starts with the markup of some chat template, such as ``<|im_start|>``."""
+    return _CHAT_MARKUP.match(text) is not None

@@ -8,10 +8,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from symphony_fl.data.columns import find_column
 from symphony_fl.data.document_formats import get_document_format, read_paragraphs, split_paragraphs
 from symphony_fl.data.errors import DataError
 from symphony_fl.data.formats import get_format
+from symphony_fl.data.names import find_column
 from symphony_fl.data.questions import TEXT_NAMES, flatten_squad, match_column
 from symphony_fl.data.tables import Progress, is_dataset_folder, read_table
 from symphony_fl.errors import printable

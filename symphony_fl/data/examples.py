@@ -4,38 +4,50 @@ from __future__ import annotations
 
 import hashlib
 import sys
-import unicodedata
 from array import array
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any, overload
 
 import numpy as np
 from numpy.typing import NDArray
 
-from symphony_fl.data.columns import Columns, choose_columns, find_column, list_names
+from symphony_fl.data.columns import choose_columns, resolve_choices
 from symphony_fl.data.errors import DataError, RowError
+from symphony_fl.data.labels import find_intended_label
+from symphony_fl.data.names import find_column, list_nested_names
+from symphony_fl.data.notes import (
+    describe_skipped,
+    describe_spellings,
+    describe_unused,
+    find_deciding_columns,
+)
+from symphony_fl.data.row_reader import WHOLE_ROW, RowReader
 from symphony_fl.data.tables import PROGRESS_ROWS, Progress, Table, read_table
-from symphony_fl.data.values import Messages
+from symphony_fl.data.values import Messages, get_cell
 from symphony_fl.errors import printable
+
+RoleCheck = Callable[[tuple[str, ...]], str | None]
+"""Returns the problem with a conversation of these roles, or None."""
 
 _SAMPLE = 200  # rows that decide whether a column holds messages
 _LABELS = 1000  # distinct short answers up to which they are compared as labels
-_LISTED = 5  # reasons in a report, and rows per reason
 
 
 @dataclass(frozen=True)
 class Example:
-    """One usable row.
+    """One usable row, or one reply of a conversation.
 
     Attributes
     ----------
     number : row number in the file
     prompt : the prompt with the template applied; for a conversation, its only message or else its JSON
-    messages : the conversation without the final assistant message; empty for text rows
+    messages : the conversation before the reply; empty for text rows without a system message, history or tools
     answers : accepted answers; may be empty
     columns : all values of the row, with None for those it lacks
+    prefill : the start of the reply, which the model continues
     """
 
     number: int
@@ -43,6 +55,7 @@ class Example:
     messages: Messages
     answers: tuple[str, ...]
     columns: dict[str, Any]
+    prefill: str = ""
 
 
 class Examples(Sequence[Example]):
@@ -51,6 +64,8 @@ class Examples(Sequence[Example]):
     Attributes
     ----------
     prompt_column, answer_column, template : the options in effect; empty if there is none
+    columns : the columns in use
+    multilabel : whether each answer is a set of labels
     hashes : first 8 bytes, big-endian, of each prompt's SHA-256
     lengths : characters of each prompt
     skipped : number and reason of each row that was left out
@@ -59,21 +74,26 @@ class Examples(Sequence[Example]):
     def __init__(
         self,
         table: Table,
-        columns: Columns,
+        reader: RowReader,
         indices: NDArray[np.int64],
+        turns: NDArray[np.int32],
         hashes: NDArray[np.uint64],
         lengths: NDArray[np.int64],
         skipped: list[tuple[int, str]],
         notes: list[str],
     ) -> None:
         self._notes = notes
-        self._table, self._columns, self._indices = table, columns, indices
+        self._table, self._reader, self._indices, self._turns = table, reader, indices, turns
+        self._conflicts: list[tuple[int, int]] = []  # rows with one prompt and different answers
         self.hashes, self.lengths, self.skipped = hashes, lengths, skipped
-        self.prompt_column, self.answer_column = columns.prompt, columns.answer
-        self.template, self.conversational = columns.template, columns.conversational
+        self.columns, self.multilabel = reader.columns, reader.multilabel
+        self.prompt_column, self.answer_column = self.columns.prompt, self.columns.answer
+        self.template, self.conversational = self.columns.template, self.columns.conversational
         self.column_names = table.column_names
-        used = {columns.prompt, columns.answer, *(columns.parsed.fields if columns.parsed else ())}
-        self.unused_columns = [name for name in self.column_names if name not in used]
+        used = [f"{name}." for names in self.columns.list_used().values() for name in names]
+        self.unused_columns = [
+            name for name in self.column_names if not any(path.startswith(f"{name}.") for path in used)
+        ]
 
     def __len__(self) -> int:
         return len(self._indices)
@@ -85,30 +105,59 @@ class Examples(Sequence[Example]):
     def __getitem__(self, index: int | slice) -> Example | list[Example]:
         if isinstance(index, slice):
             return [self[position] for position in range(len(self))[index]]
-        position = int(self._indices[index])
+        position, turn = int(self._indices[index]), int(self._turns[index])
         row = dict.fromkeys(self.column_names) | self._table[position]
-        prompt, messages = self._columns.read_prompt(row)
-        return Example(self._table.numbers[position], prompt, messages, self._columns.read_answers(row), row)
+        prompt, answers = self._reader.read_prompt(row, turn), self._reader.read_answers(row, turn)
+        return Example(
+            self._table.numbers[position], prompt.text, prompt.messages, answers, row, prompt.prefill
+        )
 
     def first_answers(self) -> list[str]:
         """Return each example's first answer, or an empty string where it has none."""
-        answers = (self._columns.read_answers(self._table[index]) for index in self._indices)
+        answers = map(self._read_answers, range(len(self)))
         return [sys.intern(accepted[0]) if accepted else "" for accepted in answers]
 
     def column(self, name: str) -> list[Any]:
         """Return each example's value in a column. Raises `DataError` if there is no such column."""
         try:
-            name = find_column(self.column_names, name)
+            name = find_column([*self.column_names, *list_nested_names(_sample_rows(self._table))], name)
         except DataError as error:
             raise DataError(f"{self._table.source}: {error}") from None
-        return [self._table[index].get(name) for index in self._indices]
+        return [get_cell(self._table[index], name) for index in self._indices]
+
+    def locate(self, index: int) -> str:
+        """Name the row of an example for a message."""
+        return self._table.locate(self._table.numbers[self._indices[index]])
 
     def report(self) -> list[str]:
         """Describe the reader's guesses, the skipped rows and the unused columns in a few lines."""
-        lines = [*self._notes, *_describe_skipped(self._table, self.skipped)]
-        if self.unused_columns:
-            lines.append(f"Columns not in the prompt or answer: {list_names(self.unused_columns)}")
+        lines = [*self._notes, *describe_skipped(self._table, self.skipped)]
+        if earlier := int((self._turns != WHOLE_ROW).sum()):
+            lines.append(f"Every reply is an example, including {earlier:,} before the end of a conversation")
+        deciding = find_deciding_columns(self._table, self.unused_columns, self._conflicts)
+        is_plain = self.columns.layout is None
+        lines += describe_unused(
+            self.unused_columns, deciding, is_plain=is_plain, is_chat=self.conversational
+        )
         return [printable(line) for line in lines]
+
+    def drop_duplicates(self) -> None:
+        """Keep only the first example with each prompt."""
+        _, first, inverse = np.unique(self.hashes, return_index=True, return_inverse=True)
+        originals = first[inverse]
+        keep = originals == np.arange(len(self))
+        for index in map(int, np.flatnonzero(~keep)):
+            reason = "duplicate prompt"
+            if self._read_answers(index) != self._read_answers(originals[index]):
+                reason = "duplicate prompt with a different answer"
+                self._conflicts.append((int(self._indices[originals[index]]), int(self._indices[index])))
+            self.skipped.append(_name_skip(self._table, self._indices[index], self._turns[index], reason))
+        self.skipped.sort()
+        self._indices, self._turns = self._indices[keep], self._turns[keep]
+        self.hashes, self.lengths = self.hashes[keep], self.lengths[keep]
+
+    def _read_answers(self, index: int) -> tuple[str, ...]:
+        return self._reader.read_answers(self._table[self._indices[index]], int(self._turns[index]))
 
 
 def load_examples(
@@ -122,7 +171,12 @@ def load_examples(
     require_answer: bool = True,
     deduplicate: bool = True,
     compare_labels: bool = True,
+    use_layout: bool = True,
+    every_reply: bool = True,
+    multilabel: bool = False,
+    labels: Sequence[str] = (),
     check_answer: Callable[[str], str | None] | None = None,
+    check_roles: RoleCheck | None = None,
     progress: Progress | None = None,
 ) -> Examples:
     """Load prompts and answers, skipping the rows that cannot be used.
@@ -135,7 +189,12 @@ def load_examples(
     require_answer : skip rows without an answer
     deduplicate : keep only the first row with each prompt
     compare_labels : report answers that differ only in spelling
+    use_layout : also read system messages, history, tools, options, reasoning, flags and prefills; see `Layout`
+    every_reply : with `use_layout`, make an example of every reply in a conversation
+    multilabel : read a list of answers as labels that apply together, whatever the name of its column
+    labels : with `use_layout`, the spellings that answers take; with `deduplicate`, rows with a typo are skipped
     check_answer : returns an answer's problem, or None; a row is skipped if none of its answers passes
+    check_roles : the same for the roles of a conversation
 
     Raises
     ------
@@ -150,35 +209,57 @@ def load_examples(
     skipped = list(table.skipped)
     if not len(table):
         raise _no_rows(table, skipped)
-    sample = [table[index] for index in range(0, len(table), max(1, len(table) // _SAMPLE))]
     try:
         columns = choose_columns(
             table.column_names,
-            sample,
+            _sample_rows(table),
             prompt=prompt,
             answer=answer,
             template=template,
             require_answer=require_answer,
+            use_layout=use_layout,
         )
     except DataError as error:
         raise DataError(f"{table.source}: {error}") from None
+    reader = RowReader(
+        resolve_choices(columns, table), labels, multilabel=multilabel or columns.has_label_lists
+    )
+    intended = lru_cache(_LABELS)(partial(find_intended_label, labels=labels))
+    known = set(labels) if use_layout and deduplicate else set()
 
-    usable, lengths, digests = array("q"), array("q"), bytearray()
-    labels: dict[str, int] = {}
+    def read(row: dict[str, Any], turn: int) -> tuple[str, tuple[str, ...]]:
+        text, messages, _ = reader.read_prompt(row, turn)
+        answers = reader.read_answers(row, turn)
+        if require_answer and not answers:
+            raise RowError(f"no answer in {columns.answer!r}")
+        if check_answer and answers and all(map(check_answer, answers)):
+            raise RowError(check_answer(answers[0]))
+        if known and answers and answers[0] not in known and (label := intended(answers[0])):
+            raise RowError(
+                f"{answers[0][:60]!r} is probably a typo of {label!r}; correct it or add it to `labels`"
+            )
+        if check_roles and messages and (problem := check_roles(tuple(one["role"] for one in messages))):
+            raise RowError(problem)
+        return text, answers
+
+    usable, turns, lengths, digests = array("q"), array("i"), array("q"), bytearray()
+    first_rows: dict[str, int] = {}
     for index, row in enumerate(table):
         try:
-            text, _ = columns.read_prompt(row)
-            answers = columns.read_answers(row)
-            if require_answer and not answers:
-                raise RowError(f"no answer in {columns.answer!r}")
-            if check_answer and answers and all(map(check_answer, answers)):
-                raise RowError(check_answer(answers[0]))
+            row_turns = reader.list_turns(row, every_reply=every_reply)
         except RowError as error:
-            skipped.append((table.numbers[index], sys.intern(str(error))))
-        else:
-            if len(labels) <= _LABELS and len(answers) == 1 and len(answers[0]) <= 100:
-                labels.setdefault(answers[0], table.numbers[index])
+            row_turns = []
+            skipped.append(_name_skip(table, index, WHOLE_ROW, str(error)))
+        for turn in row_turns:
+            try:
+                text, answers = read(row, turn)
+            except RowError as error:
+                skipped.append(_name_skip(table, index, turn, str(error)))
+                continue
+            if len(first_rows) <= _LABELS and len(answers) == 1 and len(answers[0]) <= 100:
+                first_rows.setdefault(answers[0], table.numbers[index])
             usable.append(index)
+            turns.append(turn)
             lengths.append(len(text))
             digests += hashlib.sha256(text.encode()).digest()[:8]
         if progress and (index + 1) % PROGRESS_ROWS == 0:
@@ -186,53 +267,35 @@ def load_examples(
     if not usable:
         raise _no_rows(table, sorted(skipped))
 
-    indices, hashes = np.asarray(usable), np.frombuffer(digests, ">u8").astype(np.uint64)
-    keep = np.ones(len(indices), dtype=bool)
-    if deduplicate:
-        _, first, inverse = np.unique(hashes, return_index=True, return_inverse=True)
-        originals = indices[first][inverse]
-        keep = originals == indices
-        for index, original in zip(indices[~keep], originals[~keep], strict=True):
-            same = columns.read_answers(table[index]) == columns.read_answers(table[original])
-            reason = "duplicate prompt" if same else "duplicate prompt with a different answer"
-            skipped.append((table.numbers[index], reason))
-    are_labels = compare_labels and len(labels) <= _LABELS
-    notes = table.notes + (_describe_spellings(table, labels) if are_labels else [])
-    return Examples(
-        table, columns, indices[keep], hashes[keep], np.asarray(lengths)[keep], sorted(skipped), notes
+    are_labels = compare_labels and len(first_rows) <= _LABELS
+    notes = table.notes + (describe_spellings(table, first_rows) if are_labels else [])
+    hashes = np.frombuffer(digests, ">u8").astype(np.uint64)
+    examples = Examples(
+        table,
+        reader,
+        np.asarray(usable),
+        np.asarray(turns),
+        hashes,
+        np.asarray(lengths),
+        sorted(skipped),
+        notes,
     )
+    if deduplicate:
+        examples.drop_duplicates()
+    return examples
 
 
-def _describe_spellings(table: Table, labels: dict[str, int]) -> list[str]:
-    """Point out labels that are probably one class. Merging them would corrupt case-sensitive answers."""
-    first: dict[str, str] = {}
-    lines = []
-    for label, number in labels.items():
-        other = first.setdefault(unicodedata.normalize("NFKC", label).casefold().rstrip("."), label)
-        if other != label:
-            lines.append(
-                f"Answers {other!r} ({table.locate(labels[other])}) and {label!r} ({table.locate(number)}) "
-                "are kept as written; use one spelling if they mean the same"
-            )
-    return lines[:_LISTED]
+def _sample_rows(table: Table) -> list[dict[str, Any]]:
+    return [table[index] for index in range(0, len(table), max(1, len(table) // _SAMPLE))]
+
+
+def _name_skip(table: Table, index: int, turn: int, reason: str) -> tuple[int, str]:
+    return table.numbers[index], sys.intern(
+        reason if turn == WHOLE_ROW else f"an earlier reply only: {reason}"
+    )
 
 
 def _no_rows(table: Table, skipped: list[tuple[int, str]]) -> DataError:
     if not skipped:
         return DataError(f"{table.source}: no usable rows; it is empty or has only a header")
-    return DataError(". ".join([f"{table.source}: no usable rows", *_describe_skipped(table, skipped)]))
-
-
-def _describe_skipped(table: Table, skipped: list[tuple[int, str]]) -> list[str]:
-    by_reason: dict[str, list[int]] = {}
-    for number, reason in skipped:
-        by_reason.setdefault(reason, []).append(number)
-    groups = sorted(by_reason.items(), key=lambda item: -len(item[1]))
-    if len(groups) > _LISTED:
-        groups[_LISTED:] = [("other reasons", sorted(n for _, numbers in groups[_LISTED:] for n in numbers))]
-    lines = []
-    for reason, numbers in groups:
-        more = f" and {len(numbers) - _LISTED:,} more" if len(numbers) > _LISTED else ""
-        separator = "; " if table.files else ", "
-        lines.append(f"Skipped {separator.join(map(table.locate, numbers[:_LISTED]))}{more}: {reason}")
-    return lines
+    return DataError(". ".join([f"{table.source}: no usable rows", *describe_skipped(table, skipped)]))

@@ -15,8 +15,8 @@ from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import IO, Any
 
-from symphony_fl.data.columns import list_names
 from symphony_fl.data.errors import DataError, RowError
+from symphony_fl.data.names import list_names
 from symphony_fl.data.sheets import Records, read_delimited, read_workbook
 from symphony_fl.data.text_files import (
     MAX_LINE,

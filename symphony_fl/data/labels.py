@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ast
 import difflib
 import json
 import re
@@ -10,6 +9,7 @@ import unicodedata
 from collections.abc import Iterable, Sequence
 
 from symphony_fl.data.errors import RowError
+from symphony_fl.data.values import parse_nested
 
 NO_LABELS = "none"
 """The answer of a row to which no label applies."""
@@ -26,9 +26,13 @@ def fold_label(label: str) -> str:
 
 
 def find_intended_label(label: str, labels: Iterable[str]) -> str | None:
-    """Return the label of which `label` is probably a typo. Labels with different digits are never confused."""
+    """Return the label of which `label` is probably a typo. Other digits or a prefix make a new label."""
     digits = re.findall(r"\d", label)
-    candidates = {fold_label(other): other for other in labels if re.findall(r"\d", other) == digits}
+    candidates = {
+        fold_label(other): other
+        for other in labels
+        if re.findall(r"\d", other) == digits and abs(len(other) - len(label)) <= 1
+    }
     matches = difflib.get_close_matches(fold_label(label), candidates, 1, _TYPO_SIMILARITY)
     return candidates[matches[0]] if matches else None
 
@@ -47,21 +51,9 @@ def split_labels(text: str) -> list[str]:
     """Return the labels in a JSON or Python list, or between commas, semicolons, pipes and line breaks."""
     text = text.strip()
     if text.startswith("[") and text.endswith("]"):
-        if (items := _parse_list(text)) is not None:
-            return items
+        if (items := parse_nested(text)) is not None:
+            return list(map(str, items))
         text = text[1:-1]
     if fold_label(text) == NO_LABELS:
         return []
     return [label for part in _SEPARATOR.split(text) if (label := part.strip())]
-
-
-def _parse_list(text: str) -> list[str] | None:
-    for parse in (json.loads, ast.literal_eval):
-        try:
-            items = parse(
-                text.replace("' '", "', '") if parse is ast.literal_eval else text
-            )  # NumPy omits commas
-        except (ValueError, SyntaxError, TypeError, RecursionError, MemoryError):
-            continue
-        return [str(item) for item in items]
-    return None

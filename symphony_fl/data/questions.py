@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from symphony_fl.data.columns import list_names, normalize_name
 from symphony_fl.data.errors import DataError, RowError
+from symphony_fl.data.names import list_names, normalize_name
 from symphony_fl.data.tables import Progress, Table, read_table
 from symphony_fl.data.values import to_text
 

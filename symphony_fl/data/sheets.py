@@ -12,8 +12,9 @@ from itertools import chain, islice
 from pathlib import Path
 from typing import Any
 
-from symphony_fl.data.columns import KNOWN_NAMES, PROMPT_NAMES, list_names, normalize_name
+from symphony_fl.data.columns import KNOWN_NAMES, PROMPT_NAMES
 from symphony_fl.data.errors import DataError, RowError
+from symphony_fl.data.names import list_names, normalize_name
 from symphony_fl.data.text_files import MAX_LINE, check_size, detect_encoding, open_binary, read_lines
 from symphony_fl.data.values import to_text
 

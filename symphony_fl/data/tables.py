@@ -11,7 +11,6 @@ from typing import Any, NamedTuple
 
 import msgpack
 
-from symphony_fl.data.columns import list_names
 from symphony_fl.data.errors import DataError, RowError
 from symphony_fl.data.formats import (
     BATCH_ROWS,
@@ -21,6 +20,7 @@ from symphony_fl.data.formats import (
     read_batches,
     read_records,
 )
+from symphony_fl.data.names import list_names
 from symphony_fl.data.sheets import Records
 from symphony_fl.data.text_files import check_size
 from symphony_fl.data.values import to_text

@@ -6,10 +6,10 @@ The format is that of Hermes and Qwen: signatures in the system message, and one
 
 from __future__ import annotations
 
-import json
 from typing import Any
 
 from symphony_fl.data.errors import RowError
+from symphony_fl.data.values import parse_nested, to_text
 
 CALL_START, CALL_END = "<tool_call>", "</tool_call>"
 
@@ -27,7 +27,7 @@ def format_tools(tools: Any) -> str:
     tools = [_decode(tool, "the tools") for tool in (tools if isinstance(tools, list) else [tools])]
     if not all(isinstance(tool, dict) for tool in tools):
         raise RowError("the tools must be a list of JSON objects")
-    signatures = "\n".join(json.dumps(_drop_nulls(tool), ensure_ascii=False) for tool in tools)
+    signatures = "\n".join(to_text(_drop_nulls(tool)) for tool in tools)
     return _INSTRUCTIONS.format(signatures=signatures) if tools else ""
 
 
@@ -52,16 +52,16 @@ def read_calls(value: Any) -> list[dict[str, Any]]:
 def format_calls(value: Any) -> str:
     """Return the text of an assistant message that makes these calls. Raises `RowError`."""
     calls = _drop_nulls(read_calls(value))
-    return "\n".join(f"{CALL_START}\n{json.dumps(call, ensure_ascii=False)}\n{CALL_END}" for call in calls)
+    return "\n".join(f"{CALL_START}\n{to_text(call)}\n{CALL_END}" for call in calls)
 
 
 def _decode(value: Any, subject: str) -> Any:
     if not isinstance(value, str):
         return value
-    try:
-        return json.loads(value) if value.strip() else None
-    except (ValueError, RecursionError):
-        raise RowError(f"{subject} must be valid JSON") from None
+    decoded = parse_nested(value)
+    if decoded is None and value.strip() not in ("", "null"):
+        raise RowError(f"{subject} must be valid JSON")
+    return decoded
 
 
 def _drop_nulls(value: Any) -> Any:

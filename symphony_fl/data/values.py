@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import ast
 import datetime
 import json
 import math
+import re
+from collections.abc import Mapping
 from decimal import Decimal
 from typing import Any
 
@@ -12,9 +15,36 @@ from symphony_fl.data.errors import RowError
 
 Messages = tuple[dict[str, Any], ...]
 
+# A string or a closing brace, and the gap before the next item where NumPy omits the comma.
+_REPR_ITEM = re.compile(r"""('(?:[^'\\]|\\.)*+'|"(?:[^"\\]|\\.)*+"|\})(\s+(?=['"{]))?""")
 _ROLES = {"human": "user", "gpt": "assistant", "model": "assistant", "developer": "system"} | {
     role: role for role in ("system", "user", "assistant", "tool")
 }
+
+
+def get_cell(row: Mapping[str, Any], name: str) -> Any:
+    """Return the value of a column, or of a nested field by its dotted name. A missing value is None."""
+    if name in row or "." not in name:
+        return row.get(name)
+    for key, value in row.items():
+        if isinstance(value, dict) and name.startswith(f"{key}."):
+            return get_cell(value, name.removeprefix(f"{key}."))
+    return None
+
+
+def parse_nested(cell: str) -> list[Any] | dict[Any, Any] | None:
+    """Return the list or object in a text cell, written as JSON or as Python and NumPy print it, or else None."""
+    for parse in (json.loads, _parse_repr):
+        try:
+            value = parse(cell)
+        except (ValueError, SyntaxError, TypeError, RecursionError, MemoryError):
+            continue
+        return value if isinstance(value, list | dict) else None
+    return None
+
+
+def _parse_repr(cell: str) -> Any:
+    return ast.literal_eval(_REPR_ITEM.sub(lambda item: item[1] + ("," if item[2] else ""), cell))
 
 
 def to_text(value: Any) -> str:
@@ -41,7 +71,14 @@ def is_conversation(value: Any) -> bool:
     """Recognize a list of chat messages, in the OpenAI or the ShareGPT layout."""
     if not (isinstance(value, list) and value and isinstance(value[0], dict)):
         return False
-    return value[0].keys() >= {"role", "content"} or value[0].keys() >= {"from", "value"}
+    return any(
+        value[0].keys() >= keys for keys in ({"role", "content"}, {"role", "tool_calls"}, {"from", "value"})
+    )
+
+
+def get_role(message: Mapping[str, Any]) -> str | None:
+    """Return a message's role as system, user, assistant or tool, or None if it is unknown."""
+    return _ROLES.get(str(message.get("role", message.get("from"))).strip().lower())
 
 
 def to_messages(value: Any) -> Messages:
@@ -52,14 +89,16 @@ def to_messages(value: Any) -> Messages:
     for message in value:
         if not isinstance(message, dict):
             raise RowError("a message must be an object with `role` and `content`")
-        role = _ROLES.get(str(message.get("role", message.get("from"))).strip().lower())
+        role = get_role(message)
         if role is None:
             raise RowError("a message's role must be system, user, assistant or tool")
         content = message.get("content", message.get("value"))
         if isinstance(content, list) and all(isinstance(part, dict) and part.get("text") for part in content):
             content = "\n".join(to_text(part["text"]) for part in content)
-        if content is None or isinstance(content, list | dict) or message.get("tool_calls"):
-            raise RowError("a message's content must be text; images and tool calls are not supported")
+        if message.get("tool_calls"):
+            raise RowError("tool calls are read only from `tasks.rows` with `layout: auto`")
+        if content is None or isinstance(content, list | dict):
+            raise RowError("a message's content must be text; images are not supported")
         messages.append({"role": role, "content": to_text(content)})
     return tuple(messages)
 

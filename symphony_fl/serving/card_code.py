@@ -9,7 +9,9 @@ import numpy as np
 from jinja2 import Environment, TemplateError
 
 from symphony_fl.config.options import Recipe
+from symphony_fl.data.turns import THINK_START
 from symphony_fl.learning.model.text_model import load_text_model
+from symphony_fl.learning.prompts.markers import find_special_markers
 from symphony_fl.learning.skills import get_skill
 from symphony_fl.learning.skills.base import After, ChatSkill, ComputingSkill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
@@ -64,13 +66,22 @@ def answer(text, skill={{ tasks.skills[0] | repr }}):
     prompt = tokenizer.apply_chat_template(
         messages, tokenize=False, add_generation_prompt=True, enable_thinking={{ tasks.thinking }}
     )
+{% if skips_reasoning %}
+    if form.get("skips_reasoning") and prompt.rstrip().endswith("<think>"):  # trained to answer at once
+        prompt = prompt.rstrip() + "\n\n</think>\n\n"
+{% endif %}
 {% else %}
     prompt = form["before"] + text + form["after"]
 {% endif %}
     inputs = tokenizer(prompt, add_special_tokens={{ not chat }}, split_special_tokens={{ not chat }})
     ids = torch.tensor([inputs["input_ids"]], device=model.device)
     output = model.generate(input_ids=ids, attention_mask=torch.ones_like(ids))
+{% if markers %}
+    special = {index for index, token in tokenizer.added_tokens_decoder.items() if token.special} - {{ markers }}
+    reply = tokenizer.decode([index for index in output[0, ids.shape[1] :].tolist() if index not in special])
+{% else %}
     reply = tokenizer.decode(output[0, ids.shape[1] :], skip_special_tokens=True)
+{% endif %}
     cuts = [reply.find(stop) for stop in form["stop"]]
 {% if has_marks %}
     for mark, stop in form.get("stop_after", []):
@@ -84,6 +95,7 @@ def build_card_code(recipe: Recipe, base: str, revision: str = "") -> str:
     """Return a program that defines ``answer(text, skill)``. It holds no rows and no data paths."""
     chat = recipe.tasks.prompt == "chat"
     skills = {name: _describe_skill(recipe, name) for name in recipe.tasks.skills}
+    tokenizer = load_text_model(recipe.model.name, recipe.model.revision).tokenizer if chat else None
     environment = Environment(trim_blocks=True)
     environment.filters["repr"] = repr
     return environment.from_string(_CODE).render(
@@ -96,6 +108,8 @@ def build_card_code(recipe: Recipe, base: str, revision: str = "") -> str:
         skills=pformat(skills, width=110, sort_dicts=False).replace("\n", "\n" + " " * len("SKILLS = ")),
         has_marks=any("stop_after" in form for form in skills.values()),
         chat=chat,
+        skips_reasoning=any("skips_reasoning" in form for form in skills.values()),
+        markers=tokenizer and set(find_special_markers(tokenizer)),
         system_role=chat and _has_system_role(recipe),
     )
 
@@ -113,6 +127,9 @@ def _describe_skill(recipe: Recipe, name: str) -> dict[str, Any]:
         systems = [recipe.tasks.system, *(one["content"] for one in messages if one["role"] == "system")]
         form["system"] = "\n\n".join(dict.fromkeys(filter(None, systems)))
         text, stops = messages[-1]["content"], skill.chat_stop if isinstance(skill, PromptAnswer) else ()
+        template = load_text_model(recipe.model.name, recipe.model.revision).tokenizer.chat_template
+        if isinstance(skill, PromptAnswer) and skill.skips_reasoning and THINK_START in str(template):
+            form["skips_reasoning"] = True
     before, has_input, after = text.partition(_PLACEHOLDER)
     form |= {"before": before if has_input else "", "after": after}
     if isinstance(skill, ComputingSkill) and skill.computes_answer:  # generated, so not private

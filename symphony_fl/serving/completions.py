@@ -13,6 +13,7 @@ import numpy as np
 
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.prompts.context import prompt_tokens
+from symphony_fl.learning.prompts.markers import decode_texts
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.prompts.stop_strings import is_stopped, trim_unsettled
 from symphony_fl.learning.rl.sampling import generate
@@ -74,7 +75,7 @@ def _complete_batch(policy: Policy, jobs: Sequence[Job], limit: int) -> list[Rep
     late: set[int] = set()
 
     def decode(ids: list[int]) -> str:
-        return tokenizer.batch_decode([ids], skip_special_tokens=True)[0]
+        return decode_texts(tokenizer, [ids])[0]
 
     def observe(row: int, ids: list[int]) -> bool:
         index, choice = rows[row]

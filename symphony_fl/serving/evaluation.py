@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from symphony_fl.build.components import install_sources
+from symphony_fl.build.components import build_role_check, install_sources
 from symphony_fl.build.learners import task_form
 from symphony_fl.config.options import Recipe
 from symphony_fl.data.tables import DataError, read_table
@@ -18,7 +18,6 @@ from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.rl.sampling import answer_greedily
 from symphony_fl.learning.skills import SkillError, Task, get_skill, install_prompts
-from symphony_fl.learning.skills.answers import score_fields
 from symphony_fl.learning.skills.datasets.documents import DocumentSkill
 from symphony_fl.learning.skills.datasets.prompt_answer import Progress, PromptAnswer, stop_of
 from symphony_fl.learning.skills.questions import QuestionSkill
@@ -119,9 +118,7 @@ def evaluated(policy: Policy, file: Path, metric: str, most: int, recipe: Recipe
 
 def _score_fields(task: Task, completion: str) -> dict[str, float]:
     skill = get_skill(task.skill)
-    if not isinstance(skill, PromptAnswer) or task.example is None:
-        return {}
-    return score_fields(skill.metric, task.example.answers, completion)
+    return skill.verify_fields(task, completion) if isinstance(skill, PromptAnswer) else {}
 
 
 def _draw_held_out(recipe: Recipe, skill_name: str, changes: Mapping[str, Any]) -> list[Task]:
@@ -154,12 +151,13 @@ def _prepare_dataset(
     else:
         stop = stop_of(changes.get("metric", "exact"))
         rows = PromptAnswer("file", "", "", "exact", "", "", recipe.learner.max_new_tokens, stop)
+        rows = replace(rows, layout="plain" if skill else "auto", check_roles=build_role_check(recipe))
     if "config" in changes:  # it describes this dataset, whatever the type of the training source
         rows = replace(rows, source="", files=())
     rows = _load_dataset(_apply_changes(replace(rows, test=source), changes), changes, report)
     tasks = rows.test_tasks()[:limit]
     form = task_form(recipe)
-    if not form.chat and any(task.example and task.example.messages for task in tasks):
+    if not form.chat and (data := rows.load_test()) and data.examples.conversational:
         raise SkillError(f"{source}: the rows are lists of messages, but the run used no chat template")
     if skill is None and "stop" not in changes and any("\n" in task.answer.strip() for task in tasks):
         rows = replace(rows, stop=())

@@ -14,6 +14,7 @@ from symphony_fl.config.options import Recipe
 from symphony_fl.data.templates import parse_template
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.prompts.guidance import Experts
+from symphony_fl.learning.prompts.task_form import ConversationError
 from symphony_fl.learning.skills import SkillError, get_skill
 from symphony_fl.learning.skills.datasets.documents import DocumentSkill
 from symphony_fl.requests.payload import Question, prepare_task
@@ -64,7 +65,11 @@ class Responder:
             if task is None:
                 continue
             chat = order.question.chat or Chat()
-            prompt = task_form(self.recipe).prompt(self.policy.base, task, chat.history)
+            try:
+                prompt = task_form(self.recipe).prompt(self.policy.base, task, chat.history)
+            except ConversationError as error:
+                logger.warning("declined a request: %s", error)
+                continue
             jobs.append(
                 Job(
                     replace(prompt, stop=(*prompt.stop, *chat.stop)),

@@ -3,6 +3,6 @@
 api.py          the Python entry point
 plan.py         the recipe for a dataset, with defaults for pretrained models
 length.py       the number of rounds; duration.py: their estimated time
-inference.py    settings inferred from the rows and the tokenizer
+inference.py    settings inferred from the rows and the tokenizer; label_counts.py: class labels
 benchmark_data.py   published benchmarks for `symphony data` and `symphony run --data`
 """

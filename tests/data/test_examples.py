@@ -87,7 +87,7 @@ def test_answers(load, value, answers) -> None:
 )
 def test_conversations(load, row, messages) -> None:
     examples = load(row)
-    assert examples.conversational and (examples[0].messages, examples[0].answers) == (messages, ("A",))
+    assert examples.conversational and (examples[-1].messages, examples[-1].answers) == (messages, ("A",))
 
 
 @pytest.mark.parametrize(

@@ -14,6 +14,7 @@ from symphony_fl.learning.feedback.records import Record
 from symphony_fl.learning.model.base_model import Base
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.prompts.stop_strings import ending
+from symphony_fl.learning.prompts.targets import fit_reasoning
 from symphony_fl.learning.prompts.task_form import TaskForm, find_reply_end
 from symphony_fl.learning.rl.batches import TextRows, encoded
 from symphony_fl.learning.skills import SkillError, Task, get_skill
@@ -65,7 +66,7 @@ def encode_replies(base: Base, form: TaskForm, texts: Sequence[tuple[str, str]])
     for text, reply in texts:
         prompt = render_prompt(base, form, text)
         if prompt.whole:
-            prompt, reply = replace(prompt, stop=()), re.sub(r"\A (?=\S)", "", reply)
+            prompt, reply = replace(prompt, stop=()), fit_reasoning(prompt, re.sub(r"\A (?=\S)", "", reply))
         elif isinstance(text, SkillText) or prompt.text != text:
             if reply[:1].strip() and prompt.text[-1:].strip():  # the reply continues the prompt's last line
                 reply = ending(base.tokenizer, [" "]) + reply

@@ -21,9 +21,9 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import Any
 
-from symphony_fl.data.columns import list_names, normalize_name
 from symphony_fl.data.conversations import ASSISTANT_TURN, encode_conversation, parse_transcript
 from symphony_fl.data.errors import RowError
+from symphony_fl.data.names import list_names, normalize_name
 from symphony_fl.data.values import Messages, is_conversation, to_messages, to_text
 from symphony_fl.learning.feedback.contents import (
     MAX_ITEMS,

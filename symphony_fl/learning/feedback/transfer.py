@@ -21,9 +21,9 @@ from dataclasses import dataclass, field, fields, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TextIO
 
-from symphony_fl.data.columns import list_names
 from symphony_fl.data.conversations import decode_conversation, encode_conversation, parse_cell
 from symphony_fl.data.errors import DataError, RowError
+from symphony_fl.data.names import list_names
 from symphony_fl.data.tables import MAX_COLUMNS, Part, stream_table
 from symphony_fl.learning.feedback.contents import Content, FeedbackError, Guide, RecordError
 from symphony_fl.learning.feedback.formats import WRITERS, read_row, write

@@ -46,6 +46,8 @@ class Tokenizer(Protocol):
 
     def convert_ids_to_tokens(self, ids: int) -> str: ...
 
+    def __hash__(self) -> int: ...
+
 
 class UnreadableText(ModelError):
     """A text contains characters outside the model's vocabulary."""

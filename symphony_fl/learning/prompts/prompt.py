@@ -19,11 +19,14 @@ class Prompt:
     """What a model is fed. Its completion ends before the first of the strings ``stop`` that it writes.
 
     ``whole``: the text has all special tokens already, as a chat template writes them, and the tokenizer adds none.
+    ``thinks``: the reply should start with a reasoning block. ``prefill``: the start of the reply, which ends ``text``.
     """
 
     text: str
     stop: tuple[Stop, ...] = ()
     whole: bool = False
+    thinks: bool = False
+    prefill: str = ""
 
 
 def as_prompt(prompt: Prompt | str) -> Prompt:

@@ -14,6 +14,7 @@ from collections.abc import Sequence
 import torch
 
 from symphony_fl.learning.model.tokenizer import Tokenizer
+from symphony_fl.learning.prompts.markers import decode_texts
 from symphony_fl.learning.skills.base import Stop
 
 _PART = "\ufffd"  # what a token decodes to that holds part of a character
@@ -36,7 +37,7 @@ class StopStrings:
         asked = [place for place, token in enumerate(tokens) if self._closing[token]]
         if asked:
             written = rows[asked]
-            texts = self._tokenizer.batch_decode(ids[written].tolist(), skip_special_tokens=True)
+            texts = decode_texts(self._tokenizer, ids[written].tolist())
             found = [
                 is_stopped(text, self._stops_B[row])
                 for row, text in zip(written.tolist(), texts, strict=True)
@@ -47,7 +48,7 @@ class StopStrings:
     def _learn(self, tokens: set[int]) -> None:
         """Decode each token twice in a row: some decoders drop a space at the beginning of a text."""
         pairs = [[token, token] for token in tokens]
-        texts = self._tokenizer.batch_decode(pairs, skip_special_tokens=True) if pairs else []
+        texts = decode_texts(self._tokenizer, pairs) if pairs else []
         self._closing |= {
             token: any(character in text for character in self._last)
             for token, text in zip(tokens, texts, strict=True)
@@ -89,7 +90,7 @@ def completion_texts(
     tokenizer: Tokenizer, ids: Sequence[Sequence[int]], stops: Sequence[tuple[Stop, ...]]
 ) -> list[str]:
     """What was written, without special tokens, stop strings and what follows them."""
-    texts = tokenizer.batch_decode([list(row) for row in ids], skip_special_tokens=True)
+    texts = decode_texts(tokenizer, ids)
     return [before_stop(text, stop) for text, stop in zip(texts, stops, strict=True)]
 
 

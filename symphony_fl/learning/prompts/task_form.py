@@ -7,22 +7,31 @@ Requests for proposals are lines to be continued in both forms.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from jinja2 import TemplateError
 
+from symphony_fl.data.turns import THINK_END
 from symphony_fl.learning.model.base_model import Base
 from symphony_fl.learning.model.model_check import ModelError
 from symphony_fl.learning.model.text_model import TextModel
 from symphony_fl.learning.model.tokenizer import with_plain_text
+from symphony_fl.learning.prompts.markers import MARKERS
 from symphony_fl.learning.prompts.prompt import Prompt, as_prompt, task_prompt
+from symphony_fl.learning.prompts.targets import append_prefill, close_reasoning
 from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.learning.skills.base import ChatSkill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 
 Messages = list[dict[str, str]]
 _PROBE = "SymphonyReply"
+_TAG = re.compile(r"<[^<>\s]+>|\[[A-Za-z_]+\]")
+
+
+class ConversationError(ModelError):
+    """A chat template rejects a sequence of messages."""
 
 
 @dataclass(frozen=True)
@@ -48,15 +57,50 @@ class TaskForm:
         Raises
         ------
         ModelError
-            The model has no chat template.
+            The model has no chat template, or its template rejects the messages.
         """
-        if not self.chat:
-            lines = [text if role == "system" else f"{role.title()}: {text}" for role, text in history]
-            return replace(task_prompt(task), text="\n\n".join([*lines, task.prompt]))
         skill = get_skill(task.skill)
+        if not self.chat:
+            *earlier, last = (
+                skill.chat(task) if isinstance(skill, PromptAnswer) else [{"content": task.prompt}]
+            )
+            turns = [*history, *((message["role"], message["content"]) for message in earlier)]
+            lines = [text if role == "system" else f"{role.title()}: {text}" for role, text in turns]
+            return replace(task_prompt(task), text="\n\n".join([*lines, last["content"]]))
         assert isinstance(skill, ChatSkill)  # check_recipe sees to it
-        prompt = self._prompt(base, _insert_history(_with_system(skill.chat(task), self.system), history))
-        return replace(prompt, stop=skill.chat_stop) if isinstance(skill, PromptAnswer) else prompt
+        if isinstance(skill, PromptAnswer) and (written := self.read_rendered(base, task)):
+            return Prompt(written, skill.chat_stop, whole=True)
+        prompt = self.render_messages(
+            base, _insert_history(_with_system(skill.chat(task), self.system), history)
+        )
+        if not isinstance(skill, PromptAnswer):
+            return prompt
+        text, prefill = prompt.text, task.example.prefill if task.example else ""
+        if prefill:
+            prefill = with_plain_text(
+                prefill, (token for token in _list_special(base) if token not in MARKERS)
+            )
+            text = append_prefill(text, prefill)
+        elif skill.skips_reasoning:
+            text = close_reasoning(text)
+        return replace(prompt, text=text, stop=skill.chat_stop, prefill=prefill)
+
+    def read_rendered(self, base: Base | TextModel, task: Task) -> str:
+        """Return the prompt of a row that is written in this model's chat template already, or else an empty string.
+
+        Only a file's own rows qualify. Requests and proposals are always escaped and rendered.
+        """
+        skill, row = get_skill(task.skill), task.example
+        if not (self.chat and isinstance(skill, PromptAnswer) and skill.layout == "auto"):
+            return ""
+        if row is None or row.messages or row.prompt != task.prompt or not _TAG.match(row.prompt):
+            return ""
+        opening = self._rendered(base, [{"role": "user", "content": _PROBE}]).partition(_PROBE)[0]
+        start = base.transformers_tokenizer().bos_token or ""
+        start = start if opening.startswith(start) else ""
+        tags = tuple(_TAG.findall(opening))
+        body = row.prompt.removeprefix(start)
+        return start + body if body.startswith(tags) or (start and body != row.prompt) else ""
 
     def question(self, base: Base | TextModel, text: str) -> Prompt:
         """What this model is fed for a person's own words: a message, or the text as it is.
@@ -76,13 +120,23 @@ class TaskForm:
             return Prompt("\n\n".join([*(f"{role.title()}: {text}" for role, text in turns), "Assistant:"]))
         *history, (role, text) = turns
         last = _with_system([{"role": role, "content": text}], self.system)
-        return self._prompt(base, _insert_history(last, history))
+        return self.render_messages(base, _insert_history(last, history))
 
-    def _prompt(self, base: Base | TextModel, messages: Messages) -> Prompt:
-        messages = _plain(base, messages)
+    def render_messages(self, base: Base | TextModel, messages: Messages) -> Prompt:
+        """Escape messages and apply the chat template. Raises ModelError as `prompt` does."""
+        roles = ", ".join(message["role"] for message in messages[:12]) + (
+            ", ..." if len(messages) > 12 else ""
+        )
+        special = _list_special(base)  # only the template may end a message and begin another
+        messages = [one | {"content": with_plain_text(one["content"], special)} for one in messages]
         if messages[0]["role"] == "system" and not self._knows_system(base, messages):
             messages = _merged(messages)
-        return Prompt(self._rendered(base, messages), whole=True)
+        try:
+            text = self._rendered(base, messages)
+        except TemplateError as error:
+            raise ConversationError(f"the chat template rejects the roles {roles}: {error}") from None
+        thinks = self.thinking and THINK_END in str(base.transformers_tokenizer().chat_template)
+        return Prompt(text, whole=True, thinks=thinks)
 
     def _knows_system(self, base: Base | TextModel, messages: Messages) -> bool:
         """Some templates refuse a system prompt (Gemma's), some leave it out and say nothing (Phi-3's first)."""
@@ -125,14 +179,12 @@ def find_reply_end(base: Base, form: TaskForm) -> tuple[int, ...]:
     return (end,) if end in stops else (end, eos)
 
 
-def _plain(base: Base | TextModel, messages: Messages) -> Messages:
-    """No message ends itself and begins another one: only the template writes special tokens."""
-    special = [
+def _list_special(base: Base | TextModel) -> list[str]:
+    return [
         token.content
         for token in base.transformers_tokenizer().added_tokens_decoder.values()
         if token.special
     ]
-    return [message | {"content": with_plain_text(message["content"], special)} for message in messages]
 
 
 def _with_system(messages: Messages, system: str) -> Messages:

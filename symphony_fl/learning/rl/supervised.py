@@ -17,7 +17,7 @@ from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.model.base_model import Base
 from symphony_fl.learning.model.tokenizer import Tokenizer
 from symphony_fl.learning.prompts.prompt import Prompt
-from symphony_fl.learning.prompts.stop_strings import ending
+from symphony_fl.learning.prompts.targets import format_target
 from symphony_fl.learning.prompts.task_form import find_reply_end
 from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl.batches import TextRows, encoded
@@ -116,9 +116,3 @@ def _score_targets(
                 shift[position, token] = offset
         logits = logits + shift
     return gather_logprobs(logits, ids.flatten()[indices])
-
-
-def format_target(tokenizer: Tokenizer, prompt: Prompt, answer: str) -> str:
-    """Return an answer as a model would write it: after a space, where it continues a plain prompt's line."""
-    continues_line = not prompt.whole and not prompt.text[-1:].isspace()
-    return (ending(tokenizer, [" "]) if continues_line else "") + answer.strip()

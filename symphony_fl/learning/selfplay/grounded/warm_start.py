@@ -16,9 +16,9 @@ import numpy as np
 
 from symphony_fl.learning.model.base_model import Base
 from symphony_fl.learning.prompts.prompt import Prompt
+from symphony_fl.learning.prompts.targets import format_target
 from symphony_fl.learning.prompts.task_form import TaskForm, find_reply_end
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
-from symphony_fl.learning.rl.supervised import format_target
 from symphony_fl.learning.selfplay.grounded.questions import (
     Question,
     build_proposer_prompt,

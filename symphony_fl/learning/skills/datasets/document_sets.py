@@ -47,7 +47,14 @@ class ClozeSet(RowSet):
         self._sizes = Counter(passage.document for passage in self.passages)
         table.notes = [f"{len(self._sizes):,} documents, {len(self.passages):,} passages", *corpus.report()]
         super().__init__(
-            load_examples(table, answer="answer", template=template, compare_labels=False, progress=progress)
+            load_examples(
+                table,
+                answer="answer",
+                template=template,
+                compare_labels=False,
+                use_layout=False,
+                progress=progress,
+            )
         )
         self.examples.unused_columns, self.examples.skipped = [], []  # these rows are not the user's
         self.passage_ids = np.array(self.examples.column("passage_id"))
@@ -112,6 +119,7 @@ def load_question_set(source: RowSource, progress: Progress | None = None) -> Ro
             require_answer=source.metric != "reward",
             deduplicate=False,
             compare_labels=False,
+            use_layout=False,
         )
         examples.unused_columns = [name for name in examples.unused_columns if name != "document"]
         return RowSet(examples)

@@ -12,7 +12,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field, replace
+from dataclasses import KW_ONLY, dataclass, field, replace
 from functools import cached_property, partial
 from itertools import zip_longest
 from pathlib import Path
@@ -20,11 +20,11 @@ from typing import Any
 
 import numpy as np
 
-from symphony_fl.data.examples import Example
+from symphony_fl.data.examples import Example, RoleCheck
 from symphony_fl.data.tables import DataError
 from symphony_fl.data.templates import split_template
-from symphony_fl.learning.skills.answers import score_answer
-from symphony_fl.learning.skills.base import RESERVED_ONE_IN, SkillError, Task, check_difficulty, is_reserved
+from symphony_fl.learning.skills.answers import score_answer, score_fields
+from symphony_fl.learning.skills.base import SkillError, Task, check_difficulty, is_reserved
 from symphony_fl.learning.skills.datasets.row_sets import (
     LENGTH_LEVELS,
     Partition,
@@ -54,6 +54,8 @@ class PromptAnswer:
     agent : the agent whose file or partition `generate` draws from.
     description, example_requests : public texts by which requests are routed to the skill.
     validation : number of rows that are set aside for validation, over all `files`.
+    check_roles : finds the conversations that the model's chat template rejects, which are skipped.
+    skips_reasoning : close a reasoning block that the chat template opens, because the targets have no reasoning.
     """
 
     name: str
@@ -79,7 +81,11 @@ class PromptAnswer:
     agent: int = 0
     description: str = ""
     example_requests: tuple[str, ...] = ()
+    _: KW_ONLY  # subclasses have positional fields after these
     validation: int = 0
+    layout: str = "plain"
+    check_roles: RoleCheck | None = None
+    skips_reasoning: bool = False
 
     @property
     def difficulties(self) -> range:
@@ -142,6 +148,10 @@ class PromptAnswer:
         return frozenset(hash_prompt(task.prompt) for task in self.validation_tasks)
 
     @cached_property
+    def _reserved_hashes(self) -> frozenset[int]:
+        return frozenset(self._rows.examples.hashes[self._rows.reserved].tolist())
+
+    @cached_property
     def _levels(self) -> np.ndarray:
         if not self.has_levels:
             return np.ones(len(self._rows.examples), dtype=np.int64)
@@ -178,11 +188,12 @@ class PromptAnswer:
         else:
             tasks = self._draw_reserved(rng, count)
         if not tasks:
-            raise SkillError(f"rows of {self.name!r}: too few to hold any out; add rows, or name test data")
+            problem = f"rows of {self.name!r}: too few to hold any out; add rows, or name test data"
+            raise SkillError(". ".join([problem, *self._rows.examples.report()]))
         return tasks
 
     def _draw_reserved(self, rng: np.random.Generator, count: int) -> list[Task]:
-        reserved = self._rows.examples.hashes % RESERVED_ONE_IN == 0
+        reserved = self._rows.reserved
         count = min(count, int(reserved.sum()))
         chosen: dict[int, None] = {}
         while len(chosen) < count:  # rejection sampling: stored runs were evaluated on these draws
@@ -195,7 +206,9 @@ class PromptAnswer:
         """Return whether a prompt must never be trained on."""
         if self.validation and hash_prompt(prompt) in self._validation_hashes:
             return True
-        return is_reserved(prompt) if self._test is None else self._test.find(prompt) is not None
+        if self._test is not None:
+            return self._test.find(prompt) is not None
+        return is_reserved(prompt) or (self.layout == "auto" and hash_prompt(prompt) in self._reserved_hashes)
 
     def generate(self, rng: np.random.Generator, difficulty: int | None = None) -> Task:
         """Draw one of this agent's rows, of the given level if it has any."""
@@ -231,8 +244,11 @@ class PromptAnswer:
         """Return the score of a completion, in [0, 1]."""
         if self.metric == "reward":
             return self.score([task], [completion])[1][0]
-        answers = (task.answer,) if task.example is None else task.example.answers
-        return score_answer(self.metric, answers, completion)
+        return score_answer(self.metric, *_prepare_scoring(task, completion))
+
+    def verify_fields(self, task: Task, completion: str) -> dict[str, float]:
+        """Return the score of each field of the answer; none if the metric has no fields."""
+        return score_fields(self.metric, *_prepare_scoring(task, completion))
 
     def score(
         self,
@@ -248,6 +264,9 @@ class PromptAnswer:
         prompts: list[Any] = [task.prompt for task in tasks]
         if any(task.example is not None and task.example.messages for task in tasks):
             prompts = list(map(self.chat, tasks))
+            for messages, task in zip(prompts, tasks, strict=True):
+                if task.example is not None and task.example.prefill:
+                    messages.append({"role": "assistant", "content": task.example.prefill})
         rows = [{} if task.example is None else task.example.columns for task in tasks]
         names = dict.fromkeys(name for row in rows for name in row)
         columns = {name: [row.get(name) for row in rows] for name in names}
@@ -266,8 +285,21 @@ class PromptAnswer:
         # A sheet or hub configuration does not apply to test data of another file type.
         config = self.config if not self.path or Path(path).suffix == Path(self.path).suffix else ""
         mapping = self.prompt, self.answer, self.template
+        every_reply = self.rewards is None  # the columns that a reward function reads describe the last reply
+        source = RowSource(
+            path,
+            split,
+            config,
+            *mapping,
+            self.metric,
+            deduplicate,
+            self.layout,
+            self.labels,
+            every_reply,
+            self.check_roles,
+        )
         with self._naming_errors():
-            return self._read(RowSource(path, split, config, *mapping, self.metric, deduplicate), progress)
+            return self._read(source, progress)
 
     def _read(self, source: RowSource, progress: Progress | None) -> RowSet:
         return load_row_set(source, progress)
@@ -280,13 +312,21 @@ class PromptAnswer:
             raise SkillError(f"rows of {self.name!r}: {where}{error}") from None
 
 
+def _prepare_scoring(task: Task, completion: str) -> tuple[tuple[str, ...], str]:
+    """Return the accepted answers, and the completion after its prefill if the answer includes the prefill."""
+    if task.example is None:
+        return (task.answer,), completion
+    prefill = task.example.prefill
+    return task.example.answers, prefill + completion if task.answer.startswith(prefill) else completion
+
+
 def _interleave(parts: Sequence[Sequence[Task]]) -> list[Task]:
     return [task for turn in zip_longest(*parts) for task in turn if task is not None]
 
 
 def stop_of(metric: str) -> tuple[str, ...]:
     """Return a metric's default stop strings for plain prompts."""
-    return () if metric in ("contains", "python", "reward") else ONE_LINE
+    return () if metric in ("contains", "python", "tool_calls", "reward") else ONE_LINE
 
 
 def _score_one(metric: str, answer: str, completion: str) -> float:

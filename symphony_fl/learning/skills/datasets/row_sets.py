@@ -13,7 +13,7 @@ from pathlib import Path
 
 import numpy as np
 
-from symphony_fl.data.examples import Example, Examples, load_examples
+from symphony_fl.data.examples import Example, Examples, RoleCheck, load_examples
 from symphony_fl.data.partitions import partition_rows
 from symphony_fl.data.tables import DataError
 from symphony_fl.learning.skills.answers import check_answer
@@ -38,6 +38,10 @@ class RowSource:
     template: str
     metric: str
     deduplicate: bool
+    layout: str = "plain"
+    labels: tuple[str, ...] = ()
+    every_reply: bool = True
+    check_roles: RoleCheck | None = None
 
 
 @dataclass(frozen=True)
@@ -60,6 +64,17 @@ class RowSet:
     @cached_property
     def _order(self) -> np.ndarray:
         return np.argsort(self.examples.hashes, kind="stable")
+
+    @cached_property
+    def reserved(self) -> np.ndarray:
+        """Whether each example is held out where there is no test data.
+
+        If the hash selects none of a small file's rows, layout `auto` takes the tenth with the lowest hashes.
+        """
+        reserved: np.ndarray = self.examples.hashes % RESERVED_ONE_IN == 0
+        if not reserved.any() and self.examples.columns.layout is not None:
+            reserved[self._order[: len(reserved) // RESERVED_ONE_IN]] = True
+        return reserved
 
     def find(self, prompt: str) -> Example | None:
         """Return the first example with this prompt, or None."""
@@ -98,6 +113,11 @@ def load_row_set(source: RowSource, progress: Callable[[str], None] | None = Non
             template=source.template,
             require_answer=needs_answers,
             deduplicate=source.deduplicate,
+            use_layout=source.layout == "auto",
+            every_reply=source.every_reply,
+            multilabel=source.metric == "set",
+            labels=source.labels,
+            check_roles=source.check_roles,
             check_answer=partial(check_answer, source.metric) if needs_answers else None,
             progress=progress,
         )
@@ -116,8 +136,7 @@ def select_validation_rows(rows: RowSet, test: RowSet | None, count: int) -> np.
 
 
 def _find_trainable(rows: RowSet, test: RowSet | None) -> np.ndarray:
-    hashes = rows.examples.hashes
-    held_out = hashes % RESERVED_ONE_IN == 0 if test is None else np.isin(hashes, test.examples.hashes)
+    held_out = rows.reserved if test is None else np.isin(rows.examples.hashes, test.examples.hashes)
     return np.flatnonzero(~held_out)
 
 
