@@ -22,7 +22,6 @@ from symphony_fl.learning.rl.rewards import take_reward_metrics
 from symphony_fl.learning.rl.sampling import GreedyAnswer, answer_greedily
 from symphony_fl.learning.rl.supervised import measure_loss
 from symphony_fl.learning.skills import Task, get_skill
-from symphony_fl.learning.skills.answers import score_fields
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.skills.reward_functions import clean_metric_name
 from symphony_fl.storage.completions import Completion
@@ -69,9 +68,9 @@ class Answers:
         """
         scores: dict[str, list[float]] = defaultdict(list)
         for index, task in enumerate(self.tasks):
-            if isinstance(skill := get_skill(task.skill), PromptAnswer) and task.example is not None:
+            if isinstance(skill := get_skill(task.skill), PromptAnswer):
                 text = self.by_index[index].text if index in self.by_index else ""
-                for name, score in score_fields(skill.metric, task.example.answers, text).items():
+                for name, score in skill.verify_fields(task, text).items():
                     scores[clean_metric_name(name)].append(score)
         common = [name for name in scores if len(scores[name]) >= max(3, len(self.tasks) / 10)]
         names = sorted(common, key=lambda name: -len(scores[name]))[:MAX_FIELDS]

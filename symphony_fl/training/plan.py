@@ -47,6 +47,7 @@ STORED_COMPLETIONS = 20
 MAX_EPIDEMIC_AGENTS = 8
 SHORT_ANSWER_TOKENS = 32
 THINKING_TOKENS = 512
+STRUCTURED_METRICS = ("json", "tool_calls", "set")
 _ROW_KEY = "tasks.rows."
 
 
@@ -117,14 +118,18 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
     if profile is None:
         system, options = "", infer_document_options(chosen, chat=chat)
     else:
-        system, options = profile.system, infer_row_options(profile, chosen, model.tokenizer, chat=chat)
+        options = infer_row_options(profile, chosen, model.tokenizer, chat=chat)
+        system = profile.system if chat else ""
     if "learner.max_new_tokens" in keys:
         options["max_new_tokens"] = min(options["max_new_tokens"], draft.learner.max_new_tokens)
     elif rows.rewards and "max_new_tokens" not in given and model.context:  # leave room for the prompt
         options["max_new_tokens"] = min(options["max_new_tokens"], model.context // 4)
     values["tasks"] |= {"prompt": "chat" if chat else "few_shot", "system": system, "rows": [options]}
+    has_reasoning = profile is not None and profile.has_reasoning and not rows.rewards
+    if has_reasoning and chat:
+        values["tasks"]["thinking"] = True
     uneven = request.on_devices or bool(rows.files) or rows.partition in ("dirichlet", "column")
-    values["learner"] = _choose_learner(draft, options, uneven, keys)
+    values["learner"] = _choose_learner(draft, options, uneven, keys, has_reasoning)
     _adapt_defaults(values, draft, keys)
     if rows.documents:
         _adapt_document_defaults(values, draft)
@@ -247,6 +252,8 @@ def _collect_row_options(request: TrainRequest) -> dict[str, Any]:
     resolve_row_paths({"tasks": {"rows": [options]}}, Path.cwd())
     if "documents" not in options and _detect_documents(request.data, options.get("test", "")):
         options["documents"] = True
+    if str(options.get("documents")).lower() != "true":  # an override is still text
+        options.setdefault("layout", "auto")
     if options.get("prompt") and options.get("template") and not options.get("documents"):
         raise LocalRecipeError("give either a prompt column or a template, not both")
     return options
@@ -338,9 +345,12 @@ def _has_targets(rows: Mapping[str, Any]) -> bool:
     return not rows.get("rewards") and rows["metric"] not in ("python", "reward")
 
 
-def _choose_learner(draft: Recipe, rows: Mapping[str, Any], uneven: bool, keys: set[str]) -> dict[str, Any]:
+def _choose_learner(
+    draft: Recipe, rows: Mapping[str, Any], uneven: bool, keys: set[str], has_reasoning: bool
+) -> dict[str, Any]:
     """Size a step by the length of the answers. `uneven`: the agents' label frequencies may differ."""
-    tokens = rows["max_new_tokens"] + THINKING_TOKENS * draft.tasks.thinking
+    explores = draft.tasks.thinking and not has_reasoning  # no target shows how to reason
+    tokens = rows["max_new_tokens"] + THINKING_TOKENS * explores
     short = tokens <= SHORT_ANSWER_TOKENS
     learner = {
         "name": draft.learner.name,
@@ -351,7 +361,7 @@ def _choose_learner(draft: Recipe, rows: Mapping[str, Any], uneven: bool, keys: 
         "beta1": 0.5,  # with more, an agent's momentum outlives the shared state it was computed at
         "max_new_tokens": tokens,
     }
-    if not isinstance(draft.learner, GRPOOptions) or draft.tasks.thinking or not _has_targets(rows):
+    if not isinstance(draft.learner, GRPOOptions) or explores or not _has_targets(rows):
         return learner
     if "learner.supervised" in keys and not draft.learner.supervised:
         return learner
@@ -361,7 +371,11 @@ def _choose_learner(draft: Recipe, rows: Mapping[str, Any], uneven: bool, keys: 
         "schedule": "constant" if draft.open_ended else "linear",
     }
     rate = 4e-3 if draft.aggregates else 1e-3  # a sum moves about as far as FedAvg, whose tuned rate is 5e-3
-    return learner | {"learning_rate": rate, "adjust_logits": uneven} if rows.get("labels") else learner
+    if rows.get("labels"):
+        return learner | {"learning_rate": rate, "adjust_logits": uneven}
+    if rows["metric"] in STRUCTURED_METRICS and not has_reasoning:  # a schema is learned from its targets
+        return learner | {"learning_rate": rate, "prompts": 1, "supervised": 8}
+    return learner
 
 
 def _adapt_defaults(values: dict[str, Any], draft: Recipe, keys: set[str]) -> None:
@@ -434,15 +448,15 @@ def _dump_changes(value: Any) -> Any:
 def _describe(
     recipe: Recipe, profile: DataProfile | None, model: TextModel, example: Task, length: Sequence[str]
 ) -> list[str]:
+    from symphony_fl.learning.prompts.targets import format_target  # loads torch
+    from symphony_fl.training.inference import describe_data
+
     rows, learner = recipe.tasks.rows[0], recipe.learner
     if profile is None:
-        settings = {"documents": f"passages of up to {rows.passage_words} words, or one sentence"}
+        lines = [f"{'documents':<10} passages of up to {rows.passage_words} words, or one sentence"]
     else:
-        first = profile.first
-        settings = {
-            "columns": f"prompt: {first.prompt_column or 'template'}, answer: {first.answer_column or '-'}"
-        }
-    settings |= {
+        lines = describe_data(profile, rows)
+    settings = {
         "metric": rows.metric + (f", {len(rows.labels)} labels" if rows.labels else ""),
         "reward": ", ".join(rows.rewards) or "the metric",
         "format": "chat template" if recipe.tasks.prompt == "chat" else "plain text",
@@ -458,10 +472,15 @@ def _describe(
         every = counted(recipe.tasks.validate_every, "round").removeprefix("1 ")
         settings["validation"] = f"{counted(validation, 'row')} every {every}{stop}"
     settings["length"] = length[0]
-    lines = [f"{name:<10} {value}" for name, value in settings.items()]
+    lines += [f"{name:<10} {value}" for name, value in settings.items()]
     lines += [f"note: {note}" for note in length[1:]]
-    lines += ["example prompt:", _quote(task_form(recipe).prompt(model, example).text)]
-    return [*lines, "example answer:", _quote(example.answer)] if example.answer else lines
+    prompt = task_form(recipe).prompt(model, example)
+    lines += ["example prompt:", _quote(prompt.text)]
+    is_target = bool(getattr(learner, "supervised", 0))
+    answer = (
+        format_target(model.tokenizer, prompt, example.answer).lstrip(" ") if is_target else example.answer
+    )
+    return [*lines, "example answer:", _quote(answer)] if example.answer else lines
 
 
 def _quote(text: str) -> str:

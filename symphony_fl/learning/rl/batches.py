@@ -15,6 +15,7 @@ from symphony_fl.learning.model.forward import BudgetedForward, Forward
 from symphony_fl.learning.model.memory_budget import Mode, plan_memory
 from symphony_fl.learning.model.tokenizer import Tokenizer, left_padded
 from symphony_fl.learning.prompts.context import prompt_tokens
+from symphony_fl.learning.prompts.markers import encode_completions
 from symphony_fl.learning.prompts.prompt import Prompt, as_prompt
 from symphony_fl.learning.prompts.stop_strings import ending
 from symphony_fl.learning.rl.micro_batches import Tokens, map_micro_batches, split_rows
@@ -159,7 +160,7 @@ def encoded(
     endings = {stop: ending(tokenizer, stop) for stop in {prompt.stop for prompt in prompts}}
     last = [endings[prompt.stop] for prompt in prompts]
     told = [text + end for (_, text), end in zip(texts, last, strict=True)]
-    ids = tokenizer(told, add_special_tokens=False)["input_ids"]
+    ids = encode_completions(tokenizer, told)
     rows = [
         torch.tensor(row if end else [*row, *(end_ids or [tokenizer.eos_token_id])])
         for row, end in zip(ids, last, strict=True)

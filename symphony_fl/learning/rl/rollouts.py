@@ -18,6 +18,7 @@ import torch
 
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.model.base_model import Base
+from symphony_fl.learning.prompts.markers import decode_texts
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.prompts.stop_strings import is_stopped
 from symphony_fl.learning.rl.inverse_cdf import accumulate_probabilities
@@ -62,8 +63,8 @@ def ends_as_sampled(
     or at ``longest`` tokens; and no stop string stands before. Lengths and ids as of `flat_completions`.
     """
     rows = [row.tolist() for row in np.split(ids, np.cumsum(lengths)[:-1])]
-    texts = base.tokenizer.batch_decode(rows, skip_special_tokens=True)
-    before = base.tokenizer.batch_decode([row[:-1] for row in rows], skip_special_tokens=True)
+    texts = decode_texts(base.tokenizer, rows)
+    before = decode_texts(base.tokenizer, [row[:-1] for row in rows])
     for prompt, row, text, start in zip(prompts, rows, texts, before, strict=True):
         ended = len(row) == longest or row[-1] in base.end_ids or is_stopped(text, prompt.stop)
         if not ended or is_stopped(start, prompt.stop):

@@ -36,6 +36,7 @@ from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.model.modules.module_forward import ModuleForward
 from symphony_fl.learning.model.modules.peft_adapters import share_weights
 from symphony_fl.learning.prompts.context import prompt_tokens, readable_tasks, repeated
+from symphony_fl.learning.prompts.markers import decode_texts
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.prompts.stop_strings import is_stopped
 from symphony_fl.learning.report import LearnReport, Meter
@@ -265,7 +266,7 @@ class TRLGRPO:
 
     def _has_ended(self, prompt: Prompt, ids: list[int]) -> bool:
         base = self.policy.base
-        text = base.tokenizer.batch_decode([ids], skip_special_tokens=True)[0]
+        text = decode_texts(base.tokenizer, [ids])[0]
         return ids[-1] in (base.tokenizer.eos_token_id, *base.end_ids) or is_stopped(text, prompt.stop)
 
     def _reward(
