@@ -1,6 +1,6 @@
-"""One agent: a home, an adapter, skills of its own, and neighbours it exchanges updates with.
+"""An agent that trains its own adapter and exchanges updates with its neighbours.
 
-The life of one update reads top to bottom here: `merge`, `train` (improve, select, seal, commit). Knows no Flower.
+A round is `merge` followed by `train` (improve, select, seal, commit). This module does not depend on Flower.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from symphony_fl.learning.tasks.task_sharing import Proposal
 from symphony_fl.refusals import Diverged
 from symphony_fl.storage.verdicts import store_verdicts
 
-log = getLogger("flwr").log  # Flower's own, without loading Flower
+log = getLogger("flwr").log  # Flower's logger, without importing Flower
 _EXCHANGES: dict[tuple[bool, bool], type[Exchange]] = {  # by (autonomous, aggregates)
     (False, False): Exchange,
     (False, True): TreeExchange,
@@ -51,55 +51,54 @@ _EXCHANGES: dict[tuple[bool, bool], type[Exchange]] = {  # by (autonomous, aggre
 
 
 class Agent(BaseAgent):
-    """An agent that learns by itself.
+    """An agent that trains locally.
 
     Parameters
     ----------
-    home, number, recipe : as of `BaseAgent`
+    home, number, recipe : as for `BaseAgent`
     run : the run's name, part of every envelope
     """
 
     def __init__(self, home: Home, number: int, recipe: Recipe, run: str) -> None:
         super().__init__(home, number, recipe, kept_outboxes(recipe))
-        begun = self.base, self.policy.layout, self.initial
+        model_args = self.base, self.policy.layout, self.initial
         exchange = _EXCHANGES[recipe.autonomous, recipe.aggregates]
-        self.exchange = exchange(self.key, number, recipe, run, *begun, self.state.arrays)
+        self.exchange = exchange(self.key, number, recipe, run, *model_args, self.state.arrays)
         self.letters = TaskSharing(self.key, self.exchange.session.run, recipe)
         self.encryption = EdgeEncryption(self.exchange) if recipe.exchange.encryption == "edge" else None
-        self.shared: tuple[Proposal, ...] = ()  # of this round's own tasks, what the neighbours are shown
+        self.shared: tuple[Proposal, ...] = ()  # this round's tasks to share with the neighbours
         self.earned: dict[str, tuple[float, int]] = {}  # by skill: mean reward and attempts of this round
         self.level_scores: dict[str, tuple[float, int]] = {}  # the same by level of rows
         self.memory = recipe_memory(recipe, home.folder / "memory.sqlite")
         self.feedback = store_path(recipe, home.identity, home.folder)
         self.reward = recipe_reward(recipe, number)
-        heard = self.kept("reward/")
-        if heard:
-            self.reward.load_state(heard)
+        reward_state = self.kept("reward/")
+        if reward_state:
+            self.reward.load_state(reward_state)
         self.trace = Trace(home.folder, recipe.tracking.trace)
         self.ledger = AgentLedger(home, recipe, self.exchange, self.state) if recipe.ledger else None
-        self._unkept: KeptMail | None = None  # mail that was merged and is not on disk
-        self._kept = False  # whether the home keeps mail beside its last commit
+        self._unsaved_messages: KeptMail | None = None  # merged but not yet persisted
+        self._has_journal = False  # whether messages were journaled since the last commit
         if self.founded:
             self.commit()
-        self._merge_again()
+        self._replay_journal()
         self.begin()
 
     def begin(self) -> None:
-        """Before each message: no figures yet but that of a restored home, and the memory as of the last whole round
-        (one that was killed before its commit is forgotten)."""
+        """Reset the per-message metrics, and rewind the memory to the last committed round."""
         super().begin()
         if self.memory is not None:
             self.memory.rewind(self.state.round)
 
     def close(self) -> None:
-        """Let go of the files of the home."""
+        """Close the memory and the ledger."""
         if self.memory is not None:
             self.memory.close()
         if self.ledger is not None:
             self.ledger.close()
 
     def adopt(self, adapter: np.ndarray) -> None:
-        """Take a server's averaged adapter, float32 [P], for one's own (FedAvg)."""
+        """Replace the adapter with the server's average, float32 [P] (FedAvg)."""
         if self.recipe.strategy.name != "fedavg":
             raise self.not_served()
         if adapter.shape != self.state.adapter.shape or not np.isfinite(adapter).all():
@@ -107,13 +106,13 @@ class Agent(BaseAgent):
                 f"the received adapter (shape {adapter.shape}) must be a vector of {self.state.adapter.size} "
                 "finite values"
             )
-        moved = float(np.linalg.norm(self.state.adapter - self.initial))
-        if moved:
-            self.metrics["drift"] = float(np.linalg.norm(self.state.adapter - adapter)) / moved
+        distance_from_start = float(np.linalg.norm(self.state.adapter - self.initial))
+        if distance_from_start:
+            self.metrics["drift"] = float(np.linalg.norm(self.state.adapter - adapter)) / distance_from_start
         self.state.adapter = adapter
 
     def give(self) -> np.ndarray:
-        """The adapter itself, float32 [P], for a server that averages adapters (FedAvg)."""
+        """Return the full adapter, float32 [P], for the server to average (FedAvg)."""
         if self.recipe.strategy.name != "fedavg":
             raise self.not_served()
         return self.state.adapter
@@ -127,35 +126,36 @@ class Agent(BaseAgent):
         keep: bool = True,
         newest: int | None = None,
     ) -> None:
-        """Open what came and merge it (eq. 4); take the neighbours' tasks for the next round. What is refused is
-        counted by name and stops nothing.
+        """Merge the received updates (eq. 4) and queue the neighbours' tasks for the next round.
+
+        Rejected messages are counted by reason and do not stop the merge.
 
         Parameters
         ----------
-        keep : it is on disk when this returns; else when `train` does, which must follow in the same message
+        keep : persist before returning; if False, `train` must follow in the same message and persists instead
         newest : the highest round that an agent can have finished by now; see `Exchange.merge`
         """
         self.admit(roster, rotations, newest)
         if mail:
             self._merge(mail, newest)
-            self._unkept = KeptMail(dict(mail), newest)
+            self._unsaved_messages = KeptMail(dict(mail), newest)
         if keep:
-            self._keep()
+            self._persist_merged()
 
     def _merge(self, mail: Mapping[str, bytes], newest: int | None) -> None:
         newest = self.exchange.newest_round(self.state, newest)
         if self.encryption is not None:
             with self.timed("decrypt"):
-                mail, refused = self.encryption.open(self.state, mail, newest)
-            self.count(refused)
+                mail, rejections = self.encryption.open(self.state, mail, newest)
+            self.count(rejections)
         if self.ledger is not None:
-            mail, refused = self.ledger.open(self.state, mail)
-            self.count(refused)
-        envelopes, letters = sort_mail(mail)
-        if letters:
+            mail, rejections = self.ledger.open(self.state, mail)
+            self.count(rejections)
+        envelopes, task_messages = sort_mail(mail)
+        if task_messages:
             with self.timed("letters"):
                 self.metrics |= self.letters.open(
-                    self.state, letters, self.exchange.heeded(self.state), newest
+                    self.state, task_messages, self.exchange.heeded(self.state), newest
                 )
         with self.timed("merge"):
             merged = self.exchange.merge(self.state, envelopes, newest)
@@ -166,86 +166,91 @@ class Agent(BaseAgent):
                 self.ledger.merged(self.state, sender, round)
         self.count(merged.metrics)
 
-    def _keep(self) -> None:
-        """Persist mail just merged: the server drops it once this agent has answered.
+    def _persist_merged(self) -> None:
+        """Persist the merged messages, because the server drops them once this agent has replied.
 
-        Storing the mail writes fewer bytes than a commit, and merging it again gives the same result. Task messages
-        need a commit: their programs run against a time limit, so opening them again can give another result.
+        Journaling them writes fewer bytes than a commit, and merging them again gives the same result. Task
+        messages need a commit: their programs run against a time limit, so opening them again can give
+        another result.
         """
-        kept = self._unkept
-        if kept is None:
+        unsaved = self._unsaved_messages
+        if unsaved is None:
             return
-        if self._kept or self.letters.most or kept.size > self.state.adapter.nbytes:
+        if self._has_journal or self.letters.most or unsaved.size > self.state.adapter.nbytes:
             self.commit()
             return
-        self.home.keep_mail(kept)
-        self._unkept, self._kept = None, True
+        self.home.keep_mail(unsaved)
+        self._unsaved_messages, self._has_journal = None, True
 
-    def _merge_again(self) -> None:
-        """Bring back what was merged since the home's last commit."""
-        kept, damage = self.home.kept_mail()
-        self.damage = "; ".join(filter(None, (self.damage, damage)))
-        if kept is not None:
-            self._merge(kept.mail, kept.newest)
-            self._kept = True
+    def _replay_journal(self) -> None:
+        """Merge the messages that were journaled since the last commit."""
+        journal, corruption = self.home.kept_mail()
+        self.damage = "; ".join(filter(None, (self.damage, corruption)))
+        if journal is not None:
+            self._merge(journal.mail, journal.newest)
+            self._has_journal = True
 
     def train(self, round: int) -> Report:
-        """Improve for one round and seal what is shared. Asked twice for the same round, answers twice the same.
+        """Train for one round and seal the update. A repeated request returns the stored report.
 
         Raises
         ------
         AgentError
-            The round lies behind the agent's last.
+            The round is older than the agent's last.
         """
-        answered = self.repeated(round)
-        if answered is not None:
-            self._keep()
-            return answered
+        stored_report = self.repeated(round)
+        if stored_report is not None:
+            self._persist_merged()
+            return stored_report
         if is_due_before(self.recipe, round):
             self.policy.set(self.state.adapter)
             self.metrics |= validate_adapter(self.policy, self.recipe, round - 1, self.home.folder)
         averaged = self._improve(round)
         with self.timed("seal"):
-            sealed = self.exchange.seal(self.state, round, self._tell(round))
+            sealed = self.exchange.seal(self.state, round, self._build_reward_reports(round))
             self.state.adapter = sealed.adapter
         self.metrics |= sealed.metrics
-        outbox = sealed.outbox | self._letter(round) if sealed.outbox else {}
+        outbox = sealed.outbox | self._seal_shared_tasks(round) if sealed.outbox else {}
         if self.ledger is not None:
             with self.timed("ledger"):
-                messages, figures = self.ledger.seal(self.state, round, outbox, self.earned)
+                messages, metrics = self.ledger.seal(self.state, round, outbox, self.earned)
             outbox |= messages
-            self.count(figures)
+            self.count(metrics)
         if self.encryption is not None:
             with self.timed("encrypt"):
-                outbox, figures = self.encryption.seal(self.state, outbox, round)
-            self.count(figures)
+                outbox, metrics = self.encryption.seal(self.state, outbox, round)
+            self.count(metrics)
         self.state.tasks = []
         self.state.relay = {}
         return self.finish(round, averaged, self.adapter_digest(), outbox)
 
     def evaluate(self, round: int) -> Report:
-        """Greedy held-out accuracy on every skill, the agent's own or not; at the end, export the adapter."""
+        """Measure greedy held-out accuracy on all skills of the run, and export the adapter at the end."""
         self.policy.set(self.state.adapter)
-        found, solved = evaluation(self.policy, self.recipe, self.number, round, self.home.folder)
+        task_metrics, solved = evaluation(self.policy, self.recipe, self.number, round, self.home.folder)
         evaluated = digest(self.policy.get()).hex() if self.recipe.tasks.validation else self.adapter_digest()
-        told = feedback_figures(self.recipe, self.policy, self.number, round, self.initial, self.feedback)
-        self.metrics |= found | told
+        feedback_metrics = feedback_figures(
+            self.recipe, self.policy, self.number, round, self.initial, self.feedback
+        )
+        self.metrics |= task_metrics | feedback_metrics
         if self.ledger is not None:
-            self.ledger.evaluated(self.state, found, solved)
+            self.ledger.evaluated(self.state, task_metrics, solved)
         self.trace.evaluated(round, self.state.adapter - self.initial)
-        if round == self.recipe.rounds and self._kept:
-            self.commit()  # so that the home of a finished run holds everything merged
-        averaged = {"num-examples": float(len(solved)), "accuracy": found["accuracy/mean"]}
+        if round == self.recipe.rounds and self._has_journal:
+            self.commit()  # so that a finished run's state includes every merged update
+        averaged = {"num-examples": float(len(solved)), "accuracy": task_metrics["accuracy/mean"]}
         return Report(averaged, self.metrics, evaluated, solved=solved)
 
     def _improve(self, round: int) -> dict[str, float]:
-        """Learn for a round. Where the model's answers are not finite the agent goes back and learns from there: to its
-        last commit, without the mail that came since, else to the adapter that all agents begin with.
+        """Train for one round, rolling back if the logits are not finite.
+
+        The first retry starts from the last commit, without the updates merged since; the second from the
+        initial adapter.
 
         Raises
         ------
         AgentError
-            They are not finite even there: the model itself does not work on this machine.
+            The logits are not finite even with the initial adapter, so the model does not work on this machine.
         """
         for earlier in (self.home.load, lambda: None):
             try:
@@ -253,24 +258,24 @@ class Agent(BaseAgent):
             except FloatingPointError as error:
                 log(WARNING, "agent %d, round %d: %s; rolling back the adapter", self.number, round, error)
                 self.count({f"refused/{Diverged.name}": 1.0})
-                self._go_back(earlier())
+                self._roll_back(earlier())
         try:
             return self._learn(round)
         except FloatingPointError as error:
             raise AgentError(f"{error}, even with the initial adapter") from None
 
-    def _go_back(self, earlier: State | None) -> None:
-        """Take adapter, optimizer and exchange of an earlier state, or those of the beginning."""
+    def _roll_back(self, earlier: State | None) -> None:
+        """Restore the adapter, optimizer and exchange from an earlier state, or from the initial state if None."""
         state = earlier or State(adapter=self.initial)
-        taken_back = ("optimizer/", PREFIX, DENSITY, CHECKPOINT_ARRAY, CONTRIBUTIONS_ARRAY)
-        kept = {name: array for name, array in self.state.arrays.items() if not name.startswith(taken_back)}
-        brought = {name: array for name, array in state.arrays.items() if name.startswith(taken_back)}
-        self.state.arrays = kept | brought
+        prefixes = ("optimizer/", PREFIX, DENSITY, CHECKPOINT_ARRAY, CONTRIBUTIONS_ARRAY)
+        retained = {name: array for name, array in self.state.arrays.items() if not name.startswith(prefixes)}
+        restored = {name: array for name, array in state.arrays.items() if name.startswith(prefixes)}
+        self.state.arrays = retained | restored
         self.state.adapter, self.state.last_seen, self.state.held = state.adapter, state.last_seen, state.held
         self.exchange.restore(self.state.arrays)
 
     def _learn(self, round: int) -> dict[str, float]:
-        """Local GRPO (eq. 7), starting from what the exchange rule says, on the agent's own skills.
+        """Run local GRPO (eq. 7) on the agent's skills, from the starting point that the exchange rule chooses.
 
         Raises
         ------
@@ -300,7 +305,7 @@ class Agent(BaseAgent):
         self.state.arrays |= {f"optimizer/{name}": array for name, array in learner.state().items()}
         self.record(report)
         self.metrics |= compared(self.state, report.attempts)
-        self._remember(report, round)
+        self._store_episodes(report, round)
         if report.verdicts:
             store_verdicts(self.home.folder, report.verdicts)
         self.earned = report.earned()
@@ -319,8 +324,8 @@ class Agent(BaseAgent):
             "reward": report.reward,
         }
 
-    def _tell(self, round: int) -> list[RewardReport]:
-        """The rewards this agent reports; empty where no agent uses them, since every byte counts."""
+    def _build_reward_reports(self, round: int) -> list[RewardReport]:
+        """Return the reward reports to send. Without a shared reward there are none, which saves bytes."""
         if not isinstance(self.recipe.reward, SharedRewardOptions):
             return []
         reports = [RewardReport(skill, mean, count) for skill, (mean, count) in self.earned.items()]
@@ -330,15 +335,18 @@ class Agent(BaseAgent):
             self.reward.hear(self.number, round, reports)
         return reports
 
-    def _letter(self, round: int) -> dict[str, bytes]:
-        """What goes beside the envelope: tasks of this round for the neighbours to try."""
-        letter = self.letters.seal(round, self.shared)
-        if letter:
-            self.metrics["letter_bytes"] = float(sum(map(len, letter.values())))
-        return letter
+    def _seal_shared_tasks(self, round: int) -> dict[str, bytes]:
+        """Seal this round's shared tasks, which are sent along with the update."""
+        messages = self.letters.seal(round, self.shared)
+        if messages:
+            self.metrics["letter_bytes"] = float(sum(map(len, messages.values())))
+        return messages
 
-    def _remember(self, report: LearnReport, round: int) -> None:
-        """Into the memory M_i, as one transaction, before the home's commit: what a kill leaves behind is rewound."""
+    def _store_episodes(self, report: LearnReport, round: int) -> None:
+        """Store the round's episodes in the memory M_i, in one transaction.
+
+        This precedes the commit; `begin` rewinds the episodes if the process is killed in between.
+        """
         if self.memory is None:
             return
         with self.timed("remember"):
@@ -350,15 +358,15 @@ class Agent(BaseAgent):
             self.metrics["difficulty"] = fmean(attempt.task.difficulty for attempt in report.attempts)
 
     def gather(self) -> None:
-        """Bring into the state what the exchange and the shared reward hold by now."""
+        """Copy the arrays of the exchange and the shared reward into the state."""
         self.state.arrays |= self.exchange.arrays()
         if isinstance(self.recipe.reward, SharedRewardOptions):
             self.state.arrays |= {f"reward/{name}": array for name, array in self.reward.state().items()}
 
     def commit(self) -> None:
-        """With the state of the exchange and of the shared reward."""
+        """Persist the adapter, the exchange and the shared reward."""
         self.gather()
         super().commit()
-        self._unkept, self._kept = None, False
+        self._unsaved_messages, self._has_journal = None, False
         if self.ledger is not None:
             self.ledger.settle(self.state)

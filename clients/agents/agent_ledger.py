@@ -1,12 +1,13 @@
-"""What an agent puts on record (`ledger`; appendix A): each round's contribution, and what it can do when evaluated.
+"""An agent's ledger records (`ledger`; appendix A): its contribution in each round and its evaluated
+capabilities.
 
-The home decides what happened: it commits a round together with the round's record, and the record is appended to the
-ledger afterwards, also when the home is opened after a kill between the two. So the ledger neither lacks a round nor
-has one twice. Nothing in a message is newer than what was appended before, so neighbours see a round's record one
+The agent's state is the source of truth. A round is committed together with its record, which is appended to
+the ledger afterwards, or on reopening if the process was killed in between. So every round is recorded
+exactly once. Messages carry only records that are already appended, so neighbours see a round's record one
 round later.
 
-Ledger messages travel beside the envelopes, one to each neighbour, by mailbox or directly. What comes in them is
-checked by `symphony_fl/society/ledger/`; refusals are counted by name.
+Each neighbour gets one ledger message along with the envelopes, through the mailbox or directly.
+`symphony_fl/society/ledger/` validates them, and rejections are counted by reason.
 """
 
 from __future__ import annotations
@@ -56,21 +57,21 @@ from symphony_fl.society.ledger.wire import is_ledger_message
 from symphony_fl.society.offers.accounts import Account, accounts
 from symphony_fl.society.offers.settlements import Settlements
 
-# Arrays of the home:
+# Arrays in the agent's state:
 RECORD = "ledger/record"  # of the last round, uint8
 PLACE = "ledger/place"  # int64 [1]: records in the log before it
 MERGED = "ledger/merged"  # int64 [k, 2]: sender and round of every update merged since
 
 
 class AgentLedger:
-    """One agent's ledger, while it takes part in a run.
+    """One agent's ledger during a run.
 
     Parameters
     ----------
-    home : held by the caller. The ledger lies beside the key, so a device has one for all its runs.
-    recipe : of the run.
-    exchange : the agent's, for its number, key, run and graph.
-    state : of the home; a record that a kill kept from the ledger is appended now.
+    home : locked by the caller. The ledger is stored next to the key, so a device has one for all its runs.
+    recipe : the run's recipe.
+    exchange : provides the agent's number, key, run and graph.
+    state : the agent's state. If a crash left its record out of the ledger, the record is appended now.
     """
 
     def __init__(self, home: Home, recipe: Recipe, exchange: Exchange, state: State) -> None:
@@ -83,11 +84,12 @@ class AgentLedger:
         self._ledger.close()
 
     def open(self, state: State, mail: Mapping[str, bytes]) -> tuple[dict[str, bytes], dict[str, float]]:
-        """Take the ledger messages out of the mail: (the rest of it, refusals by name).
+        """Process the ledger messages. Return the other messages and the rejection counts.
 
-        Of each neighbour the last one is read: it brings what those before it did, and bounds the time that one takes.
+        Only each neighbour's last message is read. It subsumes the earlier ones, and this bounds the time per
+        neighbour.
         """
-        gossip = self._gossip(state)
+        gossip = self._create_gossip(state)
         rest, last = {}, {}
         for label, data in mail.items():
             sender = state.roster.get(handed_over_by(label))
@@ -102,18 +104,19 @@ class AgentLedger:
         return rest, {f"refused/{name}": float(count) for name, count in gossip.refused.items()}
 
     def merged(self, state: State, sender: int, round: int) -> None:
-        """An update of that agent was merged: this agent's next record confirms it."""
+        """Record a merged update, which this agent's next ledger record confirms."""
         rows = state.arrays.get(MERGED, np.zeros((0, 2), np.int64))
         state.arrays[MERGED] = np.concatenate([rows, [[sender, round]]])[-MAX_MERGED:]
 
     def seal(
         self, state: State, round: int, outbox: Mapping[str, bytes], earned: Mapping[str, tuple[float, int]]
     ) -> tuple[dict[str, bytes], dict[str, float]]:
-        """Put the round's record into the state, to be committed with it: (messages for the neighbours, figures).
+        """Add the round's record to the state for the next commit. Return the neighbours' messages and the
+        metrics.
 
         Parameters
         ----------
-        outbox : what the agent sends otherwise.
+        outbox : the agent's other outgoing messages.
         earned : skill -> mean reward and attempts of the round.
         """
         topology = self._exchange.topology
@@ -132,7 +135,7 @@ class AgentLedger:
         )
         state.arrays[RECORD] = np.frombuffer(encode(record), np.uint8)
         state.arrays[PLACE] = np.array([self._ledger.history(self._ledger.log).size])
-        gossip, messages = self._gossip(state), {}
+        gossip, messages = self._create_gossip(state), {}
         for neighbour in neighbours:
             if str(neighbour) in state.roster:
                 message = gossip.message_for(state.roster[str(neighbour)], time.time())
@@ -145,12 +148,12 @@ class AgentLedger:
             self._ledger.append_once(state.arrays[RECORD].tobytes(), int(state.arrays[PLACE][0]))
 
     def evaluated(self, state: State, figures: Mapping[str, float], solved: str) -> None:
-        """Put on record what the agent can do now; not again where the last record says it of this adapter.
+        """Record the measured capabilities, unless the last record already covers this adapter.
 
         Parameters
         ----------
         figures : "accuracy/<skill>", mean reward on the run's held-out tasks.
-        solved : a 1 or a 0 for every one of them.
+        solved : a 1 or a 0 for each held-out task.
         """
         size, adapter = self._ledger.history(self._ledger.log).size, digest(state.adapter)
         for last in map(decode, self._ledger.records(self._ledger.log, size - 1)):
@@ -169,20 +172,23 @@ class AgentLedger:
         self._ledger.append([encode(CapabilityRecord(statement))])
 
     def capabilities(self) -> Capabilities | None:
-        """What the agent last put on record that it can do with this base model; None where that no longer holds."""
+        """Return the last recorded capabilities; None if they have expired or are for another base model or key."""
         for record in map(decode, reversed(self._ledger.records(self._ledger.log))):
             if isinstance(record, CapabilityRecord):
                 try:
-                    found = open_capabilities(record.statement, time.time())
+                    capabilities = open_capabilities(record.statement, time.time())
                 except Refusal:  # expired
                     return None
                 exchange = self._exchange
-                same = found.resources.base == exchange.session.base and found.issuer == exchange.did
-                return found if same else None
+                is_current = (
+                    capabilities.resources.base == exchange.session.base
+                    and capabilities.issuer == exchange.did
+                )
+                return capabilities if is_current else None
         return None
 
     def checked(self, did: str, passed: bool, nonce: bytes) -> None:
-        """Put on record whether a neighbour showed its resources (`clients/transport/resource_checks.py`)."""
+        """Record whether a neighbour passed a resource challenge (`clients/transport/resource_checks.py`)."""
         digest = hashlib.sha256(nonce).digest()[:DIGEST_BYTES]
         outcome = Measurement("resources", "challenges", float(passed), 1, digest)
         base, now = self._exchange.session.base, int(time.time())
@@ -190,13 +196,15 @@ class AgentLedger:
         self._ledger.append([encode(EndorsementRecord(statement))])
 
     def settled(self, settlements: Settlements) -> dict[str, Account]:
-        """Put on record what this agent credits to others for answers; what each gave and took, by all logs here."""
+        """Record the credit given to other agents for their answers, and return the accounts from all local
+        logs.
+        """
         if records := settlements.records(self._exchange.key, time.time()):
             self._ledger.append(records)
-        found = evidence_of([audit(copy) for copy in read_copies(self._ledger.path)])
-        others = [one for one in found if one.checker != self._ledger.log]
-        own = settlements.evidence(self._ledger.log)
-        return accounts([*others, *own], self._ledger.log, settlements.done)
+        evidence = evidence_of([audit(copy) for copy in read_copies(self._ledger.path)])
+        others = [one for one in evidence if one.checker != self._ledger.log]
+        own_evidence = settlements.evidence(self._ledger.log)
+        return accounts([*others, *own_evidence], self._ledger.log, settlements.done)
 
-    def _gossip(self, state: State) -> LedgerGossip:
+    def _create_gossip(self, state: State) -> LedgerGossip:
         return LedgerGossip(self._ledger, self._exchange.key, frozenset(state.roster.values()))

@@ -1,8 +1,8 @@
-"""On what terms an agent answers others' requests, and its answers (`requests`; section 5.4.2).
+"""An agent's bids and answers for other agents' requests (`requests`; section 5.4.2).
 
-Requests are answered between training steps, with the adapter of the last whole round and the updates merged
-since. What the agent says that it can do is what it measured on held-out tasks and put
-on record (`agent_ledger.py`).
+Requests are answered between training steps, with the adapter of the last completed round and the updates
+merged since. The agent advertises the capabilities that it measured on held-out tasks and recorded
+(`agent_ledger.py`).
 """
 
 from __future__ import annotations
@@ -27,9 +27,9 @@ from symphony_fl.society.offers.settlements import price
 from symphony_fl.society.requirements import Requirements
 from symphony_fl.storage.private import EdgeError
 
-MOST = 16  # requests that may wait; beyond them the agent does not bid
-FIRST = 1.0  # seconds that an answer is expected to take, before any was given
-RECENT = 0.2  # weight of the newest answer in that expectation
+MOST = 16  # pending requests, beyond which the agent does not bid
+FIRST = 1.0  # initial estimate of the seconds per answer
+RECENT = 0.2  # weight of the newest answer in that estimate
 
 
 class RequestAnswering:
@@ -55,36 +55,38 @@ class RequestAnswering:
         self.evaluated()
 
     def evaluated(self) -> None:
-        """The agent may have measured itself anew."""
-        assert self._agent.ledger is not None  # check_recipe sees to it
+        """Reload the capabilities and the calibration curve after an evaluation."""
+        assert self._agent.ledger is not None  # ensured by check_recipe
         self.capabilities = self._agent.ledger.capabilities()
         self._curve = read_curve(self._agent.home.folder)
 
     def lease(self, addresses: Sequence[str]) -> bytes | None:
-        """What the agent registers with from now on; None while it has nothing to show."""
-        now, shown = time.time(), self.capabilities
-        if shown is None or shown.expires <= now:
+        """Return a signed lease for the registry, or None without valid capabilities."""
+        now, capabilities = time.time(), self.capabilities
+        if capabilities is None or capabilities.expires <= now:
             return None
-        return seal_lease(self._agent.key, now, shown.data, addresses, self.load)
+        return seal_lease(self._agent.key, now, capabilities.data, addresses, self.load)
 
     @property
     def load(self) -> float:
-        """0 where nothing waits, towards 1 the more there is."""
+        """The load in [0, 1), which grows with the number of pending requests."""
         return len(self.waiting) / (1 + len(self.waiting))
 
     def offer(self, wanted: Requirements, left: float) -> Terms | None:
-        """The terms of a bid; None where a skill was not measured, or the answer would come too late."""
+        """Return the terms of a bid, or None if the queue is full, a skill is unmeasured or the answer would
+        be late.
+        """
         measured = {} if self.capabilities is None else {s.skill: s.score for s in self.capabilities.skills}
         seconds = self._seconds * (1 + len(self.waiting))
         if len(self.waiting) >= MOST:
             return None
         if not wanted.skills or not measured.keys() >= set(wanted.skills) or seconds > left:
             return None
-        asks = price(self._agent.recipe.offers, self._seconds)
-        return Terms(min(measured[skill] for skill in wanted.skills), 1.0, self.load, seconds, asks)
+        asking_price = price(self._agent.recipe.offers, self._seconds)
+        return Terms(min(measured[skill] for skill in wanted.skills), 1.0, self.load, seconds, asking_price)
 
     def answer(self, payload: bytes) -> tuple[bytes | None, bytes]:
-        """(the answer as a payload, None where there is none; the digest of the adapter that gave it)."""
+        """Return the answer's payload (None without an answer) and the digest of the adapter that produced it."""
         (answer,), adapter = self.answer_batch([(payload, math.inf, lambda partial: None)])
         return answer, adapter
 
@@ -92,7 +94,7 @@ class RequestAnswering:
         self, tasks: Sequence[tuple[bytes, float, Callable[[bytes], None]]]
     ) -> tuple[list[bytes | None], bytes]:
         """Answer (payload, deadline, receiver of partial answers) tasks together. Return as `answer` does."""
-        began, agent = time.perf_counter(), self._agent
+        start, agent = time.perf_counter(), self._agent
         orders = {}
         for index, (payload, deadline, report) in enumerate(tasks):
             try:
@@ -105,7 +107,7 @@ class RequestAnswering:
         responder = Responder(agent.policy, agent.recipe, agent.number, *details)
         with agent.policy.holding(agent.state.adapter):
             answers = dict(zip(orders, responder.answer(list(orders.values())), strict=True))
-        self.took = (time.perf_counter() - began) / len(tasks)
+        self.took = (time.perf_counter() - start) / len(tasks)
         self._seconds += RECENT * (self.took - self._seconds)
         return [answers.get(index) for index in range(len(tasks))], digest(agent.state.adapter)
 

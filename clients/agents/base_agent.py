@@ -1,6 +1,6 @@
-"""What every agent has, whatever it does in a run: home, identity, known keys, policy, state and books.
+"""The base class of all agents: state directory, identity, known keys, policy, state and metrics.
 
-`agent.py` learns by itself and gossips; `rollout_agent.py` is the trainer and the workers of `centralized`.
+`agent.py` trains and gossips; `rollout_agent.py` is the base of the trainer and the workers of `centralized`.
 """
 
 from __future__ import annotations
@@ -22,21 +22,21 @@ from symphony_fl.exchange.flat import digest
 from symphony_fl.identity.did_key import did_from_public_key, public_key_of
 from symphony_fl.learning.report import LearnReport
 
-START = "start"  # the array of a theta_0 that is not of this machine's making
+START = "start"  # name of the array that holds a theta_0 adopted from a neighbour
 
 
 class BaseAgent:
-    """An agent opened from its home. The process's one policy carries its adapter from here on.
+    """An agent opened from its state directory. It loads its adapter into the process's single policy.
 
     Parameters
     ----------
     home : locked by the caller
     number : the agent's stable number, 0..N-1
-    recipe : of the run, checked
-    outboxes : rounds whose outboxes and reports the home keeps
+    recipe : the run's validated recipe
+    outboxes : number of rounds whose outboxes and reports are retained
     """
 
-    unit = "round"  # what the agent's rounds are called in errors
+    unit = "round"  # the word for a round in error messages
 
     def __init__(self, home: Home, number: int, recipe: Recipe, outboxes: int) -> None:
         self.home = home
@@ -44,9 +44,9 @@ class BaseAgent:
         self.recipe = recipe
         self.outboxes = outboxes
         self.policy = recipe_policy(recipe, number)
-        self.initial, self.base = recipe_start(recipe, self.policy, number)  # the same on all of a rank
-        loaded, self.damage = home.open()  # what had to be put right in the home, until it is reported
-        self.founded = loaded is None  # the home was empty
+        self.initial, self.base = recipe_start(recipe, self.policy, number)  # equal for all agents of a rank
+        loaded, self.damage = home.open()  # repaired corruption, until it is reported
+        self.founded = loaded is None  # the state directory was empty
         self.state = loaded if loaded is not None else State(adapter=self.initial)
         if START in self.state.arrays:  # a neighbour's, see `common_start.py`
             self.initial = self.state.arrays[START]
@@ -60,52 +60,57 @@ class BaseAgent:
 
     @property
     def base_digest(self) -> str:
-        """Of the base model, hexadecimal."""
+        """The base model's digest, in hexadecimal."""
         return self.policy.base.digest.hex()
 
     def begin(self) -> None:
-        """Before each message: no figures yet but that of a restored home."""
+        """Reset the metrics before a message. Only the flag for a restored state directory remains."""
         self.metrics = {"home_restored": 1.0} if self.damage else {}
 
     def close(self) -> None:
-        """Let go of the files of the home; by default none is held open."""
+        """Close any open files. The base class has none."""
 
     def begin_with(self, start: np.ndarray) -> None:
-        """Keep another theta_0, float32 [P], for one's own: it acts once the agent is opened anew."""
+        """Persist another theta_0, float32 [P]. It takes effect when the agent is reopened."""
         self.state.arrays[START] = start
         self.state.adapter = start
         self.commit()
 
     def adopt(self, adapter: np.ndarray) -> None:
-        """Take a server's averaged adapter, float32 [P], for one's own (FedAvg)."""
+        """Replace the adapter with the server's average, float32 [P] (FedAvg)."""
         raise self.not_served()
 
     def give(self) -> np.ndarray:
-        """The adapter itself, float32 [P], for a server that averages adapters (FedAvg)."""
+        """Return the full adapter, float32 [P], for the server to average (FedAvg)."""
         raise self.not_served()
 
     def not_served(self) -> AgentError:
-        """An adapter leaves a device, or comes to it, as a whole only where the recipe says so: a relay could ask."""
+        """Return the error for a full-adapter transfer that the recipe does not allow; any relay could
+        request one.
+        """
         return AgentError(
             f"strategy {self.recipe.strategy.name!r} does not exchange full adapters with the server"
         )
 
     def admit(self, roster: Mapping[int, str], rotations: bytes, newest: int | None = None) -> None:
-        """Take the keys that are new in the roster; `newest` as of `KnownKeys.admit`. They are on disk before anything
-        is answered: the first key heard must be persisted, or another could be accepted later."""
-        known = dict(self.state.roster)
+        """Accept the roster's new keys. `newest` is as for `KnownKeys.admit`.
+
+        New keys are committed before any reply. Otherwise another key could be accepted for the same agent
+        after a restart.
+        """
+        previous_roster = dict(self.state.roster)
         self.count(self.known_keys.admit(self.state, roster, rotations, newest))
-        if self.state.roster != known:
+        if self.state.roster != previous_roster:
             self.commit()
 
     def count(self, figures: Mapping[str, float]) -> None:
-        """Into the metrics; what several parts refuse under one name is added up."""
+        """Add values to the metrics. Rejection counts accumulate; other values are overwritten."""
         for name, value in figures.items():
             before = self.metrics.get(name, 0.0) if name.startswith("refused/") else 0.0
             self.metrics[name] = before + value
 
     def record(self, report: LearnReport) -> None:
-        """What a learner says of its round, into the metrics."""
+        """Add a learner's report to the metrics."""
         self.metrics |= {f"reward/{skill}": value for skill, value in report.rewards.items()}
         self.metrics |= {
             "reward/local": report.reward,
@@ -119,17 +124,17 @@ class BaseAgent:
         self.metrics |= {f"seconds/{part}": value for part, value in report.seconds.items()} | report.figures
 
     def repeated(self, round: int) -> Report | None:
-        """What was answered when this round was first asked for; None if it was not.
+        """Return the stored report of a round that was already trained, or None for a new round.
 
         Raises
         ------
         AgentError
-            The round lies behind the last one, and its report is gone.
+            The round is older than the last one, and its report is gone.
         """
         if round in self.state.reports:
-            kept = self.state.reports[round]
+            stored = self.state.reports[round]
             outbox = self.state.outbox.get(round, {})
-            return Report(kept["averaged"], kept["metrics"] | self.metrics, kept["adapter"], outbox)
+            return Report(stored["averaged"], stored["metrics"] | self.metrics, stored["adapter"], outbox)
         if round <= self.state.round:
             raise AgentError(
                 f"cannot repeat {self.unit} {round}: the agent has finished {self.unit} {self.state.round} "
@@ -140,7 +145,7 @@ class BaseAgent:
     def finish(
         self, round: int, averaged: dict[str, float], adapter: str, outbox: dict[str, bytes]
     ) -> Report:
-        """The round is done: one commit."""
+        """Commit the round's report and outbox together with the state, and return the report."""
         self.metrics |= collect_resource_metrics(self.recipe)
         self.state.round = round
         self.state.outbox[round] = outbox
@@ -150,21 +155,21 @@ class BaseAgent:
         return Report(averaged, self.metrics, adapter, outbox)
 
     def commit(self) -> None:
-        """The state, onto disk, as a whole."""
+        """Persist the whole state atomically."""
         self.home.commit(self.state, self.outboxes)
 
     def adapter_digest(self) -> str:
-        """Of the agent's adapter as it is now, hexadecimal."""
+        """Return the digest of the current adapter, in hexadecimal."""
         return digest(self.state.adapter).hex()
 
     def kept(self, prefix: str) -> dict[str, np.ndarray]:
-        """The home's arrays below a prefix, without it."""
+        """Return the state's arrays whose names start with `prefix`, with the prefix removed."""
         arrays = self.state.arrays
         return {name.removeprefix(prefix): arrays[name] for name in arrays if name.startswith(prefix)}
 
     @contextmanager
     def timed(self, part: str) -> Iterator[None]:
-        """Seconds of the block, into the metrics."""
+        """Record the block's duration as the metric `seconds/<part>`."""
         start = time.perf_counter()
         try:
             yield

@@ -1,8 +1,8 @@
-"""Where theta_0 is trained, another processor may round it differently: such an agent takes a neighbour's, once.
+"""Adoption of a neighbour's theta_0, when theta_0 is trained and this agent's CPU rounded it differently.
 
-It does so before its first round only, and from a key of the roster. The other adapter may be at most twice as far from
-the untrained one as its own. Every envelope names the digest of theta_0 as part of its base: an agent that was given
-another one than the others have is refused by them, and refuses them.
+An agent adopts one only before its first round, and only from a key in the roster. The adopted adapter may be
+at most twice as far from the untrained adapter as its own. Every envelope includes the digest of theta_0 in
+its base, so agents with different initial adapters reject each other's updates.
 """
 
 from __future__ import annotations
@@ -18,11 +18,13 @@ from symphony_fl.exchange.flat import digest
 from symphony_fl.exchange.messages.start_message import open_start, seal_start
 
 FARTHEST = 2.0
-"""How long the way to a neighbour's theta_0 may be, as a multiple of the way to one's own."""
+"""Maximum distance of a neighbour's theta_0 from the untrained adapter, as a multiple of the agent's own
+distance.
+"""
 
 
 def answer_start(agent: BaseAgent, content: RecordDict) -> RecordDict:
-    """The agent's theta_0, signed; or, where the message brings a neighbour's, the digest of what it begins with now.
+    """Reply with the signed theta_0, or adopt the one in the message and reply with its digest.
 
     Raises
     ------
@@ -31,26 +33,27 @@ def answer_start(agent: BaseAgent, content: RecordDict) -> RecordDict:
     """
     if not isinstance(agent, Agent) or not agent.recipe.gossips:
         raise agent.not_served()
-    brought = unpack_envelopes(content, MAIL)
-    if not brought:
+    received = unpack_envelopes(content, MAIL)
+    if not received:
         return RecordDict({OUTBOX: pack_envelopes({START: show_start(agent)})})
-    start = take_start(agent, brought.get(START, b""), unpack_roster(content))
+    start = take_start(agent, received.get(START, b""), unpack_roster(content))
     return RecordDict({CONFIG: ConfigRecord({START: digest(start).hex()})})
 
 
 def show_start(agent: Agent) -> bytes:
-    """The agent's theta_0, signed."""
-    return seal_start(_bound(agent), agent.key, agent.initial)
+    """Return the agent's theta_0, signed."""
+    return seal_start(_build_signing_context(agent), agent.key, agent.initial)
 
 
 def take_start(agent: Agent, data: bytes, roster: dict[int, str]) -> np.ndarray:
-    """Begin with the theta_0 in a neighbour's message, float32 [P]. It is on disk when this returns, and acts once the
-    agent is opened anew.
+    """Adopt and return the theta_0 in a neighbour's message, float32 [P].
+
+    It is persisted before this returns, and takes effect when the agent is reopened.
 
     Raises
     ------
     AgentError
-        The agent has begun already, or the adapter is too far away.
+        The agent has already finished a round, or the adapter is too far away.
     Refusal
         See `open_start`.
     """
@@ -58,19 +61,19 @@ def take_start(agent: Agent, data: bytes, roster: dict[int, str]) -> np.ndarray:
         raise AgentError(f"cannot replace the initial adapter: round {agent.state.round} is already finished")
     agent.admit(roster, b"")
     others = [did for did in agent.state.roster.values() if did != agent.did]
-    start = open_start(data, _bound(agent), agent.initial.size, others)
+    start = open_start(data, _build_signing_context(agent), agent.initial.size, others)
     untrained = agent.policy.initial(agent.recipe.seed)
-    way, most = _distance(start, untrained), FARTHEST * _distance(agent.initial, untrained)
-    if way > most:
+    distance, limit = _distance(start, untrained), FARTHEST * _distance(agent.initial, untrained)
+    if distance > limit:
         raise AgentError(
-            f"a neighbour's initial adapter is at distance {way:.3g} from the untrained adapter; "
-            f"the limit is {most:.3g}"
+            f"a neighbour's initial adapter is at distance {distance:.3g} from the untrained adapter; "
+            f"the limit is {limit:.3g}"
         )
     agent.begin_with(start)
     return start
 
 
-def _bound(agent: Agent) -> bytes:
+def _build_signing_context(agent: Agent) -> bytes:
     return agent.exchange.session.run + agent.policy.base.digest + agent.policy.layout.digest
 
 

@@ -1,13 +1,13 @@
-"""How much executor time an agent spends on each neighbour's tasks: an account per sender, kept in the home.
+"""The budget of executor time for each neighbour's tasks: one persisted account per sender.
 
-A sender's debt is the seconds its tasks ran here. Its next task message may use ``SECONDS`` less that debt, and each
-round of this agent lowers every debt by ``REGAINED``. A task message that uses up its allowance is taken to hold
-programs that hang: its author's debt becomes ``OVERDRAWN``. Then none of that author's tasks run for eight rounds, and
-the rounds after that allow them little time.
+A sender's debt is the number of seconds that its tasks ran here. Its next task message may use ``SECONDS``
+minus that debt, and each round of this agent lowers every debt by ``REGAINED``. A message that exhausts its
+allowance is assumed to contain programs that hang, and its sender's debt becomes ``OVERDRAWN``. None of that
+sender's tasks then run for eight rounds, and the following rounds allow them little time.
 
-Seconds are measured, so accounts differ between machines. What honest senders get does not differ: a task can be
-shared only if it ended within the sender's own limit, and it usually took a thousandth of that. One round gives back
-more than a message of such tasks uses.
+Seconds are measured, so accounts differ between machines, but honest senders are unaffected. A task can be
+shared only if it finished within the sender's own limit, and usually takes a thousandth of that. One round
+restores more time than a message of such tasks uses.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ OVERDRAWN = 2 * SECONDS
 
 
 def allowance_of(state: State, sender: str) -> Allowance:
-    """The executor time that a task message of this did:key may use now."""
+    """Return the executor time that a task message from this did:key may use now."""
     return Allowance(SECONDS - _debt(state, sender))
 
 
@@ -32,5 +32,5 @@ def charge(state: State, sender: str, seconds: float, overdrawn: bool) -> None:
 
 
 def _debt(state: State, sender: str) -> float:
-    noted, debt = state.debts.get(sender, (state.round, 0.0))
-    return max(0.0, debt - REGAINED * (state.round - noted))
+    charged_round, debt = state.debts.get(sender, (state.round, 0.0))
+    return max(0.0, debt - REGAINED * (state.round - charged_round))

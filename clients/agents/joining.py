@@ -1,11 +1,12 @@
-"""How an agent joins a running network (`guests`): it takes the state for which most agents vouch, and refuses others.
+"""State transfer to an agent that joins a running network (`guests`).
 
-The server carries the messages and decides nothing. Each agent signs the digest of the state that it shares with the
-others (`clients/exchange/joining.py`); one of them gives the state itself. A newcomer needs the word of more than half
-of the recipe's agents, by the keys that it knows. So fewer than half of them cannot give it another state, and neither
-can the server.
+The server only relays messages. Each agent signs the digest of the shared state
+(`clients/exchange/joining.py`), and one of them sends the state itself. The late joiner requires signatures
+from more than half of the recipe's agents, under keys that it knows. So neither a minority of agents nor the
+server can give it a false state.
 
-A large state travels in chunks. The newcomer stores them on disk and names the offset from which to continue.
+A large state is sent in chunks. The late joiner stores them on disk and replies with the offset to resume
+from.
 """
 
 from __future__ import annotations
@@ -46,19 +47,21 @@ from symphony_fl.exchange.replication.packets import CHECKPOINT, BlobId, Chunk, 
 from symphony_fl.refusals import Refusal, WrongState
 from symphony_fl.storage.folders import write_atomically
 
-STATE, LATER = "state", "later"  # what labels begin with
+STATE, LATER = "state", "later"  # label prefixes
 SNAPSHOT = "state-transfer"  # file in the sender's state directory
 MAX_TRANSFER_BYTES = 1 << 30
 
 
 def answer_state(agent: BaseAgent, content: RecordDict) -> RecordDict:
-    """The agent's word for the shared state, with the state itself where the message wants the whole; or, where it
-    brings a state, the digest of the adapter that the agent goes on from.
+    """Answer a `state` message.
+
+    An existing agent replies with its signature of the shared state or, on request, the state itself. A late
+    joiner loads the state in the message and replies with the digest of its new adapter.
 
     Raises
     ------
     AgentError
-        The run takes no guests, or the agent is not where the message takes it to be.
+        The run allows no late joiners, or the agent is not at the requested round.
     Refusal
         See `take_state`.
     """
@@ -66,24 +69,24 @@ def answer_state(agent: BaseAgent, content: RecordDict) -> RecordDict:
         raise agent.not_served()
     round = config_value(content, ROUND, int)
     agent.admit(unpack_roster(content), unpack_rotations(content), round)
-    brought = unpack_envelopes(content, MAIL)
-    if CHUNK in brought:
+    received = unpack_envelopes(content, MAIL)
+    if CHUNK in received:
         blob = BlobId(round, CHECKPOINT, config_value(content, CHECKSUM, bytes)[:20])
         chunk = Chunk(
-            blob, config_value(content, OFFSET, int), config_value(content, SIZE, int), brought.pop(CHUNK)
+            blob, config_value(content, OFFSET, int), config_value(content, SIZE, int), received.pop(CHUNK)
         )
         downloads = Downloads(agent.home.folder / "downloads")
         downloads.discard_before(round)
         data = downloads.add(chunk, MAX_TRANSFER_BYTES)
         if data is None:
             return RecordDict({CONFIG: ConfigRecord({OFFSET: downloads.read_offset(blob)})})
-        brought = unpack_bundle(data, MAX_ENVELOPES) | brought
+        received = unpack_bundle(data, MAX_ENVELOPES) | received
     elif OFFSET in content.config_records[CONFIG]:
         return _send_chunk(
             agent, round, config_value(content, OFFSET, int), config_value(content, LENGTH, int)
         )
-    if brought:
-        take_state(agent, brought, round)
+    if received:
+        take_state(agent, received, round)
         return RecordDict({CONFIG: ConfigRecord({"adapter": agent.adapter_digest()})})
     return RecordDict({OUTBOX: pack_envelopes(show_state(agent, round, config_value(content, WHOLE, bool)))})
 
@@ -105,7 +108,10 @@ def _send_chunk(agent: Agent, round: int, offset: int, length: int) -> RecordDic
 
 
 def show_state(agent: Agent, round: int, whole: bool) -> dict[str, bytes]:
-    """What a newcomer needs of this agent, which has finished that round. Raises AgentError where it has not."""
+    """Return the signed digest of the shared state after `round`, or the state itself if `whole`.
+
+    Raises AgentError if the agent is at another round.
+    """
     if agent.state.round != round:
         raise AgentError(
             f"cannot share the state of round {round}: this agent is at round {agent.state.round}"
@@ -114,19 +120,18 @@ def show_state(agent: Agent, round: int, whole: bool) -> dict[str, bytes]:
     vouch = seal_vouch(agent.key, agent.exchange.session.run, round, shared.digest)
     if not whole:
         return {VOUCH: vouch}
-    return {STATE: shared.to_bytes()} | {f"{LATER}/{place}": data for place, data in enumerate(later)}
+    return {STATE: shared.to_bytes()} | {f"{LATER}/{index}": data for index, data in enumerate(later)}
 
 
 def take_state(agent: Agent, brought: Mapping[str, bytes], round: int) -> None:
-    """Go on from the state in this mail, as if the agent had been there in all rounds up to this one. It is on disk
-    when this returns.
+    """Load and commit the received state, as if the agent had taken part in all rounds up to `round`.
 
     Raises
     ------
     AgentError
-        The agent is one of the recipe's, which keep what they have learnt.
+        The agent is one of the recipe's initial agents, whose progress is never overwritten.
     Refusal
-        WrongState: fewer than most agents vouch for it. TooLarge, or the bytes are damaged; see `read_digest`.
+        WrongState: no majority signed it. TooLarge, or the bytes are corrupt; see `read_digest`.
     """
     agents = agent.recipe.agents
     if agent.number < agents:
@@ -138,24 +143,24 @@ def take_state(agent: Agent, brought: Mapping[str, bytes], round: int) -> None:
             f"cannot load the state of round {round}: this agent has already finished round {agent.state.round}"
         )
     digest, head, total = read_digest(brought.get(STATE, b""), agent.exchange.layout.size)
-    known = {did for number, did in agent.state.roster.items() if int(number) < agents}
-    said: dict[str, bytes] = {}
+    initial_dids = {did for agent_id, did in agent.state.roster.items() if int(agent_id) < agents}
+    digests_by_signer: dict[str, bytes] = {}
     for label, data in brought.items():
         if label.startswith(VOUCH):
             try:
-                did, theirs = open_vouch(data, agent.exchange.session.run, round)
+                did, signed_digest = open_vouch(data, agent.exchange.session.run, round)
             except Refusal as error:
                 agent.count({f"refused/{error.name}": 1.0})
                 continue
-            if did in known:
-                said.setdefault(did, theirs)
-    votes = Counter(said.values())[digest]
+            if did in initial_dids:
+                digests_by_signer.setdefault(did, signed_digest)
+    votes = Counter(digests_by_signer.values())[digest]
     if votes <= agents // 2:
         raise WrongState(
             f"only {votes} of {agents} agents confirmed this state; {agents // 2 + 1} are required"
         )
     go_on_from(agent.exchange, agent.state, read_state(head, total), round)
     later = [data for label, data in brought.items() if label.startswith(LATER)]
-    mail = {mail_label(agent.number, round, place): data for place, data in enumerate(later)}
-    agent.merge(mail, {}, keep=False, newest=round)
+    messages = {mail_label(agent.number, round, index): data for index, data in enumerate(later)}
+    agent.merge(messages, {}, keep=False, newest=round)
     agent.commit()

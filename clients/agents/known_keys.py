@@ -1,9 +1,10 @@
-"""Which key belongs to which agent: pinned by the device's owner, else by the first roster that names the agent.
+"""The mapping from agents to keys: pinned by the device's owner, or else taken from the first roster with the
+agent.
 
-The roster comes with every message from the SuperLink's operator. A key that differs from the known one is refused and
-counted as `refused/wrong_peer`, and the known key stays. The exception: the known key itself signed the rotation to the
-new one (`identity/rotation.py`). The old key then counts for earlier rounds only. The home keeps the statements it
-accepted. With them it refuses a rotation back to an earlier key, and pins that name an agent's earlier key stay valid.
+The SuperLink's operator sends the roster with every message. A key that differs from the known one is
+rejected and counted as `refused/wrong_peer`, unless the known key signed a rotation to it
+(`identity/rotation.py`). The old key is then valid for earlier rounds only. Accepted rotations are persisted,
+so that a rotation back to an earlier key is rejected and pins of an agent's earlier key stay valid.
 """
 
 from __future__ import annotations
@@ -21,25 +22,25 @@ from symphony_fl.identity.key_agreement import agreement_public_key
 from symphony_fl.identity.rotation import ROTATION_BYTES, Rotation, earlier_keys, follow, read_rotations
 from symphony_fl.refusals import Oversized, Refusal, WrongPeer
 
-KEPT = "peers/rotations"  # the home's array of accepted statements, uint8
+KEPT = "peers/rotations"  # the state's array of accepted rotations, uint8
 MOST_ROTATIONS = 4096  # in one message
 
 
 class KnownKeys:
-    """The keys one agent goes by.
+    """The keys that one agent trusts.
 
     Parameters
     ----------
-    state : of the agent's home; its roster is brought in line with the pins
-    number, did : the agent's own
-    rotations : the agent's own changes of keys
-    agents : of the run
-    pins : of the device's owner, or None
+    state : the agent's state; its roster is updated to match the pins
+    number, did : the agent's own number and key
+    rotations : the agent's own key rotations
+    agents : the number of agents in the run
+    pins : the keys pinned by the device's owner, or None
 
     Raises
     ------
     PinsError
-        The pins name another key for this very agent.
+        The pins name another key for this agent.
     """
 
     def __init__(
@@ -50,23 +51,25 @@ class KnownKeys:
         self.agents = agents
         self.pins = pins
         if pins is not None:
-            mine = pins.agents.get(number, "none")
-            if did not in (mine, *(step.new for step in follow(mine, read_rotations(rotations)))):
-                raise PinsError(f"{pins.source}: agents.{number} = {mine}, but this agent's key is {did}")
-            kept = read_rotations(_kept(state))
-            known = {
-                other: [pin, *(step.new for step in follow(pin, kept))][-1]
+            pinned_did = pins.agents.get(number, "none")
+            if did not in (pinned_did, *(step.new for step in follow(pinned_did, read_rotations(rotations)))):
+                raise PinsError(
+                    f"{pins.source}: agents.{number} = {pinned_did}, but this agent's key is {did}"
+                )
+            accepted = read_rotations(_read_accepted_rotations(state))
+            pinned_keys = {
+                other: [pin, *(step.new for step in follow(pin, accepted))][-1]
                 for other, pin in pins.agents.items()
                 if other < agents
             }
-            state.roster = {str(other): current for other, current in known.items()}
+            state.roster = {str(other): current for other, current in pinned_keys.items()}
         state.roster[str(number)] = did
-        _replaced(state, number, earlier_keys(did, read_rotations(rotations)), state.round)
+        _retire_keys(state, number, earlier_keys(did, read_rotations(rotations)), state.round)
 
     def admit(
         self, state: State, roster: Mapping[int, str], rotations: bytes, newest: int | None = None
     ) -> dict[str, float]:
-        """Take what is new in a roster, with the statements that came along; returns refusals by name.
+        """Accept a roster's new keys and the rotations sent with it. Return the rejection counts by reason.
 
         Parameters
         ----------
@@ -81,57 +84,59 @@ class KnownKeys:
         except Refusal as error:
             counts[f"refused/{error.name}"] += 1
             statements = []
-        for number, did in roster.items():
+        for agent_id, did in roster.items():
             try:
-                self._admit(state, number, did, statements, newest)
+                self._admit(state, agent_id, did, statements, newest)
             except Refusal as error:
                 counts[f"refused/{error.name}"] += 1
         return {name: float(count) for name, count in counts.items()}
 
-    def _admit(self, state: State, number: int, did: str, statements: list[Rotation], newest: int) -> None:
-        known = state.roster.get(str(number))
-        if known == did:
+    def _admit(self, state: State, agent_id: int, did: str, statements: list[Rotation], newest: int) -> None:
+        known_did = state.roster.get(str(agent_id))
+        if known_did == did:
             return
-        if known is not None:
-            self._rotate(state, number, known, did, statements, newest)
+        if known_did is not None:
+            self._rotate(state, agent_id, known_did, did, statements, newest)
             return
-        if self.pins is not None or not 0 <= number < self.agents:
-            raise WrongPeer(f"unknown agent {number}")
+        if self.pins is not None or not 0 <= agent_id < self.agents:
+            raise WrongPeer(f"unknown agent {agent_id}")
         if did in state.roster.values():
-            raise WrongPeer(f"agent {number}: the key {did} belongs to another agent")
+            raise WrongPeer(f"agent {agent_id}: the key {did} belongs to another agent")
         try:
             agreement_public_key(public_key_from_did(did))
         except IdentityError as error:
-            raise WrongPeer(f"agent {number}: {error}") from None
-        state.roster[str(number)] = did
-        _replaced(state, number, earlier_keys(did, statements), newest)
+            raise WrongPeer(f"agent {agent_id}: {error}") from None
+        state.roster[str(agent_id)] = did
+        _retire_keys(state, agent_id, earlier_keys(did, statements), newest)
 
     def _rotate(
-        self, state: State, number: int, known: str, did: str, statements: list[Rotation], newest: int
+        self, state: State, agent_id: int, known_did: str, did: str, statements: list[Rotation], newest: int
     ) -> None:
-        """Move on to a key that the known one signed over to, with what is remembered of its holder."""
-        kept = read_rotations(_kept(state))
-        counter = max((step.counter for step in kept if step.new == known), default=0)
-        chain = follow(known, statements, counter) if number != self.number else []
-        places = [place for place, step in enumerate(chain) if step.new == did]
-        if not places or did in state.roster.values():
-            raise WrongPeer(f"agent {number} has the key {known}, not {did}")
-        steps = chain[: places[0] + 1]
-        state.arrays[KEPT] = np.frombuffer(_kept(state) + b"".join(step.data for step in steps), np.uint8)
-        state.roster[str(number)] = did
-        _replaced(state, number, [step.old for step in steps], newest)
+        """Follow a signed rotation from the known key, and move its holder's records to the new key."""
+        accepted = read_rotations(_read_accepted_rotations(state))
+        counter = max((step.counter for step in accepted if step.new == known_did), default=0)
+        chain = follow(known_did, statements, counter) if agent_id != self.number else []
+        indices = [index for index, step in enumerate(chain) if step.new == did]
+        if not indices or did in state.roster.values():
+            raise WrongPeer(f"agent {agent_id} has the key {known_did}, not {did}")
+        steps = chain[: indices[0] + 1]
+        state.arrays[KEPT] = np.frombuffer(
+            _read_accepted_rotations(state) + b"".join(step.data for step in steps), np.uint8
+        )
+        state.roster[str(agent_id)] = did
+        _retire_keys(state, agent_id, [step.old for step in steps], newest)
         accounts: tuple[dict[str, Any], ...] = (state.last_seen, state.letters, state.heard, state.debts)
         for remembered in accounts:
-            if known in remembered:
-                remembered[did] = remembered.pop(known)
+            if known_did in remembered:
+                remembered[did] = remembered.pop(known_did)
 
 
-def _replaced(state: State, number: int, dids: Sequence[str], newest: int) -> None:
-    """From now on these keys of an agent, the first ones first, count for rounds up to `newest` only."""
+def _retire_keys(state: State, agent_id: int, dids: Sequence[str], newest: int) -> None:
+    """Limit an agent's replaced keys, given oldest first, to rounds up to `newest`."""
     for did in dids:
         if did not in state.roster.values():
-            state.earlier.setdefault(did, [number, newest])
+            state.earlier.setdefault(did, [agent_id, newest])
 
 
-def _kept(state: State) -> bytes:
+def _read_accepted_rotations(state: State) -> bytes:
     return state.arrays[KEPT].tobytes() if KEPT in state.arrays else b""

@@ -25,7 +25,7 @@ from clients.protocol.messages import (
 
 
 def answer_sum(agent: BaseAgent, content: RecordDict) -> RecordDict:
-    """Sum the mail. A result is committed first, so that the agent never signs two for one round."""
+    """Sum the received updates. A result is committed first, so that the agent never signs two for one round."""
     if (
         not isinstance(agent, Agent)
         or not isinstance(agent.exchange, TreeExchange)

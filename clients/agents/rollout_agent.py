@@ -1,4 +1,6 @@
-"""What the trainer and the rollout workers of `centralized` have in common: the terms of the run, parts, the copy."""
+"""The base class of the trainer and the rollout workers of `centralized`: session, task parts and the weight
+copy.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +35,7 @@ class RolloutAgent(BaseAgent):
 
     Parameters
     ----------
-    home, number, recipe : as of `BaseAgent`
+    home, number, recipe : as for `BaseAgent`
     run : the run's name, part of everything that is signed
     """
 
@@ -41,34 +43,34 @@ class RolloutAgent(BaseAgent):
 
     def __init__(self, home: Home, number: int, recipe: Recipe, run: str) -> None:
         super().__init__(home, number, recipe, kept_outboxes(recipe))
-        self.session = self._terms(run)
-        self.form = self._form()
+        self.session = self._build_session(run)
+        self.form = self._build_rollout_form()
         self.copy = Copy(self.initial, recipe.centralized.momentum)
         self.learner = RolloutLearner(self.policy, grpo_settings(recipe))
         self.begin()
 
     def part(self, step: int, number: int) -> list[Task]:
-        """The tasks of a part of a step."""
+        """Return the tasks of one part of a step."""
         install_sources(self.recipe)
         sampler = TaskSampler(self.recipe.skills_of(self.number), self.recipe.seed)
         settings = self.learner.settings
         tasks = sampler.sample(settings.prompts, step, 0)
-        able = readable_tasks(tasks, self.policy.base, settings.form, settings.max_new_tokens)
-        if able:  # else sampling says what is wrong
-            tasks = repeated(able, settings.prompts)
+        readable = readable_tasks(tasks, self.policy.base, settings.form, settings.max_new_tokens)
+        if readable:  # otherwise sampling reports the problem
+            tasks = repeated(readable, settings.prompts)
         return dealt(tasks, number, self.recipe.centralized.parts)
 
     def refused(self, error: Refusal, count: int = 1) -> None:
-        """Counted by name; the run goes on."""
+        """Count a rejection by its reason."""
         name = f"refused/{error.name}"
         self.metrics[name] = self.metrics.get(name, 0.0) + count
 
     def keep(self, prefix: str, arrays: Mapping[str, np.ndarray]) -> None:
-        """Put these in the place of all below that prefix."""
+        """Replace all of the state's arrays under `prefix`."""
         others = {name: array for name, array in self.state.arrays.items() if not name.startswith(prefix)}
         self.state.arrays = others | {f"{prefix}{name}": array for name, array in arrays.items()}
 
-    def _terms(self, run: str) -> Session:
+    def _build_session(self, run: str) -> Session:
         recipe, layout = self.recipe, self.policy.layout
         return Session(
             run=hashlib.sha256(f"{run}\0{recipe.identity}".encode()).digest()[:16],
@@ -79,7 +81,7 @@ class RolloutAgent(BaseAgent):
             codec=recipe_codec(recipe),
         )
 
-    def _form(self) -> Form:
+    def _build_rollout_form(self) -> Form:
         options, parts = self.recipe.learner, self.recipe.centralized.parts
         return Form(
             run=self.session.run,

@@ -1,12 +1,13 @@
-"""An agent's task messages: the tasks it shows its neighbours after a round, and those it takes (section 5.1).
+"""Task messages: the tasks that an agent sends to its neighbours after a round, and those it accepts (section
+5.1).
 
-A task message travels beside the envelope, to direct neighbours only, and its bytes are counted like an envelope's.
-Accepted tasks, read and checked, wait in the home for the next round. Each refusal is counted by name, and the round
-goes on: `letters_refused/<name>` (`symphony_fl/refusals.py`) and `tasks_refused/<reason>`
-(`learning/tasks/task_sharing.py`), with these reasons of this module:
+A task message is sent along with the envelope, to direct neighbours only, and its bytes are counted in the
+same way. Accepted tasks are validated and persisted until the next round. Rejections do not stop the round.
+They are counted as `letters_refused/<name>` (`symphony_fl/refusals.py`) and `tasks_refused/<reason>`
+(`learning/tasks/task_sharing.py`). This module adds these reasons:
 
     too_many      more tasks in one message than the run's agents share
-    inbox_full    the home holds as many tasks as it may
+    inbox_full    the queue of received tasks is full
     out_of_time   the message's tasks took as much executor time as their sender has left (`executor_credit.py`)
 """
 
@@ -38,7 +39,7 @@ from symphony_fl.refusals import Refusal
 if TYPE_CHECKING:
     from symphony_fl.learning.report import Attempt
 
-INBOX = 256  # tasks that wait in a home, at most
+INBOX = 256  # maximum number of queued tasks
 
 
 class TaskSharing:
@@ -58,14 +59,14 @@ class TaskSharing:
         self.skills = tuple(recipe.tasks.skills)
 
     def seal(self, round: int, proposals: Sequence[Proposal]) -> dict[str, bytes]:
-        """Label -> task message with those proposals that fit; empty where there are none."""
+        """Return the task message by label, with the proposals that fit; empty if there are none."""
         tasks = fitting([SharedTask(*astuple(proposal)) for proposal in proposals])
         return {LETTER: seal_task_message(self.run, self.key, round, tasks)} if tasks else {}
 
     def open(
         self, state: State, letters: Sequence[bytes], senders: Collection[str], newest: int
     ) -> dict[str, float]:
-        """Take what can be taken into `state.tasks`, note each sender's newest round, and count.
+        """Queue the valid tasks in `state.tasks`, record each sender's newest round, and return the counts.
 
         Parameters
         ----------
@@ -73,51 +74,50 @@ class TaskSharing:
         newest : the highest round that a sender can have finished
         """
         counts: Counter[str] = Counter()
-        known = Signers(senders)
+        signers = Signers(senders)
         for data in letters:
             try:
-                letter = open_task_message(data, self.run, known, state.letters, newest)
+                message = open_task_message(data, self.run, signers, state.letters, newest)
             except Refusal as error:
                 counts[f"letters_refused/{error.name}"] += 1
                 continue
-            state.letters[letter.sender] = letter.round
-            self._take(state, letter, counts)
+            state.letters[message.sender] = message.round
+            self._queue_tasks(state, message, counts)
         return {name: float(count) for name, count in counts.items()}
 
-    def _take(self, state: State, letter: TaskMessage, counts: Counter[str]) -> None:
-        extra = len(letter.tasks) - self.most
+    def _queue_tasks(self, state: State, message: TaskMessage, counts: Counter[str]) -> None:
+        extra = len(message.tasks) - self.most
         if extra > 0:
             counts["tasks_refused/too_many"] += extra
-        allowance = allowance_of(state, letter.sender)
+        allowance = allowance_of(state, message.sender)
         before = allowance.left
-        for place, shared in enumerate(letter.tasks[: self.most]):
+        for index, shared in enumerate(message.tasks[: self.most]):
             if not allowance.left:
                 counts["tasks_refused/out_of_time"] += 1
                 continue
             if len(state.tasks) >= INBOX:  # before any executor runs
                 counts["tasks_refused/inbox_full"] += 1
                 continue
-            known = {task["prompt"] for task in state.tasks}
+            queued_prompts = {task["prompt"] for task in state.tasks}
             try:
-                task = accept(Proposal(*astuple(shared)), self.skills, known, allowance)
+                task = accept(Proposal(*astuple(shared)), self.skills, queued_prompts, allowance)
             except TaskRefused as error:
                 counts[f"tasks_refused/{error.reason}"] += 1
                 continue
             counts["tasks_taken"] += 1
-            state.tasks.append(_entry(task, shared, place))
+            state.tasks.append(_build_task_record(task, shared, index))
         if allowance.left < before:
-            charge(state, letter.sender, before - allowance.left, overdrawn=not allowance.left)
+            charge(state, message.sender, before - allowance.left, overdrawn=not allowance.left)
 
 
 def sort_mail(mail: Mapping[str, bytes]) -> tuple[dict[str, bytes], list[bytes]]:
-    """Envelopes by label, and task messages. The first bytes tell them apart; the server's labels do not."""
+    """Split messages into envelopes by label and task messages, by their first bytes: labels are untrusted."""
     envelopes = {label: data for label, data in mail.items() if not is_task_message(data)}
     return envelopes, [data for data in mail.values() if is_task_message(data)]
 
 
 def waiting(state: State) -> list[Task]:
-    """The tasks taken for the next round: the first of every sender, then the second of every sender, so that no
-    sender is left out."""
+    """Return the tasks queued for the next round, interleaved by sender so that no sender is left out."""
     entries = sorted(state.tasks, key=lambda entry: entry["place"])
     return [
         Task(entry["skill"], entry["prompt"], entry["answer"], entry["difficulty"], "received")
@@ -126,9 +126,10 @@ def waiting(state: State) -> list[Task]:
 
 
 def compared(state: State, attempts: Sequence[Attempt]) -> dict[str, float]:
-    """Cooperative benchmarking: how this agent fared with the tasks it was shown, and how their senders said they did.
+    """Compare this agent's success on the received tasks with their senders' (cooperative benchmarking).
 
-    received/tasks: how many of them were tried; received/own, received/told: mean success over them, here and there.
+    `received/tasks` counts the attempted tasks. `received/own` and `received/told` are the mean success on
+    them, as measured here and as reported by the senders.
     """
     rewards: dict[str, list[float]] = {}
     for attempt in attempts:
@@ -136,17 +137,17 @@ def compared(state: State, attempts: Sequence[Attempt]) -> dict[str, float]:
             rewards.setdefault(attempt.task.prompt, []).append(attempt.reward)
     if not rewards:
         return {}
-    told = [entry["success"] for entry in state.tasks if entry["prompt"] in rewards]
-    own = [sum(earned) / len(earned) for earned in rewards.values()]
+    reported_success = [entry["success"] for entry in state.tasks if entry["prompt"] in rewards]
+    own_success = [sum(task_rewards) / len(task_rewards) for task_rewards in rewards.values()]
     return {
-        "received/tasks": float(len(own)),
-        "received/own": sum(own) / len(own),
-        "received/told": sum(told) / len(told),
+        "received/tasks": float(len(own_success)),
+        "received/own": sum(own_success) / len(own_success),
+        "received/told": sum(reported_success) / len(reported_success),
     }
 
 
-def _entry(task: Task, shared: SharedTask, place: int) -> dict[str, Any]:
-    """What the home keeps of a task: JSON."""
+def _build_task_record(task: Task, shared: SharedTask, index: int) -> dict[str, Any]:
+    """Return the JSON record of a queued task."""
     return {
         "skill": task.skill,
         "prompt": task.prompt,
@@ -154,5 +155,5 @@ def _entry(task: Task, shared: SharedTask, place: int) -> dict[str, Any]:
         "difficulty": task.difficulty,
         "success": shared.success,
         "attempts": shared.attempts,
-        "place": place,
+        "place": index,
     }

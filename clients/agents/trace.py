@@ -1,14 +1,14 @@
-"""What an agent keeps of its own updates, for those who ask how they compare (the paper, section 6.4).
+"""A record of an agent's own updates, for comparing them across agents (the paper, section 6.4).
 
-An update is what one round of local learning changed: the adapter after it less the adapter it started from.
-Consecutive updates give the agent's smoothness, reported with the round. At every evaluation the agent writes its
-newest update and its movement since the start to its home, as safetensors. They are never sent.
+An update is the adapter after one round of local training minus the adapter before it. Consecutive updates
+give the agent's smoothness, which is reported with the round. At every evaluation the agent writes its newest
+update and its movement since the start to its state directory, as safetensors. They are never sent.
 
     trace/
       update-00007.npy             float32 [P], of the agent's last two rounds
       evaluated-00006.safetensors  update and movement, float32 [P], as of the evaluation of the network's round 6
 
-Nothing of the run depends on these files. A round that is repeated after a kill writes the same ones again.
+The run does not depend on these files. A round that is repeated after a kill writes the same ones again.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ class Trace:
 
     Parameters
     ----------
-    home : the agent's folder.
-    wanted : False keeps and reports nothing (`tracking.trace`).
+    home : the agent's state directory.
+    wanted : False disables storing and reporting (`tracking.trace`).
     """
 
     def __init__(self, home: Path, wanted: bool) -> None:
@@ -39,23 +39,25 @@ class Trace:
             self.folder.mkdir(parents=True, exist_ok=True)
 
     def learnt(self, round: int, update: np.ndarray) -> dict[str, float]:
-        """Keep a round's update, float32 [P]; its cosine with the one before, where both are there and moved."""
+        """Store a round's update, float32 [P]. Return its cosine with the previous one, if both exist and are
+        nonzero.
+        """
         if not self.wanted:
             return {}
         data = io.BytesIO()
         np.save(data, update.astype(np.float32), allow_pickle=False)
-        write_atomically(self._update(round), data.getvalue())
+        write_atomically(self._locate_update(round), data.getvalue())
         for old in self.folder.glob("update-*.npy"):
-            if old < self._update(round - 1):
+            if old < self._locate_update(round - 1):
                 old.unlink()
-        if not self._update(round - 1).is_file():
+        if not self._locate_update(round - 1).is_file():
             return {}
-        before = np.load(self._update(round - 1), allow_pickle=False)
-        found = cosine(before, update)
-        return {} if found is None else {"smoothness": found}
+        previous = np.load(self._locate_update(round - 1), allow_pickle=False)
+        similarity = cosine(previous, update)
+        return {} if similarity is None else {"smoothness": similarity}
 
     def evaluated(self, round: int, movement: np.ndarray) -> None:
-        """Leave the newest update and the movement since the start, float32 [P], for readers of the home."""
+        """Store the newest update and the movement since the start, float32 [P], for later analysis."""
         updates = sorted(self.folder.glob("update-*.npy")) if self.wanted else []
         if not updates:
             return
@@ -63,5 +65,5 @@ class Trace:
         arrays = {"update": update, "movement": np.ascontiguousarray(movement, np.float32)}
         write_atomically(self.folder / f"evaluated-{round:05}.safetensors", save(arrays))
 
-    def _update(self, round: int) -> Path:
+    def _locate_update(self, round: int) -> Path:
         return self.folder / f"update-{round:05}.npy"

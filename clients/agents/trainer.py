@@ -1,8 +1,8 @@
 """The trainer of `centralized`: agent 0, the only one that learns (section 6.2).
 
-The life of a step reads top to bottom here: `merge` (take rollouts, refuse what cannot be right), `train` (recompute
-what they claim, judge, improve, publish, commit). Without workers it samples by itself, with the newest weights: that
-is "synchronous centralized", the upper bound.
+A step is `merge` (receive and validate rollouts) followed by `train` (verify their log-probabilities, score,
+improve, publish, commit). Without workers the trainer samples with its newest weights, which is the upper
+bound "synchronous centralized".
 """
 
 from __future__ import annotations
@@ -33,12 +33,12 @@ from symphony_fl.learning.rl.rollout_learner import Sampled
 from symphony_fl.learning.rl.rollouts import check_sampled, ends_as_sampled, rebuilt
 from symphony_fl.refusals import Refusal
 
-OPTIMIZER, BROADCAST, VERSIONS = "optimizer/", "broadcast/", "version/"  # of arrays in the home
-_STREAM = 0x55  # separates the update's chance (dropout) from other chance of the same seed
+OPTIMIZER, BROADCAST, VERSIONS = "optimizer/", "broadcast/", "version/"  # array prefixes
+_STREAM = 0x55  # separates the update's RNG stream (dropout) from others with the same seed
 
 
 class Trainer(RolloutAgent):
-    """Keeps the weights, the workers' copy of them, and the versions that rollouts may still name."""
+    """The learner. It holds the weights, the workers' copy of them, and the versions still valid for rollouts."""
 
     def __init__(self, home: Home, number: int, recipe: Recipe, run: str) -> None:
         super().__init__(home, number, recipe, run)
@@ -52,21 +52,23 @@ class Trainer(RolloutAgent):
             bandwidth=options.bandwidth,
             whole_every=options.whole_every,
         )
-        self.versions = {0: self.initial}  # version -> what workers generate with, float32 [P]
-        self.rollouts: dict[int, Rollouts] = {}  # part -> of the step to come
+        self.versions = {0: self.initial}  # version -> the workers' weights, float32 [P]
+        self.rollouts: dict[int, Rollouts] = {}  # part -> rollouts for the next step
         self.offered = 0
         if self.state.round:
             self.learner.load_state(self.kept(OPTIMIZER))
-        kept = self.kept(BROADCAST)
-        if kept:
-            self.publisher.load(kept)
+        publisher_state = self.kept(BROADCAST)
+        if publisher_state:
+            self.publisher.load(publisher_state)
             self.versions = {int(name): array for name, array in self.kept(VERSIONS).items()}
 
     def merge(
         self, mail: Mapping[str, bytes], roster: dict[int, str], rotations: bytes = b"", *, keep: bool = True
     ) -> None:
-        """Take the rollouts of the step to come. What is refused is counted by name and stops nothing. Nothing is kept
-        before the step: rollouts whose message was not answered come again."""
+        """Receive the next step's rollouts. Rejections are counted by reason and do not stop the step.
+
+        Nothing is persisted before the step, because unacknowledged rollouts are delivered again.
+        """
         self.admit(roster, rotations)
         self.rollouts = {}
         for data in mail.values():
@@ -79,28 +81,28 @@ class Trainer(RolloutAgent):
             self.rollouts[rollouts.part] = rollouts
 
     def train(self, round: int) -> Report:
-        """One step on the rollouts that are there and hold. Asked twice for the same step, answers twice the same.
+        """Take one step on the verified rollouts. A repeated request returns the stored report.
 
         Raises
         ------
         AgentError
             It is not the step after the last.
         """
-        answered = self.repeated(round)
-        if answered is not None:
-            return answered
+        stored_report = self.repeated(round)
+        if stored_report is not None:
+            return stored_report
         if round != self.state.round + 1:
             raise AgentError(f"cannot run step {round}: the next step is {self.state.round + 1}")
         meter = Meter()
         with self.timed("verify"):
-            parts = self._verified(round)
+            parts = self._verify_rollouts(round)
         self.policy.set(self.state.adapter)
         if self.recipe.agents == 1:
-            parts = self._sampled(round, meter)
-        known = {digest(weights) for weights in self.versions.values()}
+            parts = self._sample_locally(round, meter)
+        policy_digests = {digest(weights) for weights in self.versions.values()}
         seed = int(np.random.SeedSequence([self.recipe.seed, _STREAM, round]).generate_state(1)[0])
         with self.timed("learn"):
-            report = self.learner.learn(parts, known, seed, meter)
+            report = self.learner.learn(parts, policy_digests, seed, meter)
         before, self.state.adapter = self.state.adapter, self.policy.get()
         self.metrics |= self.trace.learnt(round, self.state.adapter - before)
         if parts:
@@ -115,21 +117,23 @@ class Trainer(RolloutAgent):
         return self.finish(round, averaged, self.adapter_digest(), outbox)
 
     def evaluate(self, round: int) -> Report:
-        """Greedy held-out accuracy on every skill; at the end, export the adapter."""
+        """Measure greedy held-out accuracy on all skills, and export the adapter at the end."""
         self.policy.set(self.state.adapter)
-        found, solved = evaluation(self.policy, self.recipe, self.number, round, self.home.folder)
-        self.metrics |= found
+        task_metrics, solved = evaluation(self.policy, self.recipe, self.number, round, self.home.folder)
+        self.metrics |= task_metrics
         self.trace.evaluated(round, self.state.adapter - self.initial)
-        averaged = {"num-examples": float(len(solved)), "accuracy": found["accuracy/mean"]}
+        averaged = {"num-examples": float(len(solved)), "accuracy": task_metrics["accuracy/mean"]}
         return Report(averaged, self.metrics, self.adapter_digest(), solved=solved)
 
     def _open(self, data: bytes) -> Rollouts:
-        """Everything that can be refused without the model, in the order of `refusal_order.ROLLOUT_REFUSALS`."""
+        """Decode rollouts and run the checks that need no model, in the order of
+        `refusal_order.ROLLOUT_REFUSALS`.
+        """
         options = self.recipe.centralized
-        known = {
+        workers_by_did = {
             self.state.roster[str(n)]: n for n in workers(self.recipe.agents) if str(n) in self.state.roster
         }
-        did, rollouts = open_rollouts(data, self.form, Signers(known))
+        did, rollouts = open_rollouts(data, self.form, Signers(workers_by_did))
         step = self.state.round + 1
         if rollouts.step > step or rollouts.version >= step:
             raise refusals.FromTheFuture(
@@ -141,11 +145,11 @@ class Trainer(RolloutAgent):
                 f"rollouts for step {rollouts.step} (policy version {rollouts.version}) are stale; "
                 f"the next step is {step}"
             )
-        if rollouts.part not in parts_of(known[did], self.recipe.agents, options.parts):
-            raise refusals.WrongTask(f"part {rollouts.part} was not assigned to agent {known[did]}")
+        if rollouts.part not in parts_of(workers_by_did[did], self.recipe.agents, options.parts):
+            raise refusals.WrongTask(f"part {rollouts.part} was not assigned to agent {workers_by_did[did]}")
         if rollouts.part in self.rollouts:
             raise refusals.Replayed(f"part {rollouts.part} of step {step} was already received")
-        prompts = self._prompts(step, rollouts.part)
+        prompts = self._build_prompts(step, rollouts.part)
         check_completions(rollouts, self.form, len(prompts))
         if not ends_as_sampled(self.policy.base, prompts, rollouts.lengths, rollouts.ids, self.form.longest):
             raise refusals.BadTokens("a completion does not end at a valid stopping point")
@@ -166,46 +170,47 @@ class Trainer(RolloutAgent):
             return oldest
         return max((version for version in self.versions if version <= oldest), default=oldest)
 
-    def _prompts(self, step: int, part: int) -> list[Prompt]:
-        """What each completion of a part goes on from."""
+    def _build_prompts(self, step: int, part: int) -> list[Prompt]:
+        """Return the prompt of each completion in a part."""
         form, base = self.learner.settings.form, self.policy.base
         prompts = [form.prompt(base, task) for task in self.part(step, part)]
         return [prompt for prompt in prompts for _ in range(self.recipe.learner.samples)]
 
-    def _verified(self, step: int) -> list[Sampled]:
-        """The rollouts that the weights they name sample with the step's chance."""
-        found, gap = [], 0.0
+    def _verify_rollouts(self, step: int) -> list[Sampled]:
+        """Return the rollouts that their stated weights reproduce with the step's seed."""
+        verified, max_logprob_error = [], 0.0
         for _, rollouts in sorted(self.rollouts.items()):
             try:
-                sampled, apart = self._recomputed(step, rollouts)
+                sampled, logprob_error = self._recompute_logprobs(step, rollouts)
             except Refusal as error:
                 self.refused(error)
                 continue
-            found.append(sampled)
-            gap = max(gap, apart)
+            verified.append(sampled)
+            max_logprob_error = max(max_logprob_error, logprob_error)
             self.metrics["staleness"] = self.metrics.get("staleness", 0.0) + step - 1 - rollouts.version
-        if found:
-            self.metrics["staleness"] /= len(found)
-            self.metrics["recomputed"] = gap
+        if verified:
+            self.metrics["staleness"] /= len(verified)
+            self.metrics["recomputed"] = max_logprob_error
         if self.offered:
-            self.metrics["rollouts/refused"] = 1 - len(found) / self.offered
+            self.metrics["rollouts/refused"] = 1 - len(verified) / self.offered
         if self.recipe.agents > 1:
-            self.metrics["rollouts/missing"] = 1 - len(found) / self.recipe.centralized.parts
+            self.metrics["rollouts/missing"] = 1 - len(verified) / self.recipe.centralized.parts
         self.rollouts, self.offered = {}, 0
-        return found
+        return verified
 
-    def _recomputed(self, step: int, rollouts: Rollouts) -> tuple[Sampled, float]:
-        """What was sampled, and how far its log-probabilities are from the trainer's own.
+    def _recompute_logprobs(self, step: int, rollouts: Rollouts) -> tuple[Sampled, float]:
+        """Return the rebuilt samples and the largest difference between their log-probabilities and the
+        trainer's.
 
         Raises
         ------
         WrongLogprobs, NotSampled
         """
-        tasks, prompts = self.part(step, rollouts.part), self._prompts(step, rollouts.part)
+        tasks, prompts = self.part(step, rollouts.part), self._build_prompts(step, rollouts.part)
         rollout = rebuilt(self.policy.base, prompts, rollouts.lengths, rollouts.ids, rollouts.logprobs)
         self.policy.set(self.versions[rollouts.version])
         settings = self.learner.settings
-        apart, missed = check_sampled(
+        logprob_error, cdf_error = check_sampled(
             self.policy,
             rollout,
             temperature=settings.temperature,
@@ -213,20 +218,20 @@ class Trainer(RolloutAgent):
             seed=rollout_seed(self.recipe.seed, step, rollouts.part),
             rows_per_pass=settings.rows_per_pass,
         )
-        tolerance, chance_tolerance = derive_rollout_tolerances(self.recipe)
-        if apart > tolerance:
+        tolerance, cdf_tolerance = derive_rollout_tolerances(self.recipe)
+        if logprob_error > tolerance:
             raise refusals.WrongLogprobs(
-                f"log-probabilities differ by {apart:.3g}; the tolerance is {tolerance:g}"
+                f"log-probabilities differ by {logprob_error:.3g}; the tolerance is {tolerance:g}"
             )
-        if missed > chance_tolerance:
+        if cdf_error > cdf_tolerance:
             raise refusals.NotSampled(
-                f"a token's uniform draw is {missed:.3g} away from its CDF interval; "
-                f"the tolerance is {chance_tolerance:g}"
+                f"a token's uniform draw is {cdf_error:.3g} away from its CDF interval; "
+                f"the tolerance is {cdf_tolerance:g}"
             )
-        return Sampled(tasks, rollout, rollouts.policy), apart
+        return Sampled(tasks, rollout, rollouts.policy), logprob_error
 
-    def _sampled(self, step: int, meter: Meter) -> list[Sampled]:
-        """Without workers: all parts, one after the other."""
+    def _sample_locally(self, step: int, meter: Meter) -> list[Sampled]:
+        """Sample all parts locally, for a run without workers."""
         self.metrics["staleness"] = 0.0
         parts: list[Sampled] = []
         with meter.skipping(), meter.clock("generate"):
@@ -237,20 +242,20 @@ class Trainer(RolloutAgent):
         return parts
 
     def _publish(self, step: int) -> dict[str, bytes]:
-        """What of the weights leaves with this step; nothing once no rollouts to come could be of them."""
+        """Return this step's weight broadcast; empty if no later rollouts could use it."""
         options, agents = self.recipe.centralized, self.recipe.agents
         if agents == 1 or step + options.lag >= self.recipe.rounds:
             return {}
         sent = self.publisher.publish(self.state.adapter, step)
         copy = self.publisher.copy
         self.versions[copy.version] = copy.policy
-        least = self._find_oldest_version(step)
-        self.versions = {version: array for version, array in self.versions.items() if version >= least}
+        oldest = self._find_oldest_version(step)
+        self.versions = {version: array for version, array in self.versions.items() if version >= oldest}
         self.keep(BROADCAST, self.publisher.arrays())
         self.keep(VERSIONS, {str(version): array for version, array in self.versions.items()})
-        moved = float(np.linalg.norm(self.state.adapter - self.initial))
-        if moved:
-            self.metrics["drift"] = self.publisher.residual(self.state.adapter) / moved
+        distance_from_start = float(np.linalg.norm(self.state.adapter - self.initial))
+        if distance_from_start:
+            self.metrics["drift"] = self.publisher.residual(self.state.adapter) / distance_from_start
         self.metrics["version"] = float(copy.version)
         self.metrics["envelope_bytes"] = float(sum(map(len, sent)))
-        return {label_for(number): data for number, data in enumerate(sent)}
+        return {label_for(index): data for index, data in enumerate(sent)}

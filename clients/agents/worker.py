@@ -1,4 +1,4 @@
-"""A rollout worker of `centralized`: takes weights, hands them on, samples what it was dealt (sections 6.2, 6.3)."""
+"""A rollout worker of `centralized`: it receives and relays weights, and samples its parts (sections 6.2, 6.3)."""
 
 from __future__ import annotations
 
@@ -15,30 +15,32 @@ from symphony_fl.exchange.messages.rollouts import Rollouts, seal_rollouts
 from symphony_fl.learning.rl.rollouts import flat_completions
 from symphony_fl.refusals import Refusal, UnknownSender, WrongCopy
 
-BROADCAST = "broadcast/"  # of the subscriber's arrays in the home
+BROADCAST = "broadcast/"  # prefix of the subscriber's arrays
 
 
 class Worker(RolloutAgent):
-    """Trains nothing and judges nothing; its home's adapter is what it generates with."""
+    """A worker that only samples. Its stored adapter is the policy that it generates with."""
 
     def __init__(self, home: Home, number: int, recipe: Recipe, run: str) -> None:
         super().__init__(home, number, recipe, run)
         options = recipe.centralized
         self.broadcast = Subscriber(self.session, self.copy, options.chunk, recipe.rounds)
-        kept = self.kept(BROADCAST)
-        if kept:
-            self.broadcast.load(kept)
+        subscriber_state = self.kept(BROADCAST)
+        if subscriber_state:
+            self.broadcast.load(subscriber_state)
 
     def merge(
         self, mail: Mapping[str, bytes], roster: dict[int, str], rotations: bytes = b"", *, keep: bool = True
     ) -> None:
-        """Take chunks of weights; new ones are forwarded with the next step's rollouts. They are committed only with
-        that step: mail whose message was not answered is delivered again."""
+        """Receive chunks of weights. New ones are forwarded with the next step's rollouts.
+
+        They are committed only with that step, because unacknowledged messages are delivered again.
+        """
         self.admit(roster, rotations)
         relaying = hands_on(self.number, self.recipe.agents, self.recipe.centralized.fanout)
         for data in mail.values():
             try:
-                self.broadcast.take(data, self._trainer())
+                self.broadcast.take(data, self._get_trainer_did())
             except Refusal as error:
                 self.refused(error)
                 continue
@@ -46,22 +48,24 @@ class Worker(RolloutAgent):
                 self.state.relay[label_for(len(self.state.relay))] = data
 
     def train(self, round: int) -> Report:
-        """Sample the parts of a step that are this worker's. Asked twice for the same step, answers twice the same.
+        """Sample this worker's parts of a step. A repeated request returns the stored report.
 
         Raises
         ------
         AgentError
-            The step lies behind the worker's last.
+            The step is older than the worker's last.
         """
-        answered = self.repeated(round)
-        if answered is not None:
+        stored_report = self.repeated(round)
+        if stored_report is not None:
             self._commit_weights()  # weights that came with this message are not delivered again
-            return answered
+            return stored_report
         options = self.recipe.centralized
         with self.timed("merge"):
-            astray = self.broadcast.advance(round - 1 - options.lag, self.state.roster.get(str(TRAINER), ""))
-        if astray:
-            self.refused(WrongCopy(), astray)
+            mismatches = self.broadcast.advance(
+                round - 1 - options.lag, self.state.roster.get(str(TRAINER), "")
+            )
+        if mismatches:
+            self.refused(WrongCopy(), mismatches)
         copy = self.broadcast.copy
         self.policy.set(copy.policy)
         self.state.adapter = copy.policy
@@ -78,7 +82,7 @@ class Worker(RolloutAgent):
         return self.finish(round, {"num-examples": float(tokens)}, self.adapter_digest(), outbox)
 
     def evaluate(self, round: int) -> Report:
-        """Always an error: workers are never evaluated."""
+        """Raise AgentError, because workers are never evaluated."""
         raise AgentError("cannot evaluate a rollout worker; evaluate the trainer instead")
 
     def _commit_weights(self) -> None:
@@ -86,14 +90,14 @@ class Worker(RolloutAgent):
         self.commit()
 
     def _sample(self, step: int, part: int, version: int) -> tuple[bytes, int]:
-        """(signed rollouts, tokens in them)."""
+        """Return the signed rollouts of one part and their token count."""
         seed = rollout_seed(self.recipe.seed, step, part)
         sampled = self.learner.sample(self.part(step, part), seed)
         lengths, ids, logprobs = flat_completions(sampled.rollout)
         rollouts = Rollouts(step, part, version, sampled.policy, lengths, ids, logprobs)
         return seal_rollouts(self.form, self.key, rollouts), ids.size
 
-    def _trainer(self) -> str:
+    def _get_trainer_did(self) -> str:
         did = self.state.roster.get(str(TRAINER))
         if did is None:
             raise UnknownSender("no trainer is known yet")

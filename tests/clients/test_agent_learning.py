@@ -79,7 +79,7 @@ def test_a_liar_is_cut_off_by_the_honest(tmp_path: Path) -> None:
     honest = [agents[0].train(1).metrics["reward/reverse"], agents[1].metrics["reward/reverse"]]
     agents[3].train(1)
     agents[3].earned = {"reverse": (1e6, 8), "sort": (-1e6, 8)}
-    lie = agents[3].exchange.seal(agents[3].state, 1, agents[3]._tell(1))
+    lie = agents[3].exchange.seal(agents[3].state, 1, agents[3]._build_reward_reports(1))
     assert agents[0].merge(mail | {"3/1/0": lie.outbox["0"]}, roster) is None
     assert agents[0].metrics["merged"] == 2
     value = agents[0].reward.value(2, "reverse")
@@ -134,7 +134,7 @@ def _second_round(folder: Path, told: dict[str, tuple[float, int]] | None, *over
     for agent in agents:
         agent.train(1)
     agents[1].earned = told or {}
-    sealed = agents[1].exchange.seal(agents[1].state, 1, agents[1]._tell(1))
+    sealed = agents[1].exchange.seal(agents[1].state, 1, agents[1]._build_reward_reports(1))
     agents[0].merge({"1/1/0": sealed.outbox["0"]}, roster)
     agents[0].train(2)
     adapter = agents[0].state.adapter
