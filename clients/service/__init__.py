@@ -1,7 +1,7 @@
-"""Answers Flower's messages for one agent.
+"""Handling of Flower's messages for one agent.
 
-service.py           the four messages and their answers; residents.py: which kind of agent a recipe makes of a number
-agent_process.py     the lasting process of a device that holds the model and answers over a socket
-scheduler.py         the order of that process's work, under the owner's settings
-self_play.py         training alone between runs
+service.py          the message handlers; residents.py: the choice of agent class, and shared helpers
+agent_process.py    a device's long-lived process, which holds the model and answers over a socket
+scheduler.py        the order of that process's work, under the owner's settings
+self_play.py        training alone between runs
 """

@@ -1,21 +1,22 @@
-"""The agent process: lives beside a device's SuperNode and owns the model, the homes and the memory.
+"""The agent process: it runs next to a device's SuperNode and owns the model, the state and the memory.
 
     python -m clients.service.agent_process --device FOLDER --number N
 
-    FOLDER/key, peers.json    the agent's identity and its owner's demands on every run
+    FOLDER/key, peers.json    the agent's identity and the keys that its owner pinned
     FOLDER/bindings.json      the owner's data and reward functions, written by `symphony up`
     FOLDER/resources.json     the owner's threads and memory budget, likewise
     FOLDER/control.json       the owner's pause, CPU share and self-play settings
     FOLDER/self-play/         the results of training between runs
-    FOLDER/homes/<run>/       a home per run it takes part in (`homes.py`, `home.py`)
+    FOLDER/homes/<run>/       one state directory per run (`homes.py`, `home.py`)
     FOLDER/agent.sock         where the ClientApp delivers messages (`frames.py`)
 
-Where a run's agents exchange mail directly, neighbours also reach it over QUIC (`endpoint.py`). With `requests` they
-have it answer requests, and FOLDER/agent.sock takes those of the device's user (`symphony_fl/edge/society.py`).
+If a run's agents exchange messages directly, neighbours also reach it over QUIC (`endpoint.py`). With
+`requests` they have it answer requests, and FOLDER/agent.sock takes those of the device's user
+(`symphony_fl/edge/society.py`).
 
-All work runs in the main thread, in the order that `scheduler.py` decides.
-Other threads only carry frames, so a health check is answered even during training. SIGTERM and SIGKILL
-abandon the round in progress; the home is at its last whole round at every instant.
+All work runs in the main thread, in the order that `scheduler.py` decides. Other threads only carry frames,
+so a health check is answered even during training. SIGTERM and SIGKILL abandon the round in progress; the
+state on disk is always that of the last completed round.
 """
 
 from __future__ import annotations
@@ -67,19 +68,19 @@ from symphony_fl.errors import new_reference, printable, told
 from symphony_fl.refusals import Refusal
 from symphony_fl.storage.folders import locked
 
-CONNECTIONS = 8  # whose messages are taken at a time
-ASKING = 40  # requests of this device's user at a time
+CONNECTIONS = 8  # connections whose messages are handled concurrently
+ASKING = 40  # concurrent requests from this device's user
 OPEN = 64  # connections in all
-HEAD_SECONDS = 2.0  # within which one must say what it wants
-FRAME_SECONDS = 60.0  # for a piece of a frame to arrive or leave
-LOCK_SECONDS = 10.0  # a predecessor may still be on its way out
+HEAD_SECONDS = 2.0  # timeout for a frame's header
+FRAME_SECONDS = 60.0  # timeout for sending or receiving a chunk of a frame
+LOCK_SECONDS = 10.0  # the previous process may still be exiting
 LOOK_SECONDS = 1.0  # between two checks whether the requester is still connected
 IDLE_SECONDS = scheduler.IDLE_SECONDS  # public in 0.2
 
 
 @dataclass
 class Request:
-    """A message on its way to the working thread, and the answer on its way back: (word, body)."""
+    """A message for the working thread, with a queue for its reply: (word, body)."""
 
     kind: str
     body: bytes
@@ -88,7 +89,7 @@ class Request:
     connection: socket.socket | None = None
 
     def is_abandoned(self) -> bool:
-        """Whether the requester has disconnected. It sends one frame, so a readable connection has ended."""
+        """Return whether the requester has disconnected. It sends one frame, so a readable connection has ended."""
         if self.gone or self.connection is None:
             return self.gone
         try:
@@ -98,14 +99,14 @@ class Request:
 
 
 class AgentProcess:
-    """Serves one agent on a Unix socket until it is told to stop.
+    """A server for one agent on a Unix socket.
 
     Parameters
     ----------
     device : the device's folder
     number : the agent's number
-    endpoint : makes the endpoint of that private key, for runs with exchange.transport=iroh
-    allowed : what a recipe may name of this device
+    endpoint : creates the endpoint for a private key, for runs with exchange.transport=iroh
+    allowed : the local resources that a recipe may use
     """
 
     def __init__(
@@ -114,8 +115,8 @@ class AgentProcess:
         self.device = device
         self._scheduler = scheduler.Scheduler(device, number, endpoint, allowed)
         self.service = self._scheduler.service
-        self._asking = threading.BoundedSemaphore(ASKING)
-        self._places = threading.BoundedSemaphore(CONNECTIONS)
+        self._user_slots = threading.BoundedSemaphore(ASKING)
+        self._message_slots = threading.BoundedSemaphore(CONNECTIONS)
         self._open = threading.BoundedSemaphore(OPEN)
         self._started = time.monotonic()
 
@@ -123,11 +124,11 @@ class AgentProcess:
         """Answer until SystemExit, which SIGTERM raises."""
         path = self.device / "agent.sock"
         check_place(path)
-        taken = HomeError(
+        lock_error = HomeError(
             f"{self.device}: another agent process serves this device, or its key is being changed"
         )
         with (
-            locked(self.device / "home.lock", LOCK_SECONDS, taken),
+            locked(self.device / "home.lock", LOCK_SECONDS, lock_error),
             socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as listener,
         ):
             _listen(listener, path)
@@ -141,7 +142,7 @@ class AgentProcess:
                 self._scheduler.close()
 
     def health(self) -> dict[str, Any]:
-        """What a watchdog and `symphony status` want to know."""
+        """Return the status for the watchdog and `symphony status`."""
         return {
             "pid": os.getpid(),
             "agent": self.service.number,
@@ -161,14 +162,14 @@ class AgentProcess:
     def _answer(self, kind: str, body: bytes) -> tuple[str, bytes]:
         try:
             return OK, to_bytes(self.service.answer(kind, from_bytes(body)))
-        except Exception as error:  # every message gets an answer; the next one may well be answerable
+        except Exception as error:  # every message gets a reply, and the next one may succeed
             reference = new_reference()
             log(ERROR, "agent process: %s rejected (%s)", kind, reference, exc_info=error)
             self._scheduler.counts["errors"] += 1
             return REFUSED, told(error, reference).encode()
 
     def _stop_run(self, order: bytes) -> tuple[str, bytes]:
-        """Hand the operator's signed stop order to the autonomous run."""
+        """Pass the operator's signed stop order to the autonomous run."""
         autonomous = self.service.autonomous
         if autonomous is None:
             return REFUSED, b"this device is not in an autonomous run"
@@ -185,7 +186,7 @@ class AgentProcess:
         def ask() -> None:
             reply = REFUSED, b"the request failed; see logs/agent.log"
             try:
-                reply = self._asked(word, body, lambda event: frames.put((EVENT, event)))
+                reply = self._answer_user(word, body, lambda event: frames.put((EVENT, event)))
             finally:
                 frames.put(reply)
 
@@ -194,19 +195,19 @@ class AgentProcess:
             send_frame(connection, *frame)
         send_frame(connection, *frame)
 
-    def _asked(self, word: str, body: bytes, notify: Callable[[bytes], None]) -> tuple[str, bytes]:
-        """The reply to this device's user, who asks the other devices."""
+    def _answer_user(self, word: str, body: bytes, notify: Callable[[bytes], None]) -> tuple[str, bytes]:
+        """Send the local user's request to the other devices and return the reply."""
         society = self._scheduler.society
         if society is None:
             return REFUSED, b"this device is not in a run that serves requests; start one with requests=true"
-        if not self._asking.acquire(blocking=False):
+        if not self._user_slots.acquire(blocking=False):
             return REFUSED, f"too many concurrent requests; the limit is {ASKING}".encode()
         try:
             return OK, answer_user(society, word, body, notify)
         except (Refusal, ValueError, KeyError, RequestServiceError) as error:
             return REFUSED, printable(f"{type(error).__name__}: {error}").encode()
         finally:
-            self._asking.release()
+            self._user_slots.release()
 
     def _accept(self, listener: socket.socket) -> None:
         while True:
@@ -215,10 +216,12 @@ class AgentProcess:
                 connection, _ = listener.accept()
             except OSError:
                 return  # the listener is closed: the process ends
-            threading.Thread(target=self._carry, args=(connection,), name="carry", daemon=True).start()
+            threading.Thread(
+                target=self._handle_connection, args=(connection,), name="carry", daemon=True
+            ).start()
 
-    def _carry(self, connection: socket.socket) -> None:
-        """One frame in, one out. Health is answered whatever else is going on."""
+    def _handle_connection(self, connection: socket.socket) -> None:
+        """Read one frame and send the reply. Health checks are answered even while the agent is busy."""
         try:
             with connection:
                 check_peer(connection)
@@ -234,24 +237,24 @@ class AgentProcess:
                 if kind == STOP:
                     send_frame(connection, *self._stop_run(receive_body(connection, size)))
                     return
-                with self._places:
+                with self._message_slots:
                     if kind == SYNC:
                         send_frame(connection, *self._answer(kind, receive_body(connection, size)))
                         return
                     request = Request(kind, receive_body(connection, size), connection=connection)
                     self._scheduler.submit_message(kind, partial(self._reply, request))
-                    send_frame(connection, *_awaited(request))
+                    send_frame(connection, *_wait_for_reply(request))
         except (
             FrameError,
             OSError,
-        ) as error:  # the requester disconnected or may not ask; the answer is kept in the home
+        ) as error:  # the requester disconnected or is not authorized; the reply stays persisted
             log(WARNING, "agent process: a connection failed: %s", error)
         finally:
             self._open.release()
 
 
-def _awaited(request: Request) -> tuple[str, bytes]:
-    """The answer, as long as the requester is connected: a lost one must not hold a place that a health check needs.
+def _wait_for_reply(request: Request) -> tuple[str, bytes]:
+    """Wait for the reply while the requester is connected, so that a lost one cannot hold a connection slot.
 
     Raises
     ------
@@ -268,7 +271,7 @@ def _awaited(request: Request) -> tuple[str, bytes]:
 
 
 def _listen(listener: socket.socket, path: Path) -> None:
-    """Bind, in place of a socket that a killed predecessor left."""
+    """Bind the socket, replacing one left by a killed process."""
     path.unlink(missing_ok=True)
     listener.bind(str(path))
     path.chmod(0o600)
@@ -276,7 +279,7 @@ def _listen(listener: socket.socket, path: Path) -> None:
 
 
 def main() -> None:
-    """Entry point."""
+    """Run the agent process."""
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0] if __doc__ else None)
     parser.add_argument("--device", metavar="FOLDER", type=Path, required=True, help="Device directory.")
     parser.add_argument("--number", metavar="N", type=int, required=True, help="Agent number.")
@@ -310,8 +313,8 @@ def main() -> None:
     AgentProcess(options.device.resolve(), options.number, endpoint, allowed).serve()
 
 
-def _stop(number: int, frame: FrameType | None) -> None:
-    """SIGTERM: unwind from wherever the main thread is; nothing in memory is worth waiting for."""
+def _stop(signum: int, frame: FrameType | None) -> None:
+    """Exit on SIGTERM at once; no in-memory state needs saving."""
     raise SystemExit(0)
 
 

@@ -1,4 +1,4 @@
-"""Which kind of agent a recipe makes of a number, and what all of them do alike."""
+"""The choice of an agent's class from the recipe, and helpers common to all classes."""
 
 from __future__ import annotations
 
@@ -28,18 +28,18 @@ from symphony_fl.exchange.flat import digest
 from symphony_fl.identity.proof_of_possession import prove
 
 Resident = Agent | Trainer | Worker
-"""An agent or worker that has a home and answers messages."""
+"""An agent, trainer or worker that has a state directory and answers messages."""
 
 
 def open_resident(home: Home, number: int, recipe: Recipe, run: str) -> Resident:
-    """The resident of a home, opened; the home is locked by the caller."""
+    """Open the agent stored in `home`, which the caller has locked."""
     if not is_centralized(recipe):
         return Agent(home, number, recipe, run)
     return (Trainer if number == TRAINER else Worker)(home, number, recipe, run)
 
 
 def introduction_of(agent: Resident, greeting: Greeting) -> ConfigRecord:
-    """Who the agent is, with the proof that it holds its key."""
+    """Return the agent's identity with a proof of possession of its key."""
     introduction = ConfigRecord(
         {
             "agent": agent.number,
@@ -58,7 +58,7 @@ def introduction_of(agent: Resident, greeting: Greeting) -> ConfigRecord:
 
 
 def mail_of(agent: Resident, content: RecordDict) -> dict[str, bytes]:
-    """Label -> envelope, as a message brought them; mail that cannot be read is counted and lost, no more than that."""
+    """Return a message's envelopes by label. An unreadable bundle is counted and dropped."""
     try:
         return unpack_envelopes(content, MAIL)
     except MessageError as error:
@@ -68,6 +68,9 @@ def mail_of(agent: Resident, content: RecordDict) -> dict[str, bytes]:
 
 
 def newest_round(agent: Agent, content: RecordDict, before: int) -> int:
-    """The highest round that an agent can have finished when a message begins round ``before``: the one before where
-    all are in step, else what the strategy's clock says. Raises MessageError where that is not said."""
+    """Return the highest round that any agent can have finished when a message begins round ``before``.
+
+    That is the previous round in a synchronous run, and otherwise the value of the strategy's clock. Raises
+    MessageError if the message lacks it.
+    """
     return before - 1 if agent.exchange.in_step else int(config_value(content, NEWEST, int))

@@ -1,13 +1,13 @@
-"""Messages and their answers: what an agent does when the server asks, without Flower's processes around it.
+"""The handlers of the server's messages, independent of Flower's processes.
 
-hello      agent number, did:key, base model, common start, rounds finished, and envelopes a stopped server lost
-start      the adapter that the agent begins with; or the server brings a neighbour's
-state      what the agents have in common, for one that joins them; or the server brings it that
-sum        sum the updates of a subtree, under the `tree` rule
-adapter    the agent's adapter as it stands: FedAvg's starting point
-train      one round: merge the mail, train, return what is shared; see `Agent` for the steps
-evaluate   merge the mail, then answer the held-out tasks of all skills
-launch     start an autonomous run; sync: collect its reports (`protocol/autonomy.py`)
+hello       return agent number, did:key, base model, common start, finished rounds and unacknowledged envelopes
+start       return the initial adapter, or adopt a neighbour's
+state       return the shared state for a late joiner, or load it
+sum         sum the updates of a subtree, under the `tree` rule
+adapter     return the current adapter: FedAvg's starting point
+train       merge the received updates, train one round and return the outbox; see `Agent`
+evaluate    merge the received updates, then answer the held-out tasks of all skills
+launch      start an autonomous run; sync: collect its reports (`protocol/autonomy.py`)
 """
 
 from __future__ import annotations
@@ -68,17 +68,17 @@ from symphony_fl.society.actions import Work
 
 
 class Service:
-    """Answers messages for one agent.
+    """The message handler of one agent.
 
     Parameters
     ----------
     number : the agent's number
-    home_of : the agent's home in the run of that name; the name comes from the network
-    lasting : keep agent and home open between messages, and the home locked against other processes
-    endpoint : makes the QUIC endpoint of that private key, at the first run that needs one; None where it could not be
-        reached between two messages
-    allowed : what a recipe may name of this machine; None where its author is this machine's user
-    take : is given the requests that the agent is to answer, on another thread; `RequestService.solve` ends them
+    home_of : returns the agent's state directory for a run name, which is untrusted
+    lasting : keep the agent open between messages, and its state directory locked against other processes
+    endpoint : creates the QUIC endpoint for a private key, at the first run that needs one; None if the agent is
+        unreachable between messages
+    allowed : the local resources that a recipe may use; None if the local user wrote the recipe
+    take : receives, on another thread, the requests that the agent must answer; `RequestService.solve` completes them
     wake : called from another thread when `ahead` has updates to merge
     """
 
@@ -97,7 +97,7 @@ class Service:
         self.home_of = home_of
         self.lasting = lasting
         self.agent: Resident | None = None
-        self.peer_to_peer: PeerToPeer | None = None  # of the agent, where the recipe wants it
+        self.peer_to_peer: PeerToPeer | None = None  # if the recipe uses direct transport
         self.autonomous: AutonomousRun | None = None  # once the server has launched it
         self.allowed = allowed
         self._wake = wake
@@ -105,14 +105,14 @@ class Service:
         self._take = take
         self._endpoint: Endpoint | None = None  # outlives runs
         self.run = ""
-        self.fetched = 0  # newest round whose answer was given
-        # (run, round, adapter) and what its evaluation said: of the last one
+        self.fetched = 0  # newest round that the server has fetched
+        # The last evaluation: (run, round, adapter digest) and its report.
         self._evaluated: tuple[tuple[str, int, bytes], Report | None] = (("", 0, b""), None)
         self._answers: dict[str, Callable[[RecordDict], RecordDict]] = {
             "hello": self._hello,
             "start": self._start,
-            "state": lambda content: self._ask(answer_state, content),
-            SUM: lambda content: self._ask(answer_sum, content),
+            "state": lambda content: self._call_with_agent(answer_state, content),
+            SUM: lambda content: self._call_with_agent(answer_sum, content),
             "adapter": self._adapter,
             "train": self._train,
             "evaluate": self._evaluate,
@@ -122,7 +122,9 @@ class Service:
 
     @classmethod
     def in_process(cls, number: int, home: Path, allowed: Allowed | None = None) -> Service:
-        """For one message, in whatever process it came to: the home is opened, locked and let go again."""
+        """Create the service for one message, which locks and releases the state directory in the current
+        process.
+        """
         return cls(number, lambda run: Home(home), lasting=False, allowed=allowed)
 
     @classmethod
@@ -131,12 +133,12 @@ class Service:
         return cls(number, partial(locate_node_home, node), lasting=False, allowed=Allowed())
 
     def answer(self, kind: str, content: RecordDict) -> RecordDict:
-        """The answer to a message of that kind.
+        """Handle a message of the given kind and return the reply.
 
         Raises
         ------
         MessageError, RecipeError, HomeError, AgentError
-            The message cannot be answered; nothing was changed by it. A lasting agent is opened anew from its home.
+            The message cannot be answered; it changed nothing. A long-lived agent is reopened from disk.
         """
         if kind not in self._answers:
             raise MessageError(
@@ -145,7 +147,7 @@ class Service:
         return self._answers[kind](content)
 
     def ahead(self, *, paused: bool = False) -> bool:
-        """Work ahead by one round where the run's strategy lets agents do so; False if there is nothing to do.
+        """Train one round ahead if the run's strategy allows it. Return False if there is nothing to do.
 
         "Even in the absence of external user requests" agents improve (section 5.4.1). This stops when as many rounds
         are finished but not fetched as the strategy allows. A paused autonomous agent only merges and forwards.
@@ -154,7 +156,7 @@ class Service:
         if agent is None:
             return False
         if self.autonomous is not None:
-            with self._undone_on_failure():
+            with self._close_on_failure():
                 try:
                     return self.autonomous.step(paused=paused)
                 except Preempted:  # a round changes the agent's state only after its last step
@@ -163,7 +165,7 @@ class Service:
         allowed = min(self.fetched + rounds_ahead(agent.recipe), last_round(agent.recipe))
         if paused or not self.fetched or agent.state.round >= allowed:
             return False
-        with self._undone_on_failure():
+        with self._close_on_failure():
             agent.begin()
             agent.train(agent.state.round + 1)
         return True
@@ -174,13 +176,13 @@ class Service:
         self._open(run)
 
     def stop(self) -> None:
-        """Let go of everything."""
+        """Close the agent and the endpoint."""
         self.close()
         if self._endpoint is not None:
             self._endpoint.close()
 
     def close(self) -> None:
-        """Let go of the agent and its home."""
+        """Close the agent and release its state directory."""
         agent, peer_to_peer = self.agent, self.peer_to_peer
         autonomous = self.autonomous
         self.agent = self.peer_to_peer = self.autonomous = None
@@ -195,7 +197,7 @@ class Service:
     def _hello(self, content: RecordDict) -> RecordDict:
         greeting = read_greeting(content, self.allowed)
         recipe = greeting.recipe
-        if self.number >= recipe.places:  # a spare node: it has no part in this run, hence no home
+        if self.number >= recipe.places:  # a spare node takes no part in this run and stores nothing
             return RecordDict({CONFIG: ConfigRecord({"agent": self.number})})
         if recipe.exchange.transport == "iroh" and self._endpoint_of is None:
             raise RecipeError(
@@ -207,18 +209,18 @@ class Service:
         if self.agent is not None and self.run == greeting.run:
             if recipe != self.agent.recipe and recipe.can_resume(self.agent.recipe):
                 self.close()  # reopened below with the operator's new settings
-        made = home.make()
+        created = home.make()
         try:
             if self.agent is None or self.run != greeting.run:
                 with home.locked():
                     home.found(greeting.run, recipe.to_json())
                 if self.allowed is not None:  # in a simulation, the launcher has checked the data
-                    self._check_data(recipe, self.allowed, resuming=not made)
+                    self._check_data(recipe, self.allowed, resuming=not created)
                 else:  # but not the memory of an accelerator
                     check_budget(recipe, recipe.learner.max_new_tokens + 1, resolve_resources(recipe))
-            return self._introduced(greeting, content)
+            return self._build_handshake_reply(greeting, content)
         except Exception:
-            if made:  # a greeting that failed takes up no place
+            if created:  # a failed handshake must not use a run slot
                 home.discard()
             raise
 
@@ -230,34 +232,38 @@ class Service:
         report(f"using {resolve_resources(recipe).describe()}")
         run_preflight(recipe, report, local=True, resuming=resuming)
 
-    def _introduced(self, greeting: Greeting, content: RecordDict) -> RecordDict:
-        """Who this agent is, and what a stopped server may have lost."""
-        with self._opened(content) as agent:
+    def _build_handshake_reply(self, greeting: Greeting, content: RecordDict) -> RecordDict:
+        """Return the identity and the unacknowledged envelopes, which a stopped server may have lost."""
+        with self._use_agent(content) as agent:
             introduction = introduction_of(agent, greeting)
             if self.peer_to_peer is not None:
                 introduction[ADDRESSES] = self.peer_to_peer.addresses()
             outbox = {
-                f"{number}/{label}": data
-                for number, envelopes in agent.state.outbox.items()
-                for label, data in self._left(number, envelopes).items()
+                f"{round_number}/{label}": data
+                for round_number, envelopes in agent.state.outbox.items()
+                for label, data in self._select_for_mailbox(round_number, envelopes).items()
             }
             return RecordDict({CONFIG: introduction, OUTBOX: pack_envelopes(outbox)})
 
     def _start(self, content: RecordDict) -> RecordDict:
-        """Show theta_0, or take a neighbour's in its place."""
-        answer = self._ask(answer_start, content)
+        """Return theta_0, or adopt a neighbour's."""
+        answer = self._call_with_agent(answer_start, content)
         self.close()  # an agent reads its theta_0 when it is opened
         return answer
 
-    def _ask(self, answer: Callable[[Resident, RecordDict], RecordDict], content: RecordDict) -> RecordDict:
-        with self._opened(content) as agent:
+    def _call_with_agent(
+        self, answer: Callable[[Resident, RecordDict], RecordDict], content: RecordDict
+    ) -> RecordDict:
+        with self._use_agent(content) as agent:
             return answer(agent, content)
 
     def _adapter(self, content: RecordDict) -> RecordDict:
-        return self._ask(lambda agent, _: RecordDict({ARRAYS: pack_adapter(agent.give())}), content)
+        return self._call_with_agent(
+            lambda agent, _: RecordDict({ARRAYS: pack_adapter(agent.give())}), content
+        )
 
     def _launch(self, content: RecordDict) -> RecordDict:
-        with self._opened(content) as agent:
+        with self._use_agent(content) as agent:
             if not isinstance(agent, Agent) or not agent.recipe.autonomous or self.peer_to_peer is None:
                 raise MessageError(
                     f"{LAUNCH}: strategy {agent.recipe.strategy.name!r} is driven by the server"
@@ -281,18 +287,18 @@ class Service:
         return autonomous.answer_sync(content)
 
     def _train(self, content: RecordDict) -> RecordDict:
-        with self._opened(content) as agent:
+        with self._use_agent(content) as agent:
             if agent.recipe.autonomous:
                 raise MessageError("train: agents of an autonomous run schedule their own rounds")
             round = config_value(content, ROUND, int)
-            brought: list[Name] = []
-            # Where the round is finished already, its adapter is not to be replaced by the server's (FedAvg).
+            direct_names: list[Name] = []
+            # A finished round's adapter must not be replaced by the server's (FedAvg).
             if ARRAYS not in content or round not in agent.state.reports:
-                brought = self._receive(agent, content, round, keep=False)
+                direct_names = self._receive(agent, content, round, keep=False)
             report = agent.train(round)
-            self._forget(brought)
+            self._discard_direct(direct_names)
             self.fetched = round
-            if ARRAYS in content:  # FedAvg: the adapter itself goes back, for the server to average
+            if ARRAYS in content:  # FedAvg: return the full adapter for the server to average
                 answer = RecordDict(pack_report(report.averaged, report.details()))
                 answer[ARRAYS] = pack_adapter(agent.give(), read_adapter_dtype(content.array_records[ARRAYS]))
                 return answer
@@ -303,34 +309,37 @@ class Service:
                 )
                 answer[CONFIG] = ConfigRecord({ADDRESSES: self.peer_to_peer.addresses()})
             answer.update(pack_report(report.averaged, report.details()))
-            answer[OUTBOX] = pack_envelopes(self._left(round, report.outbox))
+            answer[OUTBOX] = pack_envelopes(self._select_for_mailbox(round, report.outbox))
             return answer
 
     def _evaluate(self, content: RecordDict) -> RecordDict:
-        with self._opened(content) as agent:
-            kept = agent.state.adapter
+        with self._use_agent(content) as agent:
+            local_adapter = agent.state.adapter
             round = config_value(content, ROUND, int)
-            self._forget(self._receive(agent, content, round + 1, keep=True))
-            asked = self.run, round, digest(agent.state.adapter)
-            if asked != self._evaluated[0]:  # asked twice, it answers twice the same, and takes its time once
-                self._evaluated = asked, agent.evaluate(round)
+            self._discard_direct(self._receive(agent, content, round + 1, keep=True))
+            cache_key = self.run, round, digest(agent.state.adapter)
+            if cache_key != self._evaluated[0]:  # a repeated request gets the cached report
+                self._evaluated = cache_key, agent.evaluate(round)
                 if self.peer_to_peer is not None:
                     self.peer_to_peer.evaluated()
             report = self._evaluated[1]
             assert report is not None
-            if ARRAYS in content:  # FedAvg's global adapter was lent for this evaluation only
-                agent.state.adapter = kept
+            if ARRAYS in content:  # FedAvg's global adapter is used for this evaluation only
+                agent.state.adapter = local_adapter
             return RecordDict(pack_report(report.averaged, report.details()))
 
-    def _left(self, round: int, outbox: Mapping[str, bytes]) -> Mapping[str, bytes]:
-        """What of a round's outbox goes by the mailbox."""
+    def _select_for_mailbox(self, round: int, outbox: Mapping[str, bytes]) -> Mapping[str, bytes]:
+        """Return the part of a round's outbox that goes through the mailbox."""
         if self.autonomous is not None:
             return {}
         return outbox if self.peer_to_peer is None else self.peer_to_peer.left(round, outbox)
 
     def _receive(self, agent: Resident, content: RecordDict, before: int, *, keep: bool) -> list[Name]:
-        """Merge what the message brings, and what neighbours brought themselves; returns the latter, to be forgotten
-        when it is on disk. Without `keep` a round follows, whose commit holds all this. `before`: that round."""
+        """Merge the updates in the message and those received directly.
+
+        Return the names of the direct ones, to be discarded once they are persisted. Without `keep`, the
+        commit of the following round, `before`, persists them.
+        """
         if ARRAYS in content:
             agent.adopt(unpack_adapter(content.array_records[ARRAYS]))
             return []
@@ -342,42 +351,42 @@ class Service:
         if self.peer_to_peer is None:
             agent.merge(mail, roster, rotations, keep=keep, newest=newest)
             return []
-        brought, names, figures = self.peer_to_peer.collect(newest + 1)
-        agent.metrics |= figures
-        agent.merge(together(mail, brought), roster, rotations, keep=keep, newest=newest)
+        direct_messages, names, transport_metrics = self.peer_to_peer.collect(newest + 1)
+        agent.metrics |= transport_metrics
+        agent.merge(together(mail, direct_messages), roster, rotations, keep=keep, newest=newest)
         try:
             self.peer_to_peer.know(unpack_address_book(content))
-        except MessageError as error:  # without addresses, mail goes through the mailbox
+        except MessageError as error:  # without addresses, messages go through the mailbox
             log(WARNING, "agent %d: addresses rejected: %s", agent.number, error)
             agent.metrics["refused/message"] = 1.0
         return names
 
-    def _forget(self, brought: Sequence[Name]) -> None:
+    def _discard_direct(self, names: Sequence[Name]) -> None:
         if self.peer_to_peer is not None:
-            self.peer_to_peer.forget(brought)
+            self.peer_to_peer.forget(names)
 
     @contextmanager
-    def _opened(self, content: RecordDict) -> Iterator[Resident]:
-        """The agent of the message's run, opened from its home, which stays locked meanwhile.
+    def _use_agent(self, content: RecordDict) -> Iterator[Resident]:
+        """Yield the agent of the message's run, with its state directory locked.
 
         Raises
         ------
         RecipeError
-            The home was founded for another run or recipe than the message's.
+            The state directory belongs to another run or recipe.
         """
         run, digest = config_value(content, "run", str), config_value(content, "digest", str)
         if self.agent is not None and self.run != run:
             self.close()
         agent = self.agent or self._open(run)
         try:
-            for key, theirs, ours in (("run", run, self.run), ("digest", digest, agent.recipe.digest)):
-                if theirs != ours:
-                    said = f"{key} = {theirs!r:.80}: "
+            for key, received, expected in (("run", run, self.run), ("digest", digest, agent.recipe.digest)):
+                if received != expected:
+                    prefix = f"{key} = {received!r:.80}: "
                     raise RecipeError(
-                        f"{said}this agent belongs to {ours!r}",
-                        f"{said}does not match the run that this agent joined",
+                        f"{prefix}this agent belongs to {expected!r}",
+                        f"{prefix}does not match the run that this agent joined",
                     )
-            with self._undone_on_failure():
+            with self._close_on_failure():
                 agent.begin()
                 yield agent
         finally:
@@ -390,12 +399,12 @@ class Service:
         try:
             founding = home.founding()
             recipe = recipe_from_json(founding["recipe_json"], files=self.allowed is None)
-            if self.allowed is not None:  # the owner may allow less than at the greeting
+            if self.allowed is not None:  # the owner may allow less than at the handshake
                 self.allowed.check(recipe)
             self.agent = open_resident(home, self.number, recipe, founding["run"])
             if recipe.exchange.transport == "iroh":
-                assert isinstance(self.agent, Agent)  # check_recipe sees to it
-                assert self._endpoint_of is not None  # or the greeting was refused
+                assert isinstance(self.agent, Agent)  # ensured by check_recipe
+                assert self._endpoint_of is not None  # otherwise the handshake was rejected
                 if self._endpoint is not None and self._endpoint.relay != recipe.exchange.relay:
                     self._endpoint.close()
                     self._endpoint = None
@@ -421,8 +430,8 @@ class Service:
         return self.agent
 
     @contextmanager
-    def _undone_on_failure(self) -> Iterator[None]:
-        """What a failed message left in memory is forgotten: the next one opens the home at its last commit."""
+    def _close_on_failure(self) -> Iterator[None]:
+        """Close the agent if the block fails, so that the next message reopens it at its last commit."""
         try:
             yield
         except BaseException:
