@@ -1,9 +1,9 @@
-"""What travels between node and server, in Flower's records: the only part of the clients that strategies import.
+"""The messages between node and server, as Flower records: the only part of `clients` that strategies import.
 
-messages.py          keys, types and bounds of every message; content.py: a content as bytes
-autonomy.py          the messages of autonomous runs
-greeting.py          a server's greeting, checked whole
-addressing.py        labels of mail: sender, recipient, round; addresses.py: where an endpoint can be reached
-multiplex.py         one node's message that carries those of many agents
-report.py            what an agent answers; error_replies.py: what it says when it cannot
+messages.py     keys, types and limits of every message; content.py: serialization of a message's content
+autonomy.py     the messages of autonomous runs
+greeting.py     validation of the server's handshake
+addressing.py   envelope labels: sender, recipient, round; addresses.py: endpoint addresses
+multiplex.py    batches of messages for many agents behind one node
+report.py       an agent's report; error_replies.py: its error replies
 """

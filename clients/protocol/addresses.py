@@ -1,4 +1,4 @@
-"""Where an agent's endpoint can be reached: a few `ip:port`, announced by the agent and forwarded by the server.
+"""The addresses of an agent's endpoint: a few `ip:port`, announced by the agent and forwarded by the server.
 
 Neither is trusted: the peer that answers must hold the neighbour's key, or it gets nothing. A false address costs the
 first packets of a handshake with a stranger, so the number of addresses is bounded.
@@ -10,20 +10,20 @@ import ipaddress
 import json
 
 MAX_ADDRESSES = 8
-MAX_TEXT = 64  # characters of one
+MAX_TEXT = 64  # characters per address
 
 
 class AddressError(ValueError):
-    """No address of an endpoint; says what is wrong with it."""
+    """An invalid endpoint address."""
 
 
 def checked_address(text: object) -> str:
-    """`1.2.3.4:567` or `[2001:db8::1]:567` itself.
+    """Validate and return an address of the form `1.2.3.4:567` or `[2001:db8::1]:567`.
 
     Raises
     ------
     AddressError
-        It is neither, or an address no agent can be reached at.
+        It has another form, or no agent can be reached at it.
     """
     if not isinstance(text, str) or len(text) > MAX_TEXT:
         raise AddressError(f"address {text!r:.80}: must be a string of at most {MAX_TEXT} characters")
@@ -41,26 +41,26 @@ def checked_address(text: object) -> str:
 
 
 def checked_addresses(values: object) -> tuple[str, ...]:
-    """A list of at most MAX_ADDRESSES of them. Raises AddressError."""
+    """Validate a list of at most MAX_ADDRESSES addresses. Raises AddressError."""
     if not isinstance(values, list) or len(values) > MAX_ADDRESSES:
         raise AddressError(f"addresses {values!r:.80}: must be a list of at most {MAX_ADDRESSES}")
     return tuple(checked_address(value) for value in values)
 
 
 def read_addresses(text: str) -> tuple[str, ...]:
-    """One agent's, out of JSON. Raises AddressError."""
-    return checked_addresses(_json(text))
+    """Parse one agent's addresses from JSON. Raises AddressError."""
+    return checked_addresses(_parse_json(text))
 
 
 def read_address_book(text: str) -> dict[int, tuple[str, ...]]:
-    """Agent number -> its addresses, out of JSON. Raises AddressError."""
-    values = _json(text)
+    """Parse the addresses by agent number from JSON. Raises AddressError."""
+    values = _parse_json(text)
     if not isinstance(values, dict) or not all(name.isdecimal() and len(name) <= 10 for name in values):
         raise AddressError("addresses: must be an object keyed by agent number")
-    return {int(name): checked_addresses(found) for name, found in values.items()}
+    return {int(name): checked_addresses(addresses) for name, addresses in values.items()}
 
 
-def _json(text: str) -> object:
+def _parse_json(text: str) -> object:
     try:
         return json.loads(text)
     except (ValueError, RecursionError) as error:

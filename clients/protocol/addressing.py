@@ -1,9 +1,9 @@
-"""Labels of envelopes: the recipients of one in an outbox, and the sender of one in the mail.
+"""Envelope labels, which name the recipients in an outbox and the sender on delivery.
 
-In an outbox: the envelope's number, followed by ">" and the agents it is meant for where those are not all
-neighbours: "0", "1>3", "2>0,3"; "letter" for the task message. In mail: "<agent that delivered it>/<round>/<number>".
-Labels are not signed. The server routes by them; if it gets them wrong, mail is lost or repeated, and nothing worse
-happens.
+In an outbox, a label is the envelope's index, followed by ">" and the recipients unless those are all
+neighbours: "0", "1>3", "2>0,3". The task message has the label "letter". On delivery, a label is "<delivering
+agent>/<round>/<index>". Labels are not signed. The server routes by them, and a wrong label can only lose or
+repeat a message.
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ CONTRIBUTION, RESULT = "sum>", "result>"
 
 
 def label_for(number: int, recipients: Sequence[int] | None = None) -> str:
-    """Label of the envelope in an outbox; `recipients` None means all neighbours."""
+    """Return an envelope's outbox label. `recipients` None means all neighbours."""
     return str(number) if recipients is None else f"{number}>{','.join(map(str, recipients))}"
 
 
 def recipients_in(label: str, neighbours: Sequence[int]) -> list[int]:
-    """Which of the sender's neighbours an outbox label addresses; none if it cannot be read."""
+    """Return the neighbours that an outbox label addresses; none if the label is malformed."""
     _, mark, wanted = label.partition(">")
     if not mark:
         return list(neighbours)
@@ -30,25 +30,27 @@ def recipients_in(label: str, neighbours: Sequence[int]) -> list[int]:
 
 
 def narrowed(label: str, recipients: Sequence[int]) -> str:
-    """The same outbox label, for these recipients only."""
+    """Return the outbox label restricted to `recipients`."""
     return f"{label.partition('>')[0]}>{','.join(map(str, recipients))}"
 
 
 def mail_label(sender: int, round: int, number: int) -> str:
-    """Label of an envelope in the mail."""
+    """Return an envelope's delivery label."""
     return f"{sender}/{round}/{number}"
 
 
 def handed_over_by(label: str) -> str:
-    """The number of the agent that delivered this piece of mail, as text."""
+    """Return the number of the agent that delivered a message, as text."""
     return label.split("/")[0]
 
 
 def mail_order(label: str) -> tuple[int, int, int]:
-    """Sort key that orders mail from both transports as one mailbox would: round, agent, number. Labels are untrusted;
-    those that cannot be read come first."""
+    """Return the key that sorts messages from both transports in mailbox order: round, agent, index.
+
+    Labels are untrusted; malformed ones sort first.
+    """
     parts = label.split("/")
     if len(parts) != 3 or not all(part.isdecimal() and len(part) <= 10 for part in parts):
         return (-1, -1, -1)
-    agent, round, number = map(int, parts)
-    return (round, agent, number)
+    agent, round, index = map(int, parts)
+    return (round, agent, index)

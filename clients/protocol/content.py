@@ -1,4 +1,4 @@
-"""A message's content as bytes: Flower's RecordDict as protobuf."""
+"""Serialization of a message's content, Flower's RecordDict, as protobuf."""
 
 from __future__ import annotations
 
@@ -8,16 +8,16 @@ from flwr.proto.recorddict_pb2 import RecordDict as RecordDictProto
 
 
 def to_bytes(content: RecordDict) -> bytes:
-    """A message's content as protobuf."""
+    """Serialize a message's content as protobuf."""
     return bytes(recorddict_to_proto(content).SerializeToString(deterministic=True))
 
 
 def from_bytes(data: bytes) -> RecordDict:
-    """The content again.
+    """Deserialize a message's content.
 
     Raises
     ------
     google.protobuf.message.DecodeError
-        The bytes are no such protobuf.
+        The bytes are not a valid RecordDict.
     """
     return recorddict_from_proto(RecordDictProto.FromString(data))

@@ -1,4 +1,4 @@
-"""What leaves a node when a message cannot be answered: on a device only text meant for the network, else everything.
+"""Error replies. A device sends only text meant for the network; a simulation sends the full error.
 
 Flower sends the text of any exception a ClientApp raises to the SuperLink. In simulation the SuperLink is the user's
 own, and the user wants the reason; a device's SuperLink belongs to someone else.
@@ -20,22 +20,23 @@ Handler = Callable[[Message, Context], Message]
 
 
 class Refused(PublicError, RuntimeError):
-    """A message that was not answered, in words that may leave the device."""
+    """A failure to answer a message, with text that is safe to send off the device."""
 
 
 class NodeError(LocalError, RuntimeError):
-    """A node that is not set up as it must be; the message says what to change."""
+    """A misconfigured node. The message explains the fix."""
 
 
 def on_device(context: Context) -> bool:
-    """Whether this is a node of its own, not one of a simulation's: its configuration says where its agent lives, or it
-    runs in the process that a SuperNode starts."""
-    named = context.node_config.get("socket") or context.node_config.get("home")
-    return bool(named) or os.path.basename(sys.argv[0]) == "flwr-clientapp"
+    """Return whether the node is a real device: it has a configured socket or directory, or a SuperNode
+    started it.
+    """
+    location = context.node_config.get("socket") or context.node_config.get("home")
+    return bool(location) or os.path.basename(sys.argv[0]) == "flwr-clientapp"
 
 
 def refusing(message: Message, context: Context, call_next: Handler) -> Message:
-    """The mod: on a device, an error is logged in full, and what goes on is what may be told of it.
+    """Log a device's errors in full and re-raise only their public text. This is a ClientApp mod.
 
     Raises
     ------

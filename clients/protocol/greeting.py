@@ -1,4 +1,4 @@
-"""A server's greeting, read and checked whole before anything of it is made on disk."""
+"""The server's handshake, validated in full before anything is written to disk."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ RUN_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,127}")
 
 @dataclass(frozen=True)
 class Greeting:
-    """run: its name. recipe: checked. nonce: what the introduction is to sign."""
+    """A handshake: the run's name, its validated recipe, and the nonce that the agent must sign."""
 
     run: str
     recipe: Recipe
@@ -27,16 +27,16 @@ class Greeting:
 
 
 def read_greeting(content: RecordDict, allowed: Allowed | None) -> Greeting:
-    """What a server says of its run.
+    """Parse and validate the server's handshake.
 
     Parameters
     ----------
-    allowed : what the recipe may name of this machine; None where its author is this machine's user
+    allowed : the local resources that the recipe may use; None if the local user wrote the recipe
 
     Raises
     ------
     MessageError, RecipeError
-        Names the field and what is allowed.
+        Names the field and its allowed values.
     """
     check_protocol(content)
     recipe = recipe_from_json(config_value(content, "recipe", str), files=allowed is None)
@@ -56,7 +56,7 @@ def read_greeting(content: RecordDict, allowed: Allowed | None) -> Greeting:
 
 
 def check_run_name(run: str) -> str:
-    """On a device a run's name is that of a folder. Raises MessageError where it cannot be."""
+    """Return the run's name if it is a valid directory name, as devices require; otherwise raise MessageError."""
     if not RUN_NAME.fullmatch(run):
         raise MessageError(f"{CONFIG}.run = {run!r:.200}: must be 1 to 128 letters, digits, '.', '_' and '-'")
     return run

@@ -1,4 +1,4 @@
-"""What travels between a node and the server, in Flower's records. The only place that knows their keys.
+"""The messages between a node and the server, as Flower records. Only this module knows their keys.
 
     hello     server -> node: protocol, run, recipe    node -> server: agent number, did:key, rotations, addresses,
                                                                        round, outbox
@@ -7,10 +7,10 @@
     sum       server -> node: run, round, roster, mail  node -> server: details, outbox
     state     server -> node: run, round, roster, mail  node -> server: outbox, or the digest of an adapter
 
-Changes of keys (`rotations`) and addresses come with the roster where there are any; a train reply has the agent's own
+Key rotations and addresses come with the roster where there are any; a train reply has the agent's own
 addresses as of now.
 
-Envelopes travel as one opaque array, which Flower chunks and looks no further into, under labels
+Envelopes travel as one opaque array, which Flower chunks without inspecting it, under labels
 (`addressing.py`).
 """
 
@@ -32,7 +32,7 @@ from symphony_fl.exchange.codecs.floats import BFloat16
 from symphony_fl.exchange.messages.bundle import pack_bundle, unpack_bundle
 from symphony_fl.refusals import Refusal
 
-# Version of what this module describes: raised when nodes and servers of two versions would misread each other.
+# The protocol version. Increase it when nodes and servers of two releases would misread each other.
 PROTOCOL = 2
 CONFIG, MAIL, OUTBOX, ARRAYS, METRICS, DETAILS = "config", "mail", "outbox", "arrays", "metrics", "details"
 NUM_PARTITIONS = "num-partitions"
@@ -40,11 +40,11 @@ ROUND = "server-round"  # the key Flower's own strategies use
 NEWEST = "newest-round"  # without a round barrier: the highest round that any agent has begun
 BUNDLE = "bundle"  # the one array of a record of envelopes
 ROTATIONS = "rotations"  # key rotations in a config record; absent where there are none
-WHOLE = "whole"  # whether a newcomer wants the shared state itself, or an agent's word for it:
+WHOLE = "whole"  # whether a late joiner requests the shared state itself or only a signature of it
 VOUCH = "vouch"
 CHUNK = "chunk"  # label of a part of a large shared state, described by these config keys:
 OFFSET, LENGTH, SIZE, CHECKSUM = "offset", "length", "size", "checksum"
-NONCE, PROOF = "nonce", "proof"  # of a greeting, and of its answer (`identity/proof_of_possession.py`)
+NONCE, PROOF = "nonce", "proof"  # of a handshake and its reply (`identity/proof_of_possession.py`)
 ADDRESSES = "addresses"  # addresses of endpoints, JSON in a config record; absent where there are none
 SUM, IS_RESULT = "sum", "is-result"  # the query to a relay, and whether it is the root
 ADAPTER = "adapter"  # the one array of a FedAvg message
@@ -53,39 +53,39 @@ MAX_ENVELOPES = 4096  # envelopes in one message
 
 
 class MessageError(PublicError, ValueError):
-    """A message that does not hold what its kind must hold; names the record and the key."""
+    """A malformed message. The error names the record and the key."""
 
 
 def pack_greeting(run: str, recipe: Recipe) -> ConfigRecord:
-    """What every node is told of a run before it takes part; the roster adds a nonce."""
+    """Pack the handshake that every node receives before a run. The roster adds a nonce."""
     return ConfigRecord(
         {"protocol": PROTOCOL, "run": run, "digest": recipe.digest, "recipe": recipe.to_json()}
     )
 
 
 def check_protocol(content: RecordDict) -> None:
-    """Raises MessageError for a greeting by a server whose messages are of another version."""
-    theirs = config_value(content, "protocol", int)
-    if theirs != PROTOCOL:
+    """Raise MessageError if the server's handshake has another protocol version."""
+    version = config_value(content, "protocol", int)
+    if version != PROTOCOL:
         raise MessageError(
-            f"{CONFIG}.protocol = {theirs}: must be {PROTOCOL}; "
+            f"{CONFIG}.protocol = {version}: must be {PROTOCOL}; "
             "install the same symphony-fl release on the server and the devices"
         )
 
 
 def pack_envelopes(envelopes: Mapping[str, bytes]) -> ArrayRecord:
-    """Opaque bytes under short labels, as one array; labels mean something to the sender and receiver only."""
+    """Pack labelled bytes into one opaque array. Only the sender and the receiver interpret the labels."""
     data = pack_bundle(envelopes)
     return ArrayRecord({BUNDLE: Array(dtype="uint8", shape=(len(data),), stype="opaque", data=data)})
 
 
 def unpack_envelopes(content: RecordDict, key: str) -> dict[str, bytes]:
-    """The labelled bytes under `key`, or nothing if the message carries none.
+    """Return the labelled bytes under `key`; empty if the message has no such record.
 
     Raises
     ------
     MessageError
-        No bundle, a damaged one, or more than MAX_ENVELOPES in it.
+        The bundle is missing, corrupt, or holds more than MAX_ENVELOPES.
     """
     record = content.array_records.get(key)
     if record is None:
@@ -112,7 +112,7 @@ def read_adapter_dtype(record: ArrayRecord) -> str:
 
 
 def unpack_adapter(record: ArrayRecord) -> np.ndarray:
-    """float32 [P]; FedAvg's weighted average comes back as float64."""
+    """Unpack the flat adapter as float32 [P]. FedAvg's weighted average arrives as float64."""
     values = record[ADAPTER].numpy()
     if read_adapter_dtype(record) == "bfloat16":
         return BFloat16().decode(values.tobytes(), values.size // 2)
@@ -120,17 +120,17 @@ def unpack_adapter(record: ArrayRecord) -> np.ndarray:
 
 
 def array_bytes(record: ArrayRecord) -> int:
-    """Bytes of the serialised arrays themselves."""
+    """Return the size of the serialized arrays, in bytes."""
     return sum(len(array.data) for array in record.values())
 
 
 def content_bytes(content: RecordDict) -> int:
-    """Bytes of a whole message content as Flower puts it on the wire."""
+    """Return the wire size of a message's content, in bytes."""
     return int(recorddict_to_proto(content).ByteSize())
 
 
 def pack_report(metrics: Mapping[str, float], details: Mapping[str, Any]) -> dict[str, Any]:
-    """The metric record Flower's strategies average, and everything else an agent reports."""
+    """Pack the metrics that Flower's strategies average, and the agent's other details."""
     return {
         METRICS: MetricRecord({name: float(value) for name, value in metrics.items()}),
         DETAILS: ConfigRecord({"json": json.dumps(dict(details))}),
@@ -138,12 +138,12 @@ def pack_report(metrics: Mapping[str, float], details: Mapping[str, Any]) -> dic
 
 
 def unpack_details(content: RecordDict) -> dict[str, Any]:
-    """What an agent reports about a round. Self-reported, so bounded and checked; numbers must be finite.
+    """Unpack an agent's details of a round. They are self-reported, so their size and numbers are checked.
 
     Raises
     ------
     MessageError
-        The record is missing, too long, no JSON object, or holds a number that is not finite.
+        The record is missing, too long, not a JSON object, or holds a number that is not finite.
     """
     record = content.config_records.get(DETAILS)
     text = None if record is None else record.get("json")
@@ -162,7 +162,7 @@ def unpack_details(content: RecordDict) -> dict[str, Any]:
 
 
 def config_value(content: RecordDict, key: str, kind: type) -> Any:
-    """`config[key]`, of that type.
+    """Return `config[key]`, checking that it has the type `kind`.
 
     Raises
     ------
@@ -177,12 +177,12 @@ def config_value(content: RecordDict, key: str, kind: type) -> Any:
 
 
 def unpack_rotations(content: RecordDict) -> bytes:
-    """Key rotations beside a roster or an introduction, not yet checked (`identity/rotation.py`).
+    """Return the unverified key rotations of a roster or a handshake reply (`identity/rotation.py`).
 
     Raises
     ------
     MessageError
-        They are no bytes.
+        They are not bytes.
     """
     record = content.config_records.get(CONFIG)
     return (
@@ -191,36 +191,36 @@ def unpack_rotations(content: RecordDict) -> bytes:
 
 
 def unpack_addresses(content: RecordDict) -> tuple[str, ...]:
-    """Where the agent that replies can be reached directly (`clients/protocol/addresses.py`). Raises MessageError."""
+    """Return the replying agent's direct addresses (`clients/protocol/addresses.py`). Raises MessageError."""
     try:
-        return read_addresses(_text_or(content, ADDRESSES, "[]"))
+        return read_addresses(_get_config_text(content, ADDRESSES, "[]"))
     except AddressError as error:
         raise MessageError(f"{CONFIG}.{error}") from None
 
 
 def unpack_address_book(content: RecordDict) -> dict[int, tuple[str, ...]]:
-    """Where the agents of a roster can be reached directly. Raises MessageError."""
+    """Return the direct addresses of a roster's agents. Raises MessageError."""
     try:
-        return read_address_book(_text_or(content, ADDRESSES, "{}"))
+        return read_address_book(_get_config_text(content, ADDRESSES, "{}"))
     except AddressError as error:
         raise MessageError(f"{CONFIG}.{error}") from None
 
 
-def _text_or(content: RecordDict, key: str, default: str) -> str:
+def _get_config_text(content: RecordDict, key: str, default: str) -> str:
     record = content.config_records.get(CONFIG)
     return default if record is None or key not in record else str(config_value(content, key, str))
 
 
 def unpack_roster(content: RecordDict) -> dict[int, str]:
-    """Agent number -> did:key, as the server knows them.
+    """Return the server's mapping from agent number to did:key.
 
     Raises
     ------
     MessageError
-        No JSON object of numbers to strings.
+        The roster is not a JSON object from numbers to strings.
     """
     text = config_value(content, "roster", str)
     try:
-        return {int(number): str(did) for number, did in json.loads(text).items()}
+        return {int(agent_id): str(did) for agent_id, did in json.loads(text).items()}
     except (ValueError, AttributeError, RecursionError) as error:
         raise MessageError(f"{CONFIG}.roster: {error}") from None

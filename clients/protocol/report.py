@@ -1,4 +1,4 @@
-"""What an agent answers: its report, or that it cannot do what it was asked for."""
+"""An agent's reply: a report, or an error."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ MAX_SOLVED = 900_000  # more per-task outcomes would exceed `messages.MAX_DETAIL
 
 
 class AgentError(PublicError, RuntimeError):
-    """An agent was asked for something it cannot do; the message says what."""
+    """A request that the agent cannot fulfil."""
 
 
 @dataclass
 class Report:
-    """What an agent tells the server about a message.
+    """An agent's report to the server.
 
-    `averaged` are the few figures Flower's own strategies average, the same names from every agent; `solved` is a 1 or
-    a 0 for every held-out task.
+    `averaged` holds the metrics that Flower's own strategies average, with the same names on every agent.
+    `solved` has a 1 or a 0 for every held-out task.
     """
 
     averaged: dict[str, float]
