@@ -1,14 +1,14 @@
-"""The nodes' side: Flower's ClientApp and the agents behind it. In reading order:
+"""The node side: Flower's ClientApp and the agents behind it. In reading order:
 
-client_app.py        Flower's messages in, answers out
-service/             answers the four messages for one agent
-agents/              what an agent does; exchange/: what it shares, and what it makes of its neighbours' mail
-autonomy/            an agent's own loop in autonomous runs
-home/                what it keeps on disk
-protocol/            what travels between node and server
-transport/           ways to an agent beside the SuperLink
-device/              Flower's programs on a device; flower_patches/: where we rely on Flower's internals
-worker_pool.py       processes in which agents answer without Flower (`symphony run --in-process`)
+client_app.py   the ClientApp
+service/        message handling for one agent
+agents/         agent, trainer and worker; exchange/: sending and merging updates
+autonomy/       an agent's own loop in autonomous runs
+home/           persistent state
+protocol/       messages between node and server
+transport/      sockets and QUIC, which bypass the SuperLink
+device/         Flower's programs on a device; flower_patches/: uses of Flower's internals
+worker_pool.py  worker processes that run agents without Flower (`symphony run --in-process`)
 """
 
 from symphony_fl.environment import merge_package_path

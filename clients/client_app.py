@@ -1,8 +1,8 @@
-"""The node's face: Flower's messages in, answers out.
+"""The ClientApp.
 
-On a device the node's configuration names the `socket` of a lasting agent process (`agent_process.py`), and this app
-only hands mail over: Flower may start it anew for every message, so it loads no model. Simulations and stock
-SuperNodes have no such process, and the service answers right here.
+On a device, the node's configuration names the `socket` of a long-lived agent process (`agent_process.py`),
+and this app only forwards messages. Flower may restart it for every message, so it loads no model.
+Simulations and stock SuperNodes have no agent process, and the service runs in this one.
 """
 
 from __future__ import annotations
@@ -21,7 +21,8 @@ if os.path.basename(sys.argv[0]) == "flwr-simulation":
     os.chdir(_APP_FOLDER)
     sys.path.insert(0, str(_APP_FOLDER))
 
-    # And the last moment before Ray starts: in this thread, right after this module is loaded.
+    # This is also the last opportunity to secure Ray, which starts in this thread right after this module is
+    # loaded.
     from clients.flower_patches.ray_security import secure_ray
 
     secure_ray()
@@ -38,7 +39,7 @@ from symphony_fl.storage.folders import closed_folder, home_folder, run_folder, 
 if TYPE_CHECKING:
     from clients.service.service import Service
 
-app = ClientApp(mods=[refusing, each_agent, refusing])  # around all, and around each
+app = ClientApp(mods=[refusing, each_agent, refusing])  # wraps the batch and each agent
 
 
 @app.query("partitions")
@@ -50,25 +51,25 @@ def report_partitions(message: Message, context: Context) -> Message:
 
 @app.query("hello")
 def hello(message: Message, context: Context) -> Message:
-    """Introduce the agent."""
+    """Answer the handshake with the agent's identity."""
     return _answer("hello", message, context)
 
 
 @app.query("start")
 def start(message: Message, context: Context) -> Message:
-    """The adapter that the agent begins with; or it takes a neighbour's."""
+    """Return the agent's initial adapter, or adopt a neighbour's."""
     return _answer("start", message, context)
 
 
 @app.query("state")
 def state(message: Message, context: Context) -> Message:
-    """What the agents have in common, for one that joins them; or it takes that for its own."""
+    """Return the shared state for a late joiner, or load it."""
     return _answer("state", message, context)
 
 
 @app.query("adapter")
 def adapter(message: Message, context: Context) -> Message:
-    """The agent's adapter as it stands: FedAvg's starting point."""
+    """Return the agent's current adapter, FedAvg's starting point."""
     return _answer("adapter", message, context)
 
 
@@ -92,13 +93,13 @@ def sync(message: Message, context: Context) -> Message:
 
 @app.train()
 def train(message: Message, context: Context) -> Message:
-    """One round: merge the mail received, train, and return what is shared."""
+    """Merge the received updates, train one round and return the outbox."""
     return _answer("train", message, context)
 
 
 @app.evaluate()
 def evaluate(message: Message, context: Context) -> Message:
-    """Merge what came, then answer the held-out tasks of all skills."""
+    """Merge the received updates, then answer the held-out tasks of all skills."""
     return _answer("evaluate", message, context)
 
 
@@ -112,8 +113,10 @@ def _answer(kind: str, message: Message, context: Context) -> Message:
 
 
 @cache
-def _service() -> type[Service]:
-    """Loads torch. What is loaded stays: looking through it for garbage meanwhile takes a sixth of the time."""
+def _import_service() -> type[Service]:
+    """Import the service, and thus torch, with garbage collection off: it would take a sixth of the time in
+    vain.
+    """
     gc.disable()
     try:
         from clients.service.service import Service
@@ -124,18 +127,18 @@ def _service() -> type[Service]:
 
 
 def _answer_here(kind: str, content: RecordDict, context: Context) -> RecordDict:
-    Service = _service()
+    Service = _import_service()
     from symphony_fl.build.resources import set_local_resources
     from symphony_fl.config.resources import Resources, read_resources
 
-    number = _read_node_integer(context, "partition-id")
+    agent_id = _read_node_integer(context, "partition-id")
     if on_device(context):  # never `run-dir`: the author of a run must not choose a folder on this device
-        node = context.node_config.get("home") or closed_folder(symphony_folder()) / "nodes" / str(number)
+        node = context.node_config.get("home") or closed_folder(symphony_folder()) / "nodes" / str(agent_id)
         set_local_resources(Resources(at_once=1), private=True)
-        return Service.on_supernode(number, Path(str(node)).expanduser()).answer(kind, content)
+        return Service.on_supernode(agent_id, Path(str(node)).expanduser()).answer(kind, content)
     folder = run_folder(str(context.run_config["run-dir"]), context.run_id)
     set_local_resources(read_resources(folder))
-    return Service.in_process(number, home_folder(folder, number)).answer(kind, content)
+    return Service.in_process(agent_id, home_folder(folder, agent_id)).answer(kind, content)
 
 
 def _read_node_integer(context: Context, key: str, default: int | None = None) -> int:

@@ -2,16 +2,17 @@
 
     python -m clients.worker_pool SOCKET FOLDER
 
-This process, the template, loads the libraries and the base model once. It receives sockets over the Unix socket with
-descriptor SOCKET and forks one worker for each. A worker shares libraries and model copy-on-write. A worker serves any
-agent: like Flower's simulation it calls our ClientApp with one message after another, and opens the agent from its
-home for each.
+This process, the template, loads the libraries and the base model once. It receives sockets over the Unix
+socket with descriptor SOCKET and forks one worker for each. A worker shares libraries and model
+copy-on-write. A worker serves any agent: like Flower's simulation it calls our ClientApp with one message
+after another, and opens the agent from its state directory for each.
 
 A request's word is "NODE/KIND", a reply's is "ok" or "error" (`edge/frames.py`); bodies are message contents.
 Both end as soon as the process that started the template is gone (`watchdog.py`), and when their socket is closed.
 
-The template must not compute gradients: torch refuses to continue with them in a fork. So it loads no model that is
-probed with gradients (4 bit) and none onto an accelerator. A model that does not exist yet is built by a child process.
+The template must not compute gradients: torch does not support autograd in a fork after that. So it loads no
+model that is probed with gradients (4 bit) and none onto an accelerator. A model that does not exist yet is
+built by a child process.
 """
 
 from __future__ import annotations
@@ -30,15 +31,15 @@ from typing import NoReturn
 
 from symphony_fl.launch.watchdog import die_with_launcher
 
-MAX_REASON = 10_000  # characters of an error that travel
+MAX_REASON = 10_000  # maximum characters of an error reply
 
 
 def main() -> None:
-    """Entry point."""
+    """Load the shared model, then fork a worker for each socket received."""
     template, folder = socket.socket(fileno=int(sys.argv[1])), Path(sys.argv[2])
     die_with_launcher()
-    gc.disable()  # a sixth of the loading, and it would write into what is shared
-    _load(folder)
+    gc.disable()  # collection takes a sixth of the loading time and would dirty shared pages
+    _preload(folder)
     gc.freeze()
     while True:
         _, descriptors, _, _ = socket.recv_fds(template, 1, 1)
@@ -46,11 +47,11 @@ def main() -> None:
         if not descriptors:
             return
         worker = socket.socket(fileno=descriptors[0])
-        if _is_child():
+        if _fork_is_child():
             template.close()
             gc.enable()
             die_with_launcher()  # threads are not forked
-            _in_child(partial(serve, worker, folder))
+            _run_and_exit(partial(serve, worker, folder))
         worker.close()
 
 
@@ -76,16 +77,17 @@ def serve(connection: socket.socket, folder: Path) -> None:
         context = Context(1, int(node), {"partition-id": int(node)}, RecordDict(), {"run-dir": str(folder)})
         try:
             reply = OK, to_bytes(app(message, context).content)
-        except Exception as error:  # Flower answers any failure of a ClientApp so
+        except Exception as error:  # as in Flower, any failure of a ClientApp becomes an error reply
             log(ERROR, "agents of node %s: %s failed", node, kind, exc_info=error)
             reply = REFUSED, f"{type(error).__name__}: {error}"[:MAX_REASON].encode()
         send_frame(connection, *reply)
 
 
-def _load(folder: Path) -> None:
-    """What all workers share. A model that cannot be loaded is no failure here: its agents will say so.
+def _preload(folder: Path) -> None:
+    """Load the libraries and the model that all workers share. A load failure is left for the agents to report.
 
-    Elsewhere than on Linux, libraries under torch may not survive a fork once they were used.
+    The model is preloaded only on Linux; elsewhere, torch's libraries may not survive a fork once they were
+    used.
     """
     from flwr.common import log
 
@@ -101,8 +103,8 @@ def _load(folder: Path) -> None:
     device = chosen_device(recipe.model.device)
     if sys.platform != "linux" or recipe.model.quantization != "none" or device != "cpu":
         return
-    if _is_child():
-        _in_child(partial(ensure_built, recipe.model.name))
+    if _fork_is_child():
+        _run_and_exit(partial(ensure_built, recipe.model.name))
     built = os.wait()[1] == 0
     # A fork of a process that has used OpenMP's thread pool hangs in its first parallel operation.
     set_local_resources(replace(read_resources(folder), threads=1))
@@ -113,20 +115,18 @@ def _load(folder: Path) -> None:
         log(WARNING, "failed to load the model: %s", error)
 
 
-def _is_child() -> bool:
+def _fork_is_child() -> bool:
     sys.stdout.flush()
     sys.stderr.flush()
     return os.fork() == 0
 
 
-def _in_child(work: Callable[[], None]) -> NoReturn:
+def _run_and_exit(work: Callable[[], None]) -> NoReturn:
     status = 1
     try:
         work()
         status = 0
-    except (
-        BaseException
-    ) as error:  # a fork must end here, whatever happens; the template's stack is not its own
+    except BaseException as error:  # a fork must never return into the template's stack
         from flwr.common import log
 
         log(ERROR, "a worker failed", exc_info=error)
@@ -137,7 +137,7 @@ def _in_child(work: Callable[[], None]) -> NoReturn:
 
 
 def _reap(options: int) -> None:
-    """Take note of workers that have ended; with options 0, wait for all of them."""
+    """Reap the workers that have exited; with options 0, wait for all of them."""
     with suppress(ChildProcessError):
         while os.waitpid(-1, options)[0]:
             pass
