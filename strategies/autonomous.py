@@ -44,19 +44,19 @@ def restore_roster(roster: Roster, folder: Path) -> bool:
     state = read_autonomous_state(folder)
     if state is None:
         return False
-    stored = {int(agent): facts for agent, facts in json.loads((folder / AGENTS).read_bytes()).items()}
+    stored = {int(agent): identity for agent, identity in json.loads((folder / AGENTS).read_bytes()).items()}
     roster.restore(
         Member(
             agent,
             NO_NODE,
-            facts["did"],
+            identity["did"],
             0,
-            facts["base"],
+            identity["base"],
             {},
-            version=facts["version"],
+            version=identity["version"],
             start=state.agents[agent].start,
         )
-        for agent, facts in stored.items()
+        for agent, identity in stored.items()
     )
     return True
 
@@ -140,7 +140,8 @@ class Autonomous:
                     f"so resume the run when they are reachable{failure}"
                 )
             time.sleep(PAUSE_SECONDS)
-            # Flower's calls block while the SuperLink is down. That time is no agent's silence.
+            # Flower's calls block while the SuperLink is down. That time does not count as an agent's
+            # silence.
             if (blocked := time.monotonic() - now) > BLOCKED_SECONDS:
                 changed += blocked
                 for link in links.values():
@@ -160,21 +161,21 @@ class Autonomous:
         """Persist the agents' progress, and return whether any has changed."""
         changed = False
         for agent, link in replied.items():
-            known = self._state.agents[agent]
-            known.contact = time.time()
+            previous = self._state.agents[agent]
+            previous.contact = time.time()
             if link.progress is None:
                 continue
-            if (lost := link.progress.dropped - known.dropped) > 0:
+            if (lost := link.progress.dropped - previous.dropped) > 0:
                 log(
                     WARNING,
                     "symphony: warning: agent %d dropped %d reports; raise strategy.max_backlog in future runs",
                     agent,
                     lost,
                 )
-            self._state.agents[agent] = known.model_copy(
+            self._state.agents[agent] = previous.model_copy(
                 update=link.progress.model_dump(include={"phase", "round", "backlog", "dropped"})
             )
-            changed |= self._state.agents[agent] != known
+            changed |= self._state.agents[agent] != previous
         self._state.save(self._folder)
         if self._identities != self._roster.summary():
             self._identities = self._roster.summary()
@@ -187,7 +188,7 @@ class Autonomous:
         alive = {member.agent for member in self._roster.present()}
         for agent in recent:
             if (progress := links[agent].progress) is not None:
-                alive |= {number for number, peer in progress.peers.items() if peer.alive}
+                alive |= {peer_id for peer_id, peer in progress.peers.items() if peer.alive}
         return {
             agent: link
             for agent, link in links.items()

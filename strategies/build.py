@@ -1,4 +1,4 @@
-"""Which strategy a recipe asks for, built from its options."""
+"""Construction of a recipe's strategy from its options."""
 
 from __future__ import annotations
 
@@ -26,17 +26,17 @@ from symphony_fl.registry import builder
 from symphony_fl.simulation.device_profiles import recipe_fleet, round_seconds
 
 Loop = Strategy | AsyncGossip
-"""What carries a run from its start to its end."""
-KEPT_CHANGES = 16  # steps of sparse changes that a server keeps for workers that miss some
+"""A driver of a run's rounds."""
+KEPT_CHANGES = 16  # steps of sparse changes that the server retains for workers that miss some
 
 
 def build_strategy(recipe: Recipe, roster: Roster, recorder: Recorder, finished: int) -> Loop:
-    """The recipe's strategy, for a network that has finished `finished` rounds.
+    """Build the recipe's strategy for a network that has finished `finished` rounds.
 
     Raises
     ------
     RecipeError
-        A run of this strategy cannot be taken up again.
+        A run of this strategy cannot be resumed.
     """
     name = recipe.strategy.name
     if name not in _STRATEGIES:
@@ -46,7 +46,7 @@ def build_strategy(recipe: Recipe, roster: Roster, recorder: Recorder, finished:
     return _STRATEGIES[name](recipe, roster, recorder, finished)
 
 
-def _gossip(recipe: Recipe, roster: Roster, recorder: Recorder, finished: int) -> Loop:
+def _build_gossip(recipe: Recipe, roster: Roster, recorder: Recorder, finished: int) -> Loop:
     if isinstance(rule := recipe.exchange.rule, TreeOptions):
         return TreeGossip(
             rule.fan_in, roster, recorder, finished=finished, silence=recipe.limits.round_timeout
@@ -56,21 +56,21 @@ def _gossip(recipe: Recipe, roster: Roster, recorder: Recorder, finished: int) -
         roster,
         recorder,
         finished=finished,
-        everybody=_need_all(recipe),
+        everybody=_needs_full_roster(recipe),
         silence=recipe.limits.round_timeout,
         guests_after=recipe.guests.after,
     )
 
 
-def _async_gossip(recipe: Recipe, roster: Roster, recorder: Recorder, finished: int) -> Loop:
-    options, most = recipe.async_gossip, recipe.limits.round_timeout
+def _build_async_gossip(recipe: Recipe, roster: Roster, recorder: Recorder, finished: int) -> Loop:
+    options, max_timeout = recipe.async_gossip, recipe.limits.round_timeout
     clock: Clock
     if isinstance(recipe.clock, VirtualClockOptions):
         clock = VirtualClock(partial(round_seconds, recipe), recipe_fleet(recipe))
     else:
         recorded = recorder.history.own_rounds().values()
         clock = WallClock(passed=max((max(times.values()) for times in recorded), default=0.0))
-    timeouts = AdaptiveTimeouts(options.deadline, options.deadline_floor, most)
+    timeouts = AdaptiveTimeouts(options.deadline, options.deadline_floor, max_timeout)
     return AsyncGossip(
         recipe_topology(recipe),
         roster,
@@ -78,20 +78,20 @@ def _async_gossip(recipe: Recipe, roster: Roster, recorder: Recorder, finished: 
         clock=clock,
         timeouts=timeouts,
         rounds=recipe.rounds,
-        everybody=_need_all(recipe),
+        everybody=_needs_full_roster(recipe),
     )
 
 
-def _need_all(recipe: Recipe) -> bool:
-    """Whether agents must know every agent's key: they forward updates, or answer each other's requests."""
+def _needs_full_roster(recipe: Recipe) -> bool:
+    """Return whether agents need every agent's key, because they forward updates or answer requests."""
     return recipe.requests or recipe_rule(recipe, size=1, agent=0).forwards
 
 
-def _isolated(recipe: Recipe, roster: Roster, recorder: Recorder, finished: int) -> Loop:
+def _build_isolated(recipe: Recipe, roster: Roster, recorder: Recorder, finished: int) -> Loop:
     return isolated(roster, recorder, finished=finished, silence=recipe.limits.round_timeout)
 
 
-def _fedavg(recipe: Recipe, roster: Roster, recorder: Recorder, finished: int) -> Loop:
+def _build_fedavg(recipe: Recipe, roster: Roster, recorder: Recorder, finished: int) -> Loop:
     if finished:
         raise RecipeError(
             "strategy = 'fedavg': cannot be resumed, because the server does not persist the global adapter"
@@ -100,7 +100,7 @@ def _fedavg(recipe: Recipe, roster: Roster, recorder: Recorder, finished: int) -
     return RecordedFedAvg(roster, recorder, recipe.strategy.dtype)
 
 
-def _centralized(recipe: Recipe, roster: Roster, recorder: Recorder, finished: int) -> Loop:
+def _build_centralized(recipe: Recipe, roster: Roster, recorder: Recorder, finished: int) -> Loop:
     options = recipe.centralized
     return Centralized(
         roster,
@@ -109,14 +109,17 @@ def _centralized(recipe: Recipe, roster: Roster, recorder: Recorder, finished: i
         finished=finished,
         lag=options.lag,
         fanout=options.fanout,
-        kept=_kept_weights(recipe),
+        kept=_count_retained_steps(recipe),
         timeout=recipe.limits.round_timeout,
     )
 
 
-def _kept_weights(recipe: Recipe) -> int:
-    """Steps of weights the server keeps for workers that are not served: changes build on one another, of whole weights
-    those do that are due next. None over slow links, where weights are old because of their bytes."""
+def _count_retained_steps(recipe: Recipe) -> int:
+    """Return how many steps of weights the server retains for workers that miss some.
+
+    Sparse changes build on one another, so many are needed; of full weights, only those due next. Over slow
+    links none are retained, because there the weights are stale from their transfer time.
+    """
     options = recipe.centralized
     if options.bandwidth:
         return 0
@@ -124,9 +127,9 @@ def _kept_weights(recipe: Recipe) -> int:
 
 
 _STRATEGIES: dict[str, Callable[[Recipe, Roster, Recorder, int], Loop]] = {
-    "gossip": _gossip,
-    "async_gossip": _async_gossip,
-    "fedavg": _fedavg,
-    "isolated": _isolated,
-    "centralized": _centralized,
+    "gossip": _build_gossip,
+    "async_gossip": _build_async_gossip,
+    "fedavg": _build_fedavg,
+    "isolated": _build_isolated,
+    "centralized": _build_centralized,
 }

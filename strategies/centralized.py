@@ -4,9 +4,9 @@ One round of Flower's is one step of reinforcement learning. With `lag` 0 the wo
 first, with the weights of the step before, then the trainer trains. Otherwise both work at once: while the trainer is
 at step t, the workers generate for step t + 1. Their weights are then one step old, or older as the recipe says.
 
-The server is the mailbox of gossip: it opens no mail and holds no model. Weights go down a tree: each worker forwards
-them to its children. The children of an absent worker are served by its parent. The children of a worker that does not
-forward are served from the trainer's recent weights.
+The server is a mailbox, as in gossip: it opens no envelope and holds no model. Weights go down a tree: each
+worker forwards them to its children. The children of an absent worker are served by its parent. The children
+of a worker that does not forward are served from the trainer's recent weights.
 """
 
 from __future__ import annotations
@@ -43,19 +43,18 @@ class TrainerError(RuntimeError):
 
 
 class Centralized(Strategy):
-    """Carry weights and rollouts, step by step.
+    """Route weights and rollouts, step by step.
 
     Parameters
     ----------
-    roster : the agents and the nodes they are reached by, gathered
-    recorder : where reports and byte counts go; knows which steps are evaluated
+    roster : the gathered agents and their nodes
+    recorder : records reports and byte counts, and decides which steps are evaluated
     rounds : steps of the run
-    finished : steps the trainer has done already, as after a resume
-    lag : 0, or steps between the weights that generate and those in training, at least
-    fanout : workers that each agent hands weights to; 0: the trainer to all
-    kept : newest steps of the trainer's weights from which a worker is served that gets none from who should hand them
-        on; 0: it is not
-    timeout : seconds a step waits for a reply, and for the trainer to be there
+    finished : steps that the trainer has already done, as after a resume
+    lag : minimum number of steps by which the sampling weights trail the trainer's
+    fanout : workers to which each agent forwards weights; with 0 the trainer sends to all
+    kept : recent steps of weights retained for workers whose parent does not forward them; 0 disables this
+    timeout : seconds that a step waits for a reply, and for the trainer to connect
     """
 
     def __init__(
@@ -79,42 +78,44 @@ class Centralized(Strategy):
         self.timeout = timeout
         self.mailbox = Mailbox()
         self._rejections = RejectionMonitor(recorder.history, rounds, finished)
-        # Steps and what the trainer gave its children with each.
+        # Recent steps, each with the weights that the trainer sent to its children.
         self._weights: deque[tuple[int, Mapping[str, bytes]]] = deque(maxlen=kept)
         self._served: dict[int, int] = {}  # worker -> step after which its weights count as served directly
         self._delivered: dict[int, list[str]] = {}
-        self._here: list[int] = [member.agent for member in roster.members()]
-        for member in roster.members():  # mail on its way when the last run stopped
+        self._connected: list[int] = [member.agent for member in roster.members()]
+        for member in roster.members():  # envelopes in flight when the last run stopped
             for step, outbox in sorted(member.outbox.items()):
                 self._post(member.agent, step, outbox)
 
     def configure_train(
         self, server_round: int, arrays: ArrayRecord, config: ConfigRecord, grid: Grid
     ) -> Iterable[Message]:
-        """The step for the trainer, with its rollouts; the next one for the workers, with what came of the weights."""
+        """Send the trainer this step's rollouts, and the workers the weights for the next step."""
         step = self.finished + server_round
-        trainer, workers = self._gather(grid)
+        trainer, workers = self._wait_for_trainer(grid)
         if server_round == 1 or not self.lag:
             self._generate(grid, step, workers, config)
-        messages = [self._message(MessageType.TRAIN, step, trainer, config)]
+        messages = [self._build_message(MessageType.TRAIN, step, trainer, config)]
         if self.lag and step < self.rounds:
-            messages += [self._message(MessageType.TRAIN, step + 1, worker, config) for worker in workers]
+            messages += [
+                self._build_message(MessageType.TRAIN, step + 1, worker, config) for worker in workers
+            ]
         return messages
 
     def aggregate_train(
         self, server_round: int, replies: Iterable[Message]
     ) -> tuple[ArrayRecord | None, MetricRecord | None]:
-        """Put rollouts before the trainer and weights before the workers.
+        """Post the rollouts to the trainer and the weights to the workers.
 
         Raises
         ------
         TrainerError
-            The trainer failed: without it nothing can go on.
+            The trainer failed, so the run cannot continue.
         RolloutsRejectedError
             The trainer keeps rejecting most rollouts.
         """
         step = self.finished + server_round
-        done = self._take(step, step + 1, replies)
+        done = self._process_replies(step, step + 1, replies)
         if TRAINER not in done:
             raise TrainerError(f"the trainer did not complete step {step}; see the log above")
         self._rejections.check(step)
@@ -125,7 +126,7 @@ class Centralized(Strategy):
     def configure_evaluate(
         self, server_round: int, arrays: ArrayRecord, config: ConfigRecord, grid: Grid
     ) -> Iterable[Message]:
-        """On evaluation steps, ask the trainer for held-out accuracy."""
+        """Ask the trainer for held-out accuracy on evaluation steps."""
         step = self.finished + server_round
         if not self.recorder.evaluates(step):
             return []
@@ -135,7 +136,7 @@ class Centralized(Strategy):
         return [message]
 
     def aggregate_evaluate(self, server_round: int, replies: Iterable[Message]) -> MetricRecord | None:
-        """Book the accuracies."""
+        """Record the accuracies."""
         step = self.finished + server_round
         for reply in replies:
             if self.roster.agent_of(reply.metadata.src_node_id) == TRAINER:
@@ -145,7 +146,7 @@ class Centralized(Strategy):
         return self.recorder.summarize_evaluation(step)
 
     def summary(self) -> None:
-        """Who hands weights to whom, and how old they are when they are used."""
+        """Log the number of workers, the staleness of their weights and the depth of the tree."""
         agents = self.roster.agents
         log(
             INFO,
@@ -155,36 +156,38 @@ class Centralized(Strategy):
         )
         log(INFO, "\t└──> weights reach the furthest worker in %d step(s)", depth(agents, self.fanout))
 
-    def _gather(self, grid: Grid) -> tuple[Member, Sequence[Member]]:
-        """The trainer, once it is there, and the workers that are.
+    def _wait_for_trainer(self, grid: Grid) -> tuple[Member, Sequence[Member]]:
+        """Wait for the trainer, and return it with the connected workers.
 
         Raises
         ------
         RosterError
-            The trainer has not been there for `timeout` seconds. The run can be resumed.
+            The trainer has not been connected for `timeout` seconds. The run can be resumed.
         """
         deadline = time.monotonic() + self.timeout
         while True:
             self.roster.refresh(grid)
-            here = self.roster.present()
-            if here and here[0].agent == TRAINER:
+            connected = self.roster.present()
+            if connected and connected[0].agent == TRAINER:
                 break
             if time.monotonic() > deadline:
                 raise RosterError(f"the trainer has not been connected for {self.timeout:.0f} s")
             time.sleep(POLL_SECONDS)
-        now = [member.agent for member in here]
-        for agent in set(self._here) - set(now):  # mail it would have forwarded
-            self.mailbox.copy(agent, children(agent, self.roster.agents, self.fanout, now))
-        self._here = now
-        return here[0], here[1:]
+        connected_ids = [member.agent for member in connected]
+        for agent in set(self._connected) - set(connected_ids):  # envelopes that it would have forwarded
+            self.mailbox.copy(agent, children(agent, self.roster.agents, self.fanout, connected_ids))
+        self._connected = connected_ids
+        return connected[0], connected[1:]
 
     def _generate(self, grid: Grid, step: int, workers: Sequence[Member], config: ConfigRecord) -> None:
-        """Have the workers generate a step's rollouts before the trainer is asked. A worker that already did, as after
-        a resume, answers from its home."""
-        messages = [self._message(MessageType.TRAIN, step, worker, config) for worker in workers]
-        self._take(step, step, grid.send_and_receive(messages, timeout=self.timeout))
+        """Request a step's rollouts from the workers before the trainer's turn.
 
-    def _message(self, kind: str, step: int, member: Member, config: ConfigRecord) -> Message:
+        A worker that has already done so, as after a resume, replies from its stored state.
+        """
+        messages = [self._build_message(MessageType.TRAIN, step, worker, config) for worker in workers]
+        self._process_replies(step, step, grid.send_and_receive(messages, timeout=self.timeout))
+
+    def _build_message(self, kind: str, step: int, member: Member, config: ConfigRecord) -> Message:
         mail = self.mailbox.mail(member.agent)
         self._delivered[member.agent] = list(mail)
         head = ConfigRecord({**config, ROUND: step, **self.roster.introduction()})
@@ -192,39 +195,46 @@ class Centralized(Strategy):
         self.recorder.message(member.agent, message)
         return message
 
-    def _take(self, step: int, generated: int, replies: Iterable[Message]) -> set[int]:
-        """Record replies and post their mail, by agent number: the order of arrival must not matter.
+    def _process_replies(self, step: int, generated: int, replies: Iterable[Message]) -> set[int]:
+        """Record replies and post their envelopes in agent order, so that the order of arrival does not matter.
 
-        Returns the agents whose replies arrived whole. `generated` is the step the workers were asked for.
+        Return the agents whose replies were valid. `generated` is the step that the workers were asked for.
         """
-        found = [(self.roster.agent_of(reply.metadata.src_node_id), reply) for reply in replies]
+        agent_replies = [(self.roster.agent_of(reply.metadata.src_node_id), reply) for reply in replies]
         done = set()
-        for agent, reply in sorted(((a, r) for a, r in found if a is not None), key=lambda pair: pair[0]):
-            asked = step if agent == TRAINER else generated
-            report = self.recorder.read("train", asked, agent, reply)
+        for agent, reply in sorted(
+            ((a, r) for a, r in agent_replies if a is not None), key=lambda pair: pair[0]
+        ):
+            requested_step = step if agent == TRAINER else generated
+            report = self.recorder.read("train", requested_step, agent, reply)
             if report is None:
                 self.roster.greet_again(agent)
                 continue
-            self.recorder.book("train", asked, agent, report)
+            self.recorder.book("train", requested_step, agent, report)
             done.add(agent)
             if agent != TRAINER:
-                self._serve(agent, asked, int(report.metrics.get("version", 0.0)))
+                self._send_missing_weights(agent, requested_step, int(report.metrics.get("version", 0.0)))
             delivered = self.mailbox.confirm(agent, self._delivered.pop(agent, []))
             for sender, size in delivered.items():
                 self.recorder.edge(sender, agent, size)
             try:
-                self._post(agent, asked, unpack_envelopes(reply.content, OUTBOX))
+                self._post(agent, requested_step, unpack_envelopes(reply.content, OUTBOX))
             except MessageError as error:
                 self.recorder.refused(step, agent, error)
         return done
 
-    def _serve(self, worker: int, step: int, version: int) -> None:
-        """Send a worker its missing weights directly if its own are older than the depth of the tree explains: a
-        worker above it may withhold them. Its claimed version needs no check: it gets only what it is due anyway."""
+    def _send_missing_weights(self, worker: int, step: int, version: int) -> None:
+        """Send a worker its missing weights directly if they are older than the depth of the tree explains.
+
+        A worker above it may be withholding them. Its claimed version needs no check, because it only
+        receives weights that it is due anyway.
+        """
         usual = usual_age(self.roster.agents, self.fanout, self.lag)
         if step - 1 - version <= usual + 1 or step <= self._served.get(worker, 0):
             return
-        missing = [(made, weights) for made, weights in self._weights if made > version]
+        missing = [
+            (published_step, weights) for published_step, weights in self._weights if published_step > version
+        ]
         if missing:
             log(
                 INFO,
@@ -232,9 +242,9 @@ class Centralized(Strategy):
                 worker,
                 step - 1 - version,
             )
-            self._served[worker] = step + usual + 1  # until then its reports are of before
-        for made, weights in missing:
-            self.mailbox.post(TRAINER, made, [worker], weights)
+            self._served[worker] = step + usual + 1  # its reports until then predate this delivery
+        for published_step, weights in missing:
+            self.mailbox.post(TRAINER, published_step, [worker], weights)
 
     def _post(self, agent: int, step: int, outbox: Mapping[str, bytes]) -> None:
         """Post rollouts, which carry an address, to the trainer, and weights to the sender's children in the tree."""
@@ -244,5 +254,5 @@ class Centralized(Strategy):
             self.mailbox.post(agent, step, [TRAINER], rollouts)
         else:
             self._weights.append((step, weights))
-        below = children(agent, self.roster.agents, self.fanout, self._here)
-        self.mailbox.post(agent, step, below, weights)
+        recipients = children(agent, self.roster.agents, self.fanout, self._connected)
+        self.mailbox.post(agent, step, recipients, weights)

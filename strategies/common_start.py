@@ -1,8 +1,8 @@
-"""All agents of a rank begin with the same theta_0, to the bit, or the changes that they exchange would mean nothing.
+"""Agreement on theta_0. Agents of one rank need bit-identical initial adapters, or their updates are
+meaningless.
 
-Where theta_0 is trained, each machine trains its own. On one machine the bits are the same, on another processor they
-may differ. Then the agents in the minority take the theta_0 of the others. It travels once, signed by the agent that
-shows it; the server passes it on as it is.
+If theta_0 is trained, each machine trains its own, and different CPUs may round it differently. The minority
+then adopts the majority's theta_0. It is sent once, signed by its holder, and the server relays it unchanged.
 """
 
 from __future__ import annotations
@@ -27,7 +27,8 @@ START_QUERY = "query.start"
 
 
 def agree_on_start(grid: Grid, roster: Roster, recipe: Recipe, config: ConfigRecord) -> None:
-    """Have the gathered agents of each rank begin alike, and the roster refuse latecomers who do not.
+    """Give the gathered agents of each rank the same theta_0, and make the roster reject later agents with
+    another.
 
     Parameters
     ----------
@@ -36,50 +37,52 @@ def agree_on_start(grid: Grid, roster: Roster, recipe: Recipe, config: ConfigRec
     Raises
     ------
     RosterError
-        Agents differ and do not gossip, or one could not give or take a theta_0.
+        Agents differ and do not gossip, or one could not send or adopt a theta_0.
     """
     expected: dict[int, str] = {}
     ranks = {agent: agent_rank(recipe, agent) for agent in range(recipe.places)}
     for rank in set(ranks.values()):
-        alike = [member for member in roster.members() if ranks[member.agent] == rank]
-        if not alike:
+        same_rank = [member for member in roster.members() if ranks[member.agent] == rank]
+        if not same_rank:
             continue
-        (most, _), *others = Counter(member.start for member in alike).most_common()
+        (majority, _), *others = Counter(member.start for member in same_rank).most_common()
         if others:
             if not recipe.gossips:
-                raise RosterError(f"the agents have different initial adapters ({_named(alike)})")
-            _pass_on(grid, roster, alike, most, config, recipe.limits.round_timeout)
-        expected |= {agent: most for agent in ranks if ranks[agent] == rank}
+                raise RosterError(f"the agents have different initial adapters ({_format_starts(same_rank)})")
+            _distribute_start(grid, roster, same_rank, majority, config, recipe.limits.round_timeout)
+        expected |= {agent: majority for agent in ranks if ranks[agent] == rank}
     roster.begin_with(expected)
 
 
-def _pass_on(
+def _distribute_start(
     grid: Grid, roster: Roster, members: Sequence[Member], start: str, config: ConfigRecord, timeout: float
 ) -> None:
-    """Bring the theta_0 of that digest from the first who has it to those who have another."""
+    """Copy the theta_0 with digest `start` from its first holder to the agents that have another."""
     config = ConfigRecord({**config, **roster.introduction()})
     holder = next(member for member in members if member.start == start)
     others = [member for member in members if member.start != start]
-    asked = Message(RecordDict({CONFIG: config}), holder.node, START_QUERY)
-    failed = f"the agents have different initial adapters ({_named(members)}), and"
-    shown = list(grid.send_and_receive([asked], timeout=timeout))
-    if not shown or shown[0].has_error():
-        raise RosterError(f"{failed} agent {holder.agent} did not send its adapter{_reason(shown)}")
-    brought = shown[0].content.array_records.get(OUTBOX)
+    query = Message(RecordDict({CONFIG: config}), holder.node, START_QUERY)
+    prefix = f"the agents have different initial adapters ({_format_starts(members)}), and"
+    holder_replies = list(grid.send_and_receive([query], timeout=timeout))
+    if not holder_replies or holder_replies[0].has_error():
+        raise RosterError(
+            f"{prefix} agent {holder.agent} did not send its adapter{_format_reason(holder_replies)}"
+        )
+    signed_start = holder_replies[0].content.array_records.get(OUTBOX)
     content = RecordDict({CONFIG: config})
-    if brought is not None:
-        content[MAIL] = brought
+    if signed_start is not None:
+        content[MAIL] = signed_start
     for member in others:
-        taken = list(grid.send_and_receive([Message(content, member.node, START_QUERY)], timeout=timeout))
-        if not taken or taken[0].has_error():
-            said = f"agent {member.agent} did not load the adapter of agent {holder.agent}{_reason(taken)}"
-            raise RosterError(f"{failed} {said}")
+        replies = list(grid.send_and_receive([Message(content, member.node, START_QUERY)], timeout=timeout))
+        if not replies or replies[0].has_error():
+            problem = f"agent {member.agent} did not load the adapter of agent {holder.agent}{_format_reason(replies)}"
+            raise RosterError(f"{prefix} {problem}")
         try:
-            member.start = config_value(taken[0].content, START, str)
+            member.start = config_value(replies[0].content, START, str)
         except MessageError as error:
-            raise RosterError(f"{failed} agent {member.agent} replied without a digest: {error}") from None
+            raise RosterError(f"{prefix} agent {member.agent} replied without a digest: {error}") from None
         if member.start != start:
-            raise RosterError(f"{failed} agent {member.agent} now has {member.start!r:.80}")
+            raise RosterError(f"{prefix} agent {member.agent} now has {member.start!r:.80}")
         log(
             INFO,
             "agent %d had a different initial adapter and now uses the adapter of agent %d",
@@ -88,9 +91,9 @@ def _pass_on(
         )
 
 
-def _named(members: Sequence[Member]) -> str:
+def _format_starts(members: Sequence[Member]) -> str:
     return ", ".join(f"agent {member.agent}: {member.start}" for member in members)
 
 
-def _reason(replies: Sequence[Message]) -> str:
+def _format_reason(replies: Sequence[Message]) -> str:
     return f": {printable(str(replies[0].error.reason))}" if replies else " in time"

@@ -34,7 +34,7 @@ class RecordedFedAvg(FedAvg):
     ) -> Iterable[Message]:
         self.recorder.stopping.begin_round(server_round)
         arrays = self._convert(arrays, self.dtype)
-        messages = self._to_agents(super().configure_train(server_round, arrays, config, grid))
+        messages = self._select_for_members(super().configure_train(server_round, arrays, config, grid))
         for agent, _ in messages:
             self.recorder.received(agent, array_bytes(arrays))
         return [message for _, message in messages]
@@ -63,7 +63,7 @@ class RecordedFedAvg(FedAvg):
         if not self.recorder.evaluates(server_round):
             return []
         arrays = self._convert(arrays, self.dtype)
-        messages = self._to_agents(super().configure_evaluate(server_round, arrays, config, grid))
+        messages = self._select_for_members(super().configure_evaluate(server_round, arrays, config, grid))
         return [message for _, message in messages]
 
     def aggregate_evaluate(self, server_round: int, replies: Iterable[Message]) -> MetricRecord | None:
@@ -80,10 +80,10 @@ class RecordedFedAvg(FedAvg):
     def _convert(self, arrays: ArrayRecord, dtype: str) -> ArrayRecord:
         return arrays if self.dtype == "float32" else pack_adapter(unpack_adapter(arrays), dtype)
 
-    def _to_agents(self, messages: Iterable[Message]) -> list[tuple[int, Message]]:
-        """The messages to members of the roster: Flower may know spare nodes that take no part."""
-        found = [(self.roster.agent_of(message.metadata.dst_node_id), message) for message in messages]
-        members = [(agent, message) for agent, message in found if agent is not None]
+    def _select_for_members(self, messages: Iterable[Message]) -> list[tuple[int, Message]]:
+        """Return the messages addressed to members of the roster, leaving out spare nodes."""
+        addressed = [(self.roster.agent_of(message.metadata.dst_node_id), message) for message in messages]
+        members = [(agent, message) for agent, message in addressed if agent is not None]
         for agent, message in members:
             self.recorder.message(agent, message)
         return members

@@ -1,9 +1,9 @@
 """Synchronous gossip: Symphony's exchange between neighbours (the paper, section 5.1, eq. 3 and 4).
 
-Each round every agent improves its own adapter, and what it sends reaches its neighbours on the graph
-G = (A, E) with their next message (`mail_router.py`). The server is a mailbox: it opens no envelope, averages nothing
-and holds no model. Flower's own round loop (`Strategy.start`) drives it; one round is one train message, and on
-evaluation rounds one evaluate message, per agent.
+Each round every agent improves its own adapter, and its updates reach its neighbours on the graph G = (A, E)
+with their next message (`mail_router.py`). The server is a mailbox: it opens no envelope, averages nothing
+and holds no model. Flower's own round loop (`Strategy.start`) drives it; one round is one train message, and
+on evaluation rounds one evaluate message, per agent.
 """
 
 from __future__ import annotations
@@ -25,18 +25,18 @@ from symphony_fl.exchange.topology import Topology
 
 
 class Gossip(Strategy):
-    """Carry mail between neighbours, round by round.
+    """Route envelopes between neighbours, round by round.
 
     Parameters
     ----------
     topology : the graph of each round, or None for agents that learn alone
-    roster : the agents and the nodes they are reached by, gathered
-    recorder : where reports and byte counts go; knows which rounds are evaluated
-    finished : rounds all agents have already finished, as after a resume; round numbers go on from there
-    everybody : agents learn of all others, as where updates are forwarded; else of their neighbours only
-    patience : seconds a round waits for agents of the last round that are away; waited in full once per absence at most
+    roster : the gathered agents and their nodes
+    recorder : records reports and byte counts, and decides which rounds are evaluated
+    finished : rounds that all agents have already finished, as after a resume; numbering continues from there
+    everybody : send each agent the whole roster, as forwarding needs, instead of only its neighbours
+    patience : seconds that a round waits for absent agents of the last round, at most once per absence
     silence : seconds to wait while no agent is connected, as while a SuperLink restarts
-    guests_after : rounds that are over before a guest is let in
+    guests_after : rounds that must finish before a late joiner is admitted
     router : replaces the router that follows `topology`
     """
 
@@ -60,68 +60,68 @@ class Gossip(Strategy):
         self.silence = silence
         self.router = router or MailRouter(topology, roster, recorder, everybody=everybody, finished=finished)
         self.guests = Guests(roster, self.router, recorder, guests_after, silence)
-        self._took_part = {member.agent for member in roster.members()}  # in the last round
-        for member in roster.members():  # mail on its way when the last run stopped
+        self._last_participants = {member.agent for member in roster.members()}  # in the last round
+        for member in roster.members():  # envelopes in flight when the last run stopped
             self.router.post(member.agent, finished, member.outbox.get(finished, {}))
 
     def configure_train(
         self, server_round: int, arrays: ArrayRecord, config: ConfigRecord, grid: Grid
     ) -> Iterable[Message]:
-        """A message to every connected agent, with its mail."""
-        number = self.finished + server_round
-        self.recorder.stopping.begin_round(number)
-        self._gather(grid)
-        self.guests.see(grid, number, config)
+        """Build a training message with its pending envelopes for every connected agent."""
+        round = self.finished + server_round
+        self.recorder.stopping.begin_round(round)
+        self._wait_for_agents(grid)
+        self.guests.see(grid, round, config)
         for member in self.roster.members():
-            self.router.catch_up(member, number)
-        return self.router.messages(MessageType.TRAIN, number, config)
+            self.router.catch_up(member, round)
+        return self.router.messages(MessageType.TRAIN, round, config)
 
     def aggregate_train(
         self, server_round: int, replies: Iterable[Message]
     ) -> tuple[ArrayRecord | None, MetricRecord | None]:
-        """Put every agent's envelopes before its neighbours. Nothing is averaged."""
-        number = self.finished + server_round
+        """Post every agent's envelopes to its neighbours. Nothing is averaged."""
+        round = self.finished + server_round
         for agent, reply in self._answers(replies):
-            if self._account("train", number, agent, reply):
-                self.router.post(agent, number, self.router.outbox(number, agent, reply))
+            if self._record_reply("train", round, agent, reply):
+                self.router.post(agent, round, self.router.outbox(round, agent, reply))
         for agent in self.router.unanswered():
-            # The reply is lost, though the round may be done: the agent is asked again who it is.
+            # The reply is lost, though the round may be done. A new handshake recovers its outbox.
             self.roster.greet_again(agent)
-        self._finish_exchange(number)
-        self.recorder.finish_training(number)
-        if not self.recorder.evaluates(number):
-            self.recorder.round_finished(number)
-        return None, self.recorder.summarize_training(number)
+        self._finish_exchange(round)
+        self.recorder.finish_training(round)
+        if not self.recorder.evaluates(round):
+            self.recorder.round_finished(round)
+        return None, self.recorder.summarize_training(round)
 
     def configure_evaluate(
         self, server_round: int, arrays: ArrayRecord, config: ConfigRecord, grid: Grid
     ) -> Iterable[Message]:
-        """On evaluation rounds, deliver the round's mail and ask for held-out accuracy."""
-        number = self.finished + server_round
+        """Deliver the round's envelopes and ask for held-out accuracy, on evaluation rounds."""
+        round = self.finished + server_round
         return (
-            self.router.messages(MessageType.EVALUATE, number, config)
-            if self.recorder.evaluates(number)
+            self.router.messages(MessageType.EVALUATE, round, config)
+            if self.recorder.evaluates(round)
             else []
         )
 
     def aggregate_evaluate(self, server_round: int, replies: Iterable[Message]) -> MetricRecord | None:
-        """Book the accuracies."""
-        number = self.finished + server_round
+        """Record the accuracies."""
+        round = self.finished + server_round
         for agent, reply in self._answers(replies):
-            self._account("evaluate", number, agent, reply)
-        if self.recorder.evaluates(number):
-            self.recorder.round_finished(number)
-        return self.recorder.summarize_evaluation(number)
+            self._record_reply("evaluate", round, agent, reply)
+        if self.recorder.evaluates(round):
+            self.recorder.round_finished(round)
+        return self.recorder.summarize_evaluation(round)
 
     def summary(self) -> None:
-        """The graph and how fast it mixes."""
+        """Log the graph and its mixing rate."""
         self.router.summary()
 
-    def _finish_exchange(self, number: int) -> None:
-        """Run any steps that must follow a round's training before its mail is delivered."""
+    def _finish_exchange(self, round: int) -> None:
+        """Run any steps that must follow a round's training before its envelopes are delivered."""
 
-    def _gather(self, grid: Grid) -> None:
-        """See which agents are connected, and wait for those that have just left.
+    def _wait_for_agents(self, grid: Grid) -> None:
+        """Update the connected agents, and wait for those that have just left.
 
         A round never runs without participants: empty rounds would use up the run at once.
 
@@ -130,31 +130,33 @@ class Gossip(Strategy):
         RosterError
             No agent has been connected for `silence` seconds. The run can be resumed.
         """
-        began = time.monotonic()
+        start = time.monotonic()
         while True:
             self.roster.refresh(grid)
             agents = {member.agent for member in self.roster.present()} - self.roster.awaited()
-            here = agents - self.roster.guests  # which are not waited for
-            waited = time.monotonic() - began
-            if here and (self._took_part <= here or waited >= self.patience):
+            connected = agents - self.roster.guests  # late joiners are not waited for
+            waited = time.monotonic() - start
+            if connected and (self._last_participants <= connected or waited >= self.patience):
                 break
             if waited >= self.silence:
                 raise RosterError(f"no agent has been connected for {waited:.0f} s")
             time.sleep(POLL_SECONDS)
-        if self._took_part - here:
-            log(INFO, "continuing without agents %s", sorted(self._took_part - here))
-        self._took_part = here
+        if self._last_participants - connected:
+            log(INFO, "continuing without agents %s", sorted(self._last_participants - connected))
+        self._last_participants = connected
 
     def _answers(self, replies: Iterable[Message]) -> list[tuple[int, Message]]:
-        """Replies of members, by agent number: the order of arrival must not matter."""
-        found = [(self.roster.agent_of(reply.metadata.src_node_id), reply) for reply in replies]
+        """Return the members' replies in agent order, so that the order of arrival does not matter."""
+        agent_replies = [(self.roster.agent_of(reply.metadata.src_node_id), reply) for reply in replies]
         return sorted(
-            ((agent, reply) for agent, reply in found if agent is not None), key=lambda pair: pair[0]
+            ((agent, reply) for agent, reply in agent_replies if agent is not None), key=lambda pair: pair[0]
         )
 
-    def _account(self, kind: str, number: int, agent: int, reply: Message) -> bool:
-        """Book a reply; one that arrived whole also confirms the mail its message carried."""
-        if not self.recorder.report(kind, number, agent, reply):
+    def _record_reply(self, kind: str, round: int, agent: int, reply: Message) -> bool:
+        """Record a reply and return whether it is valid. A valid one confirms the delivery of its message's
+        envelopes.
+        """
+        if not self.recorder.report(kind, round, agent, reply):
             self.guests.leave(agent)
             return False
         self.router.answered(agent)

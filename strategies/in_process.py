@@ -24,7 +24,7 @@ CLOSE_SECONDS = 5.0
 
 
 class Template:
-    """The process that workers are forked from, started at once and anew if it dies."""
+    """The process that workers are forked from. It starts immediately and is restarted if it dies."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -34,28 +34,28 @@ class Template:
         self._start()
 
     def hire(self) -> PoolWorker:
-        """A fresh worker. It answers as soon as the template has loaded what workers share.
+        """Fork a new worker. It answers as soon as the template has loaded the shared libraries and model.
 
         Raises
         ------
         ConnectionError
             The run is about to end.
         """
-        ours, theirs = socket.socketpair()
-        with self._lock, theirs:
+        parent_end, child_end = socket.socketpair()
+        with self._lock, child_end:
             if self._closed:
                 raise ConnectionError("the run is shutting down")
             self._hired = True
             if self._process.poll() is not None:
                 self._start()
             with suppress(BrokenPipeError):  # it has died just now, and the worker is gone as well
-                socket.send_fds(self._socket, [b"w"], [theirs.fileno()])
-        return PoolWorker(ours)
+                socket.send_fds(self._socket, [b"w"], [child_end.fileno()])
+        return PoolWorker(parent_end)
 
     def close(self) -> None:
-        """It ends when all workers have, whose sockets are closed; one that is still busy is not waited for.
+        """Wait briefly for the template, which exits with its workers; kill it if one is still busy.
 
-        In a run that failed before its first message it may be loading for seconds what is not needed any more.
+        If the run failed before its first message, the template may still be loading and is killed at once.
         """
         with self._lock, self._socket:
             self._closed = True
@@ -68,23 +68,23 @@ class Template:
                 self.kill()
 
     def kill(self) -> None:
-        """Workers end as soon as this process has."""
+        """Kill the template. Its workers exit with it."""
         self._closed = True
         self._process.kill()
         self._process.wait()
 
     def _start(self) -> None:
-        self._socket, theirs = socket.socketpair()
-        with theirs:
+        self._socket, child_end = socket.socketpair()
+        with child_end:
             self._process = subprocess.Popen(
                 [
                     *PYTHON,
                     "-m",
                     "clients.worker_pool",
-                    str(theirs.fileno()),
+                    str(child_end.fileno()),
                     str(self._folder),
                 ],
-                pass_fds=[theirs.fileno()],
+                pass_fds=[child_end.fileno()],
                 env=os.environ | {LAUNCHER: str(os.getpid())},
             )
 
@@ -107,25 +107,23 @@ class PoolWorker:
 
 
 def main() -> None:
-    """Entry point."""
+    """Run a recipe with a pool of workers."""
     folder = Path(sys.argv[1]).resolve()
-    signal.signal(signal.SIGTERM, _leave)
+    signal.signal(signal.SIGTERM, _exit_on_signal)
     die_with_launcher(grace=CLOSE_SECONDS)
     template = Template(folder)  # loads its libraries while we load ours
     try:
         _run(folder, sys.argv[2] if len(sys.argv) > 2 else str(folder / "recipe.json"), template)
     except BaseException as error:
         template.kill()
-        if isinstance(
-            error, SystemExit
-        ):  # a person who stops the run is waiting, and Python cleans up for seconds
+        if isinstance(error, SystemExit):  # the user is waiting, and Python's cleanup takes seconds
             os._exit(0)
         raise
     template.close()
 
 
-def _leave(number: int, frame: object) -> None:
-    """As Flower's own ServerApp does when it is asked to end, so that the run is closed as killed."""
+def _exit_on_signal(signum: int, frame: object) -> None:
+    """Exit with status 0 like Flower's own ServerApp, so that the run is closed as killed."""
     sys.exit(0)
 
 
@@ -139,7 +137,7 @@ def _run(folder: Path, recipe_file: str, template: Template) -> None:
     from symphony_fl.launch.runtime import IN_PROCESS, cores
 
     recipe = check_recipe(load_recipe(recipe_file))
-    if recipe.tracking.plots:  # at the end of the run it would be waited for; now workers load for longer
+    if recipe.tracking.plots:  # import while the workers load, not at the end of the run
         import symphony_fl.reports.plots  # noqa: F401
     run = Run(recipe, read_run_name(folder), folder, IN_PROCESS)
     nodes = -(-recipe.places // recipe.agents_per_node)

@@ -1,4 +1,4 @@
-"""No exchange at all: every agent improves alone. The lower baseline, and what gossip must beat to be worth a byte."""
+"""The lower baseline: every agent trains alone. Gossip must beat it to justify its traffic."""
 
 from __future__ import annotations
 
@@ -8,5 +8,5 @@ from strategies.roster import Roster
 
 
 def isolated(roster: Roster, recorder: Recorder, *, finished: int, silence: float) -> Gossip:
-    """Gossip on a graph without edges."""
+    """Build gossip on a graph without edges."""
     return Gossip(None, roster, recorder, finished=finished, silence=silence)

@@ -1,8 +1,8 @@
-"""Routes mail between neighbours, for strategies that gossip: replies into the mailbox, mail into messages.
+"""Routing of envelopes between neighbours, for the strategies that gossip.
 
-A reply's envelopes are posted to the sender's neighbours in the graph of its round. An agent's next message carries its
-mail, its neighbours' addresses for direct connections, and the key rotation statements. The mail is dropped once a
-reply to that message has arrived.
+A reply's envelopes are posted to the sender's neighbours in the graph of its round. An agent's next message
+carries its pending envelopes, its neighbours' addresses for direct connections, and the key rotations. The
+envelopes are dropped once a reply to that message has arrived.
 """
 
 from __future__ import annotations
@@ -31,16 +31,16 @@ from symphony_fl.exchange.topology import Topology
 
 
 class MailRouter:
-    """Posts what agents share and builds the messages that deliver it.
+    """Posts the agents' envelopes and builds the messages that deliver them.
 
     Parameters
     ----------
     topology : the graph of each round, or None for agents that learn alone
     roster : the agents, their nodes, addresses and rotations
-    recorder : where messages, delivered bytes and refusals are counted
-    everybody : agents learn of all others, as where updates are forwarded; else of their neighbours only, since
-        telling all of all grows with the square of their number
-    finished : rounds of all agents that were posted before, as after a resume
+    recorder : counts messages, delivered bytes and rejections
+    everybody : send each agent the whole roster, as forwarding needs; otherwise only its neighbours, because the
+        cost of whole rosters is quadratic in the number of agents
+    finished : rounds that were already posted for all agents, as after a resume
     """
 
     def __init__(
@@ -57,11 +57,11 @@ class MailRouter:
         self.recorder = recorder
         self.everybody = everybody or topology is None
         self.mailbox = Mailbox()
-        self._delivered: dict[int, list[str]] = {}  # agent -> labels that its unanswered message brought
+        self._delivered: dict[int, list[str]] = {}  # agent -> labels in its unanswered message
         self._posted: dict[int, int] = dict.fromkeys(range(roster.places), finished)  # agent -> newest round
 
     def summary(self) -> None:
-        """The graph and how fast it mixes."""
+        """Log the graph and its mixing rate."""
         if self.topology is None:
             log(INFO, "\t└──> no edges: %d agents learn alone", self.roster.agents)
             return
@@ -70,27 +70,28 @@ class MailRouter:
         log(INFO, "\t└──> rounds to shrink disagreement 1000x: %.0f", self.topology.rounds_to_agreement())
 
     def mail(self, agent: int) -> Mapping[str, bytes]:
-        """What waits for the agent: label -> envelope, oldest first."""
+        """Return the agent's pending envelopes by label, oldest first."""
         return self.mailbox.mail(agent)
 
     def messages(self, kind: str, number: int, config: ConfigRecord) -> list[Message]:
-        """A message with its mail to every agent that is there."""
+        """Build a message with its pending envelopes for every connected agent."""
         everybody = self.roster.introduction() if self.everybody else None
         return [
-            self._message(kind, member, number, config, everybody or self.introduction(member.agent, number))
+            self._build_message(
+                kind, member, number, config, everybody or self.introduction(member.agent, number)
+            )
             for member in self.roster.present()
         ]
 
     def introduction(self, agent: int, number: int) -> dict[str, str | bytes]:
-        """Who an agent may hear from and writes to about this round: keys, addresses and rotations."""
+        """Return the keys, addresses and rotations of an agent's peers around this round."""
         if self.topology is None or self.everybody:
             return self.roster.introduction()
         rounds = (number - 1, number, number + 1)
         return self.roster.introduction({n for r in rounds for n in self.topology.neighbours(agent, r)})
 
     def outbox(self, number: int, agent: int, reply: Message) -> dict[str, bytes]:
-        """The envelopes of a reply, and record the agent's addresses. An unreadable outbox is refused, since it comes
-        from the network."""
+        """Return a reply's envelopes and record the agent's addresses. A malformed outbox is rejected."""
         try:
             self.roster.moved(agent, unpack_addresses(reply.content))
             return unpack_envelopes(reply.content, OUTBOX)
@@ -99,45 +100,44 @@ class MailRouter:
             return {}
 
     def post(self, agent: int, number: int, outbox: Mapping[str, bytes]) -> None:
-        """Put what an agent shares of a round of its before its neighbours."""
+        """Post an agent's outbox of one round to its neighbours."""
         self._posted[agent] = max(number, self._posted[agent])
         if self.topology is not None and outbox:
-            near = self.topology.neighbours(agent, number)
-            there = [n for n in near if n < self.roster.agents or n in self.roster.guests]
-            self.mailbox.post(agent, number, there, outbox)
+            neighbours = self.topology.neighbours(agent, number)
+            recipients = [n for n in neighbours if n < self.roster.agents or n in self.roster.guests]
+            self.mailbox.post(agent, number, recipients, outbox)
 
     def posted_bytes(self, agent: int, number: int, outbox: Mapping[str, bytes]) -> int:
-        """Bytes of all the copies that `post` makes."""
+        """Return the total bytes of the copies that `post` makes."""
         return 0 if self.topology is None else posted_bytes(self.topology.neighbours(agent, number), outbox)
 
     def catch_up(self, member: Member, number: int) -> None:
-        """Post what an agent, greeted again, still holds of rounds before `number` whose replies were lost with its
-        node."""
+        """Post a reconnected agent's outboxes of the rounds before `number` whose replies were lost."""
         for round in sorted(member.outbox):
             if self._posted[member.agent] < round < number:
                 log(INFO, "agent %d reconnected with its updates for round %d", member.agent, round)
                 self.post(member.agent, round, member.outbox[round])
 
     def answered(self, agent: int) -> None:
-        """The agent's message has a reply: what it brought is delivered."""
+        """Confirm the delivery of the envelopes in the message that the agent has answered."""
         self.confirm(agent, self._delivered.pop(agent, []))
 
     def unanswered(self) -> list[int]:
-        """Agents whose message has no reply."""
+        """Return the agents whose message has no reply."""
         return list(self._delivered)
 
     def confirm(self, agent: int, labels: Iterable[str]) -> None:
-        """The agent has these: forget them, and count their bytes by edge."""
+        """Drop envelopes that the agent has received, and count their bytes by edge."""
         for sender, size in self.mailbox.confirm(agent, labels).items():
             self.recorder.edge(sender, agent, size)
 
-    def _message(
-        self, kind: str, member: Member, number: int, config: ConfigRecord, told: Mapping[str, str | bytes]
+    def _build_message(
+        self, kind: str, member: Member, number: int, config: ConfigRecord, peers: Mapping[str, str | bytes]
     ) -> Message:
         mail = self.mailbox.mail(member.agent)
         self._delivered[member.agent] = list(mail)
         content = RecordDict(
-            {CONFIG: ConfigRecord({**config, ROUND: number, **told}), MAIL: pack_envelopes(mail)}
+            {CONFIG: ConfigRecord({**config, ROUND: number, **peers}), MAIL: pack_envelopes(mail)}
         )
         message = Message(content, member.node, kind)
         self.recorder.message(member.agent, message)

@@ -1,4 +1,4 @@
-"""From replies to figures: history, MLflow and the progress people watch. Strategies only call it."""
+"""Recording of the agents' replies in the history, in MLflow and in the progress display."""
 
 from __future__ import annotations
 
@@ -29,17 +29,19 @@ from symphony_fl.tracking.tracker import Tracker
 
 METRIC_NAME = re.compile(r"[a-z_]+(/[A-Za-z0-9_.-]+)?")
 MAX_METRICS = 1000  # per reply
-SHOWN = {"reward": "reward/local", "accuracy": "accuracy/mean", "sent": "bytes/sent"}  # beside the bar
+# Next to the progress bar.
+SHOWN = {"reward": "reward/local", "accuracy": "accuracy/mean", "sent": "bytes/sent"}
 DIRECT, FALLBACK = "direct/", "fallback/"  # `clients/transport/peer_to_peer.py`
-MAX_DIRECT = 1 << 40  # bytes an agent may say it got from another at once
+MAX_DIRECT = 1 << 40  # most bytes that an agent may report from one sender at once
 MAX_HELD_OUT = 10**9  # rows of one skill
 _AVERAGED_GROUPS = {"train": (*REWARD_PREFIXES, "sampled/"), "evaluate": ("accuracy_field/", "completions/")}
 
 
 @dataclass(frozen=True)
 class Report:
-    """What an agent says of a round, read and checked: its figures, the digest of the adapter they belong to, and of
-    an evaluation a 1 or a 0 for every held-out task."""
+    """An agent's validated report: metrics, the adapter's digest and, for an evaluation, a 1 or a 0 per
+    held-out task.
+    """
 
     metrics: dict[str, float]
     adapter: str
@@ -47,11 +49,12 @@ class Report:
 
 
 class Recorder:
-    """Counts bytes and collects what agents report, round by round.
+    """Counts bytes and collects the agents' reports, round by round.
 
-    With `direct`, agents exchange mail that the server does not see; its bytes are recorded as the receivers report
-    them. `places`: agents and guests. A `mismatch` metric above `mismatch_limit` causes one warning.
-    `rounds` is 0 for an open-ended run. `has_answers` is false if the scores are rescaled rewards.
+    With `direct`, agents exchange messages that the server does not see; its bytes are recorded as the
+    receivers report them. `places` counts the agents and the late joiners. A `mismatch` metric above
+    `mismatch_limit` causes one warning. `rounds` is 0 for an open-ended run. `has_answers` is false if the
+    scores are rescaled rewards.
     """
 
     def __init__(
@@ -81,12 +84,12 @@ class Recorder:
         self._skills = tuple(skills)
         self._direct = direct
         self._mismatch_limit = mismatch_limit
-        self.first_failure = ""  # of an agent in a round, and why
+        self.first_failure = ""  # the first failed agent and the reason
         self._started = time.monotonic()
         self._bytes: dict[int, dict[str, float]] = defaultdict(lambda: defaultdict(float))
 
     def evaluates(self, round: int) -> bool:
-        """Whether agents are evaluated in this round: every so many rounds and in the last."""
+        """Return whether this round is evaluated: every `evaluate_every` rounds, and the last."""
         return round == self.stopping.last_round or round % self._evaluate_every == 0
 
     def finish_training(self, round: int) -> None:
@@ -101,7 +104,7 @@ class Recorder:
         self._bytes[agent]["bytes/received"] += size
 
     def edge(self, sender: int, recipient: int, size: int) -> None:
-        """`size` bytes went from `sender` to `recipient`; they count for both ends, unless these are one."""
+        """Count `size` bytes for both ends of an edge, unless they are the same agent."""
         if sender == recipient:
             return
         self.sent(sender, size)
@@ -109,25 +112,29 @@ class Recorder:
         self._bytes[recipient][f"bytes/edge/{sender}-{recipient}"] += size
 
     def message(self, agent: int, message: Message) -> None:
-        """What Flower carried for that agent: whole contents, and the arrays in them, where all parameters are."""
+        """Count the bytes that Flower carried for an agent: the whole content, and its arrays, which hold all
+        parameters.
+        """
         arrays = sum(array_bytes(record) for record in message.content.array_records.values())
         self._bytes[agent]["bytes/flower"] += content_bytes(message.content)
         self._bytes[agent]["bytes/superlink"] += arrays
 
     def report(self, kind: str, round: int, agent: int, message: Message) -> bool:
-        """Take an agent's reply into the books; False if it reports an error or cannot be read."""
-        read = self.read(kind, round, agent, message)
-        if read is None:
+        """Record an agent's reply. Return False if it reports an error or is malformed."""
+        report = self.read(kind, round, agent, message)
+        if report is None:
             return False
-        self.book(kind, round, agent, read)
+        self.book(kind, round, agent, report)
         return True
 
     def read(self, kind: str, round: int, agent: int, message: Message) -> Report | None:
-        """What an agent's reply says; None, with the reason said, if it reports an error or cannot be read."""
+        """Return the report in an agent's reply, or log the reason and return None if it is an error or
+        malformed.
+        """
         if message.has_error():
-            why = printable(said(str(message.error.reason)))
-            log(WARNING, "agent %d failed in round %d: %s", agent, round, why)
-            self.first_failure = self.first_failure or f"agent {agent}: {why}"
+            reason = printable(said(str(message.error.reason)))
+            log(WARNING, "agent %d failed in round %d: %s", agent, round, reason)
+            self.first_failure = self.first_failure or f"agent {agent}: {reason}"
             return None
         self.message(agent, message)
         try:
@@ -135,33 +142,33 @@ class Recorder:
         except MessageError as error:
             self.refused(round, agent, error)
             return None
-        direct = _direct_bytes(report.metrics, self._places) if self._direct else {}
+        direct = _parse_direct_bytes(report.metrics, self._places) if self._direct else {}
         for sender, size in direct.items():
             self.edge(sender, agent, size)
             self._bytes[agent]["bytes/direct"] += size
-        fallen = [
+        fallbacks = [
             f"{name.removeprefix(FALLBACK)}: {count:.0f}"
             for name, count in report.metrics.items()
             if name.startswith(FALLBACK)
         ]
-        if fallen:
+        if fallbacks:
             log(
                 INFO,
                 "agent %d, round %d: direct delivery fell back to the server (%s)",
                 agent,
                 round,
-                ", ".join(fallen),
+                ", ".join(fallbacks),
             )
         return report
 
     def validate(self, kind: str, details: Mapping[str, object]) -> Report:
         """Return the report in an agent's untrusted details. Raises MessageError."""
-        metrics, solved = _checked(details.get("metrics", {})), details.get("solved", "")
+        metrics, solved = _validate_metrics(details.get("metrics", {})), details.get("solved", "")
         if kind == "evaluate":
             _check_accuracies(metrics, self._skills)
             _check_solved(solved)
         if self._direct:
-            _direct_bytes(metrics, self._places)
+            _parse_direct_bytes(metrics, self._places)
         return Report(metrics, str(details.get("adapter", ""))[:64], str(solved))
 
     def book(
@@ -197,7 +204,7 @@ class Recorder:
             )
 
     def refused(self, round: int, agent: int, error: MessageError) -> None:
-        """Log and count something unreadable that an agent sent; the run goes on."""
+        """Log and count a malformed message from an agent, without stopping the run."""
         log(WARNING, "agent %d, round %d: report rejected: %s", agent, round, error)
         self.first_failure = self.first_failure or f"agent {agent}: report rejected: {printable(str(error))}"
         self._bytes[agent]["refused/message"] += 1
@@ -209,8 +216,7 @@ class Recorder:
                 self._bytes[agent][name] += count
 
     def round_finished(self, round: int) -> None:
-        """Record the round's bytes and log the network's figures; before the first round, those of the agents'
-        starting point."""
+        """Record the round's bytes and log the network's metrics. Round 0 is the agents' starting point."""
         self.book_bytes(round)
         self.log_figures(round)
 
@@ -233,24 +239,24 @@ class Recorder:
         )
 
     def log_figures(self, round: int, key: str = "") -> None:
-        """Write the network's figures of a round whose bytes are recorded to MLflow and the log."""
+        """Write the network's metrics of a round to MLflow and the log. Its bytes must already be recorded."""
         agents, scores_NS = skill_scores(self.history, round, self._skills)
-        figures = self._figures(round)
+        metrics = self._compute_round_metrics(round)
         if agents:
-            figures |= network_figures(scores_NS)
+            metrics |= network_figures(scores_NS)
             means = zip(self._skills, scores_NS.mean(axis=0).tolist(), strict=True)
-            figures |= {f"accuracy_skill/{skill}": mean for skill, mean in means}
-            for agent, own in zip(agents, agent_figures(scores_NS, self._skills), strict=True):
-                self._tracker.agent(agent, round, own, key)
+            metrics |= {f"accuracy_skill/{skill}": mean for skill, mean in means}
+            for agent, agent_metrics in zip(agents, agent_figures(scores_NS, self._skills), strict=True):
+                self._tracker.agent(agent, round, agent_metrics, key)
         self._monitor.report_validation(round - 1)
-        self._tracker.run(round, figures, key)
-        log(INFO, "%s", self._progress(round, figures))
-        shown = {short: figures[name] for short, name in SHOWN.items() if name in figures}
+        self._tracker.run(round, metrics, key)
+        log(INFO, "%s", self._format_progress(round, metrics))
+        shown = {short: metrics[name] for short, name in SHOWN.items() if name in metrics}
         if not self._has_answers:
             shown.pop("accuracy", None)
         tell(Step("figures", round=round, rounds=self._rounds, figures=shown))
         self._monitor.report_validation(round)
-        self._monitor.check_round(round, figures)
+        self._monitor.check_round(round, metrics)
 
     def summarize_training(self, round: int) -> MetricRecord | None:
         """Return a round's mean reward for Flower's `Result`, or None if no agent reported one."""
@@ -275,9 +281,9 @@ class Recorder:
                         values[name].append(value)
         return {name: sum(values[name]) / len(values[name]) for name in sorted(values)[:MAX_METRICS]}
 
-    def _figures(self, round: int) -> dict[str, float]:
-        """Means over agents; gains per kilobyte as in section 6.4 of the paper."""
-        figures = self._average_groups(round)
+    def _compute_round_metrics(self, round: int) -> dict[str, float]:
+        """Return the means over agents, and the gains per kilobyte of the paper's section 6.4."""
+        metrics = self._average_groups(round)
         for kind, names in (
             (
                 "train",
@@ -289,66 +295,66 @@ class Recorder:
             for name in names:
                 value = self.history.mean(kind, name, round).get(round)
                 if value is not None:
-                    figures.setdefault(name, value)
+                    metrics.setdefault(name, value)
         accuracies = [e.metrics["accuracy/mean"] for e in self.history.events("evaluate", round)]
         if accuracies:
-            figures["accuracy/min"] = min(accuracies)
+            metrics["accuracy/min"] = min(accuracies)
         sent = sum(self.history.total("bytes/sent", round).values()) / self._agents
         received = sum(self.history.total("bytes/received", round).values()) / self._agents
-        figures |= {"bytes/sent": sent, "bytes/received": received}
+        metrics |= {"bytes/sent": sent, "bytes/received": received}
         for gain, kind, name in (
             ("accuracy_per_kilobyte", "evaluate", "accuracy/mean"),
             ("reward_per_kilobyte", "train", "reward/local"),
         ):
-            if sent and name in figures:
+            if sent and name in metrics:
                 first = next(event.round for event in self.history.events(kind) if name in event.metrics)
-                figures[gain] = (figures[name] - self.history.mean(kind, name, first)[first]) / (sent / 1000)
-        return figures
+                metrics[gain] = (metrics[name] - self.history.mean(kind, name, first)[first]) / (sent / 1000)
+        return metrics
 
-    def _progress(self, round: int, figures: Mapping[str, float]) -> str:
+    def _format_progress(self, round: int, metrics: Mapping[str, float]) -> str:
         parts = [format_round(round, self._rounds)]
-        if "reward/local" in figures:
-            parts.append(f"reward {figures['reward/local']:.3f}")
-        if len(functions := [name for name in figures if name.startswith("reward_function/")]) > 1:
-            parts += [f"{name.partition('/')[2]} {figures[name]:.3f}" for name in functions[:5]]
-        if "supervised/loss" in figures:
-            parts.append(f"loss {figures['supervised/loss']:.3f}")
-        if "sampled/length" in figures:
-            parts.append(f"{figures['sampled/length']:.1f} tokens")
-        if "accuracy/mean" in figures and self._has_answers:
+        if "reward/local" in metrics:
+            parts.append(f"reward {metrics['reward/local']:.3f}")
+        if len(functions := [name for name in metrics if name.startswith("reward_function/")]) > 1:
+            parts += [f"{name.partition('/')[2]} {metrics[name]:.3f}" for name in functions[:5]]
+        if "supervised/loss" in metrics:
+            parts.append(f"loss {metrics['supervised/loss']:.3f}")
+        if "sampled/length" in metrics:
+            parts.append(f"{metrics['sampled/length']:.1f} tokens")
+        if "accuracy/mean" in metrics and self._has_answers:
             parts.append(
-                f"accuracy {figures['accuracy/mean']:.3f} (lowest agent {figures['accuracy/min']:.3f})"
+                f"accuracy {metrics['accuracy/mean']:.3f} (lowest agent {metrics['accuracy/min']:.3f})"
             )
-        if "reward/held_out" in figures:
-            parts.append(f"held-out reward {figures['reward/held_out']:.3f}")
-        parts.append(f"sent {figures['bytes/sent'] / 1000:.1f} kB per agent")
+        if "reward/held_out" in metrics:
+            parts.append(f"held-out reward {metrics['reward/held_out']:.3f}")
+        parts.append(f"sent {metrics['bytes/sent'] / 1000:.1f} kB per agent")
         parts.append(f"{time.monotonic() - self._started:.0f} s")
         return "symphony: " + ", ".join(parts)
 
 
-def _checked(metrics: object) -> dict[str, float]:
-    """Self-reported metrics: known shape of name, finite numbers, bounded in number."""
+def _validate_metrics(metrics: object) -> dict[str, float]:
+    """Validate self-reported metrics: well-formed names, finite values and a bounded count."""
     if not isinstance(metrics, dict) or len(metrics) > MAX_METRICS:
         raise MessageError(f"metrics: must be an object of at most {MAX_METRICS} numbers")
     for name, value in metrics.items():
         if not METRIC_NAME.fullmatch(name) or isinstance(value, bool) or not isinstance(value, int | float):
             raise MessageError(f"metrics: {name!r:.80} = {value!r:.80}: must be a metric name and a number")
-        if not abs(value) < 1e300:  # also refuses NaN
+        if not abs(value) < 1e300:  # also rejects NaN
             raise MessageError(f"metrics: {name} = {value}: must be finite")
     return {name: float(value) for name, value in metrics.items()}
 
 
-def _direct_bytes(metrics: Mapping[str, float], agents: int) -> dict[int, int]:
-    """Sender -> bytes an agent says it got from it directly."""
-    found = {name.removeprefix(DIRECT): value for name, value in metrics.items() if name.startswith(DIRECT)}
-    for name, value in found.items():
+def _parse_direct_bytes(metrics: Mapping[str, float], agents: int) -> dict[int, int]:
+    """Return the bytes that an agent reports having received directly, by sender."""
+    sizes = {name.removeprefix(DIRECT): value for name, value in metrics.items() if name.startswith(DIRECT)}
+    for name, value in sizes.items():
         if not name.isdecimal() or len(name) > 10 or int(name) >= agents or not 0 <= value <= MAX_DIRECT:
             raise MessageError(f"metrics: {DIRECT}{name} = {value}: must be an agent number and a byte count")
-    return {int(name): int(value) for name, value in found.items()}
+    return {int(name): int(value) for name, value in sizes.items()}
 
 
 def _check_accuracies(metrics: Mapping[str, float], skills: Sequence[str]) -> None:
-    """An evaluation is whole or refused: a missing or impossible accuracy would spoil the network's figures."""
+    """Reject an evaluation with a missing or impossible accuracy, which would corrupt the network's metrics."""
     for name in ("accuracy/mean", *(f"accuracy/{skill}" for skill in skills)):
         value = metrics.get(name)
         if value is None or not 0 <= value <= 1:
@@ -359,6 +365,6 @@ def _check_accuracies(metrics: Mapping[str, float], skills: Sequence[str]) -> No
 
 
 def _check_solved(solved: object) -> None:
-    """Outcomes by task, of which MAX_DETAILS bounds the number."""
+    """Check the per-task outcomes. MAX_DETAILS already bounds their number."""
     if not isinstance(solved, str) or set(solved) - {"0", "1"}:
         raise MessageError(f"solved: {solved!r:.80}: must be a string of 0s and 1s")

@@ -1,4 +1,4 @@
-"""What came of a run: its result, plots and capabilities, written down and published."""
+"""Writing and publishing a run's result, plots and capabilities."""
 
 from __future__ import annotations
 
@@ -41,10 +41,11 @@ def publish(
     error: BaseException | None = None,
     outcome: Mapping[str, Any] | None = None,
 ) -> None:
-    """Result and capabilities into the run's folder; these, plots and adapters into MLflow. Closes the history.
+    """Write the result and the capabilities, log them to MLflow with the plots and adapters, and close the
+    history.
 
-    `runtime`: the way the run went, here to its end; `seconds`: since this server began; `error`: what the run failed
-    with; `outcome`: the strategy's additional fields.
+    `runtime` is the runtime that finished the run, `seconds` the time since this server started, `error` the
+    cause of a failure, and `outcome` the strategy's additional fields.
     """
     tell(Step("results"))
     history.close()
@@ -54,8 +55,8 @@ def publish(
         "seed": recipe.seed,
         "status": status,
         **history.summary(recipe.agents),
-        **_rollout_figures(recipe, history),
-        **_honest_accuracy(recipe, history),
+        **_summarize_rollouts(recipe, history),
+        **_compute_honest_accuracy(recipe, history),
         **_summarize_learning(recipe, history),
         **(outcome or {}),
         "samples": _count_samples(recipe, history),
@@ -104,7 +105,7 @@ def _count_samples(recipe: Recipe, history: History) -> int:
 
 
 def _summarize_learning(recipe: Recipe, history: History) -> dict[str, Any]:
-    """Return the result's entries about validation, early stopping, fields and completions, where they apply."""
+    """Return the result's items about validation, early stopping, fields and completions, where they apply."""
     summary: dict[str, Any] = {} if recipe.has_answers else {"has_answers": False}
     trained = max(history.rounds("train"), default=0)
     if (stop := history.get("stop", trained, 0)) is not None and trained < recipe.rounds:
@@ -121,25 +122,24 @@ def _summarize_learning(recipe: Recipe, history: History) -> dict[str, Any]:
     return summary
 
 
-def _honest_accuracy(recipe: Recipe, history: History) -> dict[str, float]:
-    """Where some agents are hostile: the accuracy reached by the others on the skills that the others train."""
+def _compute_honest_accuracy(recipe: Recipe, history: History) -> dict[str, float]:
+    """Return the honest agents' accuracy on the skills that they train, if the run has Byzantine agents."""
     honest = [agent for agent in range(recipe.agents) if agent not in recipe.adversary.agents]
     evaluated = history.rounds("evaluate")
     if not recipe.adversary.agents or not evaluated:
         return {}
     skills = {skill for agent in honest for skill in recipe.skills_of(agent)}
-    found = [
+    accuracies = [
         event.metrics[f"accuracy/{skill}"]
         for event in history.events("evaluate")
         if event.round == evaluated[-1] and event.agent in honest
         for skill in sorted(skills)
     ]
-    return {"accuracy_honest": sum(found) / len(found)} if found else {}
+    return {"accuracy_honest": sum(accuracies) / len(accuracies)} if accuracies else {}
 
 
-def _rollout_figures(recipe: Recipe, history: History) -> dict[str, float]:
-    """Where one agent trains: bytes of weights that all workers got, of rollouts that it got, and how many steps old
-    these were on average."""
+def _summarize_rollouts(recipe: Recipe, history: History) -> dict[str, float]:
+    """Return a centralized run's bytes of weights and of rollouts, and the rollouts' mean staleness in steps."""
     if not is_centralized(recipe):
         return {}
     received = history.total("bytes/received")
@@ -152,44 +152,44 @@ def _rollout_figures(recipe: Recipe, history: History) -> dict[str, float]:
 
 
 def parts(recipe: Recipe, history: History) -> dict[str, dict[str, float | str]]:
-    """What came of self-play, memory, shared reward and exchange in the last round, mean over the agents; and of the
-    division of labour at the last evaluation.
+    """Summarize self-play, memory, shared reward and exchange in the last round, averaged over the agents.
 
-    A part that the recipe does not have is absent.
+    The agents' specialization at the last evaluation is included. Components that the recipe lacks are
+    omitted.
     """
 
     def last(metric: str) -> float:
         return next(reversed(history.mean("train", metric).values()), 0.0)
 
-    found: dict[str, dict[str, float | str]] = {}
+    summary: dict[str, dict[str, float | str]] = {}
     if isinstance(recipe.selfplay, SelfPlayOptions):
-        written = ("valid", "duplicate", "distinct", "difficulty")
-        found["self-play"] = {name: last(f"proposals/{name}") for name in written}
+        proposal_metrics = ("valid", "duplicate", "distinct", "difficulty")
+        summary["self-play"] = {name: last(f"proposals/{name}") for name in proposal_metrics}
         if history.mean("train", "proposals/accepted"):
-            found["label check"] = {"accepted": last("proposals/accepted")}
+            summary["label check"] = {"accepted": last("proposals/accepted")}
     if isinstance(recipe.memory, EpisodicOptions):
-        found["memory"] = {name: last(f"memory/{name}") for name in ("episodes", "tasks")}
+        summary["memory"] = {name: last(f"memory/{name}") for name in ("episodes", "tasks")}
     if isinstance(recipe.reward, SharedRewardOptions):
-        heard = [last(f"reward_shared/{skill}") for skill in recipe.tasks.skills]
-        found["shared reward"] = {
+        shared_rewards = [last(f"reward_shared/{skill}") for skill in recipe.tasks.skills]
+        summary["shared reward"] = {
             "use": recipe.reward.use,
             "weight": recipe.reward.weight,
-            "mean": sum(heard) / len(heard),
+            "mean": sum(shared_rewards) / len(shared_rewards),
         }
     if recipe.gossips:
         exchange = recipe.exchange
-        found["exchange"] = {
+        summary["exchange"] = {
             "rule": exchange.rule.name,
             "topology": "rotating relays" if recipe.aggregates else recipe.topology.name,
             "codec": exchange.codec.name,
         }
-        found["exchange"] |= {name: last(name) for name in ("density", "envelope_bytes", "merged")}
-        found |= _expertise(recipe, history)
-    return found
+        summary["exchange"] |= {name: last(name) for name in ("density", "envelope_bytes", "merged")}
+        summary |= _summarize_expertise(recipe, history)
+    return summary
 
 
-def _expertise(recipe: Recipe, history: History) -> dict[str, dict[str, float | str]]:
-    """Accuracy of agents in the skills that they have, and in those that others have; how different the agents are.
+def _summarize_expertise(recipe: Recipe, history: History) -> dict[str, dict[str, float | str]]:
+    """Return the agents' accuracy on their own skills and on the others' skills, and their diversity.
 
     Empty where nothing was evaluated, or all have the same skills.
     """
@@ -200,8 +200,14 @@ def _expertise(recipe: Recipe, history: History) -> dict[str, dict[str, float | 
     own_NS = np.array([[skill in recipe.skills_of(agent) for skill in skills] for agent in agents])
     if own_NS.all():
         return {}
-    own, others = (float(scores_NS[which_NS].mean()) for which_NS in (own_NS, ~own_NS))
-    return {"expertise": {"own": own, "others": others, "diversity": network_figures(scores_NS)["diversity"]}}
+    own_accuracy, other_accuracy = (float(scores_NS[which_NS].mean()) for which_NS in (own_NS, ~own_NS))
+    return {
+        "expertise": {
+            "own": own_accuracy,
+            "others": other_accuracy,
+            "diversity": network_figures(scores_NS)["diversity"],
+        }
+    }
 
 
 def _publish_partitions(recipe: Recipe, folder: Path, tracker: Tracker) -> None:
@@ -223,12 +229,12 @@ def _publish_partitions(recipe: Recipe, folder: Path, tracker: Tracker) -> None:
 def _publish_adapters(
     recipe: Recipe, folder: Path, roster: Roster, history: History, tracker: Tracker
 ) -> None:
-    """Every agent's adapter as a model, with what it was made from."""
+    """Log every agent's adapter as a model, with its provenance."""
     last = max(history.rounds("train"), default=0)
     for member in roster.members():
         adapter = home_folder(folder, member.agent) / "adapter"
         if adapter.is_dir():  # agents on devices keep theirs
-            about = {
+            tags = {
                 "base": recipe.model.name,
                 "base.digest": member.base,
                 "recipe": recipe.name,
@@ -237,16 +243,16 @@ def _publish_adapters(
                 "skills": ", ".join(recipe.skills_of(member.agent)),
                 "did": member.did,
             }
-            tracker.adapter(member.agent, adapter, last, about)
+            tracker.adapter(member.agent, adapter, last, tags)
 
 
 def _publish_capabilities(
     recipe: Recipe, folder: Path, roster: Roster, history: History, tracker: Tracker
 ) -> None:
-    """Who could do what at the last evaluation, by did:key."""
+    """Publish each agent's capabilities at the last evaluation, by did:key."""
     dids = {member.agent: member.did for member in roster.members()}
     if len(dids) < recipe.agents:
-        return  # a resumed run that could not gather its agents again has nothing new to say of them
+        return  # a resumed run failed to gather its agents again
     tasks = recipe.tasks
     vectors = capability_vectors(history, history.rounds("evaluate")[-1], tasks.skills, tasks.held_out)
     tracker.artifact(write_json(folder / "capabilities.json", by_did(vectors, dids)))

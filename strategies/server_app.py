@@ -67,7 +67,7 @@ app = ServerApp()
 
 @dataclass(frozen=True)
 class Run:
-    """One run: a recipe, a name, the folder that holds all of it, and the way it goes (`launch/runtime.py`)."""
+    """One run: its recipe, name, directory and runtime (`launch/runtime.py`)."""
 
     recipe: Recipe
     name: str
@@ -81,8 +81,9 @@ class Run:
 
 @app.main()
 def main(grid: Grid, context: Context) -> None:
-    """Entry point of `flwr run`."""
-    from flwr.superlink.grid.http_grid import HttpGrid  # there already; a run in-process has no use for it
+    """Run a recipe; the entry point of `flwr run`."""
+    # Already loaded by Flower; an in-process run does not need it.
+    from flwr.superlink.grid.http_grid import HttpGrid
 
     keep_private()
     config = context.run_config
@@ -104,14 +105,14 @@ def main(grid: Grid, context: Context) -> None:
 
 
 def one_node_each(grid: Grid, recipe: Recipe) -> Grid:
-    """The grid of a run on this machine, on which every agent has a node and answers are counted."""
+    """Wrap a local grid so that every agent has its own node id and replies count towards the progress."""
     if recipe.agents_per_node > 1:
         grid = MultiplexGrid(grid, recipe.agents_per_node)
     return ProgressGrid(grid, recipe.rounds)
 
 
 def run_rounds(grid: Grid, run: Run) -> None:
-    """All of a run whose folder is claimed, to its result."""
+    """Run all rounds in a locked run directory and publish the result."""
     recipe, folder = run.recipe, run.folder
     log(INFO, "symphony: recipe %s (digest %s), folder %s", recipe.name, recipe.digest, folder)
     greeting = pack_greeting(run.name, recipe)
@@ -127,9 +128,9 @@ def run_rounds(grid: Grid, run: Run) -> None:
     try:
         if not resuming:
             _gather_agents(grid, run, roster)
-        outcome = _rounds(grid, run, roster, history, tracker)
+        outcome = _run_strategy(grid, run, roster, history, tracker)
     except BaseException as error:
-        if _stopped(error):  # no result: the run can be gone on with
+        if _is_interruption(error):  # no result is written, and the run can be resumed
             tracker.finish(KILLED)
             raise
         publish(run.runtime, recipe, folder, roster, history, tracker, time.monotonic() - started, error)
@@ -141,8 +142,8 @@ def run_rounds(grid: Grid, run: Run) -> None:
     )
 
 
-def _stopped(error: BaseException) -> bool:
-    """Whether someone ended the run from outside. Flower answers SIGTERM and SIGINT with an exit status of 0."""
+def _is_interruption(error: BaseException) -> bool:
+    """Return whether the run was stopped from outside. Flower turns SIGTERM and SIGINT into exit status 0."""
     return isinstance(error, KeyboardInterrupt) or (isinstance(error, SystemExit) and not error.code)
 
 
@@ -155,7 +156,7 @@ def _gather_agents(grid: Grid, run: Run, roster: Roster) -> None:
     agree_on_start(grid, roster, recipe, run.build_config())
 
 
-def _rounds(grid: Grid, run: Run, roster: Roster, history: History, tracker: Tracker) -> dict[str, Any]:
+def _run_strategy(grid: Grid, run: Run, roster: Roster, history: History, tracker: Tracker) -> dict[str, Any]:
     """Run the strategy, and return its additional fields of the result."""
     recipe, config = run.recipe, run.build_config()
     write_json(run.folder / AGENTS, roster.summary())
@@ -196,11 +197,11 @@ def _rounds(grid: Grid, run: Run, roster: Roster, history: History, tracker: Tra
 
 def _drive_rounds(grid: Grid, run: Run, roster: Roster, recorder: Recorder) -> None:
     recipe, config, history = run.recipe, run.build_config(), recorder.history
-    finished = _finished(recipe, roster, history)
+    finished = _count_finished_rounds(recipe, roster, history)
     if finished:
         log(INFO, "symphony: resuming after round %d", finished)
     elif 0 not in history.rounds("evaluate"):  # a run killed in its first round has it already
-        _evaluate_before(grid, roster, recorder, config, recipe)
+        _evaluate_start(grid, roster, recorder, config, recipe)
         if recorder.first_failure and not history.rounds("evaluate"):
             raise NoEvaluationError(f"every evaluation before round 1 failed; {recorder.first_failure}")
     rounds = recorder.stopping.last_round
@@ -219,19 +220,19 @@ def _drive_rounds(grid: Grid, run: Run, roster: Roster, recorder: Recorder) -> N
     with suppress(RunStopped):
         strategy.start(
             grid=grid,
-            initial_arrays=_initial_arrays(grid, roster, recipe, config),
+            initial_arrays=_fetch_initial_arrays(grid, roster, recipe, config),
             num_rounds=rounds - finished,
             timeout=recipe.limits.round_timeout,
             train_config=config,
             evaluate_config=config,
         )
     last = 1 if recipe.asynchronous else recorder.stopping.last_round
-    why = recorder.first_failure or "no reply"
+    reason = recorder.first_failure or "no reply"
     if max(history.rounds("train"), default=0) < last:
-        raise NoRoundError(f"no agent finished round {last}; the first failure: {why}")
+        raise NoRoundError(f"no agent finished round {last}; the first failure: {reason}")
     evaluated = max(history.rounds("evaluate"), default=0)
     if not evaluated:
-        raise NoEvaluationError(f"every evaluation after training failed; the first failure: {why}")
+        raise NoEvaluationError(f"every evaluation after training failed; the first failure: {reason}")
     if evaluated < last:
         log(WARNING, "symphony: warning: the last evaluation failed; accuracy is that of round %d", evaluated)
 
@@ -244,12 +245,12 @@ class NoRoundError(RuntimeError):
     """A run whose last round no agent finished; the message says why the first one failed."""
 
 
-def _finished(recipe: Recipe, roster: Roster, history: History) -> int:
-    """Rounds the network has finished.
+def _count_finished_rounds(recipe: Recipe, roster: Roster, history: History) -> int:
+    """Return the number of rounds that the network has finished.
 
-    With a round barrier: those of its slowest agent, but at least all before the newest one recorded, since agents
-    that were away have missed those. Without a barrier: the mean of the rounds recorded. Where one agent trains: its
-    steps.
+    With a round barrier, that is the slowest agent's round, but at least the round before the newest recorded
+    one, because absent agents missed those. Without a barrier it is the mean of the recorded rounds. In a
+    centralized run it is the trainer's step.
     """
     if is_centralized(recipe):
         return roster.members()[TRAINER].round
@@ -259,10 +260,10 @@ def _finished(recipe: Recipe, roster: Roster, history: History) -> int:
     return sum(map(len, history.own_rounds().values())) // recipe.agents
 
 
-def _evaluate_before(
+def _evaluate_start(
     grid: Grid, roster: Roster, recorder: Recorder, config: ConfigRecord, recipe: Recipe
 ) -> None:
-    """Held-out accuracy of the starting point of every agent that trains, recorded as round 0."""
+    """Record every training agent's initial held-out accuracy as round 0."""
     for agent, reply in _request_first_evaluations(grid, roster, config, recipe):
         recorder.report("evaluate", 0, agent, reply)
     recorder.round_finished(0)
@@ -283,8 +284,8 @@ def _request_first_evaluations(
             yield agent, reply
 
 
-def _initial_arrays(grid: Grid, roster: Roster, recipe: Recipe, config: ConfigRecord) -> ArrayRecord:
-    """FedAvg's first global adapter, asked of one agent since all draw the same; gossip has none."""
+def _fetch_initial_arrays(grid: Grid, roster: Roster, recipe: Recipe, config: ConfigRecord) -> ArrayRecord:
+    """Fetch FedAvg's first global adapter from one agent, since all have the same. Other strategies need none."""
     if recipe.strategy.name != "fedavg":
         return ArrayRecord()
     first = roster.members()[0]
@@ -297,7 +298,7 @@ def _initial_arrays(grid: Grid, roster: Roster, recipe: Recipe, config: ConfigRe
 
 @contextmanager
 def claimed(run: Run) -> Iterator[None]:
-    """A folder belongs to one recipe, and to one process at a time.
+    """Lock the run directory, which belongs to one recipe and to one process at a time.
 
     Raises
     ------

@@ -56,15 +56,15 @@ class TreeGossip(Gossip):
         super().__init__(None, roster, recorder, finished=finished, silence=silence, router=router)
         self._build_tree = partial(Tree, roster.agents, fan_in)
         self._stored: dict[int, tuple[int, bytes]] = {}  # by round: the root and result from before a resume
-        for number in sorted({number for member in roster.members() for number in member.outbox}):
+        for round in sorted({round for member in roster.members() for round in member.outbox}):
             results = {
-                m.agent: m.outbox[number][RESULT]
+                m.agent: m.outbox[round][RESULT]
                 for m in roster.members()
-                if RESULT in m.outbox.get(number, ())
+                if RESULT in m.outbox.get(round, ())
             }
             if results:  # a later root was asked only because the earlier one's reply was lost
-                root = max(results, key=self._build_tree(number).locate)
-                self._stored[number] = root, results[root]
+                root = max(results, key=self._build_tree(round).locate)
+                self._stored[round] = root, results[root]
 
     def summary(self) -> None:
         """Log the shape of the tree."""
@@ -77,34 +77,34 @@ class TreeGossip(Gossip):
         """Complete the rounds that a resume interrupted, then continue as `Gossip` does."""
         self._grid, self._config = grid, config
         if server_round == 1 and self.finished:
-            for number in [number for number in self._stored if number < self.finished]:
-                root, data = self._stored.pop(number)
-                self.router.post_result(root, number, data)
+            for round in [round for round in self._stored if round < self.finished]:
+                root, data = self._stored.pop(round)
+                self.router.post_result(root, round, data)
             self._finish_exchange(self.finished)
         return super().configure_train(server_round, arrays, config, grid)
 
-    def _finish_exchange(self, number: int) -> None:
-        updates, self.router.updates = self.router.updates.get(number, {}), {}
-        result = self._stored.pop(number, None) or reduce_tree(
-            self._build_tree(number), updates, partial(self._request_sums, number)
+    def _finish_exchange(self, round: int) -> None:
+        updates, self.router.updates = self.router.updates.get(round, {}), {}
+        result = self._stored.pop(round, None) or reduce_tree(
+            self._build_tree(round), updates, partial(self._request_sums, round)
         )
         if result is not None:
-            self.router.post_result(result[0], number, result[1])
+            self.router.post_result(result[0], round, result[1])
         elif updates:
             log(
                 WARNING,
                 "symphony: warning: no root summed round %d; agents will resend their updates",
-                number,
+                round,
             )
 
     def _request_sums(
-        self, number: int, groups: Mapping[int, Mapping[int, bytes]], is_result: bool
+        self, round: int, groups: Mapping[int, Mapping[int, bytes]], is_result: bool
     ) -> dict[int, bytes]:
         messages = []
         for member in self.roster.present():
             if (inputs := groups.get(member.agent)) is None:
                 continue
-            config = {**self._config, ROUND: number, IS_RESULT: is_result, **self.roster.introduction(inputs)}
+            config = {**self._config, ROUND: round, IS_RESULT: is_result, **self.roster.introduction(inputs)}
             mail = pack_envelopes({str(author): data for author, data in inputs.items()})
             messages.append(
                 Message(RecordDict({CONFIG: ConfigRecord(config), MAIL: mail}), member.node, f"query.{SUM}")
@@ -113,12 +113,12 @@ class TreeGossip(Gossip):
         sums = {}
         replies = self._grid.send_and_receive(messages, timeout=self.silence) if messages else []
         for relay, reply in self._answers(replies):
-            if relay not in groups or (report := self.recorder.read(SUM, number, relay, reply)) is None:
+            if relay not in groups or (report := self.recorder.read(SUM, round, relay, reply)) is None:
                 continue
             self.recorder.count_rejections(relay, report.metrics)
             for author, data in groups[relay].items():
                 self.recorder.edge(author, relay, len(data))
-            data = self.router.outbox(number, relay, reply).get(RESULT if is_result else CONTRIBUTION, b"")
+            data = self.router.outbox(round, relay, reply).get(RESULT if is_result else CONTRIBUTION, b"")
             if 0 < len(data) <= MAX_ENVELOPE:
                 sums[relay] = data
         return sums

@@ -41,7 +41,7 @@ def play(tmp_path: Path, uri: str) -> Play:
             roster = Roster(recipe.agents, greeting)
             wrapped, run = around(grid), server_app.Run(recipe, name, folder)
             server_app._gather_agents(wrapped, run, roster)
-            server_app._rounds(wrapped, run, roster, history, tracker)
+            server_app._run_strategy(wrapped, run, roster, history, tracker)
         return history
 
     return rounds

@@ -241,7 +241,7 @@ def test_a_run_goes_on_where_the_network_was_and_not_where_its_slowest_agent_is(
         history = History(tmp_path / f"{recorded}-{rounds}.jsonl", write=True)
         for number in range(1, recorded + 1):
             history.add(Event("train", number, 0, {}, "aa"))
-        return server_app._finished(recipe, roster, history)
+        return server_app._count_finished_rounds(recipe, roster, history)
 
     assert finished((6, 6, 6), 6) == 6 and finished((7, 6, 6), 6) == 6 and finished((0, 0, 0), 0) == 0
     assert finished((7, 6, 6), 7) == 6, "killed in the middle of round 7"

@@ -21,7 +21,7 @@ from clients.service.service import Service
 from strategies.build import build_strategy
 from strategies.recorder import Recorder
 from strategies.roster import Roster
-from strategies.server_app import _evaluate_before, _finished
+from strategies.server_app import _count_finished_rounds, _evaluate_start
 from symphony_fl.build.checks import check_recipe
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import load_recipe
@@ -95,9 +95,9 @@ def play(network: Network, steps: int | None = None) -> History:
         skills=recipe.tasks.skills,
     )
     config = ConfigRecord({"run": "a-run", "digest": recipe.digest})
-    finished = _finished(recipe, roster, history)
+    finished = _count_finished_rounds(recipe, roster, history)
     if not finished:
-        _evaluate_before(network, roster, recorder, config, recipe)  # type: ignore[arg-type]
+        _evaluate_start(network, roster, recorder, config, recipe)  # type: ignore[arg-type]
     strategy = build_strategy(recipe, roster, recorder, finished)
     left = recipe.rounds - finished
     strategy.start(

@@ -81,5 +81,5 @@ class Devices:
             roster = Roster(recipe.agents, greeting)
             run = server_app.Run(recipe, name, folder)
             server_app._gather_agents(grid, run, roster)
-            server_app._rounds(grid, run, roster, history, tracker)
+            server_app._run_strategy(grid, run, roster, history, tracker)
         return history
