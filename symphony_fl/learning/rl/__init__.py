@@ -7,7 +7,7 @@ micro_batches.py     passes that fit the memory budget; token_scores.py: logits 
 rollout_learner.py   a step on rollouts that others sampled; rollouts.py: how those are checked
 rewards.py           rewards and scores of completions; supervised.py: supervised targets
 label_skew.py        logit adjustment of supervised targets
-shared_reward.py     the windowed average of all agents' rewards, as one agent heard it; probes.py: what it is made of
+shared_reward.py     one agent's windowed average of all agents' rewards; probes.py: the tasks that measure them
 trl_grpo.py          the same learner by TRL
 trl_memory.py        TRL's micro-batches under the memory budget
 """

@@ -1,8 +1,7 @@
-"""AdamW by torch's function, without torch's class of optimizers; its state as named arrays in layout order, which an
-agent's home keeps between rounds.
+"""AdamW through torch's functional API, with its state as named arrays in layout order for persistence.
 
-The class imports torch's compiler at its first use: 1.4 seconds of CPU in every process that trains, more than a short
-run on the embedded model. The arithmetic is the same, to the bit.
+`torch.optim.AdamW` imports torch's compiler on first use. That costs 1.4 CPU-seconds in every training
+process, more than a short run on the bundled toy model. The results are bit-identical.
 
 Loshchilov and Hutter, "Decoupled Weight Decay Regularization", ICLR 2019.
 """
@@ -46,31 +45,31 @@ class AdamW:
         self._weight_decay = weight_decay
 
     def zero_grad(self) -> None:
-        """Forget the gradients."""
+        """Reset the gradients."""
         for parameter in self._parameters:
             parameter.grad = None
 
     @torch.no_grad()
     def step(self) -> None:
-        """One step on every parameter that has a gradient."""
-        moved: list[torch.Tensor] = [
+        """Update every parameter that has a gradient."""
+        updated: list[torch.Tensor] = [
             parameter for parameter in self._parameters if parameter.grad is not None
         ]
-        for parameter in moved:
+        for parameter in updated:
             if parameter not in self.state:
                 self.state[parameter] = {
                     "step": torch.zeros((), dtype=torch.float32, device=parameter.device),
                     "exp_avg": torch.zeros_like(parameter),
                     "exp_avg_sq": torch.zeros_like(parameter),
                 }
-        entries = [self.state[parameter] for parameter in moved]
+        states = [self.state[parameter] for parameter in updated]
         adamw(
-            moved,
-            [parameter.grad for parameter in moved if parameter.grad is not None],
-            [entry["exp_avg"] for entry in entries],
-            [entry["exp_avg_sq"] for entry in entries],
+            updated,
+            [parameter.grad for parameter in updated if parameter.grad is not None],
+            [entry["exp_avg"] for entry in states],
+            [entry["exp_avg_sq"] for entry in states],
             [],
-            [entry["step"] for entry in entries],
+            [entry["step"] for entry in states],
             fused=True,
             amsgrad=False,
             maximize=False,
@@ -83,20 +82,20 @@ class AdamW:
 
 
 class Stateful(Protocol):
-    """`AdamW` or torch's."""
+    """An optimizer with per-parameter state: `AdamW` or torch's."""
 
     @property
     def state(self) -> MutableMapping[torch.Tensor, dict[str, Any]]: ...
 
 
 def optimizer_arrays(optimizer: Stateful, parameters: Sequence[torch.nn.Parameter]) -> dict[str, np.ndarray]:
-    """``exp_avg`` and ``exp_avg_sq``, float32 [P], and ``step``, float32 []; zeros before the first step."""
-    entries = [(parameter, optimizer.state.get(parameter, {})) for parameter in parameters]
+    """Return ``exp_avg`` and ``exp_avg_sq``, float32 [P], and ``step``, float32 []; zeros before the first step."""
+    states = [(parameter, optimizer.state.get(parameter, {})) for parameter in parameters]
     arrays = {
-        key: np.concatenate([_flat(entry.get(key), parameter) for parameter, entry in entries])
+        key: np.concatenate([_flatten_moment(entry.get(key), parameter) for parameter, entry in states])
         for key in _MOMENTS
     }
-    return {**arrays, "step": np.asarray(float(entries[0][1].get("step", 0.0)), dtype=np.float32)}
+    return {**arrays, "step": np.asarray(float(states[0][1].get("step", 0.0)), dtype=np.float32)}
 
 
 def load_optimizer_arrays(
@@ -104,7 +103,7 @@ def load_optimizer_arrays(
     parameters: Sequence[torch.nn.Parameter],
     arrays: Mapping[str, np.ndarray],
 ) -> None:
-    """Take back what `optimizer_arrays` gave.
+    """Load the state that `optimizer_arrays` returned.
 
     Raises
     ------
@@ -129,6 +128,6 @@ def load_optimizer_arrays(
         start = part.stop
 
 
-def _flat(moment: torch.Tensor | None, parameter: torch.Tensor) -> np.ndarray:
+def _flatten_moment(moment: torch.Tensor | None, parameter: torch.Tensor) -> np.ndarray:
     moment = torch.zeros_like(parameter) if moment is None else moment
     return moment.detach().reshape(-1).float().cpu().numpy().copy()

@@ -13,10 +13,10 @@ Departures from the paper, all but the last two by settings:
 - No KL term unless ``kl`` > 0; then k3 against the base model, which is the adapter switched off (the paper renews
   its reference between iterations).
 - The old policy of the ratio is the one that sampled, by the log-probabilities it sampled with.
-- Groups whose samples all earned the same have no advantage and, without a KL term, no gradient: they are left out
+- Groups whose samples all have the same reward have no advantage and, without a KL term, no gradient: they are left out
   of the forward pass but count in every denominator, so the gradient is that of the whole batch.
 
-Shapes: N prompts, G samples each, B = N G rows, P prompt and T completion tokens; adapter entries: size.
+Shapes: N prompts, G samples each, B = N G rows, P prompt and T completion tokens; adapter parameters: size.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ class TaskProposer(Protocol):
 
 
 class GRPO:
-    """Trains the adapter that is in ``policy``, in place; its optimizer's state lasts, see `state`."""
+    """A GRPO learner that trains the adapter of ``policy`` in place. `state` returns its optimizer's state."""
 
     def __init__(
         self,
@@ -85,7 +85,10 @@ class GRPO:
         self.gradient = PolicyGradient(policy, settings)
 
     def improve(self, round: int, steps: int) -> LearnReport:
-        """``steps`` steps of eq. 7. On one machine deterministic in (adapter, optimizer state, seed, round, steps)."""
+        """Take ``steps`` steps of eq. 7.
+
+        On one machine the result is deterministic in (adapter, optimizer state, seed, round, steps).
+        """
         meter = Meter()
         probed = None if self.probes is None else self.probes.probe(self.gradient, round, meter)
         self.gradient.optimizer.rate = self.settings.compute_rate(round)
@@ -109,11 +112,11 @@ class GRPO:
         return tasks, self.supervision.sampler.sample(self.supervision.rows, round, step)
 
     def state(self) -> dict[str, np.ndarray]:
-        """The optimizer's state, see `PolicyGradient.state`."""
+        """Return the optimizer's state; see `PolicyGradient.state`."""
         return self.gradient.state()
 
     def load_state(self, state: dict[str, np.ndarray]) -> None:
-        """Take back what `state` gave; raises ValueError where it does not fit."""
+        """Load the result of `state`. Raises ValueError if it does not fit the adapter."""
         self.gradient.load_state(state)
 
     def _step(
@@ -155,7 +158,7 @@ class GRPO:
 def advantages(
     tasks: Sequence[Task], rewards_NG: torch.Tensor, scale: str, baseline: Baseline | None
 ) -> torch.Tensor:
-    """[N, G]: relative to the group, mixed with relative to the network where there is a baseline for the skill."""
+    """Return group-relative advantages [N, G], mixed with the network's baseline for the skills that have one."""
     if baseline is None:
         return group_advantages(rewards_NG, scale)
     values_N = torch.tensor([baseline.values.get(task.skill, math.nan) for task in tasks])

@@ -1,4 +1,4 @@
-"""The mathematics of GRPO as pure functions; `grpo.py` says what departs from the paper and why.
+"""The mathematics of GRPO as pure functions. `grpo.py` explains the departures from the paper.
 
 Shapes: N prompts, G samples each, B rows, T completion tokens.
 """
@@ -16,13 +16,14 @@ SAME = 1e-6  # rewards that differ by less do so by rounding
 
 
 def group_advantages(rewards: torch.Tensor, scale: str = "none") -> torch.Tensor:
-    """Reward relative to its group: [N, G] -> [N, G]. ``scale="group"`` divides by the standard deviation + 1e-4.
+    """Return each reward relative to its group, [N, G]. ``scale="group"`` divides by the standard deviation +
+    1e-4.
 
-    Exactly 0 where all of a group earned the same: the mean of eight times 0.1 is not 0.1, and Adam would take a step
-    of full length along the remainder.
+    A group of equal rewards gets exactly 0. In floating point the mean of eight times 0.1 is not 0.1, and
+    Adam would take a full-length step along the remainder.
     """
-    same = rewards.amax(dim=1, keepdim=True) - rewards.amin(dim=1, keepdim=True) < SAME
-    centred = (rewards - rewards.mean(dim=1, keepdim=True)).masked_fill(same, 0.0)
+    is_constant = rewards.amax(dim=1, keepdim=True) - rewards.amin(dim=1, keepdim=True) < SAME
+    centred = (rewards - rewards.mean(dim=1, keepdim=True)).masked_fill(is_constant, 0.0)
     if scale == "none":
         return centred
     if scale == "group":
@@ -33,22 +34,22 @@ def group_advantages(rewards: torch.Tensor, scale: str = "none") -> torch.Tensor
 def mixed_advantages(
     rewards_NG: torch.Tensor, baseline_N: torch.Tensor | None, weight: float, scale: str = "none"
 ) -> torch.Tensor:
-    """(1 - weight) * `group_advantages` + weight * (rewards - baseline): [N, G] -> [N, G].
+    """Return (1 - weight) * `group_advantages` + weight * (rewards - baseline), [N, G].
 
-    How the shared reward of section 5.2 (4) enters GRPO. Just added to the rewards it is the same for all samples of a
-    group and goes with their mean: (r + s) - mean(r + s) = r - mean(r), whatever s and whatever its weight. As a
-    baseline it stays: with ``scale="none"`` the mixture is r - mean(r) + weight * (mean(r) - baseline). So a group that
-    did better than the network lately did is raised as a whole, and one that did worse is lowered. Groups whose samples
-    all earned the same have a gradient, though GRPO learns nothing from them.
+    This is how the shared reward of section 5.2 (4) enters GRPO. Added to the rewards, it would cancel in the
+    group mean: (r + s) - mean(r + s) = r - mean(r) for any s and weight. As a baseline it remains: with
+    ``scale="none"`` the mixture is r - mean(r) + weight * (mean(r) - baseline). So a group that beats the
+    network's recent reward is raised as a whole, and a worse one is lowered. Groups of equal rewards then
+    have a gradient, unlike in plain GRPO.
 
-    It is a reference and no further incentive: a baseline that does not depend on the samples (the past's, hence the
-    delay) changes a policy gradient's variance, not its mean direction (Williams, "Simple statistical
+    The baseline is not an additional incentive. One that is independent of the samples (hence the delay)
+    changes a policy gradient's variance, not its mean direction (Williams, "Simple statistical
     gradient-following algorithms for connectionist reinforcement learning", 1992).
 
     Parameters
     ----------
     baseline_N : the shared value of each prompt's skill, [N]; NaN where there is none yet; None where there is none
-        at all. Without one, or with ``weight`` 0, advantages are those of `group_advantages` to the bit.
+        at all. Without one, or with ``weight`` 0, advantages are bit-identical to `group_advantages`.
     weight : in [0, 1].
     scale : of the group's part only; with "group" the two parts have different units.
 
@@ -72,7 +73,7 @@ def mixed_advantages(
 
 
 def k3(logprobs: torch.Tensor, ref_logprobs: torch.Tensor) -> torch.Tensor:
-    """Schulman's k3 estimator of KL(policy || reference) per sampled token: r - log r - 1, r = reference / policy."""
+    """Return Schulman's k3 estimate of KL(policy || reference) per token: r - log r - 1, r = reference / policy."""
     log_ratio = ref_logprobs - logprobs
     return log_ratio.exp() - log_ratio - 1
 
@@ -92,17 +93,17 @@ def grpo_loss(
     ratio: str = "clipped",
     ratio_cap: float = 2.0,
 ) -> torch.Tensor:
-    """DeepSeekMath eq. 3 with the sign of a loss: a scalar with gradient to ``logprobs``.
+    """Return the negated objective of DeepSeekMath eq. 3, a scalar that is differentiable in ``logprobs``.
 
     Parameters
     ----------
-    logprobs, old_logprobs, ref_logprobs, mask : [B, T]; entries under mask 0 are ignored whatever they hold.
+    logprobs, old_logprobs, ref_logprobs, mask : [B, T]; masked positions are ignored.
     advantages : [B].
     normalization : the per-token terms are summed and divided "dr_grpo": by B * max_tokens (a constant); "token":
         by the number of tokens of the batch (DAPO; TRL's "bnpo"); "sequence": by each completion's length, then
         averaged over the B rows (the paper; TRL's "grpo").
     max_tokens : the longest completion the sampler allows.
-    ratio : how a token counts that an older policy sampled, by r = exp(logprobs - old_logprobs): "clipped": PPO's
+    ratio : the off-policy correction, in terms of r = exp(logprobs - old_logprobs): "clipped": PPO's
         min(r A, clip(r) A); beyond the clip a token has no gradient; "truncated": min(r, ``ratio_cap``) A, through
         which no gradient flows, times the log-probability: truncated importance sampling (Espeholt et al.,
         "IMPALA", arXiv 1802.01561), every token keeps a bounded one; "none": A times the log-probability, as if the

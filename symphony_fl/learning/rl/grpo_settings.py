@@ -10,11 +10,12 @@ from symphony_fl.learning.rl.grpo_loss import NORMALIZATIONS, RATIOS, SCALES
 
 @dataclass(frozen=True)
 class GRPOSettings:
-    """What a step of eq. 7 is; what each choice means is told in `grpo.py`.
+    """The hyperparameters of a step of eq. 7. `grpo.py` explains the choices.
 
     ``rows_per_pass`` bounds the distinct rows of one forward and backward pass (memory), not the gradient.
-    ``ratio`` and ``ratio_cap`` matter where an older policy sampled, or with several inner epochs: see `grpo_loss.py`.
-    ``form`` is how tasks are put to the model. The learning rate falls linearly over ``decay_rounds``, if above 0.
+    ``ratio`` and ``ratio_cap`` matter where an older policy sampled, or with several inner epochs: see
+    `grpo_loss.py`. ``form`` turns tasks into prompts. The learning rate falls linearly over ``decay_rounds``,
+    if above 0.
 
     Raises
     ------

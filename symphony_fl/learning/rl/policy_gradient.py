@@ -1,9 +1,8 @@
-"""The step that GRPO takes once advantages are known: sample, and one clipped policy-gradient update of the adapter.
+"""The part of GRPO that learners share: sampling, and one clipped policy-gradient update of the adapter.
 
-Who decides what a completion is worth (`grpo.py`: its reward relative to its group; `selfplay.py`: proposals too) calls
-`sample`, scores the texts, and hands rollouts with advantages to `update`. Several rollouts can share one optimizer
-step, each with a weight: Adam would undo a weight that had a step of its own. What learns from feedback
-(`learning/feedback/`) hands its own losses to `step`.
+A learner (`grpo.py`, `selfplay.py`) calls `sample`, scores the texts, and passes rollouts with advantages to
+`update`. Several weighted rollouts can share one optimizer step; with a step each, Adam would normalize the
+weights away. The feedback learners (`learning/feedback/`) pass their own losses to `step`.
 """
 
 from __future__ import annotations
@@ -31,15 +30,15 @@ from symphony_fl.learning.skills import Task
 from symphony_fl.learning.skipped import NotFinite, TooLong
 from symphony_fl.learning.step_hook import run_step_hook
 
-_Figure = tuple[str, float, int]  # of `Meter.add`
+_Metric = tuple[str, float, int]  # arguments of `Meter.add`
 
 
 class PolicyMismatch(RuntimeError):
-    """The adapter that is trained is not the one that generated."""
+    """The rollouts were sampled with another adapter than the one being trained."""
 
 
 class PolicyGradient:
-    """Samples from the adapter that is in ``policy`` and trains it, in place; the optimizer's state lasts."""
+    """Samples from the adapter of ``policy`` and trains it in place, keeping the optimizer's state across steps."""
 
     def __init__(self, policy: Policy, settings: GRPOSettings) -> None:
         self.policy = policy
@@ -52,11 +51,11 @@ class PolicyGradient:
         )
 
     def state(self) -> dict[str, np.ndarray]:
-        """The optimizer's state: ``exp_avg``, ``exp_avg_sq`` float32 [size] in layout order, ``step`` float32 []."""
+        """Return the optimizer's ``exp_avg`` and ``exp_avg_sq``, float32 [size] in layout order, and ``step``."""
         return optimizer_arrays(self.optimizer, self.policy.parameters())
 
     def load_state(self, state: dict[str, np.ndarray]) -> None:
-        """Take back what `state` gave.
+        """Load the result of `state`.
 
         Raises
         ------
@@ -66,18 +65,18 @@ class PolicyGradient:
         load_optimizer_arrays(self.optimizer, self.policy.parameters(), state)
 
     def digest(self) -> bytes:
-        """Of the adapter that is in the model now, 16 bytes."""
+        """Return the 16-byte digest of the current adapter."""
         return digest(self.policy.get())
 
     def answers(self, tasks: Sequence[Task], samples: int, seed: int) -> Rollout:
-        """``samples`` answers to every task, put as the settings say."""
+        """Sample ``samples`` answers to every task, using the settings' prompt format."""
         prompts = [self.settings.form.prompt(self.policy.base, task) for task in tasks]
         return self.sample(prompts, samples, seed)
 
     def sample(
         self, prompts: Sequence[Prompt | str], samples: int, seed: int, max_new_tokens: int | None = None
     ) -> Rollout:
-        """``samples`` completions of every prompt, rows grouped by prompt."""
+        """Sample ``samples`` completions of every prompt, with rows grouped by prompt."""
         run_step_hook()  # also reached by rollout workers and by steps without a gradient
         return generate(
             self.policy.forward(train=False),
@@ -90,23 +89,24 @@ class PolicyGradient:
         )
 
     def readable(self, tasks: Sequence[Task], meter: Meter) -> list[Task]:
-        """The tasks that fit the model's context; the others are counted."""
+        """Return the tasks that fit the model's context, and count the others as skipped."""
         settings = self.settings
-        found = readable_tasks(tasks, self.policy.base, settings.form, settings.max_new_tokens)
-        if len(found) < len(tasks):
-            meter.skips[TooLong.name] += len(tasks) - len(found)
-        return found
+        fitting = readable_tasks(tasks, self.policy.base, settings.form, settings.max_new_tokens)
+        if len(fitting) < len(tasks):
+            meter.skips[TooLong.name] += len(tasks) - len(fitting)
+        return fitting
 
     def imitate(self, pairs: Sequence[tuple[Prompt | str, str]], end_ids: Sequence[int] = ()) -> float:
-        """One supervised step on (prompt, completion); the mean loss per token.
+        """Take one supervised step on (prompt, completion) pairs and return the mean loss per token.
 
-        Cross-entropy on the completions' tokens and what ends them, through the same forward pass as `update`: a stop
-        string of the prompt where the model can write one, else `end_ids`, by default the end of sequence.
+        The loss is the cross-entropy of each completion and its terminator, through the same forward pass as
+        `update`. The terminator is a stop string of the prompt if the model can write one, and otherwise
+        `end_ids`, by default the end of sequence.
 
         Raises
         ------
         NotFinite
-            The gradient; the adapter is as it was.
+            The gradient is not finite; the adapter is unchanged.
         """
         rows = encoded(self.policy.base.tokenizer, pairs, self.policy.parameters()[0].device, end_ids=end_ids)
         total = 0.0
@@ -122,15 +122,15 @@ class PolicyGradient:
         return total
 
     def step(self, losses: Iterable[torch.Tensor], meter: Meter) -> None:
-        """One optimizer step on the sum of these losses, of whatever algorithm.
+        """Take one optimizer step on the sum of the losses.
 
-        Each is differentiated as it comes: where they are computed one by one, one graph is held at a time.
+        Each loss is differentiated immediately, so a generator of losses holds one graph at a time.
 
         Raises
         ------
         NotFinite
-            A loss or the gradient. The step is not made: one infinite entry would end the adapter and the optimizer's
-            moments.
+            A loss or the gradient is not finite. The step is skipped, because one infinite value would corrupt the
+            adapter and the optimizer's moments.
         """
         with meter.clock("backward"):
             self.optimizer.zero_grad()
@@ -156,51 +156,53 @@ class PolicyGradient:
         earlier: Collection[bytes] = (),
         extra_losses: Callable[[], Iterable[torch.Tensor]] | None = None,
     ) -> None:
-        """One optimizer step per inner epoch over all rollouts, in micro-batches that fit the memory budget.
+        """Take one optimizer step per inner epoch over all rollouts, in micro-batches that fit the memory
+        budget.
 
-        Nothing happens where no row has a gradient, nor where one is not finite, which is counted. `earlier` are
-        digests of older adapters that may have sampled. `extra_losses` gives further losses of each step.
+        The step is skipped if no row has a gradient, or if a gradient is not finite, which is counted.
+        `earlier` are digests of older adapters that may have sampled. `extra_losses` gives further losses of
+        each step.
 
         Raises
         ------
         PolicyMismatch
-            Another adapter sampled than the one in the model now, or one of `earlier`.
+            The sampling adapter is neither the current one nor in `earlier`.
         """
-        ours = self.digest()
+        current_digest = self.digest()
         for one in scored:
-            if one.policy != ours and one.policy not in earlier:
+            if one.policy != current_digest and one.policy not in earlier:
                 raise PolicyMismatch(
                     f"the rollouts were sampled with adapter {one.policy.hex()}, "
-                    f"but the adapter being trained is {ours.hex()}"
+                    f"but the adapter being trained is {current_digest.hex()}"
                 )
         batches = [(self._batch(one), one.weight) for one in scored]
         if extra_losses is None and not any(len(batch.advantages) for batch, _ in batches):
             return
         with (
-            _own_chance(seed, self.policy.parameters()[0].device),  # dropout of the adapter, if it has any
+            _seeded_rng(seed, self.policy.parameters()[0].device),  # dropout of the adapter, if it has any
             meter.skipping(),
         ):
             for epoch in range(self.settings.inner_epochs):
-                figures: list[_Figure] = [("loss", 0.0, 1)]
+                metrics: list[_Metric] = [("loss", 0.0, 1)]
                 losses = (
-                    self._loss(part, weight, figures)
+                    self._compute_loss(part, weight, metrics)
                     for batch, weight in batches
                     for part in batch.parts(self.settings.rows_per_pass, self.policy.forward(train=True))
                 )
                 self.step(chain(losses, extra_losses() if extra_losses else ()), meter)
                 if epoch == 0:
-                    for name, total, count in figures:
+                    for name, total, count in metrics:
                         meter.add(name, total, count)
 
     def _batch(self, scored: Scored) -> Batch:
-        """The rows that have a gradient: groups stay together, the longest first, so parts carry little padding."""
+        """Select the rows that have a gradient. Groups stay together, longest first, to minimize padding."""
         rollout, mask = scored.rollout, scored.rollout.completion_mask
         advantages_B = scored.advantages.to(mask.device)
         anchor = scored.anchor or (Anchor(self.settings.kl) if self.settings.kl > 0 else None)
         rows = ((advantages_B != 0) | (anchor is not None)).nonzero().squeeze(1)
         length_NG = (rollout.prompt_mask.sum(dim=1) + mask.sum(dim=1)).view(-1, scored.samples)
-        of_group_B = length_NG.amax(dim=1).repeat_interleave(scored.samples)
-        rows = rows[of_group_B[rows].argsort(descending=True, stable=True)]
+        group_length_B = length_NG.amax(dim=1).repeat_interleave(scored.samples)
+        rows = rows[group_length_B[rows].argsort(descending=True, stable=True)]
         return Batch(
             rollout.prompt_ids[rows],
             rollout.prompt_mask[rows],
@@ -213,13 +215,13 @@ class PolicyGradient:
             anchor=anchor,
         )
 
-    def _loss(self, part: Batch, weight: float, figures: list[_Figure]) -> torch.Tensor:
-        """The share that this part has in the loss of the whole batch; rows left out count in its denominator.
+    def _compute_loss(self, part: Batch, weight: float, metrics: list[_Metric]) -> torch.Tensor:
+        """Return a micro-batch's share of the whole batch's loss, whose denominator includes the dropped rows.
 
-        ``figures`` gets what the meter is to add.
+        The micro-batch's statistics are appended to ``metrics``.
         """
-        reference = None if part.anchor is None else self._reference(part, part.anchor)
-        logprobs = self._logprobs(part)
+        reference = None if part.anchor is None else self._compute_reference_logprobs(part, part.anchor)
+        logprobs = self._compute_logprobs(part)
         tokens = int(part.completion_mask.sum())
         by_tokens = self.settings.normalization == "token"
         share = tokens / part.all_tokens if by_tokens else len(part.advantages) / part.all_rows
@@ -242,31 +244,31 @@ class PolicyGradient:
             )
         )
         mask = part.completion_mask
-        apart = (logprobs.detach() - part.old_logprobs) * mask
-        figures += [
+        log_ratio = (logprobs.detach() - part.old_logprobs) * mask
+        metrics += [
             ("loss", float(loss.detach()), 0),
-            ("mismatch", float(apart.abs().sum()), tokens),
-            ("clip_fraction", float(self._limited(apart).sum()), tokens),
+            ("mismatch", float(log_ratio.abs().sum()), tokens),
+            ("clip_fraction", float(self._find_clipped(log_ratio).sum()), tokens),
         ]
         if reference is not None:
-            figures.append(("kl", float((k3(logprobs.detach(), reference) * mask).sum()), tokens))
+            metrics.append(("kl", float((k3(logprobs.detach(), reference) * mask).sum()), tokens))
         return loss
 
-    def _reference(self, part: Batch, anchor: Anchor) -> torch.Tensor:
-        """Log-probabilities of the policy to which this one is held, [B, T], without gradient."""
+    def _compute_reference_logprobs(self, part: Batch, anchor: Anchor) -> torch.Tensor:
+        """Return the reference policy's log-probabilities for the KL term, [B, T], without gradient."""
         policy = self.policy
         other = policy.without_adapter() if anchor.adapter is None else policy.holding(anchor.adapter)
         with torch.no_grad(), other:
-            return self._logprobs(part)
+            return self._compute_logprobs(part)
 
-    def _limited(self, log_ratios: torch.Tensor) -> torch.Tensor:
-        """Where the ratio lies beyond what the settings let it weigh: bool [B, T]."""
+    def _find_clipped(self, log_ratios: torch.Tensor) -> torch.Tensor:
+        """Return the mask [B, T] of the tokens whose importance ratio is clipped or truncated."""
         if self.settings.ratio == "truncated":
             return log_ratios > math.log(self.settings.ratio_cap)
         low, high = 1 - self.settings.clip_low, 1 + self.settings.clip_high
         return (log_ratios.exp() < low) | (log_ratios.exp() > high)
 
-    def _logprobs(self, part: Batch) -> torch.Tensor:
+    def _compute_logprobs(self, part: Batch) -> torch.Tensor:
         return completion_logprobs(
             self.policy.forward(train=True),
             part.prompt_ids,
@@ -278,8 +280,8 @@ class PolicyGradient:
 
 
 @contextmanager
-def _own_chance(seed: int, device: torch.device) -> Iterator[None]:
-    """torch's global generators hold a state of our own inside, and theirs again afterwards."""
+def _seeded_rng(seed: int, device: torch.device) -> Iterator[None]:
+    """Seed torch's global generators within the block, and restore their states afterwards."""
     with torch.random.fork_rng(devices=[device] if device.type == "cuda" else []):
         torch.manual_seed(seed)
         yield

@@ -1,13 +1,14 @@
-"""Probes: tasks of any skill of the network, one's own or not, that are tried and not trained on.
+"""Probes: tasks from any skill of the network that an agent attempts without training on them.
 
-What an agent earns in training says little about a skill: the curriculum looks for tasks that are solved about half the
-time, and an agent earns nothing in skills that it does not practise. Probes spread evenly over a skill's levels, and
-every agent tries the skills of all. So the shared reward of a skill (section 5.2 (4)) is about the network, and tells
-an agent how well what it taught has arrived: "cooperative benchmarking", section 5.1.
+Training rewards say little about a skill: the curriculum seeks tasks that are solved about half the time, and
+an agent has no reward in skills that it does not practise. Probes spread evenly over a skill's levels, and
+every agent probes all skills. So the shared reward of a skill (section 5.2 (4)) describes the network, and
+shows an agent how well its updates have spread ("cooperative benchmarking", section 5.1).
 
-At the beginning of a round, after the merge, an agent probes `skills_a_round` skills, in turn: over ceil(S / that many)
-rounds it has probed all S. In self-play its own model writes the probes, and what is no task, or was written twice, is
-left out; else they are drawn as training tasks are. Each is tried once. Nothing of it enters the memory.
+At the start of a round, after the merge, an agent probes the next `skills_a_round` skills, so it covers all S
+skills in ceil(S / skills_a_round) rounds. In self-play its own model writes the probes, and invalid or
+duplicate ones are dropped; otherwise they are drawn like training tasks. Each is attempted once, and none
+enters the memory.
 """
 
 from __future__ import annotations
@@ -30,12 +31,12 @@ _STREAM = 0x50524F42  # separates this stream from others drawn from the same se
 
 @dataclass(frozen=True)
 class Probes:
-    """How an agent probes.
+    """The settings of an agent's probes.
 
     Attributes
     ----------
     skills : names of all skills of the network, in the run's order.
-    tasks : of each skill that is probed.
+    tasks : number of tasks per probed skill.
     skills_a_round : how many skills are probed in a round.
     seed : the agent's own.
     proposed : the agent's model writes them; else they are drawn.
@@ -48,55 +49,61 @@ class Probes:
     proposed: bool
 
     def turn(self, round: int) -> list[str]:
-        """The skills of a round: the next ones of an order that is the agent's own."""
+        """Return the skills to probe in a round: the next ones in the agent's own random order."""
         order = np.random.default_rng([self.seed, _STREAM]).permutation(len(self.skills))
         count = min(self.skills_a_round, len(order))
-        return [self.skills[order[(round * count + place) % len(order)]] for place in range(count)]
+        return [self.skills[order[(round * count + offset) % len(order)]] for offset in range(count)]
 
     def probe(self, gradient: PolicyGradient, round: int, meter: Meter) -> dict[str, tuple[float, int]]:
-        """By skill, the mean reward and the number of its tasks; a skill of which no task was found is left out.
+        """Return the mean reward and the task count by skill, omitting skills without a valid task.
 
         Deterministic in (adapter, seed, round); the adapter stays as it is.
         """
-        found: dict[str, tuple[float, int]] = {}
+        rewards_by_skill: dict[str, tuple[float, int]] = {}
         with meter.skipping():
-            found = self._probe(gradient, round, meter)
-        return found
+            rewards_by_skill = self._probe(gradient, round, meter)
+        return rewards_by_skill
 
     def _probe(self, gradient: PolicyGradient, round: int, meter: Meter) -> dict[str, tuple[float, int]]:
         sequence = np.random.SeedSequence([self.seed, _STREAM, round])
         rng, seeds = np.random.default_rng(sequence), sequence.generate_state(2)
         skills = [get_skill(name) for name in self.turn(round)]
-        tasks = self._written(gradient, skills, int(seeds[0])) if self.proposed else self._drawn(skills, rng)
+        tasks = (
+            self._propose_tasks(gradient, skills, int(seeds[0]))
+            if self.proposed
+            else self._draw_tasks(skills, rng)
+        )
         tasks = gradient.readable(tasks, meter)
         if not tasks:
             return {}
-        tried = gradient.answers(tasks, 1, int(seeds[1]))
-        rewards = score_groups(tasks, tried.texts, tried.list_completion_ids())[1].flatten().tolist()
-        earned: dict[str, list[float]] = {}
+        rollout = gradient.answers(tasks, 1, int(seeds[1]))
+        rewards = score_groups(tasks, rollout.texts, rollout.list_completion_ids())[1].flatten().tolist()
+        by_skill: dict[str, list[float]] = {}
         for task, reward in zip(tasks, rewards, strict=True):
-            earned.setdefault(task.skill, []).append(reward)
-        return {name: (sum(values) / len(values), len(values)) for name, values in earned.items()}
+            by_skill.setdefault(task.skill, []).append(reward)
+        return {name: (sum(values) / len(values), len(values)) for name, values in by_skill.items()}
 
-    def _levels(self, skill: Skill) -> list[int]:
-        return [skill.difficulties[place % len(skill.difficulties)] for place in range(self.tasks)]
+    def _list_levels(self, skill: Skill) -> list[int]:
+        return [skill.difficulties[offset % len(skill.difficulties)] for offset in range(self.tasks)]
 
-    def _drawn(self, skills: Sequence[Skill], rng: np.random.Generator) -> list[Task]:
+    def _draw_tasks(self, skills: Sequence[Skill], rng: np.random.Generator) -> list[Task]:
         return [
             draw_training_task(skill, rng, difficulty=level)
             for skill in skills
-            for level in self._levels(skill)
+            for level in self._list_levels(skill)
         ]
 
-    def _written(self, gradient: PolicyGradient, skills: Sequence[Skill], seed: int) -> list[Task]:
-        asked = [(s, level) for s in skills if isinstance(s, ProposingSkill) for level in self._levels(s)]
-        written = gradient.sample([proposal_prompt(skill, [], level) for skill, level in asked], 1, seed)
-        found: dict[str, Task] = {}
-        for (skill, level), text in zip(asked, written.texts, strict=True):
+    def _propose_tasks(self, gradient: PolicyGradient, skills: Sequence[Skill], seed: int) -> list[Task]:
+        cells = [
+            (s, level) for s in skills if isinstance(s, ProposingSkill) for level in self._list_levels(s)
+        ]
+        rollout = gradient.sample([proposal_prompt(skill, [], level) for skill, level in cells], 1, seed)
+        tasks: dict[str, Task] = {}
+        for (skill, level), text in zip(cells, rollout.texts, strict=True):
             try:
                 task = skill.parse_proposal(text, level)
             except ProposalError:
                 continue
             if not is_reserved(task.prompt):
-                found.setdefault(task.prompt, task)
-        return list(found.values())
+                tasks.setdefault(task.prompt, task)
+        return list(tasks.values())

@@ -1,8 +1,8 @@
 """A step of GRPO (eq. 7) on rollouts that others sampled, perhaps with older weights (section 6.2).
 
-The loss is that of `grpo.py` over all the step's rollouts together; what differs is who sampled. Where older weights
-did, the ratio of eq. 7 between the policy in training and the recorded log-probabilities puts that right as far as the
-settings let it (`grpo_loss.py`).
+The loss is that of `grpo.py` over all of the step's rollouts. If older weights sampled them, the importance
+ratio of eq. 7 between the trained policy and the recorded log-probabilities corrects for that, within the
+settings' limits (`grpo_loss.py`).
 """
 
 from __future__ import annotations
@@ -33,14 +33,16 @@ class Sampled:
 
 
 class RolloutLearner:
-    """Trains the adapter that is in ``policy``, in place; its optimizer's state lasts, see `state`."""
+    """A learner that trains the adapter of ``policy`` in place on given rollouts. `state` returns its
+    optimizer's state.
+    """
 
     def __init__(self, policy: Policy, settings: GRPOSettings) -> None:
         self.settings = settings
         self.gradient = PolicyGradient(policy, settings)
 
     def sample(self, tasks: Sequence[Task], seed: int) -> Sampled:
-        """Completions by the adapter that is in the model now."""
+        """Sample completions with the current adapter."""
         policy = self.gradient.digest()
         rollout = self.gradient.answers(tasks, self.settings.samples, seed)
         return Sampled(tasks, rollout, policy)
@@ -48,12 +50,12 @@ class RolloutLearner:
     def learn(
         self, parts: Sequence[Sampled], known: Collection[bytes], seed: int, meter: Meter
     ) -> LearnReport:
-        """One step over all parts, its loss that of one batch of all; nothing happens where there are none.
+        """Take one step on all parts as a single batch; do nothing if there are none.
 
         Raises
         ------
         PolicyMismatch
-            An adapter sampled that is neither in the model now nor among ``known``, by digest.
+            The sampling adapter's digest is neither the current one nor in ``known``.
         """
         with meter.skipping():
             self._learn(parts, known, seed, meter)
@@ -80,9 +82,9 @@ class RolloutLearner:
             self.gradient.update(scored, seed, meter, known)
 
     def state(self) -> dict[str, np.ndarray]:
-        """The optimizer's state, see `PolicyGradient.state`."""
+        """Return the optimizer's state; see `PolicyGradient.state`."""
         return self.gradient.state()
 
     def load_state(self, state: dict[str, np.ndarray]) -> None:
-        """Take back what `state` gave; raises ValueError where it does not fit."""
+        """Load the result of `state`. Raises ValueError if it does not fit the adapter."""
         self.gradient.load_state(state)

@@ -1,9 +1,9 @@
-"""Rollouts that were sampled elsewhere: made into what the learner reads, and checked against the weights they name.
+"""Reconstruction of rollouts that were sampled elsewhere, and their verification against the stated weights.
 
-After INTELLECT-2 (arXiv 2505.07291, section 2.3), whose workers commit to hidden states that the trainer recomputes:
-here they send the log-probabilities they sampled with, and every one of them is recomputed. Chance is not theirs
-either: a token follows from one number in [0, 1) that the step's seed gives, so a worker that keeps what it likes is
-found out.
+This follows INTELLECT-2 (arXiv 2505.07291, section 2.3), whose workers commit to hidden states that the
+trainer recomputes. Here they send their sampling log-probabilities, and all are recomputed. Workers do not
+control the randomness either: each token follows from a uniform draw that the step's seed determines, so
+cherry-picking is detected.
 
 Shapes: B rows, T completion tokens, V vocabulary.
 """
@@ -28,17 +28,19 @@ from symphony_fl.learning.rl.shared_prompts import score_tokens
 
 
 def flat_completions(rollout: Rollout) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
-    """(lengths int64 [B], token ids int64 [S], log-probabilities float32 [S]), completion after completion."""
+    """Return the lengths, int64 [B], and the concatenated token ids, int64 [S], and log-probabilities,
+    float32 [S].
+    """
     mask = rollout.completion_mask.bool()
     lengths = rollout.completion_mask.sum(dim=1)
-    found = (lengths, rollout.completion_ids[mask], rollout.logprobs[mask])
-    return found[0].cpu().numpy(), found[1].cpu().numpy(), found[2].cpu().numpy()
+    columns = (lengths, rollout.completion_ids[mask], rollout.logprobs[mask])
+    return columns[0].cpu().numpy(), columns[1].cpu().numpy(), columns[2].cpu().numpy()
 
 
 def rebuilt(
     base: Base, prompts: Sequence[Prompt], lengths: np.ndarray, ids: np.ndarray, logprobs: np.ndarray
 ) -> Rollout:
-    """The rollout that `flat_completions` was taken of, to the bit; `prompts` are those of its B rows."""
+    """Invert `flat_completions` exactly. `prompts` are those of the B rows."""
     tokenizer, device = base.tokenizer, base.device
     prompt_ids, prompt_mask, source_B = encode_prompts(tokenizer, prompts, device)
     counts = torch.from_numpy(lengths)
@@ -59,8 +61,10 @@ def rebuilt(
 def ends_as_sampled(
     base: Base, prompts: Sequence[Prompt], lengths: np.ndarray, ids: np.ndarray, longest: int
 ) -> bool:
-    """Whether each completion ends as sampling ends: at a token that ends texts, at one that completes a stop string,
-    or at ``longest`` tokens; and no stop string stands before. Lengths and ids as of `flat_completions`.
+    """Return whether every completion ends where sampling would have stopped.
+
+    That is at an end token, at the token that completes the first stop string, or at ``longest`` tokens.
+    Lengths and ids are as from `flat_completions`.
     """
     rows = [row.tolist() for row in np.split(ids, np.cumsum(lengths)[:-1])]
     texts = decode_texts(base.tokenizer, rows)
@@ -81,18 +85,18 @@ def check_sampled(
     seed: int,
     rows_per_pass: int,
 ) -> tuple[float, float]:
-    """How far a rollout is from what the adapter in `policy` samples with this seed.
+    """Measure how far a rollout deviates from the sample that the adapter of `policy` draws with this seed.
 
     Returns
     -------
-    (largest |recorded - recomputed log-probability| over all tokens, largest distance of a token's chance number to the
-    interval of the cumulative distribution that is the token's own)
+    (largest |recorded - recomputed log-probability| over all tokens,
+    largest distance from a token's uniform draw to its interval of the cumulative distribution)
 
     Both are 0 up to rounding if the adapter sampled it. NaN is never returned: it counts as infinite.
     """
-    drawn_BT = uniforms(len(rollout.completion_mask), max_new_tokens, temperature, seed).numpy()
+    uniforms_BT = uniforms(len(rollout.completion_mask), max_new_tokens, temperature, seed).numpy()
     forward = policy.forward(train=False)
-    furthest, misses = 0.0, 0.0
+    logprob_error, cdf_error = 0.0, 0.0
     tokens = Tokens(rollout.prompt_ids, rollout.prompt_mask, rollout.completion_ids, rollout.completion_mask)
     for rows in split_rows(forward, tokens, "score", max_rows=rows_per_pass):
         part = tokens.select(rows)
@@ -100,11 +104,11 @@ def check_sampled(
             values = score_tokens(forward, part, partial(_locate_tokens, part.completion_ids, temperature))
         mask, width = part.completion_mask.bool().cpu().numpy(), part.widths[1]
         chosen, below, above = values.cpu().numpy()[mask].T
-        points = drawn_BT[rows, :width][mask]
+        points = uniforms_BT[rows, :width][mask]
         recorded = rollout.logprobs[rows, :width].cpu().numpy()[mask]
-        furthest = max(furthest, _find_largest(np.abs(chosen - recorded)))
-        misses = max(misses, _find_largest(np.maximum(below - points, points - above)))
-    return furthest, misses
+        logprob_error = max(logprob_error, _find_largest(np.abs(chosen - recorded)))
+        cdf_error = max(cdf_error, _find_largest(np.maximum(below - points, points - above)))
+    return logprob_error, cdf_error
 
 
 def _locate_tokens(

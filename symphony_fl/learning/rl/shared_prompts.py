@@ -1,10 +1,10 @@
-"""Log-probabilities for the training pass of a group sampler: what is the same in several rows is read once.
+"""Log-probabilities for the training pass of a group sampler, with shared prompts and rows computed once.
 
 The G samples of a GRPO group share their prompt. Read as G rows of P + T tokens, the prompt costs G P of the
-G (P + T) tokens of a forward and backward pass. Here the U distinct prompts are read once, their key-value cache
-is repeated for the rows of the group, and only the completions are read per row. Equal samples of a group are one
-row: U P + D (T - 1) tokens for D distinct rows. The gradient flows back through what is repeated, so it is that of
-the plain computation.
+G (P + T) tokens of a forward and backward pass. Here the U distinct prompts are read once, their key-value
+cache is repeated for the rows of the group, and only the completions are read per row. Equal samples of a
+group are one row: U P + D (T - 1) tokens for D distinct rows. The gradient flows back through the repeated
+cache, so it is that of the plain computation.
 
 Models whose cache cannot be copied, and rows that need gradient checkpointing, are read whole.
 
@@ -43,7 +43,7 @@ def read_prompts(
     cache = forward.new_cache()
 
     def read(ids: torch.Tensor, mask: torch.Tensor) -> torch.Tensor:
-        positions = _positions(mask)[:, -ids.shape[1] :]
+        positions = _compute_positions(mask)[:, -ids.shape[1] :]
         if as_states:
             return forward.states(ids, mask, positions, cache)[:, -1:]
         return forward.logits(ids, mask, positions, cache, last_only=True)
@@ -74,14 +74,14 @@ def completion_logprobs(
     *,
     temperature: float = 1.0,
 ) -> torch.Tensor:
-    """Log-probability of every completion token given what precedes it, float32 [B, T], with gradient.
+    """Return every completion token's conditional log-probability, float32 [B, T], with gradient.
 
     Parameters
     ----------
     prompt_ids, prompt_mask : [B, P], padded on the left.
     completion_ids, completion_mask : [B, T], padded on the right.
 
-    Masked entries mean nothing.
+    Masked values are undefined.
     """
     ids = completion_ids.flatten()
 
@@ -96,7 +96,7 @@ def completion_logprobs(
 def score_tokens(forward: Forward, tokens: Tokens, score: Score) -> torch.Tensor:
     """Apply ``score`` to the logits of every completion token within the memory budget; [B, T], with gradient.
 
-    Equal rows are scored once. Masked entries mean nothing.
+    Equal rows are scored once. Masked values are undefined.
     """
     rows_D, inverse_B = distinct_rows(*tokens)
     width = tokens.widths[1]
@@ -148,10 +148,10 @@ def read_whole_rows(forward: Forward, tokens: Tokens) -> torch.Tensor:
     mask = torch.cat([tokens.prompt_mask, tokens.completion_mask], dim=1)
     if isinstance(forward, BudgetedForward):
         states = forward.read_rows(
-            ids, mask, _positions(mask), checkpointed=needs_checkpointing(forward, tokens)
+            ids, mask, _compute_positions(mask), checkpointed=needs_checkpointing(forward, tokens)
         )
     else:
-        states = forward.states(ids, mask, _positions(mask), forward.new_cache())
+        states = forward.states(ids, mask, _compute_positions(mask), forward.new_cache())
     return states[:, tokens.widths[0] - 1 :]
 
 
@@ -178,11 +178,11 @@ def _read_shared(forward: Forward, tokens: Tokens, *, as_states: bool) -> torch.
         return first
     cache.batch_select_indices(source_D)
     mask = torch.cat([cache_mask[source_D], completion_mask], dim=1)[:, :-1]
-    inputs = completion_ids[:, :-1], mask, _positions(mask)[:, prompt_ids.shape[1] :], cache
+    inputs = completion_ids[:, :-1], mask, _compute_positions(mask)[:, prompt_ids.shape[1] :], cache
     rest = forward.states(*inputs) if as_states else forward.logits(*inputs, last_only=False)
     return torch.cat([first, rest], dim=1)
 
 
-def _positions(mask: torch.Tensor) -> torch.Tensor:
-    """Position ids [B, n] that count from each row's first real token."""
+def _compute_positions(mask: torch.Tensor) -> torch.Tensor:
+    """Return position ids [B, n] that count from each row's first real token."""
     return (mask.cumsum(dim=1) - 1).clamp(min=0)

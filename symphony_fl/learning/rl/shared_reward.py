@@ -1,29 +1,31 @@
-"""The shared reward of section 5.2 (4): "a windowed delayed average of all local rewards", as each agent hears them.
+"""The shared reward of section 5.2 (4), "a windowed delayed average of all local rewards", computed by each
+agent.
 
     x_j(t) = sum of count * mean / sum of count      over the rounds (t - delay - window, t - delay] that j reported
-    value(t) = trimmed mean of x_j(t)                over the agents j heard from, oneself among them
+    value(t) = trimmed mean of x_j(t)                over the agents j that reported, including the agent itself
 
-No server computes it: reports travel in envelopes, and every agent averages what has reached it. Agents that heard the
-same reports have the same value to the bit, in whatever order the reports came.
+No server computes it: reports travel in envelopes, and every agent averages those it has received. Agents
+with the same reports compute bit-identical values, regardless of the order of arrival.
 
-Departure from the paper: a trimmed mean or a median (Yin et al., "Byzantine-Robust Distributed Learning", arXiv
-1803.01498) in place of the mean, since rewards are self-reported. What one liar among n agents can do: let
-h_1 <= ... <= h_(n-1) be the others' x_j, h_0 = 0, h_n = 1, and c the values cut at each end. Whatever it reports, or if
-it reports nothing (with at least one other), the value stays within
+Departure from the paper: a trimmed mean or a median (Yin et al., "Byzantine-Robust Distributed Learning",
+arXiv 1803.01498) in place of the mean, since rewards are self-reported. To bound the influence of one
+Byzantine agent among n, let h_1 <= ... <= h_(n-1) be the others' x_j, h_0 = 0, h_n = 1, and c the values cut
+at each end. Whatever it reports, or if it reports nothing (with at least one other), the value stays within
 
     [mean of h_c .. h_(n-c-1),  mean of h_(c+1) .. h_(n-c)]        of width (h_(n-c) - h_c) / (n - 2c)
 
-because reports are clipped to [0, 1], the value never falls as an x_j rises, and these are its limits as the liar's own
-goes to either end. For an odd n the median's interval is that between the two middle order statistics of the others.
-Nothing is cut from fewer than three (c = 0): two cannot tell which of them lies. So of two an agent believes itself,
-and the other moves the value by at most `SWAY`. Only of a skill that it has no reward of its own in, and just one other
-reports, does it take that one's word. Here n counts the agents heard from in the window about the skill asked for, the
-liar included: a skill that few practise is less protected.
+because reports are clipped to [0, 1], the value is monotone in each x_j, and these are its limits as the
+Byzantine report goes to either end. For an odd n the median's interval lies between the two middle order
+statistics of the others. With fewer than three agents nothing is cut (c = 0), because two cannot tell which
+of them lies. An agent then trusts its own reward, and the other moves the value by at most `SWAY`. It relies
+on a single other agent only for a skill in which it has no reward itself. Here n counts the agents that
+reported the skill within the window, including the Byzantine one, so a skill that few agents practise is less
+protected.
 
 The delay is not only lag: a value that is older than the round it is used in does not depend on that round's samples,
 so as a baseline it leaves the policy gradient unbiased (`grpo_loss.mixed_advantages`).
 
-N agents, S skills; K = window + delay rounds are kept.
+N agents, S skills; K = window + delay rounds are stored.
 """
 
 from __future__ import annotations
@@ -36,16 +38,16 @@ from typing import Protocol
 import numpy as np
 
 AHEAD = 1000
-"""A report may be this many rounds beyond the newest known of its sender and of oneself; more is absurd."""
+"""The most rounds by which a report may be ahead of both its sender's and this agent's newest round."""
 SWAY = 0.1
-"""How far one other agent moves the value where only it and oneself were heard."""
+"""The most that one other agent can move the value when only it and this agent have reported."""
 MAX_COUNT = 1 << 20
-"""Tasks that a round can have; sums of counts stay exact in float64."""
-_EMPTY = -1  # in the place of a round
+"""The most tasks per report, so that sums of counts stay exact in float64."""
+_EMPTY = -1  # the round of an empty slot
 
 
 class Report(Protocol):
-    """What an agent says it earned in a round: ``mean`` over ``count`` tasks of the skill ``name``."""
+    """An agent's reward in one round: ``mean`` over ``count`` tasks of the skill ``name``."""
 
     @property
     def name(self) -> str: ...
@@ -58,13 +60,13 @@ class Report(Protocol):
 
 
 class SharedReward:
-    """One agent's view of what all earn. Memory is N K S reports, whatever comes.
+    """One agent's view of all agents' rewards. It stores at most N K S reports.
 
     Parameters
     ----------
     number : the agent's own, 0..N-1
     agents : N
-    skills : the run's, in an order that never changes: the state holds their places
+    skills : the run's, in an order that never changes: the state stores them by index
     window : rounds averaged over
     delay : rounds before the current one at which the window ends
     trim : share of the agents cut at each end, at least one where there are three; None for the median
@@ -106,41 +108,41 @@ class SharedReward:
         self.trim = trim
         self.in_step = in_step
         self.kept = window + delay
-        # The report of round t lies in place t % K of its sender's ring.
+        # The report of round t is in slot t % K of its sender's ring buffer.
         self._rounds_NK = np.full((agents, self.kept), _EMPTY, dtype=np.int64)
         self._counts_NKS = np.zeros((agents, self.kept, len(skills)), dtype=np.int32)
-        # float32 as on the wire: an agent must hold of itself what others hold of it.
+        # float32 as on the wire, so that an agent's own reports equal its peers' copies.
         self._means_NKS = np.zeros((agents, self.kept, len(skills)), dtype=np.float32)
 
     def hear(self, sender: int, round: int, reports: Sequence[Report]) -> Counter[str]:
-        """Note what a sender reports of a round, oneself included; means are clipped to [0, 1].
+        """Record a sender's reports of a round, which may be the agent's own. Means are clipped to [0, 1].
 
-        The first report of a round stands. A round older than the K newest of its sender is forgotten: a sender that is
-        `a` rounds ahead lacks the `a` oldest of the window. The order of calls does not matter as long as none is
-        refused as "absurd", and no round is reported twice with different content.
+        The first report of a round stands. A round older than the K newest of its sender is forgotten: a
+        sender that is `a` rounds ahead lacks the `a` oldest of the window. The order of calls does not matter
+        as long as none is rejected as "absurd", and no round is reported twice with different content.
 
         Returns
         -------
         Counter
-            what was ignored, by reason; of the whole report: "unknown_sender", "old" (no longer kept), "absurd" (below
-            0, or too far ahead, see `AHEAD`), "repeated" (this round was heard); of single skills: "unknown_skill",
-            "same_skill" (twice in one report), "not_finite", "bad_count" (not in 1..`MAX_COUNT`).
+            The ignored reports by reason. For a whole report: "unknown_sender", "old" (no longer stored), "absurd"
+            (negative or too far ahead, see `AHEAD`), "repeated". For single skills: "unknown_skill", "same_skill"
+            (twice in one report), "not_finite", "bad_count" (not in 1..`MAX_COUNT`).
         """
-        reason = self._reason_against(sender, round)
+        reason = self._find_rejection_reason(sender, round)
         if reason is not None:
             return Counter([reason])
         stale_K = self._rounds_NK[sender] <= round - self.kept
         self._rounds_NK[sender, stale_K] = _EMPTY
         self._counts_NKS[sender, stale_K] = 0
         self._means_NKS[sender, stale_K] = 0
-        place = round % self.kept
-        self._rounds_NK[sender, place] = round
+        slot = round % self.kept
+        self._rounds_NK[sender, slot] = round
         ignored: Counter[str] = Counter()
         for report in reports:
             if report.name not in self.skills:
                 ignored["unknown_skill"] += 1
                 continue
-            at = (sender, place, self.skills.index(report.name))
+            at = (sender, slot, self.skills.index(report.name))
             if not math.isfinite(report.mean):
                 ignored["not_finite"] += 1
             elif not 1 <= report.count <= MAX_COUNT:
@@ -153,7 +155,7 @@ class SharedReward:
         return ignored
 
     def value(self, round: int, skill: str | None = None) -> float | None:
-        """The shared reward in [0, 1] at a round, of one skill or of all; None where the window holds no report.
+        """Return the shared reward in [0, 1] at a round, for one skill or all; None if the window is empty.
 
         Raises
         ------
@@ -162,60 +164,60 @@ class SharedReward:
         """
         if skill is not None and skill not in self.skills:
             raise ValueError(f"skill = {skill!r}: must be one of {', '.join(self.skills)}")
-        asked = slice(None) if skill is None else [self.skills.index(skill)]
+        columns = slice(None) if skill is None else [self.skills.index(skill)]
         last_N1 = self._rounds_NK.max(axis=1, keepdims=True)
         if self.in_step:
             last_N1 = np.full_like(last_N1, round - self.delay)
         inside_NK = (last_N1 - self.window < self._rounds_NK) & (self._rounds_NK <= last_N1)
         inside_NK &= self._rounds_NK != _EMPTY
-        counts_NKS = self._counts_NKS[:, :, asked] * inside_NK[:, :, None].astype(np.float64)
+        counts_NKS = self._counts_NKS[:, :, columns] * inside_NK[:, :, None].astype(np.float64)
         counts_N = counts_NKS.sum(axis=(1, 2))
-        earned_N = (counts_NKS * self._means_NKS[:, :, asked]).sum(axis=(1, 2))
-        heard_N = counts_N > 0
-        if not heard_N.any():
+        totals_N = (counts_NKS * self._means_NKS[:, :, columns]).sum(axis=(1, 2))
+        reported_N = counts_N > 0
+        if not reported_N.any():
             return None
-        means_n = earned_N[heard_N] / counts_N[heard_N]
+        means_n = totals_N[reported_N] / counts_N[reported_N]
         value = trimmed_mean(means_n, self.trim)
-        if len(means_n) == 2 and heard_N[self.number]:
-            own = float(earned_N[self.number] / counts_N[self.number])
-            return min(max(value, own - SWAY), own + SWAY)
+        if len(means_n) == 2 and reported_N[self.number]:
+            own_mean = float(totals_N[self.number] / counts_N[self.number])
+            return min(max(value, own_mean - SWAY), own_mean + SWAY)
         return value
 
     def state(self) -> dict[str, np.ndarray]:
-        """Copies of what must survive: ``rounds`` int64 [N, K], ``counts`` int32 and ``means`` float32 [N, K, S]."""
+        """Return copies of the state: ``rounds`` int64 [N, K], ``counts`` int32 and ``means`` float32 [N, K, S]."""
         return {name: array.copy() for name, array in self._arrays().items()}
 
     def load_state(self, state: Mapping[str, np.ndarray]) -> None:
-        """Take back what `state` gave.
+        """Load the result of `state`.
 
         Raises
         ------
         ValueError
             An array is missing, unknown, or of another shape or type: other agents, skills, window or delay.
         """
-        ours = self._arrays()
-        if sorted(state) != sorted(ours):
-            raise ValueError(f"shared reward: state has {sorted(state)}, expected {sorted(ours)}")
-        for name, array in ours.items():
-            given = state[name]
-            if given.shape != array.shape or given.dtype != array.dtype:
+        arrays = self._arrays()
+        if sorted(state) != sorted(arrays):
+            raise ValueError(f"shared reward: state has {sorted(state)}, expected {sorted(arrays)}")
+        for name, array in arrays.items():
+            loaded = state[name]
+            if loaded.shape != array.shape or loaded.dtype != array.dtype:
                 raise ValueError(
-                    f"shared reward: {name!r} is {given.dtype} {given.shape}, expected {array.dtype} {array.shape}"
+                    f"shared reward: {name!r} is {loaded.dtype} {loaded.shape}, expected {array.dtype} {array.shape}"
                 )
-        for name, array in ours.items():
+        for name, array in arrays.items():
             array[:] = state[name]
 
     def _arrays(self) -> dict[str, np.ndarray]:
         return {"rounds": self._rounds_NK, "counts": self._counts_NKS, "means": self._means_NKS}
 
-    def _reason_against(self, sender: int, round: int) -> str | None:
-        """Why a whole report is ignored, or None. One's own rounds are believed, however far they jump."""
+    def _find_rejection_reason(self, sender: int, round: int) -> str | None:
+        """Return the reason to ignore a whole report, or None. The agent's own rounds may jump arbitrarily far."""
         if not 0 <= sender < self.agents:
             return "unknown_sender"
         newest = int(self._rounds_NK[sender].max())
-        # Also from one's own newest: an agent that was away for long must be heard again.
-        known = max(newest, int(self._rounds_NK[self.number].max()))
-        if round < 0 or (sender != self.number and round > known + AHEAD):
+        # This agent's newest round counts too, so that a long-absent sender is accepted again.
+        latest = max(newest, int(self._rounds_NK[self.number].max()))
+        if round < 0 or (sender != self.number and round > latest + AHEAD):
             return "absurd"
         if round <= newest - self.kept:
             return "old"
@@ -223,8 +225,10 @@ class SharedReward:
 
 
 def trimmed_mean(values: np.ndarray, trim: float | None) -> float:
-    """The mean of [n] values, n > 0, without the ``trim`` n lowest and highest (rounded down, but at least one each
-    where n > 2); for None the median."""
-    most = (len(values) - 1) // 2
-    cut = most if trim is None else min(max(1, int(trim * len(values))), most)
+    """Return the mean of n > 0 values without the ``trim`` * n lowest and highest, or for None the median.
+
+    The number cut at each end is rounded down, but is at least one if n > 2.
+    """
+    max_cut = (len(values) - 1) // 2
+    cut = max_cut if trim is None else min(max(1, int(trim * len(values))), max_cut)
     return float(np.sort(values)[cut : len(values) - cut].mean())

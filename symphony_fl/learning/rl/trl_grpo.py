@@ -1,16 +1,16 @@
 """GRPO by TRL's GRPOTrainer on the same adapter, tasks and rewards, behind the interface of `grpo.GRPO`.
 
-von Werra et al., TRL: Transformers Reinforcement Learning, https://github.com/huggingface/trl. For those who want
-its features on larger models. For many short rounds on a small model `grpo.py` is about twice as fast.
+von Werra et al., TRL: Transformers Reinforcement Learning, https://github.com/huggingface/trl. It offers
+TRL's features for larger models. For many short rounds on a small model `grpo.py` is about twice as fast.
 
-Each `improve` sizes the micro-batch (`trl_memory.py`) and hands the round's tasks to the trainer. What
-TRL does to the model it is given stays away from the policy:
+Each `improve` sizes the micro-batch (`trl_memory.py`) and hands the round's tasks to the trainer. The policy
+is shielded from TRL's side effects:
 
 - It patches the model's forward and sets pad tokens: it gets a copy of the module tree around the same tensors.
-- It would keep the adapter of the moment it is built as the KL term's reference: it is told of the KL term after
-  that, and then takes the base model (the adapter switched off), as `grpo.py` does.
+- It would keep the adapter of the moment it is built as the KL term's reference: the KL term is enabled
+  afterwards, and then takes the base model (the adapter switched off), as `grpo.py` does.
 - It casts the adapter of a 4-bit model to bfloat16: the float32 tensors are put back.
-- It trains with the base model's dropout on: the base model is kept in evaluation mode, as in sampling.
+- It trains with the base model's dropout on: the base model stays in evaluation mode, as in sampling.
 - It seeds Python's, numpy's and torch's global generators: their states are put back.
 
 Completions come from our own sampler (TRL's ``rollout_func``), so that they end as everywhere else.
@@ -80,7 +80,7 @@ _STREAM = 0x54  # separates this learner's random stream from others drawn from 
 
 
 class TRLGRPO:
-    """Trains the adapter that is in ``policy``, in place, on the sampler's tasks; as `grpo.GRPO`.
+    """A learner like `grpo.GRPO` that trains the adapter of ``policy`` in place with TRL.
 
     The old policy of the ratio is the one that sampled; TRL leaves the ratio out (it is 1) unless
     ``inner_epochs`` is above 1.
@@ -108,15 +108,13 @@ class TRLGRPO:
             weight_decay=settings.weight_decay,
             fused=True,
         )
-        self.optimizer.register_step_pre_hook(self._only_finite)
+        self.optimizer.register_step_pre_hook(self._drop_nonfinite_gradients)
         self._tasks: list[Task] = []
         self._first_step = 0
         self._seeds: Iterator[int] = iter(())
         self._texts: list[str] = []  # of the newest completions, up to their stop strings
         self._meter = Meter()
-        self._folder = tempfile.TemporaryDirectory(
-            prefix="symphony-trl-"
-        )  # TRL insists on one; nothing is kept
+        self._folder = tempfile.TemporaryDirectory(prefix="symphony-trl-")  # required by TRL, but unused
         self._config = dict(config or {})
         self._mask_truncated = self._config.pop("mask_truncated_completions", False)
         self._limit = MicroBatch(
@@ -134,7 +132,7 @@ class TRLGRPO:
         return self._trainers[self.micro_batch]
 
     def improve(self, round: int, steps: int) -> LearnReport:
-        """``steps`` steps of eq. 7. Deterministic in (adapter, optimizer state, seed, round, steps).
+        """Take ``steps`` steps of eq. 7, deterministically in (adapter, optimizer state, seed, round, steps).
 
         In the report, ``mismatch`` is 0 (TRL does not measure it) and the seconds of ``optimizer`` hold all that
         the trainer does besides generating, scoring, forward and backward.
@@ -147,14 +145,14 @@ class TRLGRPO:
     def _improve(self, round: int, steps: int) -> None:
         if steps > 0:
             self._first_step = (round - 1) * steps
-            batches = [self._readable(round, step) for step in range(steps)]
+            batches = [self._sample_fitting_tasks(round, step) for step in range(steps)]
             self._tasks = [task for batch in batches for task in batch]
             self.micro_batch = self._plan_micro_batch()
             columns = {"prompt": [task.prompt for task in self._tasks], "task": list(range(len(self._tasks)))}
-            chance = np.random.SeedSequence([self.seed, _STREAM, round]).generate_state(1 + steps)
-            self._seeds = iter(chance[1:].tolist())
+            seeds = np.random.SeedSequence([self.seed, _STREAM, round]).generate_state(1 + steps)
+            self._seeds = iter(seeds[1:].tolist())
             start = time.perf_counter()
-            with _global_chance(int(chance[0])):
+            with _seeded_global_rngs(int(seeds[0])):
                 self.trainer.run(Dataset.from_dict(columns), steps * self.settings.inner_epochs, self._meter)
             self._record(time.perf_counter() - start)
 
@@ -171,20 +169,20 @@ class TRLGRPO:
             self._limit,
         )
 
-    def _readable(self, round: int, step: int) -> list[Task]:
-        """A step's tasks, those that do not fit the model's context replaced by others of the step."""
+    def _sample_fitting_tasks(self, round: int, step: int) -> list[Task]:
+        """Sample a step's tasks, replacing those that exceed the model's context with repeats of the others."""
         settings = self.settings
         tasks = self.sampler.sample(settings.prompts, round, step)
-        found = readable_tasks(tasks, self.policy.base, settings.form, settings.max_new_tokens)
-        self._meter.skips[TooLong.name] += len(tasks) - len(found)
-        if not found:
+        fitting = readable_tasks(tasks, self.policy.base, settings.form, settings.max_new_tokens)
+        self._meter.skips[TooLong.name] += len(tasks) - len(fitting)
+        if not fitting:
             raise TooLong(
                 "no task in this step fits the model's context; shorten the prompts or lower learner.max_new_tokens"
             )
-        return repeated(found, len(tasks))
+        return repeated(fitting, len(tasks))
 
-    def _only_finite(self, *_: object) -> None:
-        """Before the optimizer's step: without gradients it makes none."""
+    def _drop_nonfinite_gradients(self, *_: object) -> None:
+        """Drop non-finite gradients before the optimizer's step, which then does nothing."""
         gradients = [parameter.grad for parameter in self.policy.parameters() if parameter.grad is not None]
         if not all(bool(gradient.isfinite().all()) for gradient in gradients):
             self._meter.skips[NotFinite.name] += 1
@@ -192,11 +190,11 @@ class TRLGRPO:
                 parameter.grad = None
 
     def state(self) -> dict[str, np.ndarray]:
-        """The optimizer's state in layout order, the same arrays as `grpo.GRPO.state`."""
+        """Return the optimizer's state in layout order, the same arrays as `grpo.GRPO.state`."""
         return optimizer_arrays(self.optimizer, self.policy.parameters())
 
     def load_state(self, state: dict[str, np.ndarray]) -> None:
-        """Take back what `state` or `grpo.GRPO.state` gave. Raises ValueError when it does not fit."""
+        """Load the result of `state` or `grpo.GRPO.state`. Raises ValueError if it does not fit."""
         load_optimizer_arrays(self.optimizer, self.policy.parameters(), state)
 
     def _build(self) -> _Trainer:
@@ -219,7 +217,7 @@ class TRLGRPO:
             "seed": self.seed,
             "use_cpu": parameters[0].device.type == "cpu",
         }
-        with _global_chance(self.seed), _kept(parameters):
+        with _seeded_global_rngs(self.seed), _preserve_tensors(parameters):
             trainer = _Trainer(
                 model=share_weights(self.policy.model),
                 reward_funcs=[self._reward],
@@ -237,14 +235,16 @@ class TRLGRPO:
         return trainer
 
     def _complete(self, prompts: list[str], trainer: GRPOTrainer) -> dict[str, list[list[int]] | None]:
-        """Token ids of a step's prompts, each given ``samples`` times, and completions. TRL computes the sampling
-        policy's log-probabilities itself."""
+        """Sample completions of a step's prompts, each repeated ``samples`` times, and return the token ids.
+
+        TRL computes the sampling policy's log-probabilities itself.
+        """
         base = self.policy.base
-        asked = {task.prompt: self.settings.form.prompt(base, task) for task in self._tasks}
+        rendered = {task.prompt: self.settings.form.prompt(base, task) for task in self._tasks}
         rollout = generate(
             self.policy.forward(train=False),
             base.tokenizer,
-            [asked[prompt] for prompt in prompts],
+            [rendered[prompt] for prompt in prompts],
             max_new_tokens=self.settings.max_new_tokens,
             temperature=self.settings.temperature,
             seed=next(self._seeds),
@@ -253,13 +253,13 @@ class TRLGRPO:
         self._texts = rollout.texts
         completions = rollout.list_completion_ids()
         output = {
-            "prompt_ids": _unpadded(rollout.prompt_ids, rollout.prompt_mask),
+            "prompt_ids": _strip_padding(rollout.prompt_ids, rollout.prompt_mask),
             "completion_ids": completions,
             "logprobs": None,
         }
         if self._mask_truncated:  # TRL's own check would also mask completions that end at a stop string
             output["env_mask"] = [
-                [int(self._has_ended(asked[prompt], ids))] * len(ids)
+                [int(self._has_ended(rendered[prompt], ids))] * len(ids)
                 for prompt, ids in zip(prompts, completions, strict=True)
             ]
         return output
@@ -277,42 +277,42 @@ class TRLGRPO:
         task: list[int],
         **_: object,
     ) -> list[float]:
-        """Rewards of B = N G rows grouped by prompt; TRL also passes its own state, which is not needed."""
-        asked = [self._tasks[index] for index in task[:: self.settings.samples]]
+        """Return the rewards of B = N G rows grouped by prompt. TRL's other arguments are ignored."""
+        tasks = [self._tasks[index] for index in task[:: self.settings.samples]]
         step = self._first_step + task[0] // self.settings.prompts
         try:
-            rewards_NG, scores_NG = score_groups(asked, self._texts, completion_ids, step)
+            rewards_NG, scores_NG = score_groups(tasks, self._texts, completion_ids, step)
         except NotFinite:  # equal rewards leave this step without advantages, and the round continues
             self._meter.skips[NotFinite.name] += 1
             return [0.0] * len(task)
-        skills = [one.skill for one in asked]
+        skills = [one.skill for one in tasks]
         advantages_NG = group_advantages(rewards_NG, self.settings.scale_rewards)
-        self._meter.attempted(asked, self._texts, scores_NG, digest(self.policy.get()))
+        self._meter.attempted(tasks, self._texts, scores_NG, digest(self.policy.get()))
         self._meter.sampled(skills, rewards_NG, advantages_NG, sum(len(ids) for ids in completion_ids))
         end_ids = (self.policy.base.tokenizer.eos_token_id, *self.policy.base.end_ids)
-        self._meter.measure_lengths(asked, completion_ids, self.settings.max_new_tokens, end_ids)
+        self._meter.measure_lengths(tasks, completion_ids, self.settings.max_new_tokens, end_ids)
         return rewards_NG.flatten().tolist()
 
     def _record(self, seconds: float) -> None:
-        """The figures that TRL logged: one entry per optimizer step."""
+        """Copy the metrics that TRL logged for each optimizer step into the meter."""
         logged = [entry for entry in self.trainer.state.log_history if "loss" in entry]
         for entry in logged:
             self._meter.add("grad_norm", float(entry["grad_norm"]))
         for entry in logged[:: self.settings.inner_epochs]:
             self._meter.add("loss", float(entry["loss"]))
             self._meter.add("kl", float(entry.get("kl", 0.0)))
-        known = sum(self._meter.seconds.values())
-        self._meter.seconds["optimizer"] += seconds - known
+        timed_seconds = sum(self._meter.seconds.values())
+        self._meter.seconds["optimizer"] += seconds - timed_seconds
 
 
 class _Trainer(GRPOTrainer):
-    """GRPOTrainer that trains in short runs one after the other and says where its time goes."""
+    """A GRPOTrainer for consecutive short runs that times its phases."""
 
     adapter: Sequence[torch.nn.Parameter] = ()
     meter = Meter()
 
     def run(self, tasks: Dataset, optimizer_steps: int, meter: Meter) -> None:
-        """Train on these tasks in their order; the optimizer's state lasts from run to run."""
+        """Train on these tasks in order. The optimizer's state carries over between runs."""
         self.meter = meter
         self.train_dataset = tasks
         self._buffered_inputs = None
@@ -353,7 +353,7 @@ class _Trainer(GRPOTrainer):
         return super()._get_per_token_logps_and_entropies(*args, **kwargs)
 
     def _compute_loss(self, model: torch.nn.Module, inputs: object) -> torch.Tensor:
-        # When the adapter is switched on again, peft marks every factor as trained; a frozen one is frozen again.
+        # Refreeze the frozen factors, which peft marks as trainable when it re-enables the adapter.
         trained = {id(parameter) for parameter in self.adapter}
         for parameter in self.model.parameters():
             parameter.requires_grad_(id(parameter) in trained)
@@ -362,8 +362,8 @@ class _Trainer(GRPOTrainer):
 
 
 @contextmanager
-def _global_chance(seed: int) -> Iterator[None]:
-    """The global generators hold states of our own inside, and theirs again afterwards."""
+def _seeded_global_rngs(seed: int) -> Iterator[None]:
+    """Seed the global generators within the block, and restore their states afterwards."""
     python, numpy = random.getstate(), np.random.get_state()
     with torch.random.fork_rng():
         torch.manual_seed(seed)
@@ -377,8 +377,8 @@ def _global_chance(seed: int) -> Iterator[None]:
 
 
 @contextmanager
-def _kept(parameters: Sequence[torch.nn.Parameter]) -> Iterator[None]:
-    """Afterwards the parameters are the tensors that they were."""
+def _preserve_tensors(parameters: Sequence[torch.nn.Parameter]) -> Iterator[None]:
+    """Restore the parameters' original tensors after the block."""
     tensors = [parameter.data for parameter in parameters]
     try:
         yield
@@ -387,6 +387,6 @@ def _kept(parameters: Sequence[torch.nn.Parameter]) -> Iterator[None]:
             parameter.data = tensor
 
 
-def _unpadded(ids: torch.Tensor, mask: torch.Tensor) -> list[list[int]]:
-    """The rows of [B, n] without what the mask leaves out."""
-    return [row[kept].tolist() for row, kept in zip(ids, mask.bool(), strict=True)]
+def _strip_padding(ids: torch.Tensor, mask: torch.Tensor) -> list[list[int]]:
+    """Return the rows of [B, n] without their masked positions."""
+    return [row[row_mask].tolist() for row, row_mask in zip(ids, mask.bool(), strict=True)]
