@@ -1,9 +1,9 @@
 """Self-play (eq. 5 and 6): the agent's own model writes the tasks it is trained on.
 
-selfplay.py          the loop: propose, solve, judge, learn; proposers.py: who decides what a proposal is about
-bootstrap.py         how a model learns the form of a proposal; common_start.py: what all agents begin with after it
+selfplay.py          the loop: propose, solve, judge, learn; proposers.py: the choice of skill and level
+bootstrap.py         how a model learns the form of a proposal; common_start.py: the resulting initial adapter
 row_selfplay.py      new inputs for the answers of a user's rows
 grounded/            questions about a user's documents
 label_check.py       the round-trip check of labels that no program computes
-proposal_stats.py    what it wrote, counted
+proposal_stats.py    statistics of the proposals
 """

@@ -1,9 +1,9 @@
-"""How a model that has never written a task learns the form of a proposal, before self-play begins.
+"""The bootstrap: supervised training on the proposal format before self-play begins.
 
-Supervised steps on generated questions, never on their answers. Half are drawn evenly over skills and then levels,
-half by how many of a cell's own proposals are still wrong, which is looked at every `_CHECK` steps. The rate falls as a
-cosine. Drawn evenly over cells at a constant rate, 400 steps left the proposals for add and subtract alike, a quarter
-of them valid. Of a round's tasks these were then the fewest, and both skills ended the lowest.
+It trains on generated questions, never on their answers. Half are drawn uniformly over skills and then
+levels, and half in proportion to each cell's invalid proposals, measured every `_CHECK` steps. The learning
+rate follows a cosine decay. With uniform cells and a constant rate, 400 steps left the proposals for add and
+subtract alike and only a quarter valid, so these two skills got the fewest tasks and ended lowest.
 
 Half of each batch are questions with the answers the model gave before the first step, right or wrong: without this
 rehearsal (Li and Hoiem, "Learning without Forgetting", ECCV 2016) the solver is lost (accuracy fell from 0.35 to 0.04).
@@ -31,8 +31,8 @@ from symphony_fl.learning.tasks.task_sampler import draw_training_task
 
 _TAG = 0x424F4F54  # separates this stream from others drawn from the same seed
 _ROWS = 256  # sampled at a time
-_CHECK = 50  # steps after which it is looked at again which cells' proposals are wrong
-_TRIED = 8  # proposals of each cell that are looked at
+_CHECK = 50  # steps between measurements of each cell's invalid proposals
+_TRIED = 8  # proposals per cell in that measurement
 
 _Cell = tuple[TeachableSkill, int]
 
@@ -59,56 +59,64 @@ class Bootstrap:
         }
 
     def teach(self, gradient: PolicyGradient) -> None:
-        """Train the adapter in place, with the optimizer of ``gradient``, whose rate is as before afterwards."""
-        before = gradient.optimizer.rate
+        """Train the adapter in place with the optimizer of ``gradient``, and restore its learning rate
+        afterwards.
+        """
+        original_rate = gradient.optimizer.rate
         half = self.batch // 2
         rng = np.random.default_rng([self.seed, _TAG])
         cells = [(skill, level) for skill in self.skills for level in skill.difficulties]
-        evenly_C = np.array([1 / (len(self.skills) * len(skill.difficulties)) for skill, _ in cells])
-        rehearsed = self._drawn(rng, cells, evenly_C, self.steps * half)
-        known = self._own_answers(gradient, [task_prompt(task) for _, task in rehearsed])
-        chances_C = evenly_C
+        uniform_C = np.array([1 / (len(self.skills) * len(skill.difficulties)) for skill, _ in cells])
+        rehearsed = self._draw_tasks(rng, cells, uniform_C, self.steps * half)
+        rehearsal = self._sample_answers(gradient, [task_prompt(task) for _, task in rehearsed])
+        probabilities_C = uniform_C
         for step in range(self.steps):
             if step and step % _CHECK == 0:
-                wrong_C = 1 - self._valid(gradient, cells, step)
-                chances_C = (evenly_C + wrong_C / wrong_C.sum()) / 2 if wrong_C.any() else evenly_C
+                invalid_C = 1 - self._measure_validity(gradient, cells, step)
+                probabilities_C = (
+                    (uniform_C + invalid_C / invalid_C.sum()) / 2 if invalid_C.any() else uniform_C
+                )
             gradient.optimizer.rate = self.rate * 0.5 * (1 + math.cos(math.pi * step / self.steps))
-            drawn = self._drawn(rng, cells, chances_C, half)
-            taught = [self._told(gradient, cells[place], task) for place, task in drawn]
-            gradient.imitate(taught + known[step * half : (step + 1) * half])
-        gradient.optimizer.rate = before
+            drawn = self._draw_tasks(rng, cells, probabilities_C, half)
+            examples = [self._build_example(gradient, cells[index], task) for index, task in drawn]
+            gradient.imitate(examples + rehearsal[step * half : (step + 1) * half])
+        gradient.optimizer.rate = original_rate
 
-    def _drawn(
-        self, rng: np.random.Generator, cells: Sequence[_Cell], chances_C: np.ndarray, n: int
+    def _draw_tasks(
+        self, rng: np.random.Generator, cells: Sequence[_Cell], probabilities_C: np.ndarray, n: int
     ) -> list[tuple[int, Task]]:
-        """``n`` times a cell's place and one of its tasks."""
-        places = rng.choice(len(cells), size=n, p=chances_C).tolist()
+        """Draw ``n`` pairs of a cell's index and one of its tasks."""
+        indices = rng.choice(len(cells), size=n, p=probabilities_C).tolist()
         return [
-            (place, draw_training_task(cells[place][0], rng, difficulty=cells[place][1])) for place in places
+            (index, draw_training_task(cells[index][0], rng, difficulty=cells[index][1])) for index in indices
         ]
 
-    def _told(self, gradient: PolicyGradient, cell: _Cell, task: Task) -> tuple[Prompt, str]:
-        """What asks for this task, and the task as it is to be written."""
+    def _build_example(self, gradient: PolicyGradient, cell: _Cell, task: Task) -> tuple[Prompt, str]:
+        """Return the prompt that requests this task, and the proposal text to imitate."""
         skill, level = cell
-        asked, text = proposal_prompt(skill, [], level), skill.proposal_of(task)
+        request, text = proposal_prompt(skill, [], level), skill.proposal_of(task)
         if not self.free:
-            return asked, text
+            return request, text
         prompt = free_prompt(self.skills, gradient.policy.base.tokenizer)
-        return prompt, asked.text.removeprefix(prompt.text) + text
+        return prompt, request.text.removeprefix(prompt.text) + text
 
-    def _valid(self, gradient: PolicyGradient, cells: Sequence[_Cell], step: int) -> np.ndarray:
-        """The share of valid proposals of each cell among `_TRIED`, float64 [C]."""
+    def _measure_validity(self, gradient: PolicyGradient, cells: Sequence[_Cell], step: int) -> np.ndarray:
+        """Return each cell's share of valid proposals among `_TRIED` samples, float64 [C]."""
         seed = int(np.random.SeedSequence([self.seed, _TAG, 1, step]).generate_state(1)[0])
         texts = gradient.sample(
             [proposal_prompt(skill, [], level) for skill, level in cells], _TRIED, seed
         ).texts
-        asked = [cell for cell in cells for _ in range(_TRIED)]
-        valid = [_is_task(skill, text, level) for (skill, level), text in zip(asked, texts, strict=True)]
+        sampled_cells = [cell for cell in cells for _ in range(_TRIED)]
+        valid = [
+            _is_task(skill, text, level) for (skill, level), text in zip(sampled_cells, texts, strict=True)
+        ]
         share_C: np.ndarray = np.array(valid).reshape(-1, _TRIED).mean(axis=1)
         return share_C
 
-    def _own_answers(self, gradient: PolicyGradient, prompts: Sequence[Prompt]) -> list[tuple[Prompt, str]]:
-        """Every prompt with one sampled completion."""
+    def _sample_answers(
+        self, gradient: PolicyGradient, prompts: Sequence[Prompt]
+    ) -> list[tuple[Prompt, str]]:
+        """Return every prompt with one sampled completion."""
         answered: list[tuple[Prompt, str]] = []
         for start in range(0, len(prompts), _ROWS):
             part = prompts[start : start + _ROWS]

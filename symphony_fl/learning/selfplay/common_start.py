@@ -1,13 +1,13 @@
 """theta_0 of a run of self-play: the initial adapter after the bootstrap, the same on every agent.
 
-A sparse exchange restarts every agent from theta_0 and the changes that travelled. What an agent learnt by itself
-before the first exchange is lost then: with the bootstrap inside round 1, all rewards of round 2 were 0. So the
-bootstrap is part of theta_0. It depends on nothing that differs between the agents of a run, and is built once per
-machine.
+A sparse exchange restarts every agent from theta_0 and the changes that travelled. Anything that an agent
+learnt alone before the first exchange is lost: with the bootstrap inside round 1, all rewards of round 2 were
+0. So the bootstrap is part of theta_0. It depends on nothing that differs between the agents of a run, and is
+built once per machine.
 
-The start of the shipped recipes travels with the package (`model_cache.py`). Others are built on first use. A build is
-deterministic on one machine, but another processor may round differently. Then theta_0 differs, and so does its digest,
-by which servers and neighbours refuse the agent by name.
+The start of the shipped recipes travels with the package (`model_cache.py`). Others are built on first use. A
+build is deterministic on one machine, but another CPU may round differently. Then theta_0 differs, and so
+does its digest, by which servers and neighbours reject the agent.
 """
 
 from __future__ import annotations
@@ -42,27 +42,27 @@ def common_start(
     name: str = "start",
     cache: Path | None = None,
 ) -> np.ndarray:
-    """theta_0, float32 [P]: `Policy.initial` and then the bootstrap; from the cache where it was built before.
+    """Return theta_0, float32 [P]: `Policy.initial` followed by the bootstrap. The result is cached.
 
     Parameters
     ----------
     policy
-        A build trains the adapter in it, in place; what was in it is back afterwards.
+        A build trains its adapter in place and restores it afterwards.
     seed
         The run's.
     settings
         How the bootstrap's optimizer and sampling are set; these are part of the digest.
     name
-        What its folder's name begins with; a digest follows.
+        The prefix of the cache folder's name; a digest follows.
     cache
         The folder of built models, default `models_folder`.
 
     Raises
     ------
     ValueError
-        What the cache holds is no such adapter.
+        The cached file is not a valid adapter.
     """
-    initial = policy.initial(seed)  # draws what stays frozen, too
+    initial = policy.initial(seed)  # also initializes the frozen factors
 
     def build(folder: Path) -> None:
         logger.warning(
@@ -92,7 +92,7 @@ def common_start(
 def start_digest(
     policy: Policy, initial: np.ndarray, bootstrap: Bootstrap | WarmStart, settings: GRPOSettings
 ) -> str:
-    """24 hexadecimal digits over everything that theta_0 depends on but the processor's rounding."""
+    """Return a digest, 24 hexadecimal digits, of everything that determines theta_0 except the CPU's rounding."""
     recipe = {
         "version": VERSION,
         "base": policy.base.digest.hex(),

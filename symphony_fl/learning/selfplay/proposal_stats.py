@@ -1,4 +1,4 @@
-"""What a proposer writes in a round, counted."""
+"""Statistics of a round's proposals."""
 
 from __future__ import annotations
 
@@ -9,15 +9,15 @@ from collections.abc import Sequence
 from symphony_fl.learning.skills import Task
 
 WIDE = 0.6
-"""Below this share of what it could be, by entropy, what is written counts as collapsed."""
+"""The proposer counts as collapsed below this share of its possible diversity, measured as perplexity."""
 
 
 class ProposalStats:
-    """What was proposed in a round, and whether the proposer, which has ``skills`` skills, has collapsed.
+    """The diversity of a round's proposals, for a proposer with ``skills`` skills.
 
-    `proposals/effective` is exp of the entropy of the distinct tasks written, over their number: 1 where all differ
-    and 0 < 1/n where all are one. `proposals/skills` is the same over the skills of what was written.
-    `proposals/collapsed` is the verdict, 1 or 0: fewer than `WIDE` of the agent's skills, or of distinct tasks.
+    `proposals/effective` is the perplexity of the n proposed tasks divided by n: 1 if all differ, and 1/n if
+    all are equal. `proposals/skills` is the perplexity of their skills. `proposals/collapsed` is 1 if the
+    proposer covers less than `WIDE` of the agent's skills or of distinct tasks, and otherwise 0.
     """
 
     def __init__(self, skills: int) -> None:
@@ -28,7 +28,7 @@ class ProposalStats:
         self.all = 0
 
     def proposed(self, written: Sequence[Task | None]) -> None:
-        """Proposals of a step, None for those that are no task."""
+        """Record a step's proposals, with None for invalid ones."""
         self.all += len(written)
         for task in written:
             if task is not None:
@@ -37,14 +37,14 @@ class ProposalStats:
                 self.levels.append(task.difficulty)
 
     def figures(self) -> dict[str, float]:
-        """By metric name, all under "proposals/"."""
+        """Return the metrics, all under "proposals/"."""
         valid = sum(self.written.values())
         if not self.all:
             return {}
-        figures = {"proposals/valid": valid / self.all}
+        metrics = {"proposals/valid": valid / self.all}
         if valid:
             effective, skills = _perplexity(self.written) / valid, _perplexity(self.skills)
-            figures |= {
+            metrics |= {
                 "proposals/distinct": float(len(self.written)),
                 "proposals/duplicate": 1 - len(self.written) / valid,
                 "proposals/difficulty": sum(self.levels) / valid,
@@ -52,7 +52,7 @@ class ProposalStats:
                 "proposals/skills": skills,
                 "proposals/collapsed": float(min(effective, skills / self.of) < WIDE),
             }
-        return figures
+        return metrics
 
 
 def _perplexity(counts: Counter[str]) -> float:

@@ -1,11 +1,11 @@
-"""Who decides what a proposal is to be about: the curriculum, or the proposer itself.
+"""Proposers, which differ in whether the curriculum or the model chooses a proposal's skill and difficulty.
 
-`CellProposer` is ours: skill and difficulty stand in the prompt, so a proposal competes with proposals for the same
-cell only, and what is written often earns less.
+`CellProposer` is ours. Skill and difficulty are in the prompt, so a proposal competes only with proposals for
+the same cell, and repeated proposals get a lower reward.
 
-`FreeProposer` is the naive reading of the paper's self-play: the model also writes which skill and difficulty it
-proposes for, and learnability is all it earns. It soon writes a handful of tasks of one skill. It is here so that
-anyone can see that (`selfplay: free`), and see that `ProposalStats` notices.
+`FreeProposer` is the naive reading of the paper's self-play: the model also chooses the skill and difficulty,
+and is rewarded for learnability alone. It soon collapses to a handful of tasks of one skill. It exists to
+demonstrate that (`selfplay: free`), and that `ProposalStats` detects it.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from symphony_fl.learning.skills.base import ProposingSkill
 from symphony_fl.learning.tasks.curriculum import Curriculum
 
 INVALID = -0.5
-"""What a proposal earns that is no task."""
+"""The reward of an invalid proposal."""
 
 
 @dataclass(frozen=True)
@@ -42,27 +42,29 @@ class Request:
 
 
 class Proposer(Protocol):
-    """How proposals are asked for, read and paid."""
+    """A way to request, parse and reward proposals."""
 
     def requests(self, rng: np.random.Generator, count: int, found: Sequence[Task] = ()) -> list[Request]:
-        """At least ``count`` requests, one per proposal, in groups of equal ones side by side; ``found`` are the step's
-        tasks so far."""
+        """Return at least ``count`` requests, one per proposal, with equal ones adjacent.
+
+        ``found`` holds the step's tasks so far.
+        """
         ...
 
     def read(self, request: Request, text: str) -> Task | None:
-        """The task that a model wrote, or None where it is none."""
+        """Parse the task that the model wrote; None if it is invalid."""
         ...
 
     def advantages(self, written: Sequence[Task | None], success: Mapping[str, float]) -> torch.Tensor:
-        """Of every proposal, float32 [n], given the solver's success rate by prompt."""
+        """Return every proposal's advantage, float32 [n], given the solver's success rate by prompt."""
         ...
 
 
 class CellProposer:
     """Proposals for cells drawn by the curriculum, in groups of ``group`` per cell; advantages within a cell.
 
-    With ``relabel``, a task of another difficulty than was asked for counts as one of that difficulty, instead of as
-    no task (hindsight relabelling, Andrychowicz et al., arXiv 1707.01495).
+    With ``relabel``, a task of another difficulty than was asked for is accepted at its actual difficulty
+    instead of being invalid (hindsight relabelling, Andrychowicz et al., arXiv 1707.01495).
     """
 
     def __init__(
@@ -83,45 +85,45 @@ class CellProposer:
         self.times: Counter[str] = Counter()  # how often a task was written in this round, by prompt
 
     def requests(self, rng: np.random.Generator, count: int, found: Sequence[Task] = ()) -> list[Request]:
-        had = {name: n / self.group for name, n in Counter(task.skill for task in found).items()}
-        places = self.curriculum.draw(rng, -(-count // self.group), had)
-        asked = [
-            Request(self._prompt(self.curriculum.cells[place], rng), self.curriculum.cells[place])
-            for place in places
+        draws_by_skill = {name: n / self.group for name, n in Counter(task.skill for task in found).items()}
+        indices = self.curriculum.draw(rng, -(-count // self.group), draws_by_skill)
+        cell_requests = [
+            Request(self._build_prompt(self.curriculum.cells[index], rng), self.curriculum.cells[index])
+            for index in indices
         ]
-        return [request for request in asked for _ in range(self.group)]
+        return [request for request in cell_requests for _ in range(self.group)]
 
     def read(self, request: Request, text: str) -> Task | None:
         assert request.cell is not None
         name, level = request.cell
         skill = self.skills[name]
         levels = sorted(skill.difficulties, key=lambda other: abs(other - level)) if self.relabel else [level]
-        found = (_parsed(skill, text, other) for other in levels)
-        return next((task for task in found if task is not None), None)
+        candidates = (_try_parse(skill, text, other) for other in levels)
+        return next((task for task in candidates if task is not None), None)
 
     def advantages(self, written: Sequence[Task | None], success: Mapping[str, float]) -> torch.Tensor:
         self.times.update(task.prompt for task in written if task is not None)
-        earned = proposal_rewards(written, success, self.times)
-        return group_advantages(earned.view(-1, self.group)).flatten()
+        rewards = proposal_rewards(written, success, self.times)
+        return group_advantages(rewards.view(-1, self.group)).flatten()
 
-    def _prompt(self, cell: Cell, rng: np.random.Generator) -> Prompt:
+    def _build_prompt(self, cell: Cell, rng: np.random.Generator) -> Prompt:
         name, level = cell
         shown: list[Task] = []
         if self.examples:
-            known = [episode.task for episode in self.memory.replay(rng, 8 * self.examples)]
-            shown = [task for task in known if task.skill == name][: self.examples]
+            past_tasks = [episode.task for episode in self.memory.replay(rng, 8 * self.examples)]
+            shown = [task for task in past_tasks if task.skill == name][: self.examples]
         return proposal_prompt(self.skills[name], shown, level)
 
 
 class FreeProposer:
-    """Proposals for any cell: what is asked is what all requests begin with, and the model goes on from there.
+    """Proposals for any cell: the prompt is the common prefix of all requests, and the model completes it.
 
     Advantages are relative to all proposals of the step; ``group`` only rounds their number up.
 
     Raises
     ------
     SkillError
-        The skills' requests have no common beginning, so that nothing can be asked.
+        The skills' requests have no common prefix.
     """
 
     def __init__(self, skills: Mapping[str, ProposingSkill], group: int, tokenizer: Tokenizer) -> None:
@@ -139,23 +141,23 @@ class FreeProposer:
 
     def read(self, request: Request, text: str) -> Task | None:
         whole = request.prompt.text + text
-        for asked, (name, level) in self.cells.items():
-            if whole.startswith(asked):
-                return _parsed(self.skills[name], whole[len(asked) :], level)
+        for prefix, (name, level) in self.cells.items():
+            if whole.startswith(prefix):
+                return _try_parse(self.skills[name], whole[len(prefix) :], level)
         return None
 
     def advantages(self, written: Sequence[Task | None], success: Mapping[str, float]) -> torch.Tensor:
-        earned = proposal_rewards(written, success)
-        return group_advantages(earned.view(1, -1)).flatten()
+        rewards = proposal_rewards(written, success)
+        return group_advantages(rewards.view(1, -1)).flatten()
 
 
 def free_prompt(skills: Sequence[ProposingSkill], tokenizer: Tokenizer) -> Prompt:
-    """What the requests for all tasks of these skills begin with, in whole tokens, and the stop strings they share.
+    """Return the common prefix of these skills' requests, in whole tokens, with their common stop strings.
 
     Raises
     ------
     SkillError
-        Nothing.
+        There is no common prefix.
     """
     requests = [skill.propose_prompt([], level) for skill in skills for level in skill.difficulties]
     shared = commonprefix(tokenizer(requests)["input_ids"])
@@ -171,20 +173,20 @@ def free_prompt(skills: Sequence[ProposingSkill], tokenizer: Tokenizer) -> Promp
 def proposal_rewards(
     written: Sequence[Task | None], success: Mapping[str, float], times: Mapping[str, int] | None = None
 ) -> torch.Tensor:
-    """What proposals earn, float32 [n]: learnability 4 p (1 - p), over the root of how many ``times`` it was written,
-    by prompt, where that is to count; `INVALID` for no task.
+    """Return the proposals' rewards, float32 [n]: the learnability 4 p (1 - p), or `INVALID`.
 
-    Tasks that were not tried (reserved prompts) earn the mean of those that were.
+    With ``times``, a reward is divided by the square root of how often its prompt was proposed. Tasks that
+    were not attempted (reserved prompts) get the mean reward of the others.
     """
-    worth = {
+    rewards = {
         prompt: 4 * p * (1 - p) / (math.sqrt(times[prompt]) if times else 1.0)
         for prompt, p in success.items()
     }
-    untried = sum(worth.values()) / len(worth) if worth else 0.0
-    return torch.tensor([INVALID if task is None else worth.get(task.prompt, untried) for task in written])
+    untried = sum(rewards.values()) / len(rewards) if rewards else 0.0
+    return torch.tensor([INVALID if task is None else rewards.get(task.prompt, untried) for task in written])
 
 
-def _parsed(skill: ProposingSkill, text: str, level: int) -> Task | None:
+def _try_parse(skill: ProposingSkill, text: str, level: int) -> Task | None:
     try:
         return skill.parse_proposal(text, level)
     except ProposalError:

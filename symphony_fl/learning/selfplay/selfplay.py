@@ -3,22 +3,23 @@
 A step:
 
  1. cells (skill, difficulty) are drawn by the curriculum from memory, p(T | M, theta)                   `curriculum.py`
- 2. the proposer writes `group` tasks for each cell; the skill's executor reads each, refuses what is no task of that
+ 2. the proposer writes `group` tasks for each cell; the skill's executor reads each, rejects those not of that
     cell, and computes the gold answer of the others (Zhao et al., "Absolute Zero", arXiv 2505.03335). More cells are
     drawn until the batch is full of distinct tasks, up to `most` times as many proposals as it holds
  3. the solver answers every distinct task `samples` times; the answers are verified
- 4. a proposal earns its learnability 4 p (1 - p), p being the solver's success rate: 0 for what is solved always or
-    never, 1 at one half; divided by the square root of how often it was written in this round; -1/2 where it is no task
+ 4. a proposal's reward is its learnability 4 p (1 - p), for the solver's success rate p: 0 if solved always or
+    never, 1 at one half; divided by the square root of how often it was written in this round; -1/2 if it is invalid
  5. one optimizer step on both: the solver's group-relative advantages, and the proposer's, relative to its cell
 
 The skill stands in the proposer's prompt, and advantages are relative to proposals for the same cell: a proposer that
 chooses the skill itself soon writes a handful of tasks of one skill (`proposers.py`).
 
-The proposer's form is learnt (`bootstrap.py`) in the common start (`common_start.py`). From there on no task is given:
-what is trained on was written by the agent. Reserved prompts (`task_sampler.py`) are dropped, unscored.
+The proposer's form is learnt (`bootstrap.py`) in the common start (`common_start.py`). From there on no task
+is given: the agent writes all that it trains on. Reserved prompts (`task_sampler.py`) are dropped, unscored.
 
-Where neighbours share (section 5.1, cooperative benchmarking), their tasks join the solver's batches: at most as many
-as the agent's own, in place of proposals, spread over the round's steps. They earn the proposer nothing.
+Where neighbours share (section 5.1, cooperative benchmarking), their tasks join the solver's batches: at most
+as many as the agent's own, in place of proposals, spread over the round's steps. The proposer gets no reward
+for them.
 """
 
 from __future__ import annotations
@@ -59,7 +60,7 @@ class SelfPlaySettings:
     Attributes
     ----------
     group : proposals per cell, at least 2.
-    weight : of the proposer's loss beside the solver's, at least 0.
+    weight : of the proposer's loss relative to the solver's, at least 0.
     discount : of the counts in memory, per round of age, for the curriculum.
     floor, mastery, by : of the curriculum.
     most : proposals of a step, as a multiple of the batch, at least 1.
@@ -67,7 +68,7 @@ class SelfPlaySettings:
     shared_weight : of the shared reward in a proposal's learnability.
     share : of the round's proposals, how many are reported to be shown to the neighbours.
     free : the proposer chooses skill and difficulty itself, see `proposers.FreeProposer`.
-    kl : of the KL divergence between the proposer and the common start's, beside the proposer's policy gradient.
+    kl : weight of the proposer's KL divergence from the common start.
     relabel : a task of another difficulty than was asked for counts as one of that difficulty.
     agreement : share of the solver's samples that must confirm a label that no program computes.
     """
@@ -90,14 +91,15 @@ class SelfPlaySettings:
 
 @dataclass(frozen=True)
 class _Draft:
-    """Proposals sampled at once, and the task that each of them is, or None."""
+    """A batch of sampled proposals and their parsed tasks, with None for invalid ones."""
 
     rollout: Rollout
     written: list[Task | None]
 
 
 class SelfPlay:
-    """A learner that is given skills and no tasks. Writes nothing into the memory; its report holds the attempts.
+    """A learner that writes its own tasks for given skills. It only reads the memory; its report holds the
+    attempts.
 
     Parameters
     ----------
@@ -105,13 +107,13 @@ class SelfPlay:
     skills : the agent's.
     memory : read at the beginning of a round.
     settings : `prompts` proposals per step, `samples` attempts at each that is a task.
-    play : see there.
+    play : the proposer's settings.
     seed : the agent's own.
     shared : the network's recent reward by skill, where known.
     baseline : of the solver's advantages.
     received : tasks of the neighbours, read and checked by the agent; each is solved once.
     emphasis : of the curriculum, by skill, of all of ``skills``; even where there is none.
-    probes : what is tried at the beginning of a round, without training on it.
+    probes : tasks attempted at the beginning of a round, without training on it.
     start : theta_0, float32 [P], to which `play.kl` holds the proposer.
     bootstrap : runs at the start of round 1.
     """
@@ -149,7 +151,10 @@ class SelfPlay:
         self.gradient = PolicyGradient(policy, settings)
 
     def improve(self, round: int, steps: int) -> LearnReport:
-        """``steps`` steps of self-play. Deterministic in (adapter, optimizer state, memory, seed, round, steps)."""
+        """Take ``steps`` steps of self-play.
+
+        The result is deterministic in (adapter, optimizer state, memory, seed, round, steps).
+        """
         if round == 1 and self.bootstrap is not None:
             self.bootstrap.teach(self.gradient)
         meter, stats = Meter(), ProposalStats(len(self.skills))
@@ -157,23 +162,23 @@ class SelfPlay:
         self.received = self.gradient.readable(self.received, meter)
         self.gradient.optimizer.rate = self.settings.compute_rate(round)
         played: list[Proposal] = []
-        proposer = self._proposer()
+        proposer = self._build_proposer()
         for step in range(steps):
-            due = -(-len(self.received) // (steps - step))  # rounded up: all have had their turn at the end
+            due = -(-len(self.received) // (steps - step))  # rounded up, so that none is left at the end
             with meter.skipping():
                 played += self._step(proposer, round, step, self.received[:due], meter, stats)
         return meter.report(steps, stats.figures(), most_learnable(played, self.play.share), probed)
 
     def state(self) -> dict[str, np.ndarray]:
-        """The optimizer's state, see `PolicyGradient.state`."""
+        """Return the optimizer's state; see `PolicyGradient.state`."""
         return self.gradient.state()
 
     def load_state(self, state: dict[str, np.ndarray]) -> None:
-        """Take back what `state` gave; raises ValueError where it does not fit."""
+        """Load the result of `state`. Raises ValueError if it does not fit the adapter."""
         self.gradient.load_state(state)
 
-    def _proposer(self) -> Proposer:
-        """As of the round's beginning: the curriculum reads the memory."""
+    def _build_proposer(self) -> Proposer:
+        """Build the round's proposer, with a curriculum from the memory at the start of the round."""
         if self.play.free:
             return FreeProposer(self.skills, self.play.group, self.gradient.policy.base.tokenizer)
         curriculum = Curriculum(
@@ -198,23 +203,25 @@ class SelfPlay:
         meter: Meter,
         stats: ProposalStats,
     ) -> list[Proposal]:
-        """The agent's own proposals that were tried. Of the tasks due those that are solved leave `received`."""
+        """Take one step and return the agent's own attempted proposals. Attempted `due` tasks leave `received`."""
         sequence = np.random.SeedSequence([self.seed, _STREAM, round, step])
         rng = np.random.default_rng(sequence)
         seeds = sequence.generate_state(4)
         policy = self.gradient.digest()
-        guests = due[: self.settings.prompts // 2]
+        peer_tasks = due[: self.settings.prompts // 2]
         with meter.clock("generate"):
-            drafts = self._propose(proposer, rng, self.settings.prompts - len(guests), int(seeds[0]))
+            drafts = self._propose(proposer, rng, self.settings.prompts - len(peer_tasks), int(seeds[0]))
         written = [task for draft in drafts for task in draft.written]
         stats.proposed(written)
         written = self.check_labels(written, int(seeds[3]), meter)
-        own = self.gradient.readable(_to_solve(written), meter)[: self.settings.prompts - len(guests)]
-        if not own:
+        own_tasks = self.gradient.readable(_select_solvable(written), meter)[
+            : self.settings.prompts - len(peer_tasks)
+        ]
+        if not own_tasks:
             return []
-        guests = share_of_batch(guests, own)
-        self.received = [task for task in self.received if task not in guests]
-        tasks = [*own, *guests]
+        peer_tasks = share_of_batch(peer_tasks, own_tasks)
+        self.received = [task for task in self.received if task not in peer_tasks]
+        tasks = [*own_tasks, *peer_tasks]
         with meter.clock("generate"):
             solved = self.gradient.answers(tasks, self.settings.samples, int(seeds[1]))
         with meter.clock("score"):
@@ -223,17 +230,19 @@ class SelfPlay:
         tokens = int(solved.completion_mask.sum() + sum(d.rollout.completion_mask.sum() for d in drafts))
         meter.sampled([task.skill for task in tasks], rewards_NG, advantages_NG, tokens)
         meter.attempted(tasks, solved.texts, scores_NG, policy)
-        rates = list(zip(own, scores_NG[: len(own)].mean(dim=1).tolist(), strict=True))
+        rates = list(zip(own_tasks, scores_NG[: len(own_tasks)].mean(dim=1).tolist(), strict=True))
         scored = [Scored(solved, policy, advantages_NG.flatten(), self.settings.samples)]
         if self.play.weight > 0:
-            success = {task.prompt: self._with_shared(task.skill, rate) for task, rate in rates}
-            paid = proposer.advantages(written, success)
-            for draft, part in zip(drafts, torch.split(paid, [len(d.written) for d in drafts]), strict=True):
+            success = {task.prompt: self._mix_shared_reward(task.skill, rate) for task, rate in rates}
+            proposer_advantages = proposer.advantages(written, success)
+            for draft, part in zip(
+                drafts, torch.split(proposer_advantages, [len(d.written) for d in drafts]), strict=True
+            ):
                 weight = self.play.weight * len(draft.written) / len(written)
                 scored.append(Scored(draft.rollout, policy, part, self.play.group, weight, self.anchor))
         self.gradient.update(scored, int(seeds[2]), meter)
-        said = [text for draft in drafts for text in draft.rollout.texts]
-        texts = {task.prompt: text for task, text in zip(written, said, strict=True) if task}
+        proposal_texts = [text for draft in drafts for text in draft.rollout.texts]
+        texts = {task.prompt: text for task, text in zip(written, proposal_texts, strict=True) if task}
         return [
             Proposal(task.skill, task.difficulty, texts[task.prompt], rate, self.settings.samples)
             for task, rate in rates
@@ -249,35 +258,35 @@ class SelfPlay:
         return [None if task in doubtful and task not in confirmed else task for task in written]
 
     def _propose(self, proposer: Proposer, rng: np.random.Generator, wanted: int, seed: int) -> list[_Draft]:
-        """Proposals until ``wanted`` distinct tasks are among them, or ``most`` times as many were asked for."""
+        """Sample proposals until they hold ``wanted`` distinct tasks, or ``most`` times as many were requested."""
         drafts: list[_Draft] = []
-        found: list[Task | None] = []
-        missing, left = wanted, round(self.play.most * wanted)
-        while missing > 0 and left > 0:
-            asked = proposer.requests(rng, min(missing, left), _to_solve(found))
-            rollout = self.gradient.sample([request.prompt for request in asked], 1, seed + len(drafts))
+        proposed: list[Task | None] = []
+        missing, budget = wanted, round(self.play.most * wanted)
+        while missing > 0 and budget > 0:
+            requests = proposer.requests(rng, min(missing, budget), _select_solvable(proposed))
+            rollout = self.gradient.sample([request.prompt for request in requests], 1, seed + len(drafts))
             drafts.append(
                 _Draft(
-                    rollout, [proposer.read(r, text) for r, text in zip(asked, rollout.texts, strict=True)]
+                    rollout, [proposer.read(r, text) for r, text in zip(requests, rollout.texts, strict=True)]
                 )
             )
-            found += drafts[-1].written
-            missing, left = wanted - len(_to_solve(found)), left - len(asked)
+            proposed += drafts[-1].written
+            missing, budget = wanted - len(_select_solvable(proposed)), budget - len(requests)
         return drafts
 
-    def _with_shared(self, skill: str, rate: float) -> float:
-        """A success rate drawn towards what the network earns in the skill (section 5.2 (4)).
+    def _mix_shared_reward(self, skill: str, rate: float) -> float:
+        """Interpolate a success rate towards the network's reward in the skill (section 5.2 (4)).
 
-        It enters here because learnability is no linear function: a term that all proposals for a cell share would go
-        with the cell's mean. A task that the agent fails and the network would solve gains; one that it solves where
-        the network fails gains as well.
+        The shared reward enters here because learnability is nonlinear; a term added to all proposals of a
+        cell would cancel in the cell's mean. A task gains if the agent fails it and the network would solve
+        it, and also the other way round.
         """
         weight = self.play.shared_weight
         return (1 - weight) * rate + weight * self.shared[skill] if skill in self.shared else rate
 
 
-def _to_solve(written: Sequence[Task | None]) -> list[Task]:
-    """The distinct tasks among proposals, in their order, without those that are reserved for evaluation."""
+def _select_solvable(written: Sequence[Task | None]) -> list[Task]:
+    """Return the distinct tasks among the proposals, in order, without those reserved for evaluation."""
     tasks = [
         task for task in written if task is not None and not is_held_out(get_skill(task.skill), task.prompt)
     ]
