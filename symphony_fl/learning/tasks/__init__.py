@@ -1,7 +1,7 @@
-"""Which tasks are trained on. No torch.
+"""The selection of training tasks. No torch.
 
-task_sampler.py      held-out and training tasks, disjoint by construction
-epochs.py            a user's rows without replacement
-curriculum.py        skill and difficulty by what the agent can do so far; replay.py: past tasks again
-task_sharing.py      what neighbours are shown, and what is taken from strangers
+task_sampler.py     held-out and training tasks, disjoint by construction
+epochs.py           a user's rows without replacement
+curriculum.py       skill and difficulty from the agent's results so far; replay.py: experience replay
+task_sharing.py     the choice of tasks to share, and validation of received ones
 """

@@ -1,8 +1,8 @@
 """p(T | M, theta) of eq. 5 over generated tasks: which skill, at which difficulty, an agent trains on next.
 
-A cell is a (skill, difficulty). What a group of G samples teaches GRPO depends on whether their rewards differ: with
-equal ones every advantage is 0 and the group is left out of the gradient (`grpo`). So what a cell is worth is how often
-its groups were mixed, and that the memory has counted: over the discounted groups of the cell,
+A cell is a (skill, difficulty). GRPO learns from a group of G samples only if their rewards differ: with
+equal ones every advantage is 0 and the group is left out of the gradient (`grpo`). So a cell's value is how
+often its groups were mixed, which the memory counts. Over the discounted groups of the cell,
 
     learnability = (mixed + 1) / (groups + 2)            posterior mean under a uniform prior
 
@@ -11,29 +11,29 @@ tried again and again on the same ones. Of all its groups, the share that were t
 
     freshness = groups * G / attempts                    1 where no task was tried twice in a round
 
-learnability. A cell's success rate p would not tell: 1 - p^G - (1 - p)^G is the
-chance of a mixed group only where all tasks of the cell are equally hard. Measured on the embedded model, they are not:
-at p = 1/2 many groups are all right or all wrong.
+learnability. A cell's success rate p would not tell: 1 - p^G - (1 - p)^G is the probability of a mixed group
+only where all tasks of the cell are equally hard. Measured on the bundled toy model, they are not: at p = 1/2
+many groups are all right or all wrong.
 
 By skill (the default), every skill gets the same number of tasks, or that which the network's needs give it
-(`emphasis`), the rest by chance, whatever its number of levels.
-Drawn over all cells at once, a skill of three levels got a third of the tasks of one of seven (add, subtract: 0.27 and
-0.45 at the end of a run in which given tasks came to 0.73 and 0.62). Then the level is drawn, in one of two ways:
+(`emphasis`), the remainder at random, whatever its number of levels. Drawn over all cells at once, a skill of
+three levels got a third of the tasks of one of seven (add, subtract: 0.27 and 0.45 at the end of a run in
+which given tasks came to 0.73 and 0.62). Then the level is drawn, in one of two ways:
 
 - with probability ``floor`` uniformly over all levels. So every cell, closed ones included, always has at least
   ``floor / levels`` of its skill: nothing the agent could do meanwhile goes unnoticed.
 - otherwise an open one with a probability proportional to the squares of learnability and freshness, as in
   prioritized level replay (Jiang et al., arXiv 2010.03934, there on ranks). Counts are to be discounted by age, since
-  the agent changes: what was not tried for long goes back to the prior, and is tried again.
+  the agent changes: a cell that was not tried for long returns to the prior, and is tried again.
 
-A level is open while there is evidence for it: the level below is mastered, or one of its own tasks was solved. Of a
-skill that was never tried all levels are open: the first round sounds it out.
+A level is open while there is evidence for it: the level below is mastered, or one of its own tasks was
+solved. Of a skill that was never tried all levels are open: the first round explores it.
 
 By cell, the first form of this curriculum, both ways draw from the cells of all skills at once, and freshness is left
 out. A level is open only up to the one above the highest mastered one.
 
-Departure: Thompson sampling, which takes the cell of the greatest draw, learnt faster for some rounds and then forgot
-what it no longer practised (README); its batches were of few cells.
+Departure: Thompson sampling, which takes the cell of the greatest draw, learnt faster for some rounds and
+then forgot the cells that it no longer practised (README); its batches were of few cells.
 
 A level is mastered while (solved + 1) / (attempts + 2), over the discounted counts, is at least ``mastery``. Old
 evidence wears off, so mastery must be shown anew from time to time, and an agent that lost it goes back down.
@@ -61,12 +61,12 @@ _POWER = 2.0
 
 
 class Curriculum:
-    """A `tasks.Sampler` that follows the agent: the same tasks for the same (counts, seed, round, step).
+    """A `tasks.Sampler` that adapts to the agent. It is deterministic in (counts, seed, round, step).
 
     Parameters
     ----------
     skills : short names of the agent's skills
-    counts : what the agent has tried, as of the round's beginning (`Memory.counts`, discounted); cells of other skills
+    counts : the agent's attempts at the start of the round (`Memory.counts`, discounted); cells of other skills
         are ignored
     seed : the agent's own, derived from (run, agent)
     floor : share of tasks drawn uniformly over all cells, in [0, 1]
@@ -127,17 +127,17 @@ class Curriculum:
         self.open = {name: opened(skill, counts, mastery) for name, skill in self.skills.items()}
         self.open |= {name: set(levels) for name, levels in rows.items()}
         open_C = np.array([level in self.open[name] for name, level in self.cells])
-        worth_C = np.array([learnability(counts.get(cell, _NOTHING)) for cell in self.cells]) ** _POWER
+        priority_C = np.array([learnability(counts.get(cell, _NOTHING)) for cell in self.cells]) ** _POWER
         if by == "skill" and samples:
-            worth_C *= np.square([freshness(counts.get(cell, _NOTHING), samples) for cell in self.cells])
+            priority_C *= np.square([freshness(counts.get(cell, _NOTHING), samples) for cell in self.cells])
         for index, (name, level) in enumerate(self.cells):
             if name in rows:
-                worth_C[index] *= rows[name][level] * (needs or {}).get((name, level), 1.0)
-        self.weights_C = np.where(open_C, worth_C, 0.0)
+                priority_C[index] *= rows[name][level] * (needs or {}).get((name, level), 1.0)
+        self.weights_C = np.where(open_C, priority_C, 0.0)
         self.weights_C /= self.weights_C.sum()  # a skill's lowest level is never closed
 
     def sample(self, n: int, round: int, step: int) -> list[Task]:
-        """``n`` tasks.
+        """Sample ``n`` tasks.
 
         Raises
         ------
@@ -145,39 +145,38 @@ class Curriculum:
             The prompts of a cell that was drawn are (nearly) all excluded.
         """
         rng = np.random.default_rng([self.seed, _TAG, round, step])
-        cells = [self.cells[place] for place in self.draw(rng, n)]
+        cells = [self.cells[index] for index in self.draw(rng, n)]
         return [draw_training_task(self.skills[name], rng, self.exclude, level) for name, level in cells]
 
     def draw(self, rng: np.random.Generator, n: int, had: Mapping[str, float] | None = None) -> np.ndarray:
-        """The places in ``cells`` of ``n`` draws, int64 [n].
+        """Draw ``n`` indices into ``cells``, int64 [n].
 
         Parameters
         ----------
         had
-            How many draws' worth each skill has had already, by skill: the one that has had least of its part comes
-            next.
+            The draws so far, by skill. The skill that is furthest below its share comes next.
         """
         if self.by == "skill":
             names = list(self.skills)
             had_S = [(had or {}).get(name, 0.0) for name in names]
-            skill_n = rng.permutation(_most_due(rng, had_S, [self.emphasis[name] for name in names], n))
-            place_n = np.zeros(n, dtype=np.int64)
-            for number, name in enumerate(names):
-                mine = np.flatnonzero(skill_n == number)
-                place_n[mine] = rng.choice(len(self.cells), size=mine.size, p=self.chances(name))
-            return place_n
+            skill_n = rng.permutation(_allocate_draws(rng, had_S, [self.emphasis[name] for name in names], n))
+            index_n = np.zeros(n, dtype=np.int64)
+            for skill_index, name in enumerate(names):
+                positions = np.flatnonzero(skill_n == skill_index)
+                index_n[positions] = rng.choice(len(self.cells), size=positions.size, p=self.chances(name))
+            return index_n
         chosen_n = rng.choice(len(self.cells), size=n, p=self.weights_C)
         anywhere_n = rng.integers(len(self.cells), size=n)
         return np.where(rng.random(n) < self.floor, anywhere_n, chosen_n)
 
     def chances(self, skill: str) -> np.ndarray:
-        """Of every cell, once this skill is drawn, float64 [C]."""
+        """Return the probability of every cell given the skill, float64 [C]."""
         own_C = np.array([name == skill for name, _ in self.cells])
         weights_C = np.where(own_C, self.weights_C, 0.0)
-        chances: np.ndarray = (
+        probabilities: np.ndarray = (
             1 - self.floor
         ) * weights_C / weights_C.sum() + self.floor * own_C / own_C.sum()
-        return chances
+        return probabilities
 
 
 def weigh_rows(skill: PromptAnswer) -> dict[int, float]:
@@ -196,17 +195,17 @@ def weigh_rows(skill: PromptAnswer) -> dict[int, float]:
 def emphasis(
     shared: Mapping[str, float], own: Sequence[str], among: Sequence[str], weight: float
 ) -> dict[str, float]:
-    """How an agent divides its practice by what the network lacks (section 5.2 (4)).
+    """Divide an agent's practice among skills by the network's weaknesses (section 5.2 (4)).
 
         e_s = (1 - weight) [s is its own] + weight * S (1 - v_s) / sum over ``among`` of (1 - v)
 
-    S is the number of its own skills and v_s the shared reward of a skill, for one that has none the mean of the
-    others'. The e_s sum to S. Whatever others report, the part of the practice that goes to an own skill stays in
-    [(1 - weight) / S, (1 - weight) / S + weight]. All skills that are not its own together have at most ``weight``.
-    With weight 0 the parts are even, and its own alone, to the bit.
+    S is the number of its own skills and v_s the shared reward of a skill, for one that has none the mean of
+    the others'. The e_s sum to S. Whatever others report, the part of the practice that goes to an own skill
+    stays in [(1 - weight) / S, (1 - weight) / S + weight]. All skills that are not its own together have at
+    most ``weight``. With weight 0 the parts are even, and cover exactly its own skills.
 
-    One liar among those who report can move v_s no further than to [low_s, high_s] (`shared_reward.py` says where these
-    lie). So the last factor of e_s, the skill's share of all that lacks, stays within
+    One Byzantine reporter can move v_s no further than to [low_s, high_s] (`shared_reward.py` says where
+    these lie). So the last factor of e_s, the skill's share of the total deficit, stays within
 
         [(1 - high_s) / (1 - high_s + sum of 1 - low),  (1 - low_s) / (1 - low_s + sum of 1 - high)]
 
@@ -224,19 +223,26 @@ def emphasis(
     dict
         skill -> e_s, without those of 0.
     """
-    known = [shared[skill] for skill in among if skill in shared]
-    lack = {skill: 1 - shared.get(skill, sum(known) / len(known)) for skill in among} if known else {}
-    whole = sum(lack.values())
-    if not whole > 0:  # nothing is known, or nothing lacks
+    shared_rewards = [shared[skill] for skill in among if skill in shared]
+    deficits = (
+        {skill: 1 - shared.get(skill, sum(shared_rewards) / len(shared_rewards)) for skill in among}
+        if shared_rewards
+        else {}
+    )
+    total_deficit = sum(deficits.values())
+    if not total_deficit > 0:  # no shared reward is known, or all are 1
         return dict.fromkeys(own, 1.0)
     parts = {
-        skill: (1 - weight) * (skill in own) + weight * (len(own) * lack[skill] / whole) for skill in among
+        skill: (1 - weight) * (skill in own) + weight * (len(own) * deficits[skill] / total_deficit)
+        for skill in among
     }
     return {skill: part for skill, part in parts.items() if part > 0}
 
 
-def _most_due(rng: np.random.Generator, had: Sequence[float], part: Sequence[float], n: int) -> np.ndarray:
-    """``n`` numbers of skills, int64 [n]: always the one that has had least for its part; chance rounds."""
+def _allocate_draws(
+    rng: np.random.Generator, had: Sequence[float], part: Sequence[float], n: int
+) -> np.ndarray:
+    """Return ``n`` skill indices, int64 [n], each time the one furthest below its share. Rounding is random."""
     had_S, chosen = np.array(had) + (rng.permutation(len(had)) + 0.5) / len(had), []
     part_S = np.array(part)
     for _ in range(n):
@@ -246,37 +252,40 @@ def _most_due(rng: np.random.Generator, had: Sequence[float], part: Sequence[flo
 
 
 def learnability(counts: Counts) -> float:
-    """Posterior mean of the share of a cell's groups whose rewards differ, under a uniform prior."""
+    """Return the posterior mean of the share of a cell's groups whose rewards differ, under a uniform prior."""
     return (counts.mixed + 1) / (counts.groups + 2)
 
 
 def freshness(counts: Counts, samples: int) -> float:
-    """The share of a cell's groups of ``samples`` attempts that were the first at their task in their round."""
+    """Return the share of a cell's groups of ``samples`` attempts that were the first at their task in a round."""
     return min(1.0, counts.groups * samples / counts.attempts) if counts.attempts else 1.0
 
 
 def opened_by_evidence(skill: Skill, counts: Mapping[Cell, Counts], mastery: float) -> set[int]:
-    """The lowest level, those above a mastered one, and those of which a task was solved; all where none was tried."""
+    """Return the open levels: the lowest, those above a mastered one, and those with a solved task.
+
+    All levels are open if none was tried.
+    """
     levels = list(skill.difficulties)
     tried = {level: counts[skill.name, level] for level in levels if (skill.name, level) in counts}
     if not tried:
         return set(levels)
-    mastered = {level for level in tried if _rate(counts, (skill.name, level)) >= mastery}
+    mastered = {level for level in tried if _estimate_success_rate(counts, (skill.name, level)) >= mastery}
     above = {level for below, level in pairwise(levels) if below in mastered}
     return {levels[0]} | above | {level for level, count in tried.items() if count.solved > 0}
 
 
 def opened_by_mastery(skill: Skill, counts: Mapping[Cell, Counts], mastery: float) -> set[int]:
-    """The levels up to the one above the highest mastered, the lowest if none is."""
+    """Return the levels up to the one above the highest mastered one, or only the lowest if none is mastered."""
     mastered = [
-        place
-        for place, level in enumerate(skill.difficulties)
-        if _rate(counts, (skill.name, level)) >= mastery
+        index
+        for index, level in enumerate(skill.difficulties)
+        if _estimate_success_rate(counts, (skill.name, level)) >= mastery
     ]
     return set(skill.difficulties[: max(mastered, default=-1) + 2])
 
 
-def _rate(counts: Mapping[Cell, Counts], cell: Cell) -> float:
-    """Posterior mean of a cell's success rate under a uniform prior, every attempt counting."""
+def _estimate_success_rate(counts: Mapping[Cell, Counts], cell: Cell) -> float:
+    """Return the posterior mean of a cell's success rate over all attempts, under a uniform prior."""
     count = counts.get(cell, _NOTHING)
     return (count.solved + 1) / (count.attempts + 2)

@@ -13,7 +13,7 @@ _STREAM = 0x45504F43  # separates this random stream from others of the same see
 
 
 class EpochSampler:
-    """Go through an agent's rows in a new random order in every epoch.
+    """A sampler that visits an agent's rows in a new random order in every epoch.
 
     The position follows from the round and the step, so there is no state to persist, provided that every step asks
     for the same number of rows. `steps` is the number of steps per round.

@@ -1,9 +1,9 @@
-"""Which tasks are trained on and which are only ever asked: a split no seed can blur.
+"""The split between training and held-out tasks, which is independent of any seed.
 
-A fixed tenth of all prompts is reserved: the prompts whose SHA-256 is 0 modulo 10. Held-out tasks are drawn from that
-tenth only; everything that trains (the warm start of the embedded model, every agent's learner) draws from the
-rest only. So training and evaluation are disjoint as texts for every pair of seeds, and anyone can check it by hashing.
-A skill with test data of its own holds out exactly that data instead.
+A fixed tenth of all prompts is reserved: the prompts whose SHA-256 is 0 modulo 10. Held-out tasks are drawn
+from that tenth only; everything that trains (the warm start of the bundled toy model, every agent's learner)
+draws from the rest only. So training and evaluation are disjoint as texts for every pair of seeds, and anyone
+can check it by hashing. A skill with test data of its own holds out exactly that data instead.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from symphony_fl.learning.skills.datasets.benchmark_tests import TEST_TASKS
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 
 _DRAWS_PER_TASK = 1000  # draws before a request is called impossible; a training draw fails 1 in 10
-_HELD_OUT_TAG = 0x48454C44  # keeps the two streams apart when both are given the same seed
+_HELD_OUT_TAG = 0x48454C44  # separates the two streams when both have the same seed
 _TRAIN_TAG = 0x54524149
 
 
@@ -34,7 +34,7 @@ def is_held_out(skill: Skill, prompt: str) -> bool:
 
 
 def held_out(skills: Sequence[str], per_skill: int, seed: int) -> list[Task]:
-    """``per_skill`` reserved tasks of each skill, all prompts distinct, grouped by skill in the given order.
+    """Return ``per_skill`` distinct reserved tasks of each skill, grouped by skill in the given order.
 
     A skill's tasks depend on (skill, per_skill, seed) only, so recipes that share these are compared on the same
     tasks whatever else they hold. Difficulties are drawn uniformly; one whose reserved prompts are used up
@@ -47,22 +47,22 @@ def held_out(skills: Sequence[str], per_skill: int, seed: int) -> list[Task]:
     """
     tasks: list[Task] = []
     for name in skills:
-        tasks += _held_out_of(get_skill(name), per_skill, seed)
+        tasks += _get_held_out(get_skill(name), per_skill, seed)
     return tasks
 
 
 def held_out_level(skill: str, difficulty: int, count: int, seed: int) -> list[Task]:
-    """``count`` reserved tasks of a skill, all of one difficulty and distinct.
+    """Return ``count`` distinct reserved tasks of one skill and difficulty.
 
     Raises
     ------
     SkillError
         An unknown skill, a difficulty it does not have, or fewer than ``count`` reserved prompts of it.
     """
-    return _held_out_of(get_skill(skill), count, seed, difficulty)
+    return _get_held_out(get_skill(skill), count, seed, difficulty)
 
 
-def _held_out_of(skill: Skill, count: int, seed: int, difficulty: int | None = None) -> list[Task]:
+def _get_held_out(skill: Skill, count: int, seed: int, difficulty: int | None = None) -> list[Task]:
     if getattr(skill, "cacheable", False) and isinstance(skill, Hashable):
         return list(_draw_once(skill, count, seed, difficulty))
     return list(_draw(skill, count, seed, difficulty))
@@ -70,7 +70,7 @@ def _held_out_of(skill: Skill, count: int, seed: int, difficulty: int | None = N
 
 @lru_cache(maxsize=256)
 def _draw_once(skill: Skill, count: int, seed: int, difficulty: int | None) -> Sequence[Task]:
-    """Once per process: the check of a recipe and every evaluation of every agent ask for the same ones.
+    """Cache the draw per process, because the recipe check and every evaluation request the same tasks.
 
     The tasks of a `cacheable` skill depend only on the seed; the rows behind other skills may change.
     """
@@ -87,26 +87,26 @@ def _draw(skill: Skill, count: int, seed: int, difficulty: int | None) -> Sequen
         if len(tests) < count:
             raise SkillError(f"{skill.name} has {len(tests)} test rows, not {count}; lower tasks.held_out")
         return [tests[index] for index in rng.permutation(len(tests))[:count]]
-    found: dict[str, Task] = {}
+    by_prompt: dict[str, Task] = {}
     for _ in range(_DRAWS_PER_TASK * count):
-        if len(found) == count:
+        if len(by_prompt) == count:
             break
         task = skill.generate(rng, difficulty)
         if is_reserved(task.prompt):
-            found.setdefault(task.prompt, task)
-    if len(found) < count:
+            by_prompt.setdefault(task.prompt, task)
+    if len(by_prompt) < count:
         raise SkillError(
-            f"skill {skill.name!r} has only about {len(found)} held-out prompts and {count} were asked for: "
+            f"skill {skill.name!r} has only about {len(by_prompt)} held-out prompts and {count} were asked for: "
             f"ask for fewer tasks per skill"
         )
-    return tuple(found.values())
+    return tuple(by_prompt.values())
 
 
 class Sampler(Protocol):
-    """What a learner draws its training tasks from."""
+    """A source of training tasks."""
 
     def sample(self, n: int, round: int, step: int) -> list[Task]:
-        """``n`` tasks, the same for the same (sampler, round, step), never a reserved prompt."""
+        """Sample ``n`` tasks, deterministically in (sampler, round, step) and without reserved prompts."""
         ...
 
 
@@ -129,7 +129,7 @@ class TaskSampler:
         self.exclude = exclude
 
     def sample(self, n: int, round: int, step: int) -> list[Task]:
-        """``n`` tasks. Every skill gets n // len(skills) of them, chance decides who gets the rest and the order.
+        """Sample ``n`` tasks in random order: n // len(skills) per skill, and the remainder from random skills.
 
         Raises
         ------
@@ -150,7 +150,7 @@ class InTurns:
         self.rounds = rounds
 
     def sample(self, n: int, round: int, step: int) -> list[Task]:
-        """``n`` tasks of the sampler whose turn it is; rounds count from 1."""
+        """Sample ``n`` tasks from the sampler whose turn it is. Rounds count from 1."""
         turn = (round - 1) // self.rounds % len(self.samplers)
         return self.samplers[turn].sample(n, round, step)
 
@@ -161,7 +161,7 @@ def draw_training_task(
     exclude: frozenset[str] = frozenset(),
     difficulty: int | None = None,
 ) -> Task:
-    """One task of a skill, of a given difficulty if any, never a reserved prompt nor one in ``exclude``.
+    """Draw one task of a skill, optionally of a given difficulty, that is neither reserved nor in ``exclude``.
 
     Raises
     ------

@@ -1,8 +1,9 @@
-"""Tasks shared between neighbours (section 5.1): what is worth showing, and what is taken from strangers. No torch.
+"""Task sharing between neighbours (section 5.1): choosing proposals to send, and validating received ones. No
+torch.
 
-What travels is the text of a proposal, never its answer. The receiver reads it with its own skill, which computes the
-answer, so a wrong one cannot come in; skills whose proposals bring their answer along take nothing from strangers.
-The sender's success rate is its word: it never decides whether a task is taken.
+Only a proposal's text is sent, never its answer. The receiver's own skill parses it and computes the answer,
+so a wrong answer cannot be injected. Skills whose proposals include their answer accept no shared tasks. The
+sender's success rate is unverified and never decides whether a task is accepted.
 """
 
 from __future__ import annotations
@@ -18,8 +19,11 @@ from symphony_fl.learning.tasks.task_sampler import is_reserved
 
 @dataclass(frozen=True)
 class Proposal:
-    """A task as a model wrote it: ``text`` is what ``parse_proposal`` reads; ``success`` is the mean reward in [0, 1]
-    of ``attempts``, at least 1, by the agent whose model wrote it."""
+    """A task as a model wrote it.
+
+    ``text`` is the input of ``parse_proposal``. ``success`` is the author's mean reward in [0, 1] over
+    ``attempts`` >= 1 attempts.
+    """
 
     skill: str
     difficulty: int
@@ -29,16 +33,16 @@ class Proposal:
 
 
 class TaskRefused(ValueError):
-    """A proposal of a neighbour that is not taken. ``reason`` is short enough to be counted by:
+    """A neighbour's proposal was rejected. ``reason`` is a short name for counting:
 
     unknown_skill      not a skill of the run
     not_proposing      no agent can propose its tasks
     not_computed       its answers cannot be computed from its questions
     wrong_difficulty   the skill has no such level
-    reserved           its prompt is kept for evaluation
+    reserved           its prompt is held out for evaluation
     duplicate          its prompt is there already
 
-    or a reason of `ProposalError`, where the skill's own executor refuses it.
+    or a reason of `ProposalError`, where the skill's own executor rejects it.
     """
 
     def __init__(self, reason: str, detail: str) -> None:
@@ -47,33 +51,33 @@ class TaskRefused(ValueError):
 
 
 def can_be_shared(skill: str) -> bool:
-    """Whether receivers take tasks of this skill.
+    """Return whether receivers accept tasks of this skill.
 
     Raises
     ------
     KeyError
         There is no such skill.
     """
-    found = SKILLS[skill]
-    return isinstance(found, ComputingSkill) and found.computes_answer
+    instance = SKILLS[skill]
+    return isinstance(instance, ComputingSkill) and instance.computes_answer
 
 
 def accept(
     proposal: Proposal, skills: Collection[str], known: Collection[str], allowance: Allowance | None = None
 ) -> Task:
-    """The task in a stranger's proposal, its answer computed here; ``origin`` is "received".
+    """Validate a peer's proposal and return its task, with a locally computed answer and ``origin`` "received".
 
     Parameters
     ----------
     skills : short names of the run's skills.
     known : prompts that are not taken twice.
-    allowance : seconds that the proposal's program may still run, charged with what it took; None: the skill's own
+    allowance : seconds that the proposal's program may still run, charged with its running time; None: the skill's own
         limits hold alone.
 
     Raises
     ------
     TaskRefused
-        See there.
+        The proposal is invalid; see the class for the reasons.
     """
     name = proposal.skill
     if name not in skills or name not in SKILLS:
@@ -107,27 +111,27 @@ def _parse(skill: ProposingSkill, proposal: Proposal, allowance: Allowance | Non
 
 
 def most_learnable(proposals: Iterable[Proposal], most: int) -> tuple[Proposal, ...]:
-    """Up to ``most`` distinct proposals solved sometimes but not always, those solved nearest to half the time first.
+    """Return up to ``most`` distinct proposals that were solved sometimes but not always, nearest to 50% first.
 
     Attempts at the same text are pooled. Proposals that no receiver would take are left out.
     """
     pooled: dict[tuple[str, int, str], Proposal] = {}
     for proposal in proposals:
         key = (proposal.skill, proposal.difficulty, proposal.text)
-        pooled[key] = _pooled(pooled[key], proposal) if key in pooled else proposal
-    worth = [p for p in pooled.values() if 0 < p.success < 1 and can_be_shared(p.skill)]
+        pooled[key] = _pool_attempts(pooled[key], proposal) if key in pooled else proposal
+    learnable = [p for p in pooled.values() if 0 < p.success < 1 and can_be_shared(p.skill)]
     return tuple(
-        sorted(worth, key=lambda p: abs(p.success - 0.5))[:most]
+        sorted(learnable, key=lambda p: abs(p.success - 0.5))[:most]
     )  # stable: among equals, the first written
 
 
-def _pooled(one: Proposal, other: Proposal) -> Proposal:
+def _pool_attempts(one: Proposal, other: Proposal) -> Proposal:
     attempts = one.attempts + other.attempts
     total = one.success * one.attempts + other.success * other.attempts
     return replace(one, success=total / attempts, attempts=attempts)
 
 
 def share_of_batch(received: Sequence[Task], own: Sequence[Task]) -> list[Task]:
-    """The received tasks that may join a solver's batch: not among its own, and at most as many."""
+    """Return the received tasks that may join a solver's batch: not among its own, and at most as many."""
     written = {task.prompt for task in own}
     return [task for task in received if task.prompt not in written][: len(own)]
