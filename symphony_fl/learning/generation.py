@@ -1,6 +1,6 @@
-"""What judges, and all others that only ask a model, need of it: text for a prompt. No torch.
+"""The interface for text generation, used by judges and other callers that only query a model. No torch.
 
-`policy_generation.py` asks an agent's own policy; a program can pass any function of this form.
+`policy_generation.py` implements it with an agent's policy; a program can pass any function of this form.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ class Generated:
     confidence
         In [0, 1]: the probability of the chosen text among the choices; without choices the geometric mean probability
         of the tokens.
-    tokens : read and written, what the answer cost.
+    tokens : prompt and completion tokens, the answer's cost.
     """
 
     text: str
@@ -42,12 +42,12 @@ class Generate(Protocol):
         stop: Sequence[Stop] = (),
         seed: int = 0,
     ) -> list[Generated]:
-        """One answer per prompt.
+        """Return one answer per prompt.
 
         Parameters
         ----------
         choices : where given, the answer is one of these texts: the most probable one.
         max_new_tokens, seed : for free text.
-        stop : strings that end free text, beside the end of sequence.
+        stop : strings that end free text, besides the end of sequence.
         """
         ...

@@ -1,4 +1,4 @@
-"""An agent's policy as judges and requests ask it (`generation.py`)."""
+"""An agent's policy behind the generation interface (`generation.py`)."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ from symphony_fl.learning.skills.base import Stop
 
 
 class PolicyGeneration:
-    """Asks the adapter that is in ``policy`` when it is called.
+    """Generates with the adapter that ``policy`` holds at the time of the call.
 
     Parameters
     ----------
     policy : base model and adapter.
     temperature : of free text; 0 is greedy.
     batch_size : prompts per forward pass.
-    before_choice : what stands between a prompt and a choice; the embedded model knows no space.
+    before_choice : the separator between a prompt and a choice; the bundled toy model has no space token.
     """
 
     def __init__(
@@ -42,47 +42,47 @@ class PolicyGeneration:
         stop: Sequence[Stop] = (),
         seed: int = 0,
     ) -> list[Generated]:
-        """One answer per prompt; see `Generate`."""
-        found: list[Generated] = []
+        """Return one answer per prompt; see `Generate`."""
+        answers: list[Generated] = []
         for start in range(0, len(prompts), self.batch_size):
             batch = prompts[start : start + self.batch_size]
             if choices:
-                found += self._choose(batch, choices)
+                answers += self._choose(batch, choices)
             else:
-                asked = [Prompt(prompt, tuple(stop)) for prompt in batch]
-                found += self.complete(asked, max_new_tokens, seed + start)
-        return found
+                rendered = [Prompt(prompt, tuple(stop)) for prompt in batch]
+                answers += self.complete(rendered, max_new_tokens, seed + start)
+        return answers
 
     def _choose(self, prompts: Sequence[str], choices: Sequence[str]) -> list[Generated]:
-        """The choice that the policy finds most probable after each prompt, by the sum over its tokens."""
+        """Return each prompt's most probable choice, by the sum of its tokens' log-probabilities."""
         tokenizer = self.policy.base.tokenizer
         forward = self.policy.forward(train=False)
         ids = tokenizer([self.before_choice + choice for choice in choices], add_special_tokens=False)[
             "input_ids"
         ]
         rows = [torch.tensor(row, device=forward.device) for row in ids]
-        told_CT = torch.nn.utils.rnn.pad_sequence(
+        choice_ids_CT = torch.nn.utils.rnn.pad_sequence(
             rows, batch_first=True, padding_value=tokenizer.pad_token_id
         )
         mask_CT = torch.nn.utils.rnn.pad_sequence([torch.ones_like(row) for row in rows], batch_first=True)
-        asked_UP, asked_mask_UP, source_B = encode_prompts(tokenizer, prompts, forward.device)
+        prompt_ids_UP, prompt_mask_UP, source_B = encode_prompts(tokenizer, prompts, forward.device)
         rows_BC = source_B.repeat_interleave(len(choices))
         count = len(prompts)
         with torch.no_grad():
             logprobs = completion_logprobs(
                 forward,
-                asked_UP[rows_BC],
-                asked_mask_UP[rows_BC],
-                told_CT.repeat(count, 1),
+                prompt_ids_UP[rows_BC],
+                prompt_mask_UP[rows_BC],
+                choice_ids_CT.repeat(count, 1),
                 mask_CT.repeat(count, 1),
             )
         total_BC = (logprobs * mask_CT.repeat(count, 1)).sum(1).view(count, len(choices))
-        sure_B, chosen_B = torch.softmax(total_BC, dim=1).max(dim=1)
-        tokens_B = asked_mask_UP.sum(1)[source_B] + int(mask_CT.sum())
+        confidence_B, chosen_B = torch.softmax(total_BC, dim=1).max(dim=1)
+        tokens_B = prompt_mask_UP.sum(1)[source_B] + int(mask_CT.sum())
         return [
-            Generated(choices[chosen], sure, tokens)
-            for chosen, sure, tokens in zip(
-                chosen_B.tolist(), sure_B.tolist(), tokens_B.tolist(), strict=True
+            Generated(choices[chosen], confidence, tokens)
+            for chosen, confidence, tokens in zip(
+                chosen_B.tolist(), confidence_B.tolist(), tokens_B.tolist(), strict=True
             )
         ]
 
@@ -99,8 +99,8 @@ class PolicyGeneration:
         )
         tokens_B = rollout.prompt_mask.sum(1) + rollout.completion_mask.sum(1)
         return [
-            Generated(text, sure, tokens)
-            for text, sure, tokens in zip(
+            Generated(text, confidence, tokens)
+            for text, confidence, tokens in zip(
                 rollout.texts, rollout.confidences(), tokens_B.tolist(), strict=True
             )
         ]

@@ -1,4 +1,4 @@
-"""What a local learner is, and what it says about a round, the same for every learner."""
+"""The interface of a local learner, and its report of a round."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class Attempt:
 
 @dataclass(frozen=True)
 class LearnReport:
-    """What ``improve`` did; a mean over all its steps unless said otherwise.
+    """The result of ``improve``. Values are means over its steps unless stated otherwise.
 
     Attributes
     ----------
@@ -45,14 +45,14 @@ class LearnReport:
     grad_norm : before clipping.
     mismatch : |log-probability when trained - when sampled| per token, before the step's first update. Below 1e-4
         in float32; a large one says that the adapter that was trained is not the one that generated.
-    clip_fraction : share of tokens whose ratio lies beyond what the settings let it weigh, before the first update.
+    clip_fraction : share of tokens whose ratio is clipped or truncated, before the first update.
     tokens : sampled in all.
     steps : asked for.
-    zero_advantage : share of groups whose samples all earned the same.
+    zero_advantage : share of groups whose samples all have the same reward.
     seconds : in all, by phase: generate, score, backward (with its forward), optimizer.
     cpu_seconds : the same in CPU time of the process; empty where a learner does not measure it.
     attempts : every completion that was scored, in order.
-    figures : what else a learner has to tell, by metric name: `skipped/<name>` counts steps and tasks not learnt from.
+    figures : further metrics by name; `skipped/<name>` counts steps and tasks not learnt from.
     shared : proposals of its own model to be shown to the neighbours.
     probed : by skill, mean reward and number of the tasks that were tried without training on them; None where the
         learner does not probe.
@@ -77,7 +77,7 @@ class LearnReport:
     verdicts: tuple[Verdict, ...] = ()
 
     def earned(self) -> dict[str, tuple[float, int]]:
-        """Skill -> mean reward and number of attempts: of the probes where there were any, else of the training."""
+        """Return the mean reward and the attempt count by skill, from the probes if any, or else from training."""
         if self.probed is not None:
             return self.probed
         return average_scores((attempt.task.skill, attempt.reward) for attempt in self.attempts)
@@ -107,7 +107,7 @@ class Learner(Protocol):
 
 
 class Meter:
-    """Collects the figures of a `LearnReport` while a learner works."""
+    """Accumulates the metrics of a `LearnReport` during a round."""
 
     def __init__(self) -> None:
         self.seconds = dict.fromkeys(PHASES, 0.0)
@@ -119,7 +119,7 @@ class Meter:
         self.metrics: dict[str, float] = {}  # reported as they are
         self.attempts: list[Attempt] = []
         self.verdicts: list[Verdict] = []
-        self.skips: Counter[str] = Counter()  # steps and tasks that were not learnt from, by why
+        self.skips: Counter[str] = Counter()  # skipped steps and tasks, by reason
 
     @contextmanager
     def clock(self, phase: str) -> Iterator[None]:
@@ -130,7 +130,7 @@ class Meter:
 
     @contextmanager
     def skipping(self) -> Iterator[None]:
-        """What cannot be learnt from ends the block, and is counted."""
+        """Catch an unusable step, log it and count it as skipped."""
         try:
             yield
         except Unusable as error:
@@ -138,8 +138,10 @@ class Meter:
             self.skips[error.name] += 1
 
     def add(self, name: str, total: float, count: int = 1) -> None:
-        """``name`` is one of loss, kl, grad_norm, mismatch, clip_fraction, zero_advantage, or a metric name with a
-        slash; its mean is reported."""
+        """Accumulate a metric whose mean is reported.
+
+        ``name`` is loss, kl, grad_norm, mismatch, clip_fraction, zero_advantage, or a name with a slash.
+        """
         self.sums[name] += total
         self.counts[name] += count
 
@@ -151,7 +153,7 @@ class Meter:
     def sampled(
         self, skills: Sequence[str], rewards_NG: torch.Tensor, advantages_NG: torch.Tensor, tokens: int
     ) -> None:
-        """One step's samples: the skill of each of N tasks, rewards and advantages [N, G]."""
+        """Record one step's samples: the skill of each of N tasks, and rewards and advantages [N, G]."""
         for skill, group in zip(skills, rewards_NG.tolist(), strict=True):
             self.rewards[skill] += group
         self.add("zero_advantage", float((advantages_NG == 0).all(dim=1).sum()), len(advantages_NG))
@@ -168,7 +170,7 @@ class Meter:
     def attempted(
         self, tasks: Sequence[Task], texts: Sequence[str], rewards_NG: torch.Tensor, policy: bytes
     ) -> None:
-        """The completions of N tasks, grouped by task, that the adapter of this digest wrote."""
+        """Record the completions of N tasks, grouped by task, with the digest of the adapter that sampled them."""
         repeated = [task for task in tasks for _ in range(rewards_NG.shape[1])]
         for task, text, reward in zip(repeated, texts, rewards_NG.flatten().tolist(), strict=True):
             self.attempts.append(Attempt(task, text, reward, policy.hex()))
@@ -180,14 +182,14 @@ class Meter:
         shared: tuple[Proposal, ...] = (),
         probed: dict[str, tuple[float, int]] | None = None,
     ) -> LearnReport:
-        every = [reward for values in self.rewards.values() for reward in values]
+        all_rewards = [reward for values in self.rewards.values() for reward in values]
         metrics = self.metrics | {name: self._mean(name) for name in self.sums if "/" in name}
         faults = Counter(verdict.fault for verdict in self.verdicts if verdict.fault)
         metrics |= {
             f"proposals/rejected_{fault}": count / len(self.verdicts) for fault, count in faults.items()
         }
         return LearnReport(
-            reward=_mean(every),
+            reward=_mean(all_rewards),
             loss=self._mean("loss"),
             kl=self._mean("kl"),
             grad_norm=self._mean("grad_norm"),

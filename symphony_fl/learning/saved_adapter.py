@@ -17,13 +17,13 @@ _DTYPES = {"F16": "<f2", "F32": "<f4", "F64": "<f8"}
 
 
 def saved_settings(folder: Path) -> tuple[int, float, tuple[str, ...]]:
-    """(rank, alpha, names of the adapted modules) of the adapter in this folder."""
+    """Return the rank, alpha and target modules of the adapter in this folder."""
     saved = json.loads((folder / CONFIG).read_text(encoding="utf-8"))
     return saved["r"], saved["lora_alpha"], tuple(saved["target_modules"])
 
 
 def load_adapter(folder: Path, layout: Layout) -> np.ndarray:
-    """The adapter in this folder, float32 [P].
+    """Load the adapter in this folder as float32 [P].
 
     Raises
     ------
@@ -31,14 +31,14 @@ def load_adapter(folder: Path, layout: Layout) -> np.ndarray:
         It has other parameters than the layout, or values that are not finite.
     """
     tensors = _read_tensors(folder / WEIGHTS)
-    found = {name: tensor.shape for name, tensor in tensors.items()}
+    shapes = {name: tensor.shape for name, tensor in tensors.items()}
     wanted = dict(zip(layout.names, layout.shapes, strict=True))
-    if found != wanted:
+    if shapes != wanted:
         odd = next(
-            name for name in sorted(found.keys() | wanted.keys()) if found.get(name) != wanted.get(name)
+            name for name in sorted(shapes.keys() | wanted.keys()) if shapes.get(name) != wanted.get(name)
         )
         raise ModelError(
-            f"{folder}: {odd} is {list(found.get(odd, ()))}, the recipe's model and adapter have "
+            f"{folder}: {odd} is {list(shapes.get(odd, ()))}, the recipe's model and adapter have "
             f"{list(wanted.get(odd, ()))}; check that model.name and adapter.targets are those it was trained with"
         )
     vector = np.concatenate([np.ravel(tensors[name]).astype(np.float32) for name in layout.names])

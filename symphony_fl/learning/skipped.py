@@ -1,4 +1,6 @@
-"""What a step cannot be learnt from. It is skipped and counted as ``skipped/<name>``, and the run goes on."""
+"""Errors that make a step unusable. The step is skipped and counted as ``skipped/<name>``, and the run
+continues.
+"""
 
 from __future__ import annotations
 
@@ -22,6 +24,6 @@ class LogitsNotFinite(Unusable):
 
 
 class TooLong(Unusable):
-    """A prompt that leaves no room for an answer in the model's context."""
+    """A prompt that leaves no space for an answer in the model's context."""
 
     name = "too_long"
