@@ -1,7 +1,8 @@
-"""The credentials for commands to a SuperLink, also on the server itself: loopback is open to every local user.
+"""The credentials for commands to a SuperLink. They apply on the server too, since any local user can reach
+loopback.
 
     FOLDER/credential              of operators: starts runs, lists and admits nodes
-    FOLDER/fleet-credential        of the proxy: forwards what admitted nodes send
+    FOLDER/fleet-credential        of the proxy: forwards the requests of admitted nodes
     FOLDER/flwr/credentials.yaml   the first, where Flower's own commands look for it
 
 None of them appears on a command line, where other users of the machine could read it.
@@ -24,12 +25,13 @@ ENTRY = "flower.account-auth.{address}.{name}"  # a key in the store of `flwr`
 
 
 def credentials(folder: Path) -> tuple[Path, Path]:
-    """(the operators', the proxy's) files in a private folder, made at the first call.
+    """Return the paths of the operator's and the proxy's credentials in a private folder, creating them if
+    needed.
 
     Raises
     ------
     EdgeError
-        One of them is open to others.
+        One of them is accessible to other users.
     """
     paths = folder / OPERATOR, folder / FLEET
     for path in paths:
@@ -38,9 +40,9 @@ def credentials(folder: Path) -> tuple[Path, Path]:
 
 
 def hand_to_flower(credential: Path, home: Path, address: str) -> None:
-    """Have `flwr` with this FLWR_HOME show a credential to the SuperLink at an address, as if it had logged in there.
+    """Store a credential in this FLWR_HOME, as if `flwr` had logged in to the SuperLink at `address`.
 
-    There is no refreshing: who is refused is refused.
+    There is no refresh token, so a rejection is final.
     """
     token = private_file(credential, None).decode()
     values = {"authn-type": "oidc", "oidc-access-token": token, "oidc-refresh-token": "none"}

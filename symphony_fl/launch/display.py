@@ -1,7 +1,7 @@
-"""A run before people's eyes: a bar on a terminal, lines elsewhere.
+"""The display of a run's progress: a bar on a terminal, and plain lines elsewhere.
 
-Both print what is for people, and show where the run is in between. Lines are never silent for longer than `SILENCE`
-while they are shown, so that a run that does nothing and a run that takes its time look different.
+Both print the user-facing messages and show the run's status between them. Plain lines are never silent for
+longer than `SILENCE`, so that a slow run can be distinguished from a stuck one.
 """
 
 from __future__ import annotations
@@ -24,24 +24,24 @@ TICK = 0.1
 
 
 class Display(Protocol):
-    """Shown between enter and exit."""
+    """A progress display, shown within its context."""
 
     def __enter__(self) -> Self: ...
 
     def __exit__(self, *error: Any) -> None: ...
 
     def heading(self, text: str) -> None:
-        """Print what the following lines belong to."""
+        """Print a heading for the following lines."""
 
     def line(self, text: str) -> None:
         """Print a line."""
 
     def step(self, step: Step) -> None:
-        """Take note of where the run is."""
+        """Record the run's progress."""
 
 
 def display() -> Display:
-    """The one that suits standard output."""
+    """Return the display that suits standard output."""
     return Bar() if sys.stdout.isatty() else Lines()
 
 
@@ -65,7 +65,7 @@ class Lines:
         self._last = self._details_due = clock()
         self._lock = threading.Lock()
         self._done = threading.Event()
-        self._thread = threading.Thread(target=self._beat, name="display", daemon=True)
+        self._thread = threading.Thread(target=self._run_ticker, name="display", daemon=True)
 
     def __enter__(self) -> Self:
         self._thread.start()
@@ -94,7 +94,7 @@ class Lines:
                     self._put(f"    {line}")
 
     def tick(self) -> None:
-        """Print where the run is if nothing has been printed for `SILENCE`."""
+        """Print the run's status if nothing has been printed for `SILENCE`."""
         with self._lock:
             now = self._clock()
             if now - self._last >= SILENCE:
@@ -104,13 +104,13 @@ class Lines:
         self._last = self._clock()
         self._write(text)
 
-    def _beat(self) -> None:
+    def _run_ticker(self) -> None:
         while not self._done.wait(TICK):
             self.tick()
 
 
 class Bar:
-    """One line at the bottom that is drawn again and again; what is printed goes above it."""
+    """A status line that is redrawn at the bottom of the terminal, below the printed output."""
 
     def __init__(self, console: Console | None = None) -> None:
         from rich.console import Console
@@ -119,7 +119,7 @@ class Bar:
         self._watch = Watch(time.monotonic())
         self._console = console or Console(highlight=False)
         self._live = Live(
-            console=self._console, get_renderable=self._drawn, refresh_per_second=4, transient=True
+            console=self._console, get_renderable=self._render, refresh_per_second=4, transient=True
         )
 
     def __enter__(self) -> Self:
@@ -140,7 +140,7 @@ class Bar:
     def step(self, step: Step) -> None:
         self._watch.hear(step, time.monotonic())
 
-    def _drawn(self) -> Any:
+    def _render(self) -> Any:
         from rich.console import Group
         from rich.progress_bar import ProgressBar
         from rich.spinner import Spinner

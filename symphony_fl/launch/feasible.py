@@ -21,12 +21,12 @@ to 10 s."""
 
 
 def check_feasible(recipe: Recipe, in_process: bool) -> None:
-    """Refuse what agents on one machine alone cannot do.
+    """Reject a recipe that cannot run on this machine alone.
 
     Raises
     ------
     RecipeError
-        Names the field, its value and what is allowed.
+        Names the field, its value and the allowed values.
     """
     check_simulated(recipe, in_process)
     check_model_exists(recipe.model.name, recipe.model.revision)
@@ -36,12 +36,12 @@ def check_feasible(recipe: Recipe, in_process: bool) -> None:
 
 
 def check_simulated(recipe: Recipe, in_process: bool) -> None:
-    """Refuse what only devices can do, and more SuperNodes than a simulation holds. Looks at the recipe alone.
+    """Reject features that need devices, and more SuperNodes than a simulation holds. Only the recipe is read.
 
     Raises
     ------
     RecipeError, FolderError
-        Names the field, its value and what is allowed.
+        Names the field, its value and the allowed values.
     """
     check_needs_no_devices(recipe)
     if not event_files(recipe.tracking.uri):
@@ -60,8 +60,10 @@ def check_simulated(recipe: Recipe, in_process: bool) -> None:
             raise RecipeError(str(error)) from None
     share, device = recipe.limits.gpu_share, recipe.model.device
     if share != LimitOptions().gpu_share and (in_process or not chosen_device(device).startswith("cuda")):
-        why = "with --in-process" if in_process else f"because model.device = {device!r} is not an NVIDIA GPU"
-        raise RecipeError(f"limits.gpu_share = {share:g}: has no effect {why}")
+        reason = (
+            "with --in-process" if in_process else f"because model.device = {device!r} is not an NVIDIA GPU"
+        )
+        raise RecipeError(f"limits.gpu_share = {share:g}: has no effect {reason}")
     source = getattr(recipe.feedback, "source", None)
     if isinstance(source, HomeSourceOptions):
         raise RecipeError(
@@ -90,7 +92,7 @@ def check_needs_no_devices(recipe: Recipe) -> None:
 
 
 def _check_address(uri: str) -> None:
-    """Refuse what is no address of a tracking store, and files that Flower's processes would look for elsewhere."""
+    """Reject an invalid tracking URI, or a relative path, which Flower's processes would resolve differently."""
     file = sqlite_file(uri)
     if uri and not (file.is_absolute() if file else "://" in uri or uri.startswith(("/", "databricks"))):
         raise LocalRecipeError(
@@ -100,12 +102,12 @@ def _check_address(uri: str) -> None:
 
 
 def check_model_exists(name: str, revision: str = "") -> None:
-    """Refuse a name of the Hugging Face hub that is neither in the local cache nor on a hub that answers.
+    """Reject a Hugging Face model that is neither in the local cache nor on a reachable hub.
 
     Raises
     ------
     RecipeError
-        It names the model, and why it cannot be had.
+        It names the model, and why it is unavailable.
     """
     if name == "smollm2":
         name, revision = smollm2.REPOSITORY, smollm2.REVISION

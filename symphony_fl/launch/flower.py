@@ -40,8 +40,8 @@ from symphony_fl.storage.folders import (
 )
 
 LOG = "flower.log"  # in the run's folder
-RETRY_SECONDS = 2.0  # between two attempts at a SuperLink that is away
-BOX = ("╭", "│", "╰")  # in which flwr tells an error of its own
+RETRY_SECONDS = 2.0  # between attempts to reach an unavailable SuperLink
+BOX = ("╭", "│", "╰")  # the frame around flwr's own errors
 STARTED = re.compile(r"Successfully started run (\d+)")
 COMPLETED = "finished:completed"
 
@@ -54,7 +54,7 @@ def run_recipe(
     app: Path = APP_FOLDER,
     steps: Steps = no_steps,
 ) -> dict[str, Any]:
-    """One run of a checked recipe in `folder`, new or to be resumed; its result as the ServerApp wrote it.
+    """Start or resume a checked recipe in `folder`, and return the result that the ServerApp wrote.
 
     `app` is the checkout or installation to bundle. A simulation is retried once if Ray times out while starting,
     which happens on busy machines.
@@ -64,7 +64,7 @@ def run_recipe(
     LaunchError
         Flower did not finish the run as completed.
     RecipeError
-        The folder holds a run of another recipe, or devices cannot do what this one asks for.
+        The folder holds a run of another recipe, or devices do not support this one.
     """
     if link.connection is not None and recipe.agents_per_node > 1:
         raise RecipeError(f"agents_per_node = {recipe.agents_per_node}: must be 1 on a network of devices")
@@ -76,16 +76,16 @@ def run_recipe(
     with open_launch(recipe, folder) as launch:
         if link.connection is not None:
             with watch_network(folder, 0 if recipe.open_ended else recipe.rounds, steps):
-                status, why = _run_once(link, recipe, launch, progress, app, steps)
+                status, reason = _run_once(link, recipe, launch, progress, app, steps)
         else:
             with built_meanwhile(recipe, link.environment, progress):
-                status, why = _run_once(link, recipe, launch, progress, app, steps)
-                if RAY_LATE in why:
-                    progress(f"{why[:200]}; retrying the run")
-                    status, why = _run_once(link, recipe, launch, progress, app, steps)
+                status, reason = _run_once(link, recipe, launch, progress, app, steps)
+                if RAY_LATE in reason:
+                    progress(f"{reason[:200]}; retrying the run")
+                    status, reason = _run_once(link, recipe, launch, progress, app, steps)
         result = launch.read_result()
         if status != COMPLETED or not result:
-            raise LaunchError(f"run ended as {status}; {why}; log: {folder / LOG}")
+            raise LaunchError(f"run ended as {status}; {reason}; log: {folder / LOG}")
     return result
 
 
@@ -102,26 +102,26 @@ def _run_once(
         if launch.read_result().get("status") == "completed":  # saves starting `flwr list`
             return COMPLETED, ""
         link.check()
-        return _ended(*_status(link, run_id), log, before)
+        return _explain_status(*_fetch_status(link, run_id), log, before)
     run_id = _start(link, recipe_file, app)
     steps(Step("serverapp"))
     lines = _follow(link, run_id, log, progress, steps, 0)
-    status, details = _status(link, run_id)
-    while not status.startswith("finished"):  # a network's SuperLink may be away
+    status, details = _fetch_status(link, run_id)
+    while not status.startswith("finished"):  # a network's SuperLink may be unreachable
         time.sleep(RETRY_SECONDS)
         lines = _follow(link, run_id, log, progress, steps, lines)
-        status, details = _status(link, run_id)
-    return _ended(status, details, log, before)
+        status, details = _fetch_status(link, run_id)
+    return _explain_status(status, details, log, before)
 
 
-def _ended(status: str, details: str, log: Path, before: int) -> tuple[str, str]:
+def _explain_status(status: str, details: str, log: Path, before: int) -> tuple[str, str]:
     if status == COMPLETED:
         return status, ""
     return status, details if details.startswith(ENDED) else last_error(log, before)
 
 
 def new_run_folder(recipe: Recipe) -> Path:
-    """A fresh folder under the Symphony folder, named for people."""
+    """Return a new, readably named run directory under the Symphony folder."""
     stamp = time.strftime("%Y%m%d-%H%M%S")
     return (
         symphony_folder() / "runs" / f"{safe_name(recipe.name)}-s{recipe.seed}-{stamp}-{secrets.token_hex(2)}"
@@ -137,7 +137,7 @@ def _simulate(
     progress: Progress,
     steps: Steps,
 ) -> int:
-    """Start a run on a private SuperLink and follow it to its end; returns its number.
+    """Start a run on a private SuperLink, follow it to its end, and return its id.
 
     One `flwr` does both: each takes two seconds of CPU to load.
     """
@@ -152,56 +152,66 @@ def _simulate(
             simulation_of(recipe, resources.at_once, resources.threads),
             "--stream",
         ]
-        with _flwr_says(link, ["flwr", "run", str(copy), *_configured(recipe_file), *options]) as lines:
+        with _stream_flwr(
+            link, ["flwr", "run", str(copy), *_build_run_config(recipe_file), *options]
+        ) as lines:
             try:
                 run_id = started(lines)
             except LaunchError:
                 link.check()
                 raise
             steps(Step("simulation"))
-            _keep(lines, log, progress, steps, 0)
+            _write_log(lines, log, progress, steps, 0)
     return run_id
 
 
 def started(lines: Iterable[str]) -> int:
-    """The number of the run that `flwr run` says it has started; what follows is the run's log.
+    """Return the run id that `flwr run` prints. The remaining lines are the run's log.
 
     Raises
     ------
     LaunchError
-        It has not started one; the message says why.
+        No run was started; the message says why.
     """
-    said = []
+    output = []
     for line in lines:
-        found = STARTED.search(line)
-        if found is not None:
-            return int(found.group(1))
-        said.append(line.strip("╭╮│╰╯─ \n"))
-    raise LaunchError(f"flwr run failed: {' '.join(part for part in said if part not in ('', 'Error'))}")
+        match = STARTED.search(line)
+        if match is not None:
+            return int(match.group(1))
+        output.append(line.strip("╭╮│╰╯─ \n"))
+    raise LaunchError(f"flwr run failed: {' '.join(part for part in output if part not in ('', 'Error'))}")
 
 
 def _start(link: SuperLink, recipe_file: Path, app: Path) -> int:
-    """Start a run on a network; returns its number."""
+    """Start a run on a network and return its id."""
     with staged(app) as copy:
-        command = ["flwr", "run", str(copy), *_named(link), *_configured(recipe_file), "--format", "json"]
-        done = _flwr(link, command)
-    answer = _json_in(done.stdout)
+        command = [
+            "flwr",
+            "run",
+            str(copy),
+            *_get_connection_args(link),
+            *_build_run_config(recipe_file),
+            "--format",
+            "json",
+        ]
+        process = _run_flwr(link, command)
+    answer = _parse_json_output(process.stdout)
     if not answer.get("success"):
         raise LaunchError(
-            f"flwr run failed: {answer.get('error-message') or done.stderr.strip() or done.stdout.strip()}"
+            f"flwr run failed: {answer.get('error-message') or process.stderr.strip() or process.stdout.strip()}"
         )
     return int(answer["run-id"])
 
 
-def _configured(recipe_file: Path) -> list[str]:
-    """The options by which the ServerApp finds the recipe, and the run's folder, in which it lies."""
+def _build_run_config(recipe_file: Path) -> list[str]:
+    """Return the options that give the ServerApp the recipe and the run directory that contains it."""
     run_config = {"recipe": str(recipe_file), "overrides": "", "run-dir": str(recipe_file.parent)}
     # TOML's basic strings are JSON's.
     return ["--run-config", " ".join(f"{key}={json.dumps(value)}" for key, value in run_config.items())]
 
 
 def simulation_of(recipe: Recipe, at_once: int = 0, threads: int = 1) -> str:
-    """Flower's options of a simulation: its SuperNodes, and what each agent at work takes of the machine."""
+    """Return Flower's simulation options: the number of SuperNodes and the resources of each active agent."""
     on_cluster = bool(read_cluster_address())
     words = [
         f"num-supernodes={-(-recipe.places // recipe.agents_per_node)}",
@@ -217,20 +227,21 @@ def simulation_of(recipe: Recipe, at_once: int = 0, threads: int = 1) -> str:
 
 
 def _follow(link: SuperLink, run_id: int, log: Path, progress: Progress, steps: Steps, seen: int) -> int:
-    """Follow a run's log until the run ends or the SuperLink is away; returns how many lines there have been."""
-    with _flwr_says(link, ["flwr", "log", str(run_id), *_named(link)]) as lines:
-        return _keep(lines, log, progress, steps, seen)
+    """Follow a run's log until the run ends or the SuperLink is unreachable. Return the line count so far."""
+    with _stream_flwr(link, ["flwr", "log", str(run_id), *_get_connection_args(link)]) as lines:
+        return _write_log(lines, log, progress, steps, seen)
 
 
-def _keep(lines: Iterable[str], log: Path, progress: Progress, steps: Steps, seen: int) -> int:
-    """Write a run's log into a file as it comes; what is meant for people goes to `progress` and `steps`.
+def _write_log(lines: Iterable[str], log: Path, progress: Progress, steps: Steps, seen: int) -> int:
+    """Append a run's log to a file as it arrives, and pass user-facing lines to `progress` and `steps`.
 
-    Flower tells a log from its beginning: the first `seen` lines were here before. Returns how many have been now.
+    Flower replays a log from its beginning, so the first `seen` lines are skipped. Return the line count so
+    far.
     """
     count = 0
     with open(log, "a", encoding="utf-8", opener=private_opener) as file:
         for line in lines:
-            if line.startswith(BOX) or "Connection attempt failed" in line:  # what `flwr` says about itself
+            if line.startswith(BOX) or "Connection attempt failed" in line:  # flwr's own messages
                 continue
             count += 1
             if count <= seen:
@@ -242,8 +253,10 @@ def _keep(lines: Iterable[str], log: Path, progress: Progress, steps: Steps, see
 
 
 @contextmanager
-def _flwr_says(link: SuperLink, command: list[str]) -> Iterator[Iterable[str]]:
-    """The lines of a `flwr` that runs meanwhile, and no longer: a silent one would not notice that it is not read."""
+def _stream_flwr(link: SuperLink, command: list[str]) -> Iterator[Iterable[str]]:
+    """Yield a running `flwr` command's lines, and terminate it afterwards: a silent one would not notice the
+    closed pipe.
+    """
     with subprocess.Popen(
         command,
         env=link.environment,
@@ -260,12 +273,15 @@ def _flwr_says(link: SuperLink, command: list[str]) -> Iterator[Iterable[str]]:
             stream.terminate()
 
 
-def _status(link: SuperLink, run_id: int) -> tuple[str, str]:
-    """Flower's final word, and its details: the exit status of `flwr run --stream` is 0 even for a failed run."""
+def _fetch_status(link: SuperLink, run_id: int) -> tuple[str, str]:
+    """Return Flower's final status and its details. `flwr run --stream` exits with 0 even for a failed run."""
     deadline = time.monotonic() + STOP_SECONDS
     while True:
-        listed = _json_in(
-            _flwr(link, ["flwr", "list", *_named(link), "--run-id", str(run_id), "--format", "json"]).stdout
+        listed = _parse_json_output(
+            _run_flwr(
+                link,
+                ["flwr", "list", *_get_connection_args(link), "--run-id", str(run_id), "--format", "json"],
+            ).stdout
         )
         runs = listed.get("runs") or [{}]
         status = str(runs[0].get("status", "unknown"))
@@ -274,11 +290,11 @@ def _status(link: SuperLink, run_id: int) -> tuple[str, str]:
         time.sleep(0.5)
 
 
-def _named(link: SuperLink) -> list[str]:
+def _get_connection_args(link: SuperLink) -> list[str]:
     return [] if link.connection is None else [link.connection]
 
 
-def _flwr(link: SuperLink, command: list[str]) -> subprocess.CompletedProcess[str]:
+def _run_flwr(link: SuperLink, command: list[str]) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         command,
         env=link.environment,
@@ -291,8 +307,8 @@ def _flwr(link: SuperLink, command: list[str]) -> subprocess.CompletedProcess[st
     )
 
 
-def _json_in(text: str) -> dict[str, Any]:
-    """flwr prints notices before its JSON."""
+def _parse_json_output(text: str) -> dict[str, Any]:
+    """Parse flwr's JSON output, skipping the notices before it."""
     start = text.find("{")
     try:
         values: dict[str, Any] = json.loads(text[start:]) if start >= 0 else {}
@@ -302,7 +318,7 @@ def _json_in(text: str) -> dict[str, Any]:
 
 
 def last_error(log: Path, before: int = 0) -> str:
-    """Why the run of a log failed, for people; its first `before` bytes are of an earlier run."""
+    """Return the cause of the failure in a log, whose first `before` bytes belong to an earlier run."""
     with log.open("rb") as file:
         file.seek(before)
         return cause(file.read().decode(errors="replace"))

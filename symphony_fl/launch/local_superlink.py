@@ -48,9 +48,12 @@ class LaunchError(RuntimeError):
 
 @dataclass(frozen=True)
 class SuperLink:
-    """A running SuperLink: the environment `flwr` finds it by, and its name in Flower's configuration if it is one
-    that devices have joined; None for a private one, which simulates its agents. `check` raises LaunchError if a
-    private one has ended."""
+    """A running SuperLink.
+
+    `environment` lets `flwr` find it. `connection` is its name in Flower's configuration if devices have
+    joined it, and None for a private one, which simulates its agents. `check` raises LaunchError if a private
+    one has exited.
+    """
 
     environment: dict[str, str]
     connection: str | None = None
@@ -59,30 +62,30 @@ class SuperLink:
 
 @contextmanager
 def private_superlink(folder: Path = APP_FOLDER) -> Iterator[SuperLink]:
-    """A SuperLink in simulation mode on a free loopback port, stopped at the end, and killed if we are killed.
+    """Run a simulation SuperLink on a free loopback port. It stops with the block, and dies with this process.
 
     `folder` is the working folder of simulations, from which simulated apps may import.
     """
     with temporary_folder("symphony-") as temporary:
-        home, address = temporary.path, f"127.0.0.1:{_free_port()}"
+        home, address = temporary.path, f"127.0.0.1:{_find_free_port()}"
         credential, _ = credentials(home)
         private_file(home / "secret", secrets.token_bytes(32))
         hand_to_flower(credential, home, address)
         _configure(home, address)
-        environment = _environment(home)
+        environment = _build_environment(home)
         command = [*PYTHON, "-m", "strategies.superlink.private", "--operator", str(credential)]
         command += ["--secret", str(home / "secret"), "--port", address.rpartition(":")[2]]
         process = _start([*command, "--folder", str(folder)], environment, home / LOG)
         try:
             temporary.end_with_us(process)  # Ray leaves agents behind
             _wait_until_healthy(process, home / LOG, address)
-            yield SuperLink(environment, check=partial(_check_runs, process, home / LOG))
+            yield SuperLink(environment, check=partial(_check_running, process, home / LOG))
         finally:
             stop(process)
 
 
 def _configure(home: Path, address: str) -> None:
-    """By its address, `flwr` takes this SuperLink or none; were it away, `:local:` would start one without credentials.
+    """Point `flwr` at this SuperLink's address. If it were down, `:local:` would start one without credentials.
 
     TOML's basic strings are JSON's.
     """
@@ -92,8 +95,8 @@ def _configure(home: Path, address: str) -> None:
     )
 
 
-def _environment(home: Path) -> dict[str, str]:
-    # A run of ours is on a Ray of its own, whatever cluster the user works with otherwise.
+def _build_environment(home: Path) -> dict[str, str]:
+    # Build the SuperLink's environment. Runs use their own Ray, regardless of the user's `RAY_ADDRESS`.
     inherited = {name: value for name, value in build_child_environment().items() if name != "RAY_ADDRESS"}
     return {
         **inherited,
@@ -102,8 +105,8 @@ def _environment(home: Path) -> dict[str, str]:
         "FLWR_DISABLE_UPDATE_CHECK": "1",
         "FLWR_TELEMETRY_ENABLED": "0",
         "RAY_DEDUP_LOGS": "0",
-        "TMPDIR": str(home),  # what processes that are killed leave goes with it
-        # What else protects Ray is set where it is started: clients/flower_patches/ray_security.py.
+        "TMPDIR": str(home),  # files left by killed processes are removed with it
+        # Ray's other protections are set where it starts: clients/flower_patches/ray_security.py.
         "RAY_TMPDIR": str(home),
         # One thread per agent: two under contention were several times slower than one.
         "OMP_NUM_THREADS": "1",
@@ -128,7 +131,7 @@ def _start(command: list[str], environment: dict[str, str], log: Path) -> subpro
         )
 
 
-def _free_port() -> int:
+def _find_free_port() -> int:
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         return int(probe.getsockname()[1])
@@ -138,7 +141,7 @@ def _wait_until_healthy(process: subprocess.Popen[bytes], log: Path, address: st
     direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     deadline = time.monotonic() + STARTUP_SECONDS
     while time.monotonic() < deadline:
-        _check_runs(process, log)
+        _check_running(process, log)
         try:
             with direct.open(f"http://{address}/health", timeout=1):
                 return
@@ -147,22 +150,24 @@ def _wait_until_healthy(process: subprocess.Popen[bytes], log: Path, address: st
     raise LaunchError(f"Flower's SuperLink did not respond within {STARTUP_SECONDS:g} s")
 
 
-def _check_runs(process: subprocess.Popen[bytes], log: Path) -> None:
-    """Raises LaunchError, with the last that was logged; one that was killed has said nothing about it."""
+def _check_running(process: subprocess.Popen[bytes], log: Path) -> None:
+    """Raise LaunchError if the SuperLink has exited, with its last log lines unless it was killed."""
     code = process.poll()
     if code is None:
         return
     lines = log.read_text(errors="replace").strip().splitlines() if code >= 0 else []
-    told = len(lines) > 0 and lines[-1].startswith("Error: ")  # by a program of ours, in one line
-    why = lines[-1].removeprefix("Error: ") if told else " ".join(lines[-3:])
-    raise LaunchError(f"Flower's SuperLink {how_ended(code)}" + (f": {why}" if why else ""))
+    is_own_error = len(lines) > 0 and lines[-1].startswith(
+        "Error: "
+    )  # our programs report errors in one line
+    reason = lines[-1].removeprefix("Error: ") if is_own_error else " ".join(lines[-3:])
+    raise LaunchError(f"Flower's SuperLink {how_ended(code)}" + (f": {reason}" if reason else ""))
 
 
 def stop(process: subprocess.Popen[Any]) -> None:
-    """Ask, then insist; the whole process group, so that no simulation goes on without us."""
-    for sign in (signal.SIGTERM, signal.SIGKILL):
+    """Terminate, then kill, the whole process group, so that no simulation outlives this process."""
+    for signum in (signal.SIGTERM, signal.SIGKILL):
         try:
-            os.killpg(process.pid, sign)
+            os.killpg(process.pid, signum)
         except ProcessLookupError:
             break
         try:

@@ -1,4 +1,4 @@
-"""The machine, commit and command of a run: what is needed to repeat it."""
+"""The machine, commit and command of a run, which are needed to reproduce it."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ PACKAGES = ("flwr", "ray", "torch", "transformers", "peft", "trl", "numpy", "mlf
 
 
 def machine(checkout: Path) -> dict[str, str]:
-    """Name -> value, for people: commit, versions, processor, memory, date."""
+    """Describe this machine for display: date, commit, versions, CPU and memory."""
     memory = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / 2**30
     return {
         "date": datetime.now(UTC).strftime("%Y-%m-%d %H:%M UTC"),
@@ -30,20 +30,21 @@ def machine(checkout: Path) -> dict[str, str]:
 
 
 def origin(checkout: Path) -> dict[str, str]:
-    """Where a run comes from: `command`, `user`, `commit` and `machine`, for those who find it later.
+    """Return a run's provenance: `command`, `user`, `commit` and `machine`.
 
-    The run's own process cannot tell: Flower runs a copy of the checkout, under a command of its own.
+    The run's own process cannot determine these, because Flower runs a copy of the checkout under its own
+    command.
     """
     program, *words = sys.argv or ["python"]
     return {
         "command": shlex.join([Path(program).name or "python", *words]),
-        "user": _user(),
+        "user": _get_user(),
         "commit": commit(checkout),
         "machine": processor(),
     }
 
 
-def _user() -> str:
+def _get_user() -> str:
     try:
         return getpass.getuser()
     except (KeyError, OSError):  # a container may run under a number without a name
@@ -51,7 +52,7 @@ def _user() -> str:
 
 
 def commit(checkout: Path) -> str:
-    """The commit of a checkout, with a word where files differ from it; "unknown" where there is no git."""
+    """Return a checkout's commit, marked if files differ from it; "unknown" without git."""
     try:
         head = _git(checkout, "rev-parse", "--show-toplevel", "HEAD")
         # An installed package may lie in a virtual environment inside a checkout of something else.
@@ -68,7 +69,7 @@ def _git(checkout: Path, *words: str) -> subprocess.CompletedProcess[str]:
 
 
 def processor() -> str:
-    """Its name where the system tells it, and the number of its cores."""
+    """Return the CPU's name, if the system reports it, and its number of cores."""
     name = platform.processor() or platform.machine()
     file = Path("/proc/cpuinfo")
     if file.is_file():

@@ -1,4 +1,4 @@
-"""What Linux is told about a process: when it dies, and how it is known. Nothing happens on other systems."""
+"""Linux's prctl: a process's parent-death signal and name. On other systems these do nothing."""
 
 from __future__ import annotations
 
@@ -12,22 +12,24 @@ PR_SET_PDEATHSIG, PR_SET_DUMPABLE, PR_SET_NAME = 1, 4, 15
 
 
 def die_with_parent(sign: signal.Signals) -> Callable[[], None] | None:
-    """For `subprocess.Popen(preexec_fn=...)`: the kernel sends the program this signal when we die, even when we are
-    killed by SIGKILL. None elsewhere."""
+    """Return a `preexec_fn` that makes the kernel signal the child when this process dies, even by SIGKILL.
+
+    Return None on other systems than Linux.
+    """
     return partial(end_with_parent, sign) if sys.platform == "linux" else None
 
 
 def end_with_parent(sign: signal.Signals) -> None:
-    """The kernel sends this process the signal when its parent is gone."""
-    _tell_kernel(PR_SET_PDEATHSIG, sign)
+    """Ask the kernel to send this process the signal when its parent exits."""
+    _call_prctl(PR_SET_PDEATHSIG, sign)
 
 
 def go_as(program: str) -> None:
-    """A forked process is known by this name from here on, and its user may look into it as into a new one."""
-    _tell_kernel(PR_SET_NAME, program.encode())
-    _tell_kernel(PR_SET_DUMPABLE, 1)
+    """Rename a forked process and make it dumpable, so that its user can inspect it like a new one."""
+    _call_prctl(PR_SET_NAME, program.encode())
+    _call_prctl(PR_SET_DUMPABLE, 1)
 
 
-def _tell_kernel(option: int, value: int | bytes) -> None:
+def _call_prctl(option: int, value: int | bytes) -> None:
     if sys.platform == "linux":
         ctypes.CDLL(None).prctl(option, value)

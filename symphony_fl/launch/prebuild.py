@@ -33,28 +33,30 @@ def missing(name: str) -> bool:
 
 def missing_start(recipe: Recipe, cache: Path | None = None) -> bool:
     """Return whether the recipe needs a bootstrapped initial adapter that is neither cached nor shipped."""
-    names = {start_name(recipe, agent) for agent in _one_of_each_rank(recipe)} - {""}
-    return chosen_device(recipe.model.device) == "cpu" and any(_no_folder(name, cache) for name in names)
+    names = {start_name(recipe, agent) for agent in _pick_one_per_rank(recipe)} - {""}
+    return chosen_device(recipe.model.device) == "cpu" and any(_is_missing(name, cache) for name in names)
 
 
 def build(recipe_json: str) -> None:
-    """What is missing of this recipe, whole or not at all."""
+    """Build the recipe's missing model and initial adapter, each atomically."""
     from symphony_fl.learning.model.base_model import ensure_built  # loads torch
 
     recipe = recipe_from_json(recipe_json, files=True)
     ensure_built(recipe.model.name)
     if missing_start(recipe):
-        for agent in _one_of_each_rank(recipe):
+        for agent in _pick_one_per_rank(recipe):
             recipe_start(recipe, recipe_policy(recipe, agent), agent)
 
 
-def _one_of_each_rank(recipe: Recipe) -> list[int]:
+def _pick_one_per_rank(recipe: Recipe) -> list[int]:
     return list({agent_rank(recipe, agent): agent for agent in range(recipe.agents)}.values())
 
 
 @contextmanager
 def built_meanwhile(recipe: Recipe, environment: dict[str, str], progress: Progress) -> Iterator[None]:
-    """The agents, who need what is built, wait for the lock of its builder; if this process fails, one of them does it.
+    """Build the missing model or initial adapter in a background process during the block.
+
+    The agents wait for the builder's lock. If that process fails, one of them builds instead.
 
     Parameters
     ----------
@@ -63,7 +65,7 @@ def built_meanwhile(recipe: Recipe, environment: dict[str, str], progress: Progr
     environment
         Of the run; the builder ends with the launcher that it names.
     progress
-        Told if there is something to build.
+        Called if there is something to build.
     """
     if recipe.model.quantization != "none" and chosen_device(recipe.model.device) == "cpu":
         progress("the first 4-bit run of a model quantizes it: up to a minute per billion parameters")
@@ -93,7 +95,7 @@ def built_meanwhile(recipe: Recipe, environment: dict[str, str], progress: Progr
         stop(process)
 
 
-def _no_folder(name: str, cache: Path | None) -> bool:
-    found = (models_folder() if cache is None else cache).glob(f"{name}-*")
+def _is_missing(name: str, cache: Path | None) -> bool:
+    cached = (models_folder() if cache is None else cache).glob(f"{name}-*")
     shipped = any(entry.startswith(f"{name}-") for entry in list_shipped())
-    return not shipped and not any(path.is_dir() for path in found)
+    return not shipped and not any(path.is_dir() for path in cached)

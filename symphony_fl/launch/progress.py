@@ -16,7 +16,8 @@ MARK = "symphony: "
 STEP = "symphony step: "
 FIGURES = ("reward", "accuracy", "sent")  # of a round: means over agents; `sent` in bytes
 MOST = 1_000_000_000
-# Flower's level stands before a line; an agent's words may stand further on in one, and are no step.
+# A line may start with Flower's log level. A step further on in a line could be an agent's text, and is
+# ignored.
 _LINE = re.compile(r"^(?:\x1b\[[0-9;]*m)?(?:[A-Z]+ *(?:\x1b\[[0-9;]*m)? *: +)?" + STEP + r"(\{.*\})\s*$")
 
 STARTING = {
@@ -36,12 +37,12 @@ ROUND = {"train": "have trained", "evaluate": "are evaluated"}
 
 @dataclass(frozen=True)
 class Step:
-    """Something that happened in a run.
+    """A progress event of a run.
 
     Attributes
     ----------
     stage
-        A key of `STARTING` or `ROUND`, or "figures": a round is over.
+        A key of `STARTING` or `ROUND`, or `FIGURES_STAGE` when a round is over.
     done, of
         Agents that are through with the stage, and how many there are.
     round, rounds
@@ -62,50 +63,50 @@ class Step:
     details: tuple[str, ...] = ()
 
     def line(self) -> str:
-        """What is logged."""
+        """Return the log line for this step."""
         return STEP + json.dumps({name: value for name, value in asdict(self).items() if value})
 
 
 Progress = Callable[[str], None]
-"""Takes a line that is for people."""
+"""A receiver of user-facing lines."""
 Steps = Callable[[Step], None]
 
 
 def no_steps(step: Step) -> None:
-    """For those who watch lines only."""
+    """Ignore a step, for callers that only show lines."""
 
 
 def read_step(line: str) -> Step | None:
-    """The step that a line of a log holds, if it is one and well formed."""
-    found = _LINE.match(line)
-    if found is None:
+    """Parse the step in a log line; None if there is none or it is malformed."""
+    match = _LINE.match(line)
+    if match is None:
         return None
     try:
-        values = json.loads(found.group(1))
+        values = json.loads(match.group(1))
     except (ValueError, RecursionError):
         return None
     stage = values.pop("stage", None)
-    figures = values.pop("figures", {})
+    metrics = values.pop("figures", {})
     if (
         not isinstance(stage, str)
         or stage not in {*STARTING, *ROUND, FIGURES_STAGE}
-        or not isinstance(figures, dict)
+        or not isinstance(metrics, dict)
     ):
         return None
-    if set(values) - {"done", "of", "round", "rounds"} or set(figures) - set(FIGURES):
+    if set(values) - {"done", "of", "round", "rounds"} or set(metrics) - set(FIGURES):
         return None
     if not all(type(value) is int and 0 <= value <= MOST for value in values.values()):
         return None
     if not all(
         type(value) in (int, float) and math.isfinite(value) and abs(value) < 1e15
-        for value in figures.values()
+        for value in metrics.values()
     ):
         return None
-    return Step(stage, figures=figures, **values)
+    return Step(stage, figures=metrics, **values)
 
 
 def pass_on(line: str, progress: Progress, steps: Steps) -> None:
-    """Give a line of a log to whom it is meant for."""
+    """Route a log line to `steps` or `progress`."""
     step = read_step(line)
     if step is not None:
         steps(step)
@@ -120,11 +121,11 @@ class Watch:
         self.step: Step | None = None
         self.network = Step(NETWORK)
         self.figures: dict[str, float] = {}
-        self.round = 0  # that is over
+        self.round = 0  # the last finished round
         self.rounds = 0
         self._since = now
-        self._began: tuple[float, int] | None = None  # when the first rounds were over, and how many
-        self._newest = now  # when the newest was
+        self._began: tuple[float, int] | None = None  # time and number of the first finished round
+        self._newest = now  # time of the newest finished round
 
     def hear(self, step: Step, now: float) -> bool:
         """Record a step, and return whether it begins another stage or round."""
@@ -140,16 +141,17 @@ class Watch:
             return False
         if step.stage in ("app", "processes"):  # a display may show several runs
             self._began, self.round = None, 0
-        known = self.step
+        previous = self.step
         self.step = step
         self.rounds = step.rounds or self.rounds
-        new = known is None or (known.stage, known.round) != (step.stage, step.round)
+        new = previous is None or (previous.stage, previous.round) != (step.stage, step.round)
         if new:
             self._since = now
         return new
 
     def _advance(self, step: Step, now: float) -> None:
-        # Without a round barrier, an evaluated round's metrics may follow those of later rounds.
+        # Advance to a finished round. Without a barrier, an evaluated round's metrics may follow later
+        # rounds'.
         if self._began is None or step.round > self.round:
             self.round, self.rounds, self._newest = step.round, step.rounds, now
             self._began = self._began or (now, step.round)
@@ -172,7 +174,7 @@ class Watch:
         if self.network.problem:
             return f"last known: {self.what()}; server {self.network.problem}"
         return ", ".join(
-            part for part in (self.what(), f"{now - self._since:.0f} s", self._left(now)) if part
+            part for part in (self.what(), f"{now - self._since:.0f} s", self._format_time_left(now)) if part
         )
 
     def what(self) -> str:
@@ -192,7 +194,7 @@ class Watch:
         return f"{where}: {step.done} of {step.of} agents {ROUND[step.stage]}"
 
     def share(self) -> float:
-        """How much of the rounds is over, from 0 to 1."""
+        """Return the completed fraction of the rounds, from 0 to 1."""
         if not self.rounds:
             return 0.0
         step, part = self.step, 0.0
@@ -210,10 +212,10 @@ class Watch:
         ):
             return None
         began, before = self._began
-        each = (self._newest - began) / (self.round - before)
-        return max(0.0, each * (self.rounds - self.round) - (now - self._newest))
+        seconds_per_round = (self._newest - began) / (self.round - before)
+        return max(0.0, seconds_per_round * (self.rounds - self.round) - (now - self._newest))
 
-    def _left(self, now: float) -> str:
+    def _format_time_left(self, now: float) -> str:
         left = self.left(now)
         return f"about {duration(left)} left" if left else ""
 
@@ -229,17 +231,17 @@ def format_age(seconds: float | None) -> str:
 
 
 def duration(seconds: float) -> str:
-    """For people: seconds, from two minutes on minutes."""
+    """Format a duration in seconds, or in minutes from two minutes on."""
     return f"{seconds:.0f} s" if seconds < 120 else f"{seconds / 60:.0f} min"
 
 
 def counted(count: int, what: str) -> str:
-    """`1 round`, `2 rounds`."""
+    """Format a count with its noun: `1 round`, `2 rounds`."""
     return f"{count:,} {what}{'s' * (count != 1)}"
 
 
 def figures_line(figures: Mapping[str, float]) -> str:
-    """The figures that there are."""
+    """Format the available metrics as one line."""
     parts = [f"{name} {figures[name]:.3f}" for name in ("reward", "accuracy") if name in figures]
     if "sent" in figures:
         parts.append(f"{figures['sent'] / 1000:.1f} kB sent")

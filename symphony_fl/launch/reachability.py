@@ -86,13 +86,13 @@ def describe_network(folder: Path, rounds: int, now: float) -> Step:
 
 def _list_agents(state: AutonomousState, now: float) -> list[str]:
     """Describe the agents; in a large network, those that have been silent longest."""
-    listed = sorted(state.agents, key=lambda number: state.agents[number].contact)[:MAX_LISTED]
+    listed = sorted(state.agents, key=lambda agent_id: state.agents[agent_id].contact)[:MAX_LISTED]
     lines = []
-    for number in sorted(listed):
-        agent = state.agents[number]
+    for agent_id in sorted(listed):
+        agent = state.agents[agent_id]
         seen = format_age(now - agent.contact if agent.contact else None)
         lines.append(
-            f"agent {number}: {agent.phase}, round {agent.round}, backlog {agent.backlog}, seen {seen}"
+            f"agent {agent_id}: {agent.phase}, round {agent.round}, backlog {agent.backlog}, seen {seen}"
         )
     if others := len(state.agents) - len(listed):
         lines.append(f"{others} more in `symphony status`")

@@ -1,7 +1,7 @@
-"""The two ways a run can go: through Flower's processes (`flower.py`), or in one process with a pool of workers.
+"""The two runtimes: Flower's processes (`flower.py`), or one process with a pool of workers.
 
-Both give the same adapters. In-process there is no SuperLink and no Ray, so nothing is measured of those; the program
-is `strategies/in_process.py`, which is started here, never imported.
+Both give the same adapters. The in-process runtime has neither SuperLink nor Ray, so their costs are not
+measured. Its program is `strategies/in_process.py`, which is started here, never imported.
 """
 
 from __future__ import annotations
@@ -30,7 +30,9 @@ LOG = "run.log"
 
 
 class Runner(Protocol):
-    """One run of a checked recipe in a folder, new or to be resumed; its result. Raises LaunchError, RecipeError."""
+    """A callable that starts or resumes a checked recipe and returns its result. Raises LaunchError,
+    RecipeError.
+    """
 
     def __call__(
         self, recipe: Recipe, folder: Path, progress: Progress, *, steps: Steps = ...
@@ -39,7 +41,7 @@ class Runner(Protocol):
 
 @contextmanager
 def runner(runtime: str, steps: Steps = no_steps) -> Iterator[Runner]:
-    """What runs recipes, one or several at a time, as long as this lasts; `steps` hears of its start and end."""
+    """Yield a runner for one or several concurrent runs. `steps` receives its start and stop."""
     if runtime == IN_PROCESS:
         local = InProcess()
         try:
@@ -54,7 +56,7 @@ def runner(runtime: str, steps: Steps = no_steps) -> Iterator[Runner]:
 
 
 class InProcess:
-    """Runs in processes of their own, which end with us."""
+    """A runner whose runs are child processes that end with this one."""
 
     def __init__(self) -> None:
         self._running: list[subprocess.Popen[str]] = []
@@ -62,7 +64,7 @@ class InProcess:
     def run(
         self, recipe: Recipe, folder: Path, progress: Progress, *, steps: Steps = no_steps
     ) -> dict[str, Any]:
-        """One run of a checked recipe in `folder`, new or to be resumed; its result as the server's side wrote it.
+        """Start or resume a checked recipe in `folder`, and return the result that the server wrote.
 
         Raises
         ------
@@ -89,12 +91,12 @@ class InProcess:
             self._running.remove(process)
         result = launch.read_result()
         if status or not result:
-            why = last_error(log, before) if status else "it was stopped externally"
-            raise LaunchError(f"run ended with status {status}; {why}; log: {log}")
+            reason = last_error(log, before) if status else "it was stopped externally"
+            raise LaunchError(f"run ended with status {status}; {reason}; log: {log}")
         return result
 
     def stop(self) -> None:
-        """End what other threads still run."""
+        """Stop the runs that other threads have started."""
         for process in list(self._running):
             stop(process)
 
@@ -102,7 +104,7 @@ class InProcess:
 def _start(folder: Path, recipe_file: Path) -> subprocess.Popen[str]:
     return subprocess.Popen(
         [*PYTHON, "-m", "strategies.in_process", str(folder), str(recipe_file)],
-        env=_environment(),
+        env=_build_environment(),
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
@@ -112,7 +114,7 @@ def _start(folder: Path, recipe_file: Path) -> subprocess.Popen[str]:
 
 
 def _follow(process: subprocess.Popen[str], log: Path, progress: Progress, steps: Steps) -> None:
-    """Put what the process says into a file; what is meant for people goes to `progress` and `steps`."""
+    """Append the process's output to a file, and pass user-facing lines to `progress` and `steps`."""
     assert process.stdout is not None
     with open(log, "a", encoding="utf-8", opener=private_opener) as file, process.stdout:
         for line in process.stdout:
@@ -122,11 +124,11 @@ def _follow(process: subprocess.Popen[str], log: Path, progress: Progress, steps
 
 
 def cores() -> int:
-    """Processors this process may use."""
+    """Return the number of CPUs that this process may use."""
     return count_cores()
 
 
-def _environment() -> dict[str, str]:
+def _build_environment() -> dict[str, str]:
     return {
         **build_child_environment(),
         # OpenMP's threads do not survive a fork. Workers raise the count afterwards.

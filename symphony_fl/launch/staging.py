@@ -1,7 +1,8 @@
-"""A copy of the app that holds only what Flower bundles of it.
+"""A copy of the app with only the files that Flower bundles.
 
-`flwr run` walks the whole app folder before it drops what does not belong in the bundle. In a checkout that includes
-the virtual environment: 63,097 files and 11 CPU seconds per run, where a copy of the sources takes 2.
+`flwr run` walks the whole app folder before it drops the files that do not belong in the bundle. In a
+checkout that includes the virtual environment: 63,097 files and 11 CPU seconds per run, where a copy of the
+sources takes 2.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ NAME = "app"  # Flower rejects app folders with underscores in their names, and 
 
 @contextmanager
 def staged(app: Path) -> Iterator[Path]:
-    """A folder to launch `app` from, removed at the end: Flower has uploaded the bundle when `flwr run` returns."""
+    """Yield a temporary copy of `app` to launch from. Flower has uploaded the bundle when `flwr run` returns."""
     with temporary_folder("symphony-app-") as folder:
         copy = folder.path / NAME
         copy.mkdir()

@@ -1,4 +1,4 @@
-"""The tie between the command that launched a run and the run's ServerApp: the latter does not outlive the former."""
+"""A watchdog that keeps a run's ServerApp from outliving the command that launched it."""
 
 from __future__ import annotations
 
@@ -11,18 +11,18 @@ LAUNCHER = "SYMPHONY_LAUNCHER"  # environment variable: our process id, for the 
 
 
 def die_with_launcher(grace: float = 0.0) -> None:
-    """Called by the ServerApp: end this process soon after the launcher that started it is gone.
+    """End this process soon after its launcher exits. The ServerApp calls this.
 
-    The SuperLink dies with the launcher, but a simulation it started would go on, unseen, in the same homes.
-    `grace`: seconds that it has after a SIGTERM, to close its books. Does nothing under plain `flwr run`, which leaves
-    its runs to the SuperLink.
+    The SuperLink dies with the launcher, but a simulation that it started would continue unseen in the same
+    state directories. `grace` is the time in seconds after a SIGTERM to close the run. This does nothing
+    under plain `flwr run`, which leaves its runs to the SuperLink.
     """
     launcher = os.environ.get(LAUNCHER)
     if launcher is None:
         return
 
     def watch() -> None:
-        while _alive(int(launcher)):
+        while _is_alive(int(launcher)):
             time.sleep(0.5)
         if grace:
             os.kill(os.getpid(), signal.SIGTERM)
@@ -32,7 +32,7 @@ def die_with_launcher(grace: float = 0.0) -> None:
     threading.Thread(target=watch, name="launcher-watch", daemon=True).start()
 
 
-def _alive(process: int) -> bool:
+def _is_alive(process: int) -> bool:
     try:
         os.kill(process, 0)
     except ProcessLookupError:

@@ -9,7 +9,7 @@ import pytest
 
 from symphony_fl.config.recipe import RecipeError, load_recipe
 from symphony_fl.launch.feasible import check_simulated
-from symphony_fl.launch.flower import _flwr_says, prepare_folder, run_recipe, simulation_of, started
+from symphony_fl.launch.flower import _stream_flwr, prepare_folder, run_recipe, simulation_of, started
 from symphony_fl.launch.local_superlink import LaunchError, SuperLink
 from symphony_fl.launch.run_directory import open_launch
 
@@ -78,7 +78,7 @@ def test_a_flwr_that_is_silent_ends_with_the_command_that_reads_it() -> None:
     here = SuperLink(dict(os.environ))
     with (
         pytest.raises(SystemExit),
-        _flwr_says(here, ["sh", "-c", "echo up; exec sleep 1000"]) as lines,
+        _stream_flwr(here, ["sh", "-c", "echo up; exec sleep 1000"]) as lines,
     ):
         assert next(iter(lines)) == "up\n"
         raise SystemExit
