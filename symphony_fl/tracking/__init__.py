@@ -1,8 +1,8 @@
-"""What a run tells its tracking store, MLflow's if nothing else is said, and what is read back.
+"""Logging runs to a tracking store, MLflow by default, and reading them back.
 
-tracker.py           what is told, and every metric's name; spool.py: on disk first
-destination.py       selects the store and experiment
-delivery.py          a thread empties the spool; replay.py: later, and for runs that were killed
-stores.py            into which store: mlflow_store.py, or files: tensorboard_store.py, wandb_store.py
-runs.py              runs read back from MLflow, as mlflow_runs.py finds them
+tracker.py      the logging interface and every metric's name; spool.py: the local log that it writes first
+destination.py  selects the store and experiment
+delivery.py     a thread that empties the spool; replay.py: later delivery, also for killed runs
+stores.py       the stores: mlflow_store.py, or files: tensorboard_store.py, wandb_store.py
+runs.py         runs read back from MLflow; mlflow_runs.py: the queries behind it
 """

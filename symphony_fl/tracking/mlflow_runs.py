@@ -1,4 +1,4 @@
-"""Runs as MLflow has them: read, never changed."""
+"""Read-only queries of MLflow's runs."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class StoredRun:
 
 
 def find_runs(uri: str, experiment: str) -> list[StoredRun]:
-    """The parent runs of an experiment, oldest first; none where there is no such experiment.
+    """Return an experiment's parent runs, oldest first; none if it does not exist.
 
     Raises
     ------
@@ -36,14 +36,18 @@ def find_runs(uri: str, experiment: str) -> list[StoredRun]:
         The store cannot be read.
     """
     with reaching(uri):
-        client = _reader(uri)
-        found = client.get_experiment_by_name(experiment)
-        runs = [] if found is None else search(client, found.experiment_id, "tags.kind = 'run'")
-    return sorted(map(_stored, runs), key=lambda run: run.started)
+        client = _create_reader(uri)
+        stored_experiment = client.get_experiment_by_name(experiment)
+        runs = (
+            []
+            if stored_experiment is None
+            else search(client, stored_experiment.experiment_id, "tags.kind = 'run'")
+        )
+    return sorted(map(_convert_run, runs), key=lambda run: run.started)
 
 
 def metric_series(uri: str, run: str, name: str) -> dict[int, float]:
-    """Step -> the value measured last, of one metric of a run.
+    """Return the last value of a run's metric at each step.
 
     Raises
     ------
@@ -51,11 +55,11 @@ def metric_series(uri: str, run: str, name: str) -> dict[int, float]:
         The store cannot be read.
     """
     with reaching(uri):
-        points = _reader(uri).get_metric_history(run, name)
+        points = _create_reader(uri).get_metric_history(run, name)
     return {point.step: point.value for point in sorted(points, key=lambda item: (item.step, item.timestamp))}
 
 
-def _reader(uri: str) -> MlflowClient:
+def _create_reader(uri: str) -> MlflowClient:
     os.environ.setdefault(TIMEOUT, "30")
     os.environ.setdefault(RETRIES, "1")
     if (file := sqlite_file(uri)) and not file.exists():
@@ -63,7 +67,7 @@ def _reader(uri: str) -> MlflowClient:
     return create_client(uri)
 
 
-def _stored(run: Any) -> StoredRun:
+def _convert_run(run: Any) -> StoredRun:
     info, data = run.info, run.data
     params = dict(data.params)
     if "rounds" in params:  # a resumed run may have been extended

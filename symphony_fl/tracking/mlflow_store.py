@@ -1,4 +1,4 @@
-"""The tracking store, MLflow's: spools are emptied into it. `mlflow_runs.py` reads what is there."""
+"""The MLflow tracking store, which receives spools. `mlflow_runs.py` reads from it."""
 
 from __future__ import annotations
 
@@ -20,39 +20,39 @@ from symphony_fl.storage.folders import SQLITE, locked, made, safe_name, sqlite_
 from symphony_fl.tracking.spool import PARENT, Entry, StoreAway
 
 LOG = logging.getLogger("symphony_fl.tracking.mlflow_store")
-MAKE_SECONDS = 300.0  # for which a store may be under way in another process; 3 s of CPU
-KEY = "symphony_key"  # tag by which a run is found that may have been made already
-# Tag of an experiment that decides what MLflow's page opens with. Without it that is the traces of language model
-# applications, of which we have none.
+MAKE_SECONDS = 300.0  # timeout while another process creates the store, which takes 3 CPU-seconds
+KEY = "symphony_key"  # tag that identifies an already created run
+# The experiment tag that selects MLflow's default view. Without it, MLflow opens on LLM traces, which we do
+# not log.
 KIND, TRAINING = "mlflow.experimentKind", "custom_model_development"
 TIMEOUT, RETRIES = "MLFLOW_HTTP_REQUEST_TIMEOUT", "MLFLOW_HTTP_REQUEST_MAX_RETRIES"
-PARAMS, METRICS = 100, 1000  # of one request; MLflow admits no more
-# Of the statuses from 400 to 499, those that are not the entry's fault: a proxy says 404 while what is behind it is
-# away, and so does a store that has lost the run.
+PARAMS, METRICS = 100, 1000  # MLflow's limits per request
+# Client errors that are not the record's fault. A proxy answers 404 while its backend is down, and so does a
+# store that has lost the run.
 TRY_AGAIN = (401, 403, 404, 408, 409, 429)
 
 
 class MLflowStore:
-    """Takes entries of a spool, any of them twice without harm.
+    """Applies a spool's records to MLflow, idempotently.
 
     Parameters
     ----------
     uri : of the MLflow store
-    state : of the spool: `runs`, name -> MLflow's id; `refused`, entries that it will never take
+    state : of the spool: `runs`, name -> MLflow's id; `refused`, the count of permanently rejected records
     """
 
     def __init__(self, uri: str, state: dict[str, Any]) -> None:
         self.uri = uri
         self._state = state
         self._client: MlflowClient | None = None
-        self._patience = os.environ.get(TIMEOUT)  # the user's word, if there is one
+        self._user_timeout = os.environ.get(TIMEOUT)  # the user's setting, if any
 
     def reach(self, patience: int) -> None:
-        """Before entries are brought: requests that are not answered in `patience` seconds fail from now on.
+        """Connect to the store, and set the request timeout to `patience` seconds.
 
         MLflow would ask seven times, for two minutes each.
         """
-        os.environ[TIMEOUT] = self._patience or str(patience)
+        os.environ[TIMEOUT] = self._user_timeout or str(patience)
         os.environ.setdefault(RETRIES, "0")
         os.environ.setdefault("MLFLOW_SUPPRESS_PRINTING_URL_TO_STDOUT", "true")
         if self._client is None:
@@ -61,33 +61,33 @@ class MLflowStore:
                 self._client = create_client(self.uri)
 
     def apply(self, entries: Sequence[Entry], folder: Path) -> None:
-        """Bring one entry, or several that all are metrics.
+        """Apply one record, or a batch of metric records.
 
         Raises
         ------
         StoreAway
-            They are to be brought again.
+            They must be applied again later.
         """
         first = entries[0]
         try:
             if first["do"] == "metrics":
-                self._bring_metrics(entries)
+                self._log_metrics(entries)
             else:
-                self._bring(first, folder)
+                self._apply_entry(first, folder)
         except (MlflowException, OSError) as error:
             status = error.get_http_status_code() if isinstance(error, MlflowException) else 500
             if first["do"] == "create" or not 400 <= status < 500 or status in TRY_AGAIN:
                 raise _describe_outage(self.uri, error) from None
             if len(entries) == 1:
-                self._refused(first, str(error))
+                self._record_rejection(first, str(error))
                 return
-            for entry in entries:  # one that is refused must not take the others along
+            for entry in entries:  # one rejected record must not fail the others
                 self.apply([entry], folder)
 
     def close(self) -> None:
-        """MLflow has no connection to close."""
+        """Do nothing; MLflow has no connection to close."""
 
-    def _bring(self, entry: Entry, folder: Path) -> None:
+    def _apply_entry(self, entry: Entry, folder: Path) -> None:
         client = self._client
         assert client is not None
         if entry["do"] == "create":
@@ -109,23 +109,23 @@ class MLflowStore:
             if path.is_file():
                 client.log_artifact(run, str(path), entry["folder"])
             else:
-                self._refused(entry, f"{path} no longer exists")
+                self._record_rejection(entry, f"{path} no longer exists")
 
-    def _bring_metrics(self, entries: Sequence[Entry]) -> None:
-        """As few requests as can be: MLflow takes as long for one number as for some hundred."""
+    def _log_metrics(self, entries: Sequence[Entry]) -> None:
+        """Log metrics in as few requests as possible, since one value takes MLflow as long as hundreds."""
         client = self._client
         assert client is not None
-        found: dict[str, list[Metric]] = defaultdict(list)
+        by_run: dict[str, list[Metric]] = defaultdict(list)
         for entry in entries:
-            found[entry["run"]] += [
+            by_run[entry["run"]] += [
                 Metric(name, value, entry["at"], entry["step"]) for name, value in entry["values"].items()
             ]
-        for run, metrics in found.items():
+        for run, metrics in by_run.items():
             for start in range(0, len(metrics), METRICS):
                 client.log_batch(self._state["runs"][run], metrics[start : start + METRICS])
 
     def _create(self, client: MlflowClient, entry: Entry) -> None:
-        """The parent run and its children, those of them that were not made before."""
+        """Create the parent run and its children, except those that already exist."""
         experiment = experiment_id(client, self.uri, entry["experiment"])
         runs = {
             run.data.tags.get("agent", PARENT): run.info.run_id
@@ -135,25 +135,27 @@ class MLflowStore:
         for name, tags in entry["runs"].items():  # the parent comes first
             if name not in runs:
                 link = {} if name == PARENT else {"mlflow.parentRunId": runs[PARENT]}
-                found = client.create_run(
+                created = client.create_run(
                     experiment, start_time=entry["at"], tags=tags | {KEY: entry["key"]} | link
                 )
-                runs[name] = found.info.run_id
-            if name == PARENT:  # before its agents' runs: without its recipe a killed run says nothing
+                runs[name] = created.info.run_id
+            if name == PARENT:  # before the children, so that a killed run still has its recipe
                 for start in range(0, len(params), PARAMS):
                     client.log_batch(runs[PARENT], params=params[start : start + PARAMS])
         self._state |= {"runs": runs, "experiment": experiment}
 
     def _log_adapter(self, client: MlflowClient, run: str, entry: Entry, folder: Path) -> None:
-        """As a model that the run produced; one of an earlier end of the same run stays, with its own step."""
+        """Log an adapter as a model of the run. One from an earlier end of the same run remains, with its own
+        step.
+        """
         if not folder.is_dir():
-            self._refused(entry, f"{folder} no longer exists")
+            self._record_rejection(entry, f"{folder} no longer exists")
             return
         experiment, name = self._state["experiment"], entry["name"]
-        found = client.search_logged_models([experiment], f"source_run_id = '{run}' AND name = '{name}'")
+        existing = client.search_logged_models([experiment], f"source_run_id = '{run}' AND name = '{name}'")
         model = (
-            found[0]
-            if found
+            existing[0]
+            if existing
             else client.create_logged_model(experiment, name, run, entry["tags"], model_type="LoRA adapter")
         )
         client.log_model_artifacts(model.model_id, str(folder))
@@ -163,17 +165,22 @@ class MLflowStore:
             if not outputs or all(output.model_id != model.model_id for output in outputs.model_outputs):
                 client.log_outputs(producer, [LoggedModelOutput(model.model_id, entry["step"])])
 
-    def _refused(self, entry: Entry, why: str) -> None:
-        """An entry that no store will ever take must not hold up the others; it stays on disk, and is counted."""
+    def _record_rejection(self, entry: Entry, reason: str) -> None:
+        """Count and skip a record that no store will accept, so that it cannot block the others. It stays on
+        disk.
+        """
         self._state["refused"] = self._state.get("refused", 0) + 1
         LOG.warning(
-            "symphony: tracking: the store rejected %s for run %s: %s", entry["do"], entry["run"], why[:300]
+            "symphony: tracking: the store rejected %s for run %s: %s",
+            entry["do"],
+            entry["run"],
+            reason[:300],
         )
 
 
 @contextmanager
 def reaching(uri: str) -> Iterator[None]:
-    """Whatever fails meanwhile is raised as `StoreAway`: MLflow passes on the errors of databases and their drivers."""
+    """Convert any error in the block to `StoreAway`, because MLflow passes on those of databases and drivers."""
     try:
         yield
     except Exception as error:
@@ -207,7 +214,7 @@ def find_deleted_experiment(uri: str, name: str) -> str | None:
 
 
 def make_store(uri: str) -> None:
-    """Make the tables of an SQLite store that is not there yet; one that is there, or elsewhere, is left alone.
+    """Create the tables of a missing SQLite store. An existing or remote store is left alone.
 
     That takes seconds, and MLflow cannot open a file again in which it was killed meanwhile. So it works on another
     file, which is renamed.
@@ -222,15 +229,17 @@ def make_store(uri: str) -> None:
     with locked(file.with_name(f".{file.name}.lock"), MAKE_SECONDS, busy):
         if file.exists():
             return
-        aside = file.with_name(f".{file.name}.new")
-        for left in file.parent.glob(f"{aside.name}*"):  # by a process that was killed, with its journal
-            left.unlink()
-        MlflowClient(tracking_uri=f"{SQLITE}{aside}").search_experiments(max_results=1)
-        aside.rename(file)
+        staging = file.with_name(f".{file.name}.new")
+        for leftover in file.parent.glob(
+            f"{staging.name}*"
+        ):  # by a process that was killed, with its journal
+            leftover.unlink()
+        MlflowClient(tracking_uri=f"{SQLITE}{staging}").search_experiments(max_results=1)
+        staging.rename(file)
 
 
 def search(client: MlflowClient, experiment: str, where: str) -> list[Any]:
-    """All runs of an experiment that MLflow's filter admits, page by page."""
+    """Return all runs of an experiment that match an MLflow filter, across pages."""
     page = client.search_runs([experiment], where)
     runs = list(page)
     while page.token:
@@ -240,7 +249,7 @@ def search(client: MlflowClient, experiment: str, where: str) -> list[Any]:
 
 
 def log_summary(uri: str, name: str, files: Sequence[Path], experiment: str = EXPERIMENT) -> None:
-    """A finished MLflow run of its own for what many runs come to together: tables and plots as artifacts."""
+    """Log the tables and plots that summarize many runs as the artifacts of a separate, finished MLflow run."""
     client = create_client(uri)
     tags = {"mlflow.runName": name, "kind": "summary"}
     run_id = client.create_run(experiment_id(client, uri, experiment), tags=tags).info.run_id
@@ -250,16 +259,16 @@ def log_summary(uri: str, name: str, files: Sequence[Path], experiment: str = EX
 
 
 def experiment_id(client: MlflowClient, uri: str, name: str) -> str:
-    """The id of the experiment of that name, which is made where there is none.
+    """Return the id of the named experiment, creating it if needed.
 
-    With a SQLite store, artifacts lie beside its file. MLflow would put them under the working folder, which for a
-    ServerApp is a folder of Flower's that is gone after the run.
+    With a SQLite store, artifacts are stored next to its file. MLflow would put them under the working
+    folder, which for a ServerApp is a folder of Flower's that is gone after the run.
     """
-    found = client.get_experiment_by_name(name)
-    if found is not None:
-        if KIND not in found.tags:  # made by an earlier version, or by hand
-            client.set_experiment_tag(found.experiment_id, KIND, TRAINING)
-        return str(found.experiment_id)
+    experiment = client.get_experiment_by_name(name)
+    if experiment is not None:
+        if KIND not in experiment.tags:  # made by an earlier version, or by hand
+            client.set_experiment_tag(experiment.experiment_id, KIND, TRAINING)
+        return str(experiment.experiment_id)
     location = None
     if file := sqlite_file(uri):
         location = (file.resolve().parent / "artifacts" / safe_name(name)).as_uri()

@@ -1,7 +1,7 @@
-"""`symphony replay`: bring runs' spools to their tracking store, once it is back.
+"""`symphony replay`: deliver runs' spools to their tracking store once it is reachable again.
 
-A run that was killed could not say so, and its store has it for running. It is closed by the first command that looks:
-a replay, or one that reads the store.
+A killed run still appears as running in its store. The next replay, or command that reads the store, closes
+it.
 """
 
 from __future__ import annotations
@@ -26,43 +26,42 @@ from symphony_fl.tracking.spool import (
 )
 from symphony_fl.tracking.stores import open_store, replay
 
-SECONDS, PATIENCE = 3600.0, 60  # for all of a run's entries; for one request
+SECONDS, PATIENCE = 3600.0, 60  # timeouts for a whole run and for one request
 CLAIM_SECONDS = 2.0
 
 
 class Busy(RuntimeError):
-    """A run that goes on at this moment."""
+    """The run is in progress."""
 
 
 def replay_runs(run: str, uri: str | None) -> int:
-    """Bring what a tracking store missed there, from the folder of a run, or of all; the exit status."""
+    """Deliver the pending records of one run, or of all, and return the exit status."""
     if run == "all":
         folders = sorted(path.parent for path in (symphony_folder() / "runs").glob(f"*/{ENTRIES}"))
     else:
-        folders = [_folder(run)]
+        folders = [_locate_run(run)]
     done = [_replay_one(folder, uri) for folder in folders]
     return 0 if all(done) else 1
 
 
 def close_killed(uri: str) -> None:
-    """Close the runs of this machine that the store `uri` has for running, though their process is gone, and bring what
-    else it has missed."""
-    for entries in sorted((symphony_folder() / "runs").glob(f"*/{ENTRIES}")):
-        folder = entries.parent
+    """Close this machine's killed runs that the store `uri` lists as running, and deliver their pending records."""
+    for spool_file in sorted((symphony_folder() / "runs").glob(f"*/{ENTRIES}")):
+        folder = spool_file.parent
         try:
-            known = json.loads((folder / STATE).read_text(encoding="utf-8"))
-            missed = known["delivered"] < entries.read_bytes().count(b"\n")
-            if known["state"].get("uri") == uri and (missed or open_runs(folder)):
+            saved = json.loads((folder / STATE).read_text(encoding="utf-8"))
+            missed = saved["delivered"] < spool_file.read_bytes().count(b"\n")
+            if saved["state"].get("uri") == uri and (missed or open_runs(folder)):
                 with locked(folder / "run.lock", 0.0, Busy()):
-                    _bring(folder, None)
+                    _close_and_deliver(folder, None)
         except Busy:
             continue
-        except (OSError, KeyError, ValueError) as error:  # a damaged folder must not hide the others
+        except (OSError, KeyError, ValueError) as error:  # a corrupt folder must not hide the others
             print(f"symphony: {folder}: {error}", file=sys.stderr)
 
 
 def _replay_one(folder: Path, uri: str | None) -> bool:
-    """Whether all of a run is in its store. One that cannot be replayed now does not keep the others from it."""
+    """Replay one run and return whether all of it was delivered. An error is printed, so other runs continue."""
     try:
         return _replay(folder, uri) == 0
     except (RecipeError, SpoolError) as error:
@@ -71,20 +70,20 @@ def _replay_one(folder: Path, uri: str | None) -> bool:
 
 
 def _replay(folder: Path, uri: str | None) -> int:
-    """Deliver one run's entries; how many are left.
+    """Deliver one run's records and return the number left.
 
     Raises
     ------
     RecipeError
-        The run goes on at this moment, or names no store.
+        The run is in progress, or names no store.
     SpoolError
-        Its files are damaged.
+        Its files are corrupt.
     """
     busy = RecipeError(
         f"{folder}: another process is using this directory and will deliver the entries itself"
     )
     with locked(folder / "run.lock", CLAIM_SECONDS, busy):
-        spool, before = _bring(folder, uri)
+        spool, before = _close_and_deliver(folder, uri)
     refused = spool.state.get("refused", 0)
     print(
         f"{folder.name}: {before - spool.pending} delivered, {spool.pending} left"
@@ -93,14 +92,13 @@ def _replay(folder: Path, uri: str | None) -> int:
     return spool.pending
 
 
-def _bring(folder: Path, uri: str | None) -> tuple[Spool, int]:
-    """The spool, after as much was delivered as could be, and how many entries waited. The folder is ours."""
-    ended = int(
-        (folder / ENTRIES).stat().st_mtime * 1000
-    )  # of a run that was killed: when it last said something
-    copy = event_files(uri) if uri else None  # of a run that may be in MLflow already: counted by itself
+def _close_and_deliver(folder: Path, uri: str | None) -> tuple[Spool, int]:
+    """Deliver as much as possible. Return the spool and its prior backlog. The caller holds the run's lock."""
+    ended = int((folder / ENTRIES).stat().st_mtime * 1000)  # a killed run ended at its last record
+    # A copy has its own delivery count, since the run may be in MLflow already.
+    copy = event_files(uri) if uri else None
     state = f"tracking-{hashlib.sha256(str(copy).encode()).hexdigest()[:12]}.json" if copy else STATE
-    spool = Spool(folder, state)  # repairs what a kill cut short
+    spool = Spool(folder, state)  # drops a line truncated by a kill
     for entry in endings(open_runs(folder), KILLED, ended):
         spool.append(entry)
     before = spool.pending
@@ -122,7 +120,7 @@ def _deliver(spool: Spool, folder: Path, uri: str) -> None:
         store.close()
 
 
-def _folder(named: str) -> Path:
+def _locate_run(named: str) -> Path:
     for folder in (Path(named).expanduser(), symphony_folder() / "runs" / named):
         if (folder / ENTRIES).is_file():
             return folder.resolve()

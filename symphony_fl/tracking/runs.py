@@ -1,4 +1,4 @@
-"""Runs out of a tracking store, as `symphony compare` would have told them: nothing is run, no run's folder is read."""
+"""Runs from a tracking store, in the form that `symphony compare` reports. No run directory is read."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ BESIDE = ("name", "description", "seed", "tracking.", "limits.")
 """Keys of a recipe by which runs of the same experiment may differ."""
 
 SKILL = "accuracy_skill/"
-"""Metrics of a parent run, one for each skill, begin so."""
+"""Prefix of a parent run's per-skill metrics."""
 
 DIFFERENCES, LONGEST = 3, 40
 """Settings that a label names at most, and characters of each."""
@@ -32,37 +32,39 @@ def stored_rows(
     settings: Sequence[str] = (),
     seeds: Collection[int] = (),
 ) -> list[Row]:
-    """One row per recipe, setting and seed, the newest completed run of each, or the newest where none was completed.
-    Rows come in the order of ``recipes``, then in that in which runs began; keys as in a run's `result.json`, and `id`,
-    MLflow's.
+    """Return one row per recipe, setting and seed: its newest completed run, or else its newest run.
 
-    ``recipes`` and ``seeds``: those runs only, all where there are none. ``settings`` are key=value, of a recipe or
-    of a run's tags. Where runs of one recipe differ by more than their seed, `recipe` says by what.
+    Rows are ordered by ``recipes``, then by start time. They have the keys of a run's `result.json`, and
+    MLflow's `id`.
+
+    ``recipes`` and ``seeds``: those runs only, all where there are none. ``settings`` are key=value, of a
+    recipe or of a run's tags. Where runs of one recipe differ by more than their seed, `recipe` names the
+    differences.
 
     Raises
     ------
     RecipeError
-        Nothing is found, or a setting is none.
+        Nothing is found, or a setting is malformed.
     StoreAway
         The store cannot be read.
     """
     runs = find_runs(uri, experiment)
-    known = {run.tags.get("recipe", "") for run in runs}
+    recipe_names = {run.tags.get("recipe", "") for run in runs}
     for name in recipes:
-        if name not in known:
+        if name not in recipe_names:
             raise RecipeError(
-                f"recipe {name!r}: has no runs in experiment {experiment!r}{did_you_mean(name, known)}"
+                f"recipe {name!r}: has no runs in experiment {experiment!r}{did_you_mean(name, recipe_names)}"
             )
     chosen = [
         run
         for run in runs
         if (not recipes or run.tags.get("recipe") in recipes)
         and (not seeds or int(run.tags.get("seed", "-1")) in seeds)
-        and all(_has(run, setting) for setting in settings)
+        and all(_has_setting(run, setting) for setting in settings)
     ]
     if not chosen:
         raise RecipeError(f"{uri}: no such run in experiment {experiment!r}")
-    known_settings = {run.tags["recipe.digest"]: _settings(run) for run in chosen if run.params}
+    known_settings = {run.tags["recipe.digest"]: _extract_settings(run) for run in chosen if run.params}
     newest: dict[tuple[frozenset[tuple[str, str]], str, str], StoredRun] = {}
     for run in sorted(
         chosen, key=lambda run: run.status == "FINISHED"
@@ -70,23 +72,23 @@ def stored_rows(
         # One that was killed at once may have no parameters; its digest may still be that of another run.
         settings_of = known_settings.get(run.tags["recipe.digest"], frozenset())
         newest[settings_of, run.tags["recipe"], run.tags["seed"]] = run
-    labels = _labels({run.id: (run.tags["recipe"], settings) for (settings, *_), run in newest.items()})
-    order = {name: place for place, name in enumerate(recipes)}
+    labels = _build_labels({run.id: (run.tags["recipe"], settings) for (settings, *_), run in newest.items()})
+    order = {name: index for index, name in enumerate(recipes)}
     rows = sorted(newest.values(), key=lambda run: (order.get(run.tags["recipe"], 0), run.started))
     return [row_of(run, labels[run.id]) for run in rows]
 
 
 def row_of(run: StoredRun, label: str) -> Row:
-    """The run's result, as far as a comparison needs it."""
-    figures = {name: run.metrics.get(f"result/{name}") for name in RESULTS}
+    """Return the part of a run's result that a comparison needs."""
+    metrics = {name: run.metrics.get(f"result/{name}") for name in RESULTS}
     status = STATUS.get(run.status, "failed")
-    if status == "completed" and figures["accuracy_after"] is None:
+    if status == "completed" and metrics["accuracy_after"] is None:
         status = "no result"
     return {
         "recipe": label,
         "seed": int(run.tags["seed"]),
         "status": status,
-        **figures,
+        **metrics,
         "strategy": run.tags.get("strategy", ""),
         "recipe_digest": run.tags.get("recipe.digest", ""),
         "commit": run.tags.get("commit", ""),
@@ -98,15 +100,15 @@ def row_of(run: StoredRun, label: str) -> Row:
     } | ({"runtime": run.tags["runtime"]} if "runtime" in run.tags else {})
 
 
-def _has(run: StoredRun, setting: str) -> bool:
+def _has_setting(run: StoredRun, setting: str) -> bool:
     key, mark, value = setting.partition("=")
     if not mark or not key:
         raise RecipeError(f"setting {setting!r}: must look like key=value")
     return value in (run.params.get(key), run.tags.get(key))
 
 
-def _settings(run: StoredRun) -> frozenset[tuple[str, str]]:
-    """All that the run's recipe says, but for what may differ."""
+def _extract_settings(run: StoredRun) -> frozenset[tuple[str, str]]:
+    """Return the run's recipe settings, without those that may differ within an experiment."""
     # Runs of earlier releases lack the options added since, and belong to the same experiment.
     implied = {(name, str(value)) for options in ADDED.values() for name, value in options.items()}
     return frozenset(
@@ -116,20 +118,21 @@ def _settings(run: StoredRun) -> frozenset[tuple[str, str]]:
     )
 
 
-def _labels(settings: Mapping[str, tuple[str, frozenset[tuple[str, str]]]]) -> dict[str, str]:
-    """Run -> its recipe's name, and in what its settings differ from those of other runs of that recipe.
+def _build_labels(settings: Mapping[str, tuple[str, frozenset[tuple[str, str]]]]) -> dict[str, str]:
+    """Label each run with its recipe's name and the settings in which it differs from that recipe's other runs.
 
-    ``settings``: run -> (recipe, what it says); nothing of a run that was killed before it could tell.
+    ``settings`` maps a run to (recipe, settings); the settings are empty if it was killed before logging
+    them.
     """
     labels = {}
-    for run, (recipe, own) in settings.items():
+    for run, (recipe, run_settings) in settings.items():
         alike = [other for name, other in settings.values() if name == recipe and other]
-        differing = sorted(own - frozenset.intersection(*alike)) if own else []
+        differing = sorted(run_settings - frozenset.intersection(*alike)) if run_settings else []
         words = [
             f"{key}={value if len(value) <= LONGEST else value[:LONGEST] + '…'}" for key, value in differing
         ]
         mark = hashlib.sha256(repr(differing).encode()).hexdigest()[:4]
-        if len(words) > DIFFERENCES:  # the mark keeps lines apart that begin alike
+        if len(words) > DIFFERENCES:  # the hash distinguishes labels with the same beginning
             words[DIFFERENCES:] = [f"and {len(words) - DIFFERENCES} more (#{mark})"]
         elif any(len(value) > LONGEST for _, value in differing):
             words.append(f"(#{mark})")

@@ -1,8 +1,8 @@
-"""What a run has to say to its tracking server, kept on disk until the server has it.
+"""A run's tracking records, stored on disk until the tracking server has them.
 
-An append-only file of one JSON line per entry, in the order in which things happened; a second file says how many of
-them have been delivered. Entries are written before they are delivered, and the count after: a kill in between delivers
-an entry twice, so every delivery must be one that does nothing the second time (`tracker.py`).
+An append-only file holds one JSON line per record, in chronological order, and a second file counts the
+delivered ones. A record is written before its delivery and counted after it. A kill in between delivers it
+twice, so every delivery must be idempotent (`tracker.py`).
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ from symphony_fl.storage.folders import private_opener, write_atomically
 from symphony_fl.storage.versions import add_version, check_file_version, check_version
 
 ENTRIES, STATE = "tracking.jsonl", "tracking.json"
-PARENT = "parent"  # in entries: the run itself, beside the numbers of its agents as text
+PARENT = "parent"  # the parent run's name in records; agents' runs use their numbers
 KILLED = "KILLED"  # MLflow's word for a run that was stopped from outside
 
-# How lines begin that open runs and that close one; the last is the end of the whole run.
+# Prefixes of the lines that open runs, close one, and end the whole run.
 OPENS, CLOSES, LAST = (
     (b'{"do":"create"', b'{"do":"resume"'),
     b'{"do":"finish"',
@@ -31,32 +31,32 @@ Entry = dict[str, Any]
 
 
 def endings(runs: Iterable[str], status: str, at: int) -> Iterator[Entry]:
-    """What closes a run and its agents' runs. `status` is MLflow's word, `at` are milliseconds."""
+    """Yield the records that close these runs. `status` is MLflow's, and `at` is in milliseconds."""
     for name in runs:
         yield {"do": "finish", "run": name, "status": status, "at": at}
 
 
 def open_runs(folder: Path) -> list[str]:
-    """The run and its agents' runs that have begun, or been resumed, and have not ended; the run itself last.
+    """Return the names of the runs that were started or resumed and have not ended, the parent last.
 
     `folder` is that of a run, with a spool.
     """
-    found: dict[str, None] = {}
+    names: dict[str, None] = {}
     with (folder / ENTRIES).open("rb") as file:
-        if _last_line(file).startswith(LAST):
+        if _read_last_line(file).startswith(LAST):
             return []
         for line in file:
             if not line.endswith(b"\n"):  # cut short by a kill
                 break
             if line.startswith(OPENS):
-                found |= dict.fromkeys(json.loads(line)["runs"])
+                names |= dict.fromkeys(json.loads(line)["runs"])
             elif line.startswith(CLOSES):
-                found.pop(json.loads(line).get("run"), None)
-    return sorted(found, key=lambda name: (name == PARENT, name))
+                names.pop(json.loads(line).get("run"), None)
+    return sorted(names, key=lambda name: (name == PARENT, name))
 
 
-def _last_line(file: BinaryIO) -> bytes:
-    """The end of a file from its last whole line on, if that line is short; the file is at its beginning afterwards."""
+def _read_last_line(file: BinaryIO) -> bytes:
+    """Return a file's last line, if it is short, and rewind the file."""
     size = file.seek(0, os.SEEK_END)
     file.seek(max(0, size - 1000))
     end = file.read()
@@ -69,22 +69,21 @@ class StoreAway(ConnectionError):
 
 
 class SpoolError(ValueError):
-    """A spool that is not one; the message names the file, and what is wrong."""
+    """A corrupt spool. The message names the file and the problem."""
 
 
 class Spool:
-    """The entries of one run, in its folder; one process at a time, in which one thread may add entries while another
-    delivers them.
+    """The tracking records of one run, for one process at a time. One thread may append while another delivers.
 
     Parameters
     ----------
-    folder : of the run
-    state : file that counts what was delivered; each store that entries go to has one
+    folder : the run directory
+    state : name of the file that counts deliveries; each destination store has its own
 
     Attributes
     ----------
-    count : entries in all
-    state : what the deliverer must know again after a restart: JSON values, kept with the count in one file
+    count : total number of records
+    state : the store's JSON state, which is saved with the count to survive a restart
     """
 
     def __init__(self, folder: Path, state: str = STATE) -> None:
@@ -104,7 +103,7 @@ class Spool:
         self._file = open(self.path, "ab", opener=private_opener)
 
     def append(self, entry: Entry) -> None:
-        """Remember an entry; after `sync` it is there also after a power cut."""
+        """Append a record. It survives a power cut after `sync`."""
         self._file.write(json.dumps(entry, separators=(",", ":")).encode() + b"\n")
         self._file.flush()
         self.count += 1
@@ -114,23 +113,23 @@ class Spool:
 
     @property
     def pending(self) -> int:
-        """Entries that have not been delivered."""
+        """The number of undelivered records."""
         return self.count - self._delivered
 
     def waiting(self) -> Iterator[tuple[Entry, int]]:
-        """Entries not yet delivered, in order, each with what `delivered` is to be told once it has been."""
+        """Yield the undelivered records in order, each with the size to pass to `delivered`."""
         with self.path.open("rb") as file:
             file.seek(self._next)
-            while (line := file.readline()).endswith(b"\n"):  # one may be just being written
+            while (line := file.readline()).endswith(b"\n"):  # the last line may be incomplete
                 yield json.loads(line), len(line)
 
     def delivered(self, size: int) -> None:
-        """The first entry that was waiting has been delivered."""
+        """Mark the first pending record as delivered."""
         self._delivered += 1
         self._next += size
 
     def save(self) -> None:
-        """Count and state to the disk, both or neither."""
+        """Save the count and the state atomically."""
         values = add_version({"delivered": self._delivered, "state": self.state}, STATE)
         write_atomically(self._state_path, json.dumps(values).encode())
 
@@ -151,19 +150,21 @@ class Spool:
             raise SpoolError(f"{self._state_path}: delivered = {self._delivered}, must be at least 0")
 
     def _repair(self) -> tuple[int, int]:
-        """Number of entries, and where the first undelivered one begins; a last line cut short by a kill is dropped."""
+        """Drop a last line truncated by a kill. Return the record count and the offset of the first
+        undelivered one.
+        """
         if not self.path.exists():
             return 0, 0
         data = self.path.read_bytes()
         whole = data[: data.rfind(b"\n") + 1]
         lines = whole.splitlines(keepends=True)
-        for number, line in enumerate(lines, start=1):
+        for line_number, line in enumerate(lines, start=1):
             try:
-                good = isinstance(json.loads(line), dict)
+                is_valid = isinstance(json.loads(line), dict)
             except ValueError:
-                good = False
-            if not good:
-                raise SpoolError(f"{self.path}, line {number}: {line[:80]!r}, must be a JSON object")
+                is_valid = False
+            if not is_valid:
+                raise SpoolError(f"{self.path}, line {line_number}: {line[:80]!r}, must be a JSON object")
         if whole != data:
             with self.path.open("r+b") as file:
                 file.truncate(len(whole))

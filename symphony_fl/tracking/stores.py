@@ -1,4 +1,4 @@
-"""Where a run's spool can be emptied into: MLflow, or files that TensorBoard or Weights & Biases read.
+"""The stores that receive a run's spool: MLflow, or files that TensorBoard or Weights & Biases read.
 
 `tracking.uri` chooses: `tensorboard:FOLDER`, `wandb:FOLDER`, and anything else is MLflow's.
 """
@@ -13,35 +13,35 @@ from typing import Any, Protocol
 from symphony_fl.storage.event_files import event_files
 from symphony_fl.tracking.spool import Entry, Spool
 
-TOGETHER = 200  # entries at most that are counted as delivered at once
+TOGETHER = 200  # most records in one batch
 
 
 class Store(Protocol):
-    """Takes entries of a spool, any of them twice without harm."""
+    """A destination that applies a spool's records idempotently."""
 
     def reach(self, patience: int) -> None:
-        """Before entries are brought: what is not answered in `patience` seconds fails from now on."""
+        """Connect before a delivery, and set the request timeout to `patience` seconds."""
 
     def apply(self, entries: Sequence[Entry], folder: Path) -> None:
-        """Bring one entry, or several that all are metrics; `folder` is the run's.
+        """Apply one record, or a batch of metric records. `folder` is the run directory.
 
         Raises
         ------
         StoreAway
-            They are to be brought again.
+            They must be applied again later.
         """
 
     def close(self) -> None:
-        """Nothing more comes from this process."""
+        """Close the store; this process sends nothing more."""
 
 
 def open_store(uri: str, state: dict[str, Any]) -> Store:
-    """The store of that address; `state` is the spool's.
+    """Open the store at `uri`. `state` is the spool's.
 
     Raises
     ------
     FolderError
-        What `event_files` raises.
+        See `event_files`.
     """
     match event_files(uri):  # each package is loaded only where it is used: that takes seconds
         case ("tensorboard", folder):
@@ -58,19 +58,19 @@ def open_store(uri: str, state: dict[str, Any]) -> Store:
 
 
 def replay(spool: Spool, store: Store, folder: Path, seconds: float, patience: int) -> None:
-    """Deliver what waits, in order, until nothing does or the time is over.
+    """Deliver the pending records in order, until none is left or the time is over.
 
     Raises
     ------
     StoreAway
-        The store cannot be reached; what was delivered before is counted.
+        The store cannot be reached; earlier deliveries are still counted.
     """
     if not spool.pending:
         return
     until = time.monotonic() + seconds
     try:
         store.reach(patience)
-        for entries, sizes in _together(spool.waiting()):
+        for entries, sizes in _batch_entries(spool.waiting()):
             store.apply(entries, folder)
             for size in sizes:
                 spool.delivered(size)
@@ -80,8 +80,8 @@ def replay(spool: Spool, store: Store, folder: Path, seconds: float, patience: i
         spool.save()
 
 
-def _together(waiting: Iterable[tuple[Entry, int]]) -> Iterator[tuple[list[Entry], list[int]]]:
-    """Entries and their sizes in order, each alone but for metrics that follow one another."""
+def _batch_entries(waiting: Iterable[tuple[Entry, int]]) -> Iterator[tuple[list[Entry], list[int]]]:
+    """Yield the records and their sizes in order, batching consecutive metric records."""
     entries: list[Entry] = []
     sizes: list[int] = []
     for entry, size in waiting:

@@ -1,7 +1,7 @@
 """A run's spool as TensorBoard's event files: `tensorboard --logdir FOLDER` shows them.
 
-The run and each of its agents have a folder of their own. What was written before a kill may be there twice, at the
-same step and time, which TensorBoard draws as one point. Adapters stay in the run's folder.
+The run and each of its agents have a folder of their own. Records written before a kill may be there twice,
+at the same step and time, which TensorBoard draws as one point. Adapters stay in the run's folder.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ class TensorBoardStore:
 
     Parameters
     ----------
-    folder : what `--logdir` names
+    folder : the `--logdir` directory
     state : of the spool: `runs`, name -> folder below that one
     """
 
@@ -31,10 +31,10 @@ class TensorBoardStore:
         self._writers: dict[str, SummaryWriter] = {}
 
     def reach(self, patience: int) -> None:
-        """Files are always there."""
+        """Do nothing; files need no connection."""
 
     def apply(self, entries: Sequence[Entry], folder: Path) -> None:
-        """Write them; they are on the disk when this returns."""
+        """Write the records and flush them to disk."""
         for writer in filter(None, {self._write(entry, folder) for entry in entries}):
             writer.flush()
 
@@ -49,30 +49,30 @@ class TensorBoardStore:
                 self._state["runs"] = {
                     run: name if run == PARENT else f"{name}/agent-{run}" for run in entry["runs"]
                 }
-                writer = self._writer(PARENT)
-                writer.add_text("recipe", _table(entry["params"]), 0)
-                writer.add_text("run", _table(entry["runs"][PARENT]), 0)
+                writer = self._get_writer(PARENT)
+                writer.add_text("recipe", _format_table(entry["params"]), 0)
+                writer.add_text("run", _format_table(entry["runs"][PARENT]), 0)
             case "metrics":
-                writer = self._writer(entry["run"])
+                writer = self._get_writer(entry["run"])
                 for name, value in entry["values"].items():
                     writer.add_scalar(name, value, entry["step"], walltime=entry["at"] / 1000)
             case "artifact" if entry["file"].endswith(".png") and (folder / entry["file"]).is_file():
-                writer = self._writer(entry["run"])
+                writer = self._get_writer(entry["run"])
                 writer.add_image(Path(entry["file"]).stem, imread(folder / entry["file"]), dataformats="HWC")
             case "finish":
-                writer = self._writer(entry["run"])
+                writer = self._get_writer(entry["run"])
                 writer.add_text("status", entry["status"], 0, walltime=entry["at"] / 1000)
             case _:
                 return None
         return writer
 
-    def _writer(self, run: str) -> SummaryWriter:
+    def _get_writer(self, run: str) -> SummaryWriter:
         if run not in self._writers:
             self._writers[run] = SummaryWriter(str(self._folder / self._state["runs"][run]))
         return self._writers[run]
 
 
-def _table(values: dict[str, str]) -> str:
-    """In Markdown, which TensorBoard shows."""
+def _format_table(values: dict[str, str]) -> str:
+    """Format the values as a Markdown table, which TensorBoard renders."""
     rows = (f"| {key} | {str(value).replace('|', ' ')} |" for key, value in values.items())
     return "\n".join(("| key | value |", "|---|---|", *rows))

@@ -25,19 +25,19 @@ Metric names (the paper, section 6.4, in the field's words):
     specialisation                                  0: equally good at everything, 1: good at one skill only;
                                                     parent run: mean over agents
     diversity                                       parent run: diversity of expertise, 0 (all agents have one profile)
-                                                    to 1 (their skills are disjoint); chance adds to it, `capabilities`
+                                                    to 1 (their skills are disjoint); noise adds to it, `capabilities`
                                                     says how much
     reward/local, reward/<skill>                    mean reward of the round's rollouts, any finite number
-    reward_shared/<skill>                           the network's windowed, delayed, trimmed mean as this agent heard it
+    reward_shared/<skill>                           the network's windowed, delayed, trimmed mean at this agent
     difficulty                                      mean over the round's attempts (agents with a memory)
-    proposals/{valid,duplicate,difficulty}          of self-play: shares of tasks among what was written, mean level
-    proposals/distinct                              distinct tasks among what was written
+    proposals/{valid,duplicate,difficulty}          of self-play: shares among the proposals, mean level
+    proposals/distinct                              distinct tasks among the proposals
     memory/{episodes,tasks}                         attempts that the agent remembers, and the distinct tasks of them
     proposals/{effective,skills}                    distinct tasks over all, number of skills, both by entropy
-    proposals/collapsed                             1 where either is below 0.6 of what it could be
-    received/{tasks,own,told}                       tasks of the neighbours tried; mean success here, and as they said
+    proposals/collapsed                             1 where either is below 0.6 of its maximum
+    received/{tasks,own,told}                       tasks of the neighbours tried; mean success here, and as reported
     tasks_taken, tasks_refused/<reason>             of the neighbours' tasks (`clients/agents/task_sharing.py`)
-    letters_refused/<error>                         task messages refused for that named reason
+    letters_refused/<error>                         task messages rejected for that named reason
     letter_bytes                                    bytes of the agent's own task message
     ledger_bytes                                    bytes of the agent's own ledger messages (`ledger`)
     bytes/sent, bytes/received                      len(bytes) of a round's envelopes and task messages (FedAvg: arrays)
@@ -45,16 +45,16 @@ Metric names (the paper, section 6.4, in the field's words):
     bytes/superlink                                 bytes of envelopes, task messages and adapters in Flower's messages,
                                                     both directions; 0 where agents deliver them directly
     bytes/direct, direct/<i>                        bytes that came directly (exchange.transport=iroh), from agent i,
-                                                    by the receiver's word; part of bytes/received
-    delivered, fallback/<why>                       edges on which the round's mail was accepted directly; edges on
+                                                    as the receiver reports; part of bytes/received
+    delivered, fallback/<why>                       edges on which the round's update was accepted directly; edges on
                                                     which it went by the mailbox instead
     bytes/mailbox, mailbox/<i>                      autonomous: bytes that came through the server, from agent i
     carried/{flower,superlink}                      autonomous: the server's byte counts since the agent's last report
     bytes/flower                                    bytes of the whole Flower message contents, both directions
-    drift                                           distance to the neighbours' values (where changes travel: to what
-                                                    they know of this agent's) / distance moved since the start
+    drift                                           distance to the neighbours' values (where changes travel: to their
+                                                    copy of this agent's) / distance moved since the start
     similarity                                      cosine between the agent's and its neighbours' movement
-    merge_error                                     what averaging LoRA's factors apart loses, relative (`cross_term`)
+    merge_error                                     relative error of averaging LoRA's factors separately (`cross_term`)
     staleness                                       rounds between an update's sealing and its merging; without a round
                                                     barrier: the receiver's rounds meanwhile (`exchange/staleness.py`)
     own_round, clock                                without a round barrier: the agent's own round, also the step of its
@@ -65,11 +65,11 @@ Metric names (the paper, section 6.4, in the field's words):
     rollouts/refused, rollouts/missing              share of the rollouts that came which were not used, of the step's
                                                     parts that are missing
     clip_fraction                                   share of tokens whose ratio was beyond the clip (or the cap)
-    refused/<error>                                 envelopes refused for that named reason
+    refused/<error>                                 envelopes rejected for that named reason
     merged, duplicates                              envelopes merged; envelopes already received (rules that forward)
-    entries, density, envelope_bytes                entries selected, their share; bytes of the agent's own envelope
+    entries, density, envelope_bytes                parameters selected, their share; bytes of the agent's own envelope
     loss, kl, grad_norm, tokens                     of the round's learning
-    zero_advantage                                  share of the groups whose samples all earned the same
+    zero_advantage                                  share of the groups whose samples all have the same reward
     skipped/{not_finite,logits,too_long}            steps skipped since a reward, loss or gradient is not finite,
                                                     or the logits are not; tasks beyond the model's context
     unanswered/{logits,too_long}                    held-out tasks without an answer, for the same reasons
@@ -78,17 +78,18 @@ Metric names (the paper, section 6.4, in the field's words):
     seconds/{learn,generate,score,backward,optimizer,merge,letters,seal,evaluate}   seconds an agent spent
     resources/{threads,memory_budget,peak_memory}   of a simulated agent's process; memory in bytes
     accuracy_per_kilobyte, reward_per_kilobyte      gain since the start per kB sent
-    routing/<who>, calibration/<what>               parent run, by `symphony routing`: share of held-out tasks solved by
-                                                    who is asked; how far confidence and outcomes are apart
-    impact/<domain>/<what>                          child runs, by `symphony feedback impact --track`: accuracy, and
-                                                    agreement/<giver>, before the run and after it
-    result/<figure>                                 parent run: the run's result in one number each (`RESULTS`)
+    routing/<router>, calibration/<name>            parent run, by `symphony routing`: share of held-out tasks solved by
+                                                    the chosen agent; gap between confidence and outcomes
+    impact/<domain>/<name>                          child runs, by `symphony feedback impact --track`: accuracy, and
+                                                    agreement/<author>, before the run and after it
+    result/<metric>                                 parent run: the run's result in one number each (`RESULTS`)
 
-A run does not wait for its tracking server. Entries first go into a spool in the run's folder (`spool.py`). A separate
-thread (`delivery.py`) delivers them in order to the store (`mlflow_store.py`). While the store is away, entries stay in
-the spool; they are delivered when it is back, at the latest by `symphony replay`. Deliveries are idempotent. Runs are
-looked up by their own key before they are created. Metrics carry the time of measurement, and the store keeps the same
-value, step and time once. Setting tags, parameters, files and status twice changes nothing.
+A run does not wait for its tracking server. Records first go into a spool in the run's folder (`spool.py`). A
+separate thread (`delivery.py`) delivers them in order to the store (`mlflow_store.py`). While the store is
+unreachable, records stay in the spool; they are delivered when it is back, at the latest by
+`symphony replay`. Deliveries are idempotent. Runs are looked up by their own key before they are created. Metrics carry
+the time of measurement, and the store keeps the same value, step and time once. Setting tags, parameters,
+files and status twice changes nothing.
 """
 
 from __future__ import annotations
@@ -117,9 +118,7 @@ from symphony_fl.tracking.spool import KILLED, PARENT, Spool, endings
 LOG = logging.getLogger("symphony_fl.tracking.tracker")
 MAX_PARAM = 500  # characters every MLflow store accepts
 MAX_TAG = 5000  # of a tag
-TRAINING_VIEW = (
-    "?workflowType=machine_learning"  # else MLflow's page opens with what it has for language model apps
-)
+TRAINING_VIEW = "?workflowType=machine_learning"  # otherwise MLflow opens on its view for LLM apps
 
 RESULTS = (
     "accuracy_before",
@@ -134,7 +133,7 @@ RESULTS = (
     "seconds",
     "clock_seconds",
 )
-"""Figures of a run's result that its parent run has as metrics, so that a comparison needs nothing else."""
+"""The result's values that the parent run logs as metrics, so that a comparison needs nothing else."""
 
 
 class Tracker:
@@ -143,19 +142,19 @@ class Tracker:
     Parameters
     ----------
     uri : of the store
-    recipe, run, folder : what is run, its name, and its folder, where the spool lies
+    recipe, run, folder : the recipe, the run's name, and its directory, which holds the spool
     experiment : replaces the recipe's experiment
     """
 
     def __init__(self, uri: str, recipe: Recipe, run: str, folder: Path, experiment: str = "") -> None:
         self.uri = hide_password(uri)  # for results and messages
         self._run = run
-        event_files(uri)  # refuses what cannot be written to
+        event_files(uri)  # rejects an unusable destination
         self._spool = Spool(folder)
         self._folder = folder
         self._children = recipe.agents if recipe.tracking.agents else 0
         if self._spool.count:
-            self._spool.append({"do": "resume", "runs": self._names()})
+            self._spool.append({"do": "resume", "runs": self._list_run_names()})
             # MLflow's parameters are immutable, so a tag holds the current number of rounds.
             tags = {"rounds": str(recipe.rounds), "recipe.digest": recipe.digest}
             self._spool.append({"do": "tags", "run": PARENT, "tags": tags})
@@ -169,25 +168,25 @@ class Tracker:
     def agent(self, agent: int, round: int, metrics: Mapping[str, float], key: str = "") -> None:
         """Log an agent's metrics to its child run. A `key` is logged once per round, also across restarts."""
         if agent < self._children:
-            self._metrics(str(agent), round, metrics, key)
+            self._log_metrics(str(agent), round, metrics, key)
 
     def run(self, round: int, metrics: Mapping[str, float], key: str = "") -> None:
         """Log the network's metrics to the parent run, and start a delivery. `key` works as in `agent`."""
-        self._metrics(PARENT, round, metrics, key)
+        self._log_metrics(PARENT, round, metrics, key)
         self._deliverer.ask()
 
     def sync(self) -> None:
-        """Make the logged entries survive a power cut, and start a delivery."""
+        """Make the logged records survive a power cut, and start a delivery."""
         self._spool.sync()
         self._deliverer.ask()
 
     def tag_agent(self, agent: int, tags: Mapping[str, str]) -> None:
-        """Who the agent is: did:key, skills."""
+        """Tag an agent's child run with its identity, such as did:key and skills."""
         if agent < self._children:
             self._spool.append({"do": "tags", "run": str(agent), "tags": dict(tags)})
 
     def artifact(self, path: Path, folder: str | None = None) -> None:
-        """A file of the run, to the parent run's artifacts. It is read when it is delivered."""
+        """Log a file as an artifact of the parent run. It is read at delivery."""
         inside = path.is_relative_to(self._folder)
         name = str(path.relative_to(self._folder) if inside else path.resolve())
         self._spool.append({"do": "artifact", "run": PARENT, "file": name, "folder": folder})
@@ -199,13 +198,13 @@ class Tracker:
         self._spool.append({"do": "tags", "run": PARENT, "tags": {"mlflow.loggedArtifacts": tables}})
 
     def adapter(self, agent: int, folder: Path, round: int, about: Mapping[str, str]) -> None:
-        """An agent's adapter, as a model that its child run produced.
+        """Log an agent's adapter as a model of its child run.
 
         Parameters
         ----------
         folder : as plain peft loads it, inside the run's folder
-        round : after which the adapter was so
-        about : what it was made from: base model, recipe, skills
+        round : the adapter's last round
+        about : its provenance: base model, recipe, skills
         """
         if agent < self._children:
             name = safe_name(f"{self._run}-agent-{agent}-round-{round}").replace(
@@ -215,15 +214,17 @@ class Tracker:
             self._spool.append(entry | {"name": name, "step": round, "tags": dict(about)})
 
     def result(self, result: Mapping[str, Any]) -> None:
-        """The run's result, as metrics of the parent run; and the way it went, as its tag."""
+        """Log the run's result as metrics of the parent run, and its runtime as a tag."""
         names = (*RESULTS, "reward_before", "reward_after")  # the last two only with reward functions
         values = {f"result/{name}": float(result[name]) for name in names if result.get(name) is not None}
-        self._metrics(PARENT, int(result["rounds"]), values)
+        self._log_metrics(PARENT, int(result["rounds"]), values)
         self._spool.append({"do": "tags", "run": PARENT, "tags": {"runtime": result["runtime"]}})
 
     def finish(self, status: str) -> None:
-        """Close parent and children. `status` is FINISHED, FAILED or KILLED; then there is little time."""
-        for entry in endings(self._names(), status, _now()):
+        """Close the parent and child runs. `status` is FINISHED, FAILED or KILLED, which shortens the last
+        delivery.
+        """
+        for entry in endings(self._list_run_names(), status, _now()):
             self._spool.append(entry)
         self._deliverer.close(patient=status != KILLED)
         if self.pending:
@@ -251,11 +252,11 @@ class Tracker:
 
     @property
     def pending(self) -> int:
-        """Entries that the store does not have yet."""
+        """The number of records that the store does not have yet."""
         return self._spool.pending
 
     def settle(self) -> None:
-        """Wait for the store to have everything, a minute at most; one that is away is not waited for."""
+        """Wait up to a minute for the store to have every record. An unreachable store is not waited for."""
         self._deliverer.settle()
 
     def deliver(self, seconds: float, patience: int) -> None:
@@ -263,10 +264,10 @@ class Tracker:
         warn_deprecated("Tracker.deliver", "Tracker.settle")
         self._deliverer.settle(seconds + patience)
 
-    def _names(self) -> list[str]:
+    def _list_run_names(self) -> list[str]:
         return [*map(str, range(self._children)), PARENT]
 
-    def _metrics(self, run: str, round: int, metrics: Mapping[str, float], key: str = "") -> None:
+    def _log_metrics(self, run: str, round: int, metrics: Mapping[str, float], key: str = "") -> None:
         entry = {"do": "metrics", "run": run, "step": round, "at": _now(), "values": dict(metrics)}
         if not key:
             self._spool.append(entry)
@@ -294,7 +295,7 @@ class Tracker:
             "key": key,
             "params": params,
         }
-        tags = run_tags(recipe) | _origin_tags(self._folder)
+        tags = run_tags(recipe) | _read_origin_tags(self._folder)
         runs = {
             PARENT: tags | {"mlflow.runName": run, "kind": "run", "mlflow.note.content": recipe.description}
         }
@@ -315,12 +316,12 @@ def open_tracker(recipe: Recipe, run: str, folder: Path) -> Tracker:
 
 @contextmanager
 def ended_run(recipe: Recipe, folder: Path) -> Iterator[Tracker]:
-    """The tracker of the run in `folder`, which has ended, for what is found out later.
+    """Yield the tracker of the finished run in `folder`, to log later analyses.
 
     Raises
     ------
     RecipeError
-        The run goes on at this moment.
+        The run is in progress.
     """
     busy = RecipeError(f"{folder}: another process is using this directory")
     with locked(folder / "run.lock", 1.0, busy):
@@ -330,7 +331,7 @@ def ended_run(recipe: Recipe, folder: Path) -> Iterator[Tracker]:
 
 
 def format_param(value: object) -> str:
-    """Return a parameter's text. A truncated one ends with a hash, so that comparisons still tell runs apart."""
+    """Return a parameter's text. A truncated one ends with a hash, so that comparisons still distinguish runs."""
     text = str(value)
     if len(text) <= MAX_PARAM:
         return text
@@ -339,7 +340,7 @@ def format_param(value: object) -> str:
 
 
 def run_tags(recipe: Recipe) -> dict[str, str]:
-    """What a run is found and compared by; its children have them too."""
+    """Return the tags for finding and comparing runs. Child runs have them too."""
     return {
         "recipe": recipe.name,
         "recipe.digest": recipe.digest,
@@ -356,8 +357,8 @@ def run_tags(recipe: Recipe) -> dict[str, str]:
     }
 
 
-def _origin_tags(folder: Path) -> dict[str, str]:
-    """Commit, machine, command and user, under the names by which MLflow shows them; none under plain `flwr run`."""
+def _read_origin_tags(folder: Path) -> dict[str, str]:
+    """Return commit, machine, command and user under MLflow's tag names; none under plain `flwr run`."""
     file = folder / ORIGIN
     if not file.is_file():
         return {}
@@ -373,7 +374,7 @@ def _origin_tags(folder: Path) -> dict[str, str]:
 
 
 def flat_items(values: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
-    """Nested mappings as dotted keys, as MLflow's parameters want them."""
+    """Flatten nested mappings to dotted keys, as MLflow's parameters require."""
     flat: dict[str, Any] = {}
     for key, value in values.items():
         if isinstance(value, Mapping):
@@ -384,5 +385,5 @@ def flat_items(values: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
 
 
 def _now() -> int:
-    """Milliseconds, as MLflow counts."""
+    """Return the time in milliseconds, MLflow's unit."""
     return int(time.time() * 1000)

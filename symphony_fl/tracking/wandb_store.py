@@ -14,7 +14,7 @@ import wandb
 
 from symphony_fl.tracking.spool import PARENT, Entry
 
-ROUND = "round"  # what metrics are drawn over
+ROUND = "round"  # the x axis of all metrics
 
 
 class WandbStore:
@@ -32,10 +32,10 @@ class WandbStore:
         self._failed = False
 
     def reach(self, patience: int) -> None:
-        """Files are always there."""
+        """Do nothing; files need no connection."""
 
     def apply(self, entries: Sequence[Entry], folder: Path) -> None:
-        """Hand them to the run."""
+        """Log the records to the offline run."""
         for entry in entries:
             self._write(entry, folder)
 
@@ -53,8 +53,8 @@ class WandbStore:
             }
             self._run().config.update({"recipe": entry["params"], "run": entry["runs"][PARENT]})
         elif entry["do"] == "metrics":
-            place = "" if entry["run"] == PARENT else f"agent-{entry['run']}/"
-            values = {place + name: value for name, value in entry["values"].items()}
+            prefix = "" if entry["run"] == PARENT else f"agent-{entry['run']}/"
+            values = {prefix + name: value for name, value in entry["values"].items()}
             self._run().log({ROUND: entry["step"], **values})
         elif entry["do"] == "artifact" and (folder / entry["file"]).suffix == ".png":
             if (folder / entry["file"]).is_file():
@@ -64,7 +64,7 @@ class WandbStore:
             self._failed = entry["status"] != "FINISHED"
 
     def _run(self) -> wandb.Run:
-        """The run, opened again under its id by a process that goes on with it."""
+        """Return the offline run, which a later process reopens by its id."""
         if self._open is None:
             self._folder.mkdir(parents=True, exist_ok=True)
             self._open = wandb.init(
