@@ -1,8 +1,8 @@
-"""Figures of a run, computed from what it recorded.
+"""A run's metrics, computed from its history.
 
-history.py           what happened, and the figures a run is judged by
-validation.py        the validation curve and its plateau
-capabilities.py      who can do what; affinity.py: capability vectors, affinity, diversity
-statistics.py        means over seeds with their 95 % intervals, paired differences
-paper_metrics.py     the metrics of section 6.4 that are defined nowhere else
+history.py          the recorded events and the run's summary
+validation.py       the validation curve and its plateau
+capabilities.py     the agents' capabilities in a run; affinity.py: capability vectors, affinity, diversity
+statistics.py       means over seeds with their 95 % intervals, paired differences
+paper_metrics.py    the metrics of section 6.4 that are defined nowhere else
 """

@@ -1,4 +1,4 @@
-"""Who can do what: capability vectors, agent-task affinity, diversity of expertise (section 6.4, appendix A).
+"""Capability vectors, agent-task affinity and diversity of expertise (section 6.4, appendix A).
 
     capability of an agent     DID -> skill -> success rate with Wilson's interval
     affinity[i, s]             score[i, s] - mean over agents of score[., s]
@@ -35,7 +35,7 @@ class Capability:
 
 
 def wilson(counts: Counts, z: float = 1.96) -> Capability:
-    """Success rate and its interval of ``z`` standard deviations (1.96: 95 %); without an attempt, 0.5 in [0, 1].
+    """Return the success rate and its Wilson interval at ``z`` (1.96 for 95 %); without attempts, 0.5 in [0, 1].
 
     Discounted counts may be given: the interval is then that of as many whole attempts.
 
@@ -62,44 +62,46 @@ def wilson(counts: Counts, z: float = 1.96) -> Capability:
 
 
 def affinity(scores_NS: np.ndarray) -> np.ndarray:
-    """How much better each agent is at each skill than the population's mean, float64 [N, S], columns sum to 0."""
-    _check(scores_NS)
+    """Return each agent's score minus the population's mean, float64 [N, S]. Columns sum to 0."""
+    _check_scores(scores_NS)
     return np.asarray(scores_NS - scores_NS.mean(axis=0))
 
 
 def specialisation(scores_NS: np.ndarray) -> np.ndarray:
-    """0 for an agent equally good at everything, 1 for one good at a single skill; float64 [N]. 0 if S = 1."""
-    profiles_NS = _profiles(scores_NS)
+    """Return each agent's specialisation, float64 [N]: 0 for equal scores or S = 1, and 1 for a single skill."""
+    profiles_NS = _compute_profiles(scores_NS)
     if profiles_NS.shape[1] == 1:
         return np.zeros(len(profiles_NS))
-    return np.asarray(1 - _entropy(profiles_NS) / math.log(profiles_NS.shape[1]))
+    return np.asarray(1 - _compute_entropy(profiles_NS) / math.log(profiles_NS.shape[1]))
 
 
 def diversity(scores_NS: np.ndarray) -> float:
-    """How different the agents' profiles are, in [0, 1]. 0 for one agent or one skill."""
-    profiles_NS = _profiles(scores_NS)
-    most = math.log(min(profiles_NS.shape))
-    if most == 0:
+    """Return the divergence of the agents' profiles, in [0, 1]; 0 for one agent or one skill."""
+    profiles_NS = _compute_profiles(scores_NS)
+    max_divergence = math.log(min(profiles_NS.shape))
+    if max_divergence == 0:
         return 0.0
-    shared = _entropy(profiles_NS.mean(axis=0, keepdims=True))[0]
-    return float(np.clip((shared - _entropy(profiles_NS).mean()) / most, 0.0, 1.0))  # rounding
+    mixture_entropy = _compute_entropy(profiles_NS.mean(axis=0, keepdims=True))[0]
+    return float(
+        np.clip((mixture_entropy - _compute_entropy(profiles_NS).mean()) / max_divergence, 0.0, 1.0)
+    )  # rounding
 
 
-def _profiles(scores_NS: np.ndarray) -> np.ndarray:
-    """P_i, rows that sum to 1, float64 [N, S]."""
-    _check(scores_NS)
+def _compute_profiles(scores_NS: np.ndarray) -> np.ndarray:
+    """Return the profiles P_i, float64 [N, S], whose rows sum to 1."""
+    _check_scores(scores_NS)
     sums_N1 = scores_NS.sum(axis=1, keepdims=True)
     uniform_NS = np.full(scores_NS.shape, 1 / scores_NS.shape[1])
     return np.asarray(np.divide(scores_NS, sums_N1, out=uniform_NS, where=sums_N1 > 0))
 
 
-def _entropy(profiles_NS: np.ndarray) -> np.ndarray:
-    """H of every row in nats, float64 [N]; 0 log 0 = 0."""
+def _compute_entropy(profiles_NS: np.ndarray) -> np.ndarray:
+    """Return each row's entropy in nats, float64 [N], with 0 log 0 = 0."""
     logs_NS = np.log(profiles_NS, out=np.zeros_like(profiles_NS), where=profiles_NS > 0)
     return np.asarray(-(profiles_NS * logs_NS).sum(axis=1))
 
 
-def _check(scores_NS: np.ndarray) -> None:
+def _check_scores(scores_NS: np.ndarray) -> None:
     if scores_NS.ndim != 2 or scores_NS.size == 0:
         raise ValueError(f"scores: shape {scores_NS.shape}, must be [agents, skills], at least one of each")
     if not ((scores_NS >= 0) & (scores_NS <= 1)).all():

@@ -1,9 +1,10 @@
-"""Who can do what in a run, from the accuracies its agents report on evaluation rounds (section 6.4, appendix A).
+"""The agents' capabilities in a run, from the accuracies that they report (section 6.4, appendix A).
 
-The formulas are those of `metrics/affinity.py`, applied here to a run's history. Simulated agents answer the same
-held-out tasks, so those with the same adapter differ in nothing. Agents that are equally good but
-err on different tasks do differ. By chance alone, 4 agents have a diversity of about 0.01 over 10 skills of 30 tasks
-that they solve half the time. It is 0.03 where they solve a fifth, and 0.08 with 4 tasks of each skill.
+The formulas are those of `metrics/affinity.py`, applied here to a run's history. Simulated agents answer the
+same held-out tasks, so those with the same adapter differ in nothing. Agents that are equally good but err on
+different tasks do differ. From sampling noise alone, 4 agents have a diversity of about 0.01 over 10 skills
+of 30 tasks that they solve half the time. It is 0.03 where they solve a fifth, and 0.08 with 4 tasks of each
+skill.
 
 N agents that were evaluated, S skills of the run.
 """
@@ -22,7 +23,7 @@ from symphony_fl.metrics.history import History
 
 
 def skill_scores(history: History, round: int, skills: Sequence[str]) -> tuple[list[int], np.ndarray]:
-    """(agent numbers, scores_NS float64 [N, S]) of those evaluated in a round, by number; N = 0 if none was.
+    """Return the agents evaluated in a round, in order, and their scores, float64 [N, S]. N may be 0.
 
     Raises
     ------
@@ -43,7 +44,7 @@ def skill_scores(history: History, round: int, skills: Sequence[str]) -> tuple[l
 
 
 def network_figures(scores_NS: np.ndarray) -> dict[str, float]:
-    """The network's metrics: how different its agents are, and how specialised and apart they are on average."""
+    """Return the network's diversity, mean specialisation and mean absolute affinity."""
     return {
         "diversity": diversity(scores_NS),
         "specialisation": float(specialisation(scores_NS).mean()),
@@ -53,18 +54,18 @@ def network_figures(scores_NS: np.ndarray) -> dict[str, float]:
 
 
 def agent_figures(scores_NS: np.ndarray, skills: Sequence[str]) -> list[dict[str, float]]:
-    """The metrics of each of the N agents: its specialisation, its affinity with every skill."""
+    """Return each agent's specialisation and its affinity with every skill."""
     rows = zip(specialisation(scores_NS).tolist(), affinity(scores_NS).tolist(), strict=True)
     return [
-        {"specialisation": own} | {f"affinity/{skill}": one for skill, one in zip(skills, row, strict=True)}
-        for own, row in rows
+        {"specialisation": value} | {f"affinity/{skill}": one for skill, one in zip(skills, row, strict=True)}
+        for value, row in rows
     ]
 
 
 def capability_vectors(
     history: History, round: int, skills: Sequence[str], held_out: int
 ) -> dict[int, dict[str, Capability]]:
-    """Agent -> skill -> capability in a round, with its 95 % interval.
+    """Return a round's capabilities by agent and skill, with 95 % intervals.
 
     The attempts are the rows that the agent reported, or else ``held_out``.
 
@@ -94,7 +95,7 @@ def capability_vectors(
 def by_did(
     vectors: Mapping[int, Mapping[str, Capability]], dids: Mapping[int, str]
 ) -> dict[str, dict[str, dict[str, Any]]]:
-    """did:key -> skill -> {score, low, high, attempts}: the vectors as they are published, ready for JSON.
+    """Return the vectors in their published JSON form: did:key -> skill -> {score, low, high, attempts}.
 
     Raises
     ------

@@ -1,6 +1,6 @@
-"""What happened in a run: one line per agent and event, kept in a file so that a resumed run knows its past.
+"""A run's history: one line per agent and event, persisted so that a resumed run knows its past.
 
-The figures a run is judged by are derived here and nowhere else.
+The run's summary metrics are derived only here.
 """
 
 from __future__ import annotations
@@ -24,11 +24,12 @@ Metrics = dict[str, float]
 
 @dataclass(frozen=True)
 class Event:
-    """One agent's figures of one round. `kind` is train, evaluate or bytes; server: seconds since the server's start
-    and its peak_bytes of memory at the end of a round, under agent 0.
+    """One agent's metrics of one round.
 
-    `adapter` is the digest of the adapter the figures belong to; `solved` is a 1 or a 0 for every held-out task.
-    Without a round barrier `round` is the network's, the mean over the agents, and `own` the agent's own.
+    `kind` is train, evaluate, bytes or server. A server event, recorded under agent 0, holds the seconds
+    since the server's start and its peak_bytes of memory at the end of a round. `adapter` is the digest of
+    the measured adapter, and `solved` has a 1 or a 0 for every held-out task. Without a round barrier,
+    `round` is the network's, the mean over the agents, and `own` is the agent's.
     """
 
     kind: str
@@ -55,8 +56,8 @@ class History:
     Parameters
     ----------
     path : the file; a run that has not begun has none yet.
-    write : whether events are added to it. One process at a time may; the others' files stay as they are, so that they
-        can read a run that goes on, or one in a folder that they may not write to.
+    write : whether events are added to it. One process at a time may; readers never modify the file, so that they
+        can read a run in progress, or one in a folder that they may not write to.
     """
 
     def __init__(self, path: Path, write: bool = False) -> None:
@@ -70,13 +71,13 @@ class History:
         if write:
             path.parent.mkdir(parents=True, exist_ok=True)
             self._file = open(path, "a", encoding="utf-8", opener=private_opener)
-            self._file.truncate(whole)  # in place: what is whole is never out of the file
+            self._file.truncate(whole)  # in place, so that complete lines are never lost
 
     def add(self, event: Event) -> None:
-        """Remember and append to the file."""
+        """Add an event and append it to the file."""
         assert self._file is not None, f"{self.path}: is open read-only"
         self._index(event)
-        line = asdict(event) | {"at": round(time.time(), 1)}  # for `symphony status`; no figure depends on it
+        line = asdict(event) | {"at": round(time.time(), 1)}  # only for `symphony status`
         self._file.write(json.dumps(add_version(line, "history.jsonl"), separators=(",", ":")) + "\n")
         self._file.flush()
 
@@ -94,19 +95,19 @@ class History:
         os.fsync(self._file.fileno())
 
     def close(self) -> None:
-        """Of one that events were added to: they are on disk when this returns."""
+        """Flush the added events to disk and close the file."""
         assert self._file is not None, f"{self.path}: is open read-only"
         os.fsync(self._file.fileno())
         self._file.close()
 
     def __iter__(self) -> Iterator[Event]:
-        """All events as they came."""
+        """Iterate over all events in the order of their recording."""
         return iter(self._events.values())
 
     def events(self, kind: str, round: int | None = None) -> Iterator[Event]:
         """Yield the events of a kind, or only those of one round, ordered by round and agent."""
-        for number in self._rounds[kind] if round is None else [round]:
-            events = self._by_round.get((kind, number), {})
+        for round_number in self._rounds[kind] if round is None else [round]:
+            events = self._by_round.get((kind, round_number), {})
             yield from (events[key] for key in sorted(events))
 
     def get(self, kind: str, round: int, agent: int) -> Event | None:
@@ -114,7 +115,7 @@ class History:
         return self._events.get((kind, round, agent, 0))
 
     def metrics(self, kind: str, round: int, agent: int) -> Metrics:
-        """Figures of one event of a run with a round barrier; empty where there is no such event."""
+        """Return the metrics of one event of a run with a round barrier; empty if there is no such event."""
         event = self.get(kind, round, agent)
         return {} if event is None else event.metrics
 
@@ -122,12 +123,14 @@ class History:
         return list(self._rounds[kind])
 
     def mean(self, kind: str, metric: str, round: int | None = None) -> dict[int, float]:
-        """Round -> mean over the reports of it that have the metric."""
+        """Return the metric's mean by round, over the reports that have it."""
         values: dict[int, list[float]] = defaultdict(list)
         for event in self.events(kind, round):
             if metric in event.metrics:
                 values[event.round].append(event.metrics[metric])
-        return {number: sum(found) / len(found) for number, found in sorted(values.items())}
+        return {
+            round_number: sum(reported) / len(reported) for round_number, reported in sorted(values.items())
+        }
 
     def total(self, metric: str, up_to: int | None = None) -> dict[int, float]:
         """Sum each agent's metric of the `bytes` events up to a round. Calls with rising rounds are incremental."""
@@ -142,15 +145,15 @@ class History:
         return dict(sums)
 
     def refused(self) -> dict[str, int]:
-        """Name of the refusal -> envelopes refused for it, over all agents and rounds."""
-        return self._counted("refused/")
+        """Return the number of rejected envelopes by reason, over all agents and rounds."""
+        return self._sum_by_prefix("refused/")
 
     def fallback(self) -> dict[str, int]:
-        """Why mail went by the mailbox that was to go directly -> edges, over all agents and rounds."""
-        return self._counted("fallback/")
+        """Return the number of direct deliveries that fell back to the mailbox, by reason, over the whole run."""
+        return self._sum_by_prefix("fallback/")
 
-    def _counted(self, prefix: str) -> dict[str, int]:
-        """Rest of a metric's name -> its sum over all agents and rounds."""
+    def _sum_by_prefix(self, prefix: str) -> dict[str, int]:
+        """Sum the metrics with this prefix over all agents and rounds, by the rest of their names."""
         sums: dict[str, int] = defaultdict(int)
         for kind in ("train", "evaluate", "bytes"):  # the server's own counts are recorded with the bytes
             for event in self.events(kind):
@@ -160,15 +163,15 @@ class History:
         return dict(sorted(sums.items()))
 
     def own_rounds(self) -> dict[int, dict[int, float]]:
-        """Agent -> its own recorded rounds -> when, by the run's clock (only without a round barrier)."""
-        found: dict[int, dict[int, float]] = defaultdict(dict)
+        """Return the end time of each local round by agent, on the run's clock. Empty with a round barrier."""
+        end_times: dict[int, dict[int, float]] = defaultdict(dict)
         for event in self.events("train"):
             if event.own:
-                found[event.agent].setdefault(event.own, event.metrics["clock"])
-        return dict(found)
+                end_times[event.agent].setdefault(event.own, event.metrics["clock"])
+        return dict(end_times)
 
     def summary(self, agents: int) -> dict[str, Any]:
-        """The figures of the run: accuracies are means over all agents of the mean over all skills.
+        """Return the run's summary. Accuracies are means over all agents of the mean over all skills.
 
         `bytes_*_per_agent` are means over the run's agents, counted on the envelopes (FedAvg: on the arrays).
         """
@@ -177,13 +180,13 @@ class History:
         final = [event for event in self.events("evaluate") if event.round == last]
         trained = self.rounds("train")
         sent, received = self.total("bytes/sent"), self.total("bytes/received")
-        own = self.own_rounds()
+        local_rounds = self.own_rounds()
         pace = (
             {
-                "clock_seconds": max(max(times.values()) for times in own.values()),
-                "own_rounds": {str(agent): max(times) for agent, times in sorted(own.items())},
+                "clock_seconds": max(max(times.values()) for times in local_rounds.values()),
+                "own_rounds": {str(agent): max(times) for agent, times in sorted(local_rounds.items())},
             }
-            if own
+            if local_rounds
             else {}
         )
         return (
@@ -199,7 +202,7 @@ class History:
                 "refused": self.refused(),
                 "fallback": self.fallback(),
                 "adapter_digests": {str(event.agent): event.adapter for event in final},
-                "paired": self._paired(final),
+                "paired": self._compare_with_start(final),
             }
             | pace
             | self._summarize_held_out(final)
@@ -214,8 +217,8 @@ class History:
             summary["held_out"] = counts
         return summary
 
-    def _paired(self, final: Sequence[Event]) -> dict[str, dict[str, float]]:
-        """Agent -> held-out tasks it gained and lost since before the first round, and how likely by chance."""
+    def _compare_with_start(self, final: Sequence[Event]) -> dict[str, dict[str, float]]:
+        """Return each agent's gained and lost held-out tasks since round 0, with McNemar's p-value."""
         first = {event.agent: event.solved for event in self.events("evaluate") if event.round == 0}
         return {
             str(event.agent): mcnemar(first[event.agent], event.solved)
@@ -224,7 +227,7 @@ class History:
         }
 
     def _read(self) -> int:
-        """What was written, without a last line that is not whole (yet): its bytes."""
+        """Load the complete lines, ignoring a partial last one, and return their size in bytes."""
         text = self.path.read_bytes()
         whole = text[: text.rfind(b"\n") + 1]
         for line in whole.splitlines():
@@ -238,7 +241,7 @@ class History:
 
 
 def mcnemar(before: str, after: str) -> dict[str, float]:
-    """The exact two-sided test of McNemar (1947) on paired outcomes, a 1 or a 0 per task in the same order.
+    """Run McNemar's (1947) exact two-sided test on paired outcomes, a 1 or a 0 per task in the same order.
 
     Returns `gained` (0, then 1), `lost` (1, then 0), and `p_value`: how likely a split at least so uneven of
     gained + lost fair coins is.

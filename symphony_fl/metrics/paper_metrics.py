@@ -25,7 +25,7 @@ Curve = Sequence[tuple[float, float]]
 
 
 def accuracy_by_level(tasks: Sequence[Task], solved: Sequence[str]) -> dict[int, float]:
-    """Difficulty -> share of the held-out tasks of that difficulty that were solved, over all agents.
+    """Return the share of solved held-out tasks by difficulty, over all agents.
 
         a[d] = sum over agents i and tasks t of difficulty d of solved[i, t]  /  (N x tasks of difficulty d)
 
@@ -37,18 +37,18 @@ def accuracy_by_level(tasks: Sequence[Task], solved: Sequence[str]) -> dict[int,
         A text has not one mark per task.
     """
     counts: dict[int, list[int]] = defaultdict(list)
-    for number, marks in enumerate(solved):
+    for agent, marks in enumerate(solved):
         if len(marks) != len(tasks):
             raise ValueError(
-                f"solved[{number}]: has {len(marks)} results, expected one per task ({len(tasks)})"
+                f"solved[{agent}]: has {len(marks)} results, expected one per task ({len(tasks)})"
             )
         for task, mark in zip(tasks, marks, strict=True):
             counts[task.difficulty].append(int(mark))
-    return {level: sum(found) / len(found) for level, found in sorted(counts.items())}
+    return {level: sum(outcomes) / len(outcomes) for level, outcomes in sorted(counts.items())}
 
 
 def cosine(a: np.ndarray, b: np.ndarray) -> float | None:
-    """a . b / (|a| |b|) of two vectors [P], in [-1, 1]; None where one of them is 0 and has no direction."""
+    """Return the cosine of two vectors [P], in [-1, 1]; None if either is zero."""
     first, second = a.astype(np.float64), b.astype(np.float64)
     norms = float(np.linalg.norm(first) * np.linalg.norm(second))
     if norms == 0.0:
@@ -57,7 +57,7 @@ def cosine(a: np.ndarray, b: np.ndarray) -> float | None:
 
 
 def cosine_matrix(vectors_NP: np.ndarray) -> np.ndarray:
-    """Cosines between the rows, float64 [N, N] with a diagonal of 1; NaN in rows and columns of vectors that are 0."""
+    """Return the cosines between rows, float64 [N, N], with NaN in the rows and columns of zero vectors."""
     rows_NP = vectors_NP.astype(np.float64)
     norms_N1 = np.linalg.norm(rows_NP, axis=1, keepdims=True)
     unit_NP = np.divide(rows_NP, norms_N1, out=np.full_like(rows_NP, np.nan), where=norms_N1 > 0)
@@ -65,35 +65,38 @@ def cosine_matrix(vectors_NP: np.ndarray) -> np.ndarray:
 
 
 def mean_off_diagonal(matrix_NN: np.ndarray) -> float | None:
-    """Mean over the pairs of different agents that have a cosine; None if there is none."""
+    """Return the mean over the pairs of different agents that have a cosine; None if there is none."""
     pairs = matrix_NN[~np.eye(len(matrix_NN), dtype=bool)]
-    known = pairs[~np.isnan(pairs)]
-    return float(known.mean()) if known.size else None
+    cosines = pairs[~np.isnan(pairs)]
+    return float(cosines.mean()) if cosines.size else None
 
 
 def completion(done: float, meant: float) -> float | None:
-    """done / meant, in [0, 1]: of the updates meant for an agent, those it merged (once each); of an agent's rounds,
-    those it reported. None where nothing was meant."""
+    """Return done / meant, in [0, 1], or None if `meant` is 0.
+
+    It is the share of an agent's incoming updates that it merged (once each), or of its rounds that it
+    reported.
+    """
     if not 0 <= done <= meant:
         raise ValueError(f"done = {done:g} of meant = {meant:g}: must be 0 <= done <= meant")
     return done / meant if meant else None
 
 
 def collaboration(accuracy: float, alone: float) -> float:
-    """Quality of collaboration: accuracy with the others less that of the same agents alone, on as many samples of
-    the same seed. Above 0: they taught each other."""
+    """Return the accuracy gained over the same agents training alone, with the same samples and seed."""
     return accuracy - alone
 
 
 def gain_per_kilobyte(before: float, after: float, sent: float) -> float | None:
-    """(after - before) / kilobytes of synchronised parameter updates an agent sent (1 kB = 1,000 bytes); None where
-    nothing was sent."""
+    """Return the gain per kilobyte (1,000 bytes) of updates that an agent sent; None if it sent nothing."""
     return (after - before) / (sent / 1000) if sent else None
 
 
 def samples_to_share(curve: Curve, share: float) -> float | None:
-    """Convergence: the samples at which the gain first is `share` of the final one, by straight lines between
-    evaluations. None where nothing was gained."""
+    """Return the samples at which the gain first reaches `share` of the final gain; None without a gain.
+
+    The curve is interpolated linearly between evaluations.
+    """
     first, last = curve[0][1], curve[-1][1]
     if last <= first:
         return None
@@ -105,7 +108,7 @@ def samples_to_share(curve: Curve, share: float) -> float | None:
 
 
 def worst_drop(curve: Curve) -> float:
-    """The largest fall below an earlier value, at least 0: max over s < t of y[s] - y[t]."""
+    """Return the largest fall below an earlier value, at least 0: max over s < t of y[s] - y[t]."""
     best, worst = curve[0][1], 0.0
     for _, value in curve:
         best = max(best, value)
@@ -114,5 +117,5 @@ def worst_drop(curve: Curve) -> float:
 
 
 def over_samples(values: Mapping[int, float], per_round: float) -> list[tuple[float, float]]:
-    """Round -> value as a curve over samples of the whole network."""
-    return [(number * per_round, value) for number, value in sorted(values.items())]
+    """Convert values by round to a curve over the whole network's samples."""
+    return [(round_number * per_round, value) for round_number, value in sorted(values.items())]

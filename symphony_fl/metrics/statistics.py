@@ -1,4 +1,4 @@
-"""Means over seeds and what is known of them: 95 % intervals by Student's t, paired differences."""
+"""Means over seeds, with 95 % intervals by Student's t, and paired differences."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class Estimate:
 
 
 def worded(found: Estimate | None, form: str, nothing: str = "-") -> str:
-    """Mean ± half width, both in the same form; the mean alone of a single seed."""
+    """Format an estimate as mean ± half width, or as the mean alone for a single seed."""
     if found is None:
         return nothing
     half = "" if found.half is None else f" ± {found.half:{form.replace('+', '')}}"
@@ -29,25 +29,27 @@ def worded(found: Estimate | None, form: str, nothing: str = "-") -> str:
 
 
 def estimate(values: Iterable[float]) -> Estimate | None:
-    """Mean +- t(0.975, n - 1) s / sqrt(n), s the sample standard deviation; None without a value."""
-    found = list(values)
-    if not found:
+    """Return mean +- t(0.975, n - 1) s / sqrt(n), with s the sample standard deviation; None without values."""
+    samples = list(values)
+    if not samples:
         return None
-    if len(found) == 1:
-        return Estimate(found[0], None, 1)
+    if len(samples) == 1:
+        return Estimate(samples[0], None, 1)
     from scipy.special import stdtrit  # slow to load, and a single run has no use for it
 
-    factor = float(stdtrit(len(found) - 1, (1 + CONFIDENCE) / 2))
-    return Estimate(mean(found), factor * stdev(found) / math.sqrt(len(found)), len(found))
+    factor = float(stdtrit(len(samples) - 1, (1 + CONFIDENCE) / 2))
+    return Estimate(mean(samples), factor * stdev(samples) / math.sqrt(len(samples)), len(samples))
 
 
 def paired(values: Mapping[int, float], others: Mapping[int, float]) -> Estimate | None:
-    """Mean of value - other over the seeds that both have, which start from the same model and see the same held-out
-    tasks; None where they share none."""
+    """Estimate the mean of value - other over the common seeds; None if there are none.
+
+    Runs with the same seed start from the same model and see the same held-out tasks.
+    """
     return estimate(values[seed] - others[seed] for seed in sorted(values.keys() & others.keys()))
 
 
 def spread(values: Iterable[float]) -> float | None:
-    """Sample standard deviation; None of fewer than two values."""
-    found = list(values)
-    return stdev(found) if len(found) > 1 else None
+    """Return the sample standard deviation; None for fewer than two values."""
+    samples = list(values)
+    return stdev(samples) if len(samples) > 1 else None

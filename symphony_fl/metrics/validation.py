@@ -18,8 +18,8 @@ def read_validation(history: History, round: int) -> dict[str, float]:
     Agents report it with the round's evaluation, or else with the next round's training.
     """
     values: dict[str, list[float]] = defaultdict(list)
-    for kind, number in (("evaluate", round), ("train", round + 1)):
-        for event in history.events(kind, number):
+    for kind, reported_round in (("evaluate", round), ("train", round + 1)):
+        for event in history.events(kind, reported_round):
             for name, value in event.metrics.items():
                 if name.startswith(PREFIX):
                     values[name.removeprefix(PREFIX)].append(value)
