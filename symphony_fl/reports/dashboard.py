@@ -1,4 +1,4 @@
-"""An experiment's runs as one file to look at or to send: table, plots, list of runs, out of a tracking store.
+"""An experiment's runs from a tracking store, as one shareable file with a table, plots and a list of runs.
 
 Runs that differ in their seed only are one line: their mean, in a band that is its 95 % confidence interval.
 """
@@ -59,7 +59,7 @@ class Curve:
 
 
 def curves(uri: str, rows: Sequence[Row]) -> list[Curve]:
-    """The courses of the runs, as they were tracked.
+    """Fetch the runs' curves from the tracking store.
 
     Raises
     ------
@@ -84,15 +84,17 @@ def curves(uri: str, rows: Sequence[Row]) -> list[Curve]:
 
 
 def write_dashboard(path: Path, title: str, rows: Sequence[Row], drawn: Sequence[Curve]) -> list[Path]:
-    """An HTML file that holds all, or a Markdown file with its pictures beside it; the files written."""
+    """Write a self-contained HTML file, or a Markdown file with pictures next to it. Return the written files."""
     path.parent.mkdir(parents=True, exist_ok=True)
-    lines = _lines(drawn)
+    lines = _group_curves(drawn)
     draws = {
         name: (caption, partial(draw, lines))
         for name, (caption, shown, draw) in PLOTS.items()
-        if any(shown(curve) for found in lines.values() for curve in found)
+        if any(shown(curve) for group in lines.values() for curve in group)
     }
-    summary = f"{_count(rows)}. Lines are means over seeds; a band is the {INTERVAL} of the mean."
+    summary = (
+        f"{_format_status_counts(rows)}. Lines are means over seeds; a band is the {INTERVAL} of the mean."
+    )
     if path.suffix == ".html":
         pictures = {
             name: (caption, to_svg(styled(draw), name, caption)) for name, (caption, draw) in draws.items()
@@ -102,30 +104,30 @@ def write_dashboard(path: Path, title: str, rows: Sequence[Row], drawn: Sequence
             "summary": summary,
             "comparison": comparison(rows),
             "pictures": pictures,
-            "runs": _runs(rows),
+            "runs": _tabulate_runs(rows),
         }
         path.write_text(render("dashboard.html", values), encoding="utf-8")
         return [path]
     files = [path]
     parts = [f"# {title}", summary, comparison(rows).markdown()]
     for name, (caption, draw) in draws.items():
-        beside = save(draw, path.with_name(f"{path.stem}-{name}.png"))
-        files += [beside, beside.with_suffix(".svg")]
-        parts += [f"![{caption}]({beside.name})", caption]
-    parts += ["## Runs", _runs(rows).markdown()]
+        picture = save(draw, path.with_name(f"{path.stem}-{name}.png"))
+        files += [picture, picture.with_suffix(".svg")]
+        parts += [f"![{caption}]({picture.name})", caption]
+    parts += ["## Runs", _tabulate_runs(rows).markdown()]
     path.write_text("\n\n".join(parts) + "\n", encoding="utf-8")
     return files
 
 
-def _count(rows: Sequence[Row]) -> str:
+def _format_status_counts(rows: Sequence[Row]) -> str:
     counts = Counter(str(row["status"]) for row in rows)
     return f"{len(rows)} run{'s' * (len(rows) != 1)}: " + ", ".join(
         f"{count} {status}" for status, count in counts.items()
     )
 
 
-def _runs(rows: Sequence[Row]) -> Table:
-    """Where each row of the comparison comes from."""
+def _tabulate_runs(rows: Sequence[Row]) -> Table:
+    """Build the table of each run's provenance."""
     head = (
         "recipe",
         "seed",
@@ -146,9 +148,12 @@ def _runs(rows: Sequence[Row]) -> Table:
     return Table("runs", "", head, tuple(lines))
 
 
-def _lines(drawn: Sequence[Curve]) -> dict[str, list[Curve]]:
-    """Label -> the runs behind the line. Those that were not completed end early and would bend a mean: they count only
-    where there are no others, and the label says so."""
+def _group_curves(drawn: Sequence[Curve]) -> dict[str, list[Curve]]:
+    """Group the curves by label.
+
+    Incomplete runs end early and would bias a mean, so they are used only if there are no others, and the
+    label says so.
+    """
     lines: dict[str, list[Curve]] = {}
     for label in dict.fromkeys(curve.label for curve in drawn):
         alike = [curve for curve in drawn if curve.label == label]
@@ -158,18 +163,20 @@ def _lines(drawn: Sequence[Curve]) -> dict[str, list[Curve]]:
     return lines
 
 
-def _bands(alike: Iterable[tuple[Series, Series]]) -> list[tuple[float, float, float, float]]:
-    """(x, low, mean, high) over runs, round by round. Each run is round -> x and round -> value; x is the mean, since
-    seeds differ by a few bytes."""
-    found = list(alike)
+def _compute_bands(alike: Iterable[tuple[Series, Series]]) -> list[tuple[float, float, float, float]]:
+    """Return (x, low, mean, high) over runs for each round.
+
+    Each run is a pair of round -> x and round -> value. x is averaged, since seeds differ by a few bytes.
+    """
+    runs = list(alike)
     points = []
-    for round in sorted({round for x, y in found for round in x.keys() & y.keys()}):
-        there = [(x[round], y[round]) for x, y in found if round in x and round in y]
-        over = estimate(value for _, value in there)
-        assert over is not None, "a round that at least one run has"
-        half = over.half or 0.0
-        place = sum(x for x, _ in there) / len(there)
-        points.append((place, over.mean - half, over.mean, over.mean + half))
+    for round in sorted({round for x, y in runs for round in x.keys() & y.keys()}):
+        pairs = [(x[round], y[round]) for x, y in runs if round in x and round in y]
+        interval = estimate(value for _, value in pairs)
+        assert interval is not None, "a round that at least one run has"
+        half = interval.half or 0.0
+        mean_x = sum(x for x, _ in pairs) / len(pairs)
+        points.append((mean_x, interval.mean - half, interval.mean, interval.mean + half))
     return sorted(points)
 
 
@@ -179,22 +186,23 @@ def _draw(
     y: Callable[[Curve], Series],
     x: Callable[[Curve], Series] | None = None,
 ) -> None:
-    """A line per label with its band, over rounds or over `x`; from the first x above 0 on, since those axes are
-    logarithmic."""
-    for number, (label, alike) in enumerate(lines.items()):
+    """Draw a line with its band per label, over rounds or `x`. Only x > 0 is drawn, as those axes are
+    logarithmic.
+    """
+    for index, (label, alike) in enumerate(lines.items()):
         pairs = [(x(curve) if x else {round: round for round in y(curve)}, y(curve)) for curve in alike]
-        points = [point for point in _bands(pairs) if x is None or point[0] > 0]
+        points = [point for point in _compute_bands(pairs) if x is None or point[0] > 0]
         if points:
-            color, style = COLORS[number % len(COLORS)], STYLES[number // len(COLORS) % len(STYLES)]
+            color, style = COLORS[index % len(COLORS)], STYLES[index // len(COLORS) % len(STYLES)]
             mean_band(axes, points, label, color, marker=".", style=style)
     if any(len(alike) > 1 for alike in lines.values()):
         band_entry(axes, INTERVAL)
 
 
-def _panel(
+def _create_panel(
     lines: Mapping[str, Sequence[Curve]], y: Callable[[Curve], Series], ylabel: str
 ) -> tuple[Figure, Axes]:
-    """A figure with one axes whose limits show the differences between the runs."""
+    """Create a figure with one axes whose limits show the differences between the runs."""
     figure = new_figure(8, 4.6 + LINE * len(lines))
     axes = figure.add_subplot()
     axes.set_ylabel(ylabel)
@@ -202,8 +210,8 @@ def _panel(
     return figure, axes
 
 
-def _by_round(lines: Mapping[str, Sequence[Curve]]) -> Figure:
-    figure, axes = _panel(lines, lambda curve: curve.accuracy, "held-out accuracy, mean over agents")
+def _plot_by_round(lines: Mapping[str, Sequence[Curve]]) -> Figure:
+    figure, axes = _create_panel(lines, lambda curve: curve.accuracy, "held-out accuracy, mean over agents")
     axes.set_title("Held-out accuracy")
     _draw(axes, lines, lambda curve: curve.accuracy)
     whole_rounds(axes)
@@ -211,8 +219,8 @@ def _by_round(lines: Mapping[str, Sequence[Curve]]) -> Figure:
     return figure
 
 
-def _by_bytes(lines: Mapping[str, Sequence[Curve]]) -> Figure:
-    figure, axes = _panel(lines, lambda curve: curve.accuracy, "held-out accuracy, mean over agents")
+def _plot_by_bytes(lines: Mapping[str, Sequence[Curve]]) -> Figure:
+    figure, axes = _create_panel(lines, lambda curve: curve.accuracy, "held-out accuracy, mean over agents")
     axes.set_title("Accuracy vs. communication")
     logarithmic(axes, "cumulative kB sent per agent")
     _draw(axes, lines, lambda curve: curve.accuracy, lambda curve: curve.kilobytes)
@@ -220,8 +228,8 @@ def _by_bytes(lines: Mapping[str, Sequence[Curve]]) -> Figure:
     return figure
 
 
-def _rewards(lines: Mapping[str, Sequence[Curve]]) -> Figure:
-    figure, axes = _panel(lines, lambda curve: curve.reward, "mean reward of the round's rollouts")
+def _plot_rewards(lines: Mapping[str, Sequence[Curve]]) -> Figure:
+    figure, axes = _create_panel(lines, lambda curve: curve.reward, "mean reward of the round's rollouts")
     axes.set_title("Training reward")
     _draw(axes, lines, lambda curve: curve.reward)
     whole_rounds(axes)
@@ -229,7 +237,7 @@ def _rewards(lines: Mapping[str, Sequence[Curve]]) -> Figure:
     return figure
 
 
-def _by_skill(lines: Mapping[str, Sequence[Curve]]) -> Figure:
+def _plot_by_skill(lines: Mapping[str, Sequence[Curve]]) -> Figure:
     skills = list(
         dict.fromkeys(skill for alike in lines.values() for curve in alike for skill in curve.skills)
     )
@@ -250,22 +258,22 @@ PLOTS: dict[str, tuple[str, Callable[[Curve], object], Callable[[Mapping[str, Se
     "accuracy_by_round": (
         "Held-out accuracy by round, mean over agents and skills.",
         lambda curve: curve.accuracy,
-        _by_round,
+        _plot_by_round,
     ),
     "accuracy_by_bytes": (
         "Accuracy against bytes sent. Recipes that send nothing are not shown.",
         lambda curve: any(size > 0 for size in curve.kilobytes.values()),
-        _by_bytes,
+        _plot_by_bytes,
     ),
     "skills": (
         "Held-out accuracy of every skill by round, mean over agents.",
         lambda curve: any(curve.skills.values()),
-        _by_skill,
+        _plot_by_skill,
     ),
     "reward": (
         "Reward of the rollouts by round, mean over agents; an agent is rewarded on the skills that it trains.",
         lambda curve: curve.reward,
-        _rewards,
+        _plot_rewards,
     ),
 }
-"""Name -> caption, whether a run has anything to show there, and what draws it."""
+"""Name -> caption, a test of whether a run has data for the plot, and the drawing function."""

@@ -1,4 +1,4 @@
-"""Two runs side by side: settings that differ, what each came to, and which held-out tasks only one of them solves."""
+"""Two runs side by side: differing settings, results, and the held-out tasks that only one of them solves."""
 
 from __future__ import annotations
 
@@ -25,16 +25,16 @@ FIGURES = {
     "bytes_received_per_agent": ("bytes received per agent", ",.0f"),
     "rounds": ("rounds", ".0f"),
 }
-"""Figures of a history's summary, their names for people, and how they are written."""
+"""Keys of a history's summary, with their display names and formats."""
 
 WORDS = ("description", "command", "user")
-"""What differs between any two runs and says nothing that the settings do not say."""
+"""Keys that differ between any two runs and add nothing to the settings."""
 LONGEST = 50  # characters of a value
 
 
 @dataclass(frozen=True)
 class Compared:
-    """A run as far as it got."""
+    """A run's recipe and its results so far."""
 
     folder: Path
     recipe: Recipe
@@ -44,28 +44,28 @@ class Compared:
 
 
 def read_run(named: str) -> Compared:
-    """The run of that folder, or of that name under the Symphony folder. Raises RecipeError."""
+    """Read a run from a directory, or by name under the Symphony folder. Raises RecipeError."""
     for folder in (Path(named).expanduser(), symphony_folder() / "runs" / named):
         if (folder / "recipe.json").is_file() and (folder / "history.jsonl").is_file():
             check_run_versions(folder)
             recipe = load_recipe(str(folder / "recipe.json"))
             history = History(folder / "history.jsonl")
             origin = folder / ORIGIN
-            told = json.loads(origin.read_text(encoding="utf-8")) if origin.is_file() else {}
-            return Compared(folder.resolve(), recipe, history, history.summary(recipe.agents), told)
+            provenance = json.loads(origin.read_text(encoding="utf-8")) if origin.is_file() else {}
+            return Compared(folder.resolve(), recipe, history, history.summary(recipe.agents), provenance)
     raise RecipeError(f"{named}: no started run found (recipe.json or history.jsonl is missing)")
 
 
 def difference(one: Compared, other: Compared) -> list[Table]:
-    """What differs between two runs: settings, then figures."""
-    return [_settings(one, other), _figures(one, other)]
+    """Return tables of the two runs' differing settings and of their metrics."""
+    return [_compare_settings(one, other), _compare_metrics(one, other)]
 
 
-def _settings(one: Compared, other: Compared) -> Table:
+def _compare_settings(one: Compared, other: Compared) -> Table:
     values = [flat_items(run.recipe.model_dump()) | dict(run.origin) for run in (one, other)]
-    keys = dict.fromkeys(key for found in values for key in found)
+    keys = dict.fromkeys(key for settings in values for key in settings)
     rows = [
-        (key, *(shorten(str(found.get(key, "-")), LONGEST, placeholder=" …") for found in values))
+        (key, *(shorten(str(settings.get(key, "-")), LONGEST, placeholder=" …") for settings in values))
         for key in keys
         if key not in WORDS and values[0].get(key) != values[1].get(key)
     ]
@@ -73,22 +73,22 @@ def _settings(one: Compared, other: Compared) -> Table:
     return Table("settings", "", head, tuple(rows) or (("no differences", "", ""),))
 
 
-def _figures(one: Compared, other: Compared) -> Table:
+def _compare_metrics(one: Compared, other: Compared) -> Table:
     rows = []
     for key, (name, form) in FIGURES.items():
-        rows.append(_row(name, one.figures[key], other.figures[key], form))
+        rows.append(_format_row(name, one.figures[key], other.figures[key], form))
     rewards = one.figures.get("reward_after"), other.figures.get("reward_after")
     if rewards != (None, None):
-        rows.append(_row("held-out reward", *rewards, ".3f"))
+        rows.append(_format_row("held-out reward", *rewards, ".3f"))
     skills = [run.recipe.tasks.skills for run in (one, other)]
     for skill in [skill for skill in skills[0] if skill in skills[1]]:
-        first, second = (_last(run.history, f"accuracy/{skill}") for run in (one, other))
-        rows.append(_row(f"accuracy, {skill}", first, second, ".3f"))
+        first, second = (_get_last_value(run.history, f"accuracy/{skill}") for run in (one, other))
+        rows.append(_format_row(f"accuracy, {skill}", first, second, ".3f"))
     head = ("metric", one.folder.name, other.folder.name, "difference")
-    return Table("figures", "", head, tuple(rows), _only_one_solves(one, other))
+    return Table("figures", "", head, tuple(rows), _describe_paired_outcomes(one, other))
 
 
-def _row(name: str, first: float | None, second: float | None, form: str) -> tuple[str, str, str, str]:
+def _format_row(name: str, first: float | None, second: float | None, form: str) -> tuple[str, str, str, str]:
     def word(value: float | None, form: str) -> str:
         return "-" if value is None else format(value, form)
 
@@ -96,30 +96,30 @@ def _row(name: str, first: float | None, second: float | None, form: str) -> tup
     return name, word(first, form), word(second, form), word(change, "+" + form)
 
 
-def _last(history: History, metric: str) -> float | None:
+def _get_last_value(history: History, metric: str) -> float | None:
     return next(reversed(history.mean("evaluate", metric).values()), None)
 
 
-def _only_one_solves(one: Compared, other: Compared) -> str:
-    """Agent by agent on the same tasks, which tells more than two means; empty where the tasks differ."""
-    solved = [_solved(run.history) for run in (one, other)]
+def _describe_paired_outcomes(one: Compared, other: Compared) -> str:
+    """Compare the runs' answers per agent and task, which says more than two means; empty if the tasks differ."""
+    solved = [_get_final_outcomes(run.history) for run in (one, other)]
     both = sorted(solved[0].keys() & solved[1].keys())
-    if _asked(one.recipe) != _asked(other.recipe) or not both:
+    if _identify_held_out(one.recipe) != _identify_held_out(other.recipe) or not both:
         return ""
     if any(len(solved[0][agent]) != len(solved[1][agent]) for agent in both):
         return ""
     if any(not (rows.source or rows.files) for rows in one.recipe.tasks.rows):
         return ""  # devices chose the rows, which may differ between the runs
-    found = mcnemar(*("".join(answers[agent] for agent in both) for answers in solved))
+    counts = mcnemar(*("".join(answers[agent] for agent in both) for answers in solved))
     return (
         f"Of the same {sum(len(solved[0][agent]) for agent in both)} held-out answers, "
-        f"{found['gained']:.0f} are correct only in the second run and {found['lost']:.0f} only in the "
+        f"{counts['gained']:.0f} are correct only in the second run and {counts['lost']:.0f} only in the "
         "first."
     )
 
 
-def _asked(recipe: Recipe) -> tuple[object, ...]:
-    """What the held-out tasks follow from."""
+def _identify_held_out(recipe: Recipe) -> tuple[object, ...]:
+    """Return the settings that determine the held-out tasks."""
     tasks = recipe.tasks
     data = [
         (rows.test, rows.test_split, rows.config)
@@ -144,8 +144,8 @@ def _asked(recipe: Recipe) -> tuple[object, ...]:
     )
 
 
-def _solved(history: History) -> dict[int, str]:
-    """Agent -> a 1 or a 0 for every held-out task, at the last evaluation."""
+def _get_final_outcomes(history: History) -> dict[int, str]:
+    """Return each agent's outcomes at the last evaluation, a 1 or a 0 per held-out task."""
     last = max(history.rounds("evaluate"), default=-1)
     return {
         event.agent: event.solved

@@ -28,5 +28,5 @@ def describe_unequal_work(runs: Mapping[str, Sequence[Run]]) -> list[str]:
 def format_busiest(runs: Iterable[Run]) -> str:
     """Return the kilobytes that the busiest agent sent and received, averaged over runs; "-" if not recorded."""
     sizes = [run.get("bytes_busiest_agent") for run in runs]
-    known = [size for size in sizes if size is not None]
-    return f"{mean(known) / 1000:,.1f}" if known and known == sizes else "-"
+    recorded = [size for size in sizes if size is not None]
+    return f"{mean(recorded) / 1000:,.1f}" if recorded and recorded == sizes else "-"

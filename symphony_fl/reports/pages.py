@@ -1,6 +1,6 @@
 """HTML from templates: `templates/page.html` is the frame of every page, `table.html` the form of every table.
 
-A page is one file that needs no network. What a template is given is escaped, unless it says `| safe`.
+A page is one file that needs no network. Template values are escaped, unless marked `| safe`.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ TEMPLATES = Path(__file__).parent / "templates"
 
 
 def render(template: str, values: Mapping[str, Any], folder: Path | None = None) -> str:
-    """The template filled in.
+    """Render a template.
 
     Parameters
     ----------

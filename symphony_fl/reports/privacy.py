@@ -1,4 +1,4 @@
-"""How well agents learn from feedback by how private it stays."""
+"""Plot of the learning from feedback against its privacy budget."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from symphony_fl.reports.drawing import legend, new_figure, save
 
 
 def plot_privacy(curves: Mapping[str, Mapping[float, Sequence[float]]], path: Path) -> Path:
-    """One line per mechanism, as PNG and SVG files.
+    """Plot one line per mechanism, as PNG and SVG files.
 
     ``curves``: name -> epsilon (or infinity: none) -> agreement of each seed.
     """
@@ -23,12 +23,12 @@ def plot_privacy(curves: Mapping[str, Mapping[float, Sequence[float]]], path: Pa
         axes = figure.add_subplot()
         epsilons = sorted({epsilon for curve in curves.values() for epsilon in curve})
         for name, curve in curves.items():
-            told = sorted(curve)
-            means = [found for epsilon in told if (found := estimate(curve[epsilon]))]
-            places = [epsilons.index(epsilon) for epsilon in told]
-            bars = [found.half or 0.0 for found in means]
+            measured = sorted(curve)
+            means = [interval for epsilon in measured if (interval := estimate(curve[epsilon]))]
+            positions = [epsilons.index(epsilon) for epsilon in measured]
+            bars = [interval.half or 0.0 for interval in means]
             axes.errorbar(
-                places, [found.mean for found in means], yerr=bars, marker="o", capsize=3, label=name
+                positions, [interval.mean for interval in means], yerr=bars, marker="o", capsize=3, label=name
             )
         shown = ["none" if math.isinf(epsilon) else f"{epsilon:g}" for epsilon in epsilons]
         axes.set_xticks(range(len(epsilons)), shown)

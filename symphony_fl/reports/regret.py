@@ -1,4 +1,4 @@
-"""How much routers lose against always asking the best of those that bid."""
+"""Plot of the routers' regret relative to always choosing the best bidder."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from symphony_fl.reports.drawing import legend, new_figure, save, thousands
 
 
 def plot_regret(requests: Sequence[int], curves: Mapping[str, Sequence[float]], path: Path) -> Path:
-    """One line per router, as PNG and SVG files; curves: name -> cumulative regret after so many requests."""
+    """Plot one line per router, as PNG and SVG. `curves` holds the cumulative regret at each of `requests`."""
 
     def draw() -> Figure:
         figure = new_figure(7.5, 4.8)

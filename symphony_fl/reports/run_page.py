@@ -1,4 +1,4 @@
-"""One run as an HTML page: what it came to, its plots, what an agent writes, and what is needed to repeat it."""
+"""One run as an HTML page: its results, plots, sample completions, and the settings to reproduce it."""
 
 from __future__ import annotations
 
@@ -37,15 +37,15 @@ class Shown:
 def write_run_page(
     folder: Path, recipe: Recipe, agent: int, samples: Mapping[str, Sequence[Shown]], out: Path
 ) -> Path:
-    """The page of the run in `folder`, which has ended; `samples`: skill -> what agent number `agent` writes."""
+    """Write the page of the finished run in `folder`. `samples` holds the completions of `agent`, by skill."""
     result = read_result(folder)
     origin = folder / ORIGIN
     history = History(folder / "history.jsonl")
-    figures: dict[str, Callable[[], Figure]] = {
+    plotters: dict[str, Callable[[], Figure]] = {
         **run_figures(history, recipe),
         "skills_by_round": partial(skills_by_round, history, recipe.tasks.skills),
     }
-    plots = {name: to_svg(styled(draw), name, name.replace("_", " ")) for name, draw in figures.items()}
+    plots = {name: to_svg(styled(draw), name, name.replace("_", " ")) for name, draw in plotters.items()}
     values = {
         "recipe": recipe,
         "name": folder.name,
