@@ -4,7 +4,7 @@ option.py            one key: default, meaning, range; components chosen by name
 options.py           the whole of a recipe; learning.py, feedback.py, exchange.py, network.py, strategy.py: its
                      larger sections
 recipe.py            YAML to checked recipe; the only user of OmegaConf
-layers.py            what a file changes of the one it extends; texts as the types that options want
+layers.py            merging a file into the one it extends; type conversion
 rows.py              options of a user's dataset; paths.py: its relative paths; bindings.py: a device's own files
 trl.py               the GRPOConfig settings that a recipe can pass to TRL
 limits.py            timeouts, threads and memory; resources.py: their values on one machine
@@ -13,7 +13,7 @@ adapter_start.py     rank, alpha and targets from a saved adapter
 versions.py          versions of the stored recipe, and options that older recipes lack
 legacy.py            translation of release 0.1's recipes; legacy_layers.py: their detection
 plugins.py           components from outside the package
-explain.py           what is wrong, in one line
-reference.py         every key and component with its meaning: what `symphony options` prints; a JSON schema
-received.py          a recipe that came over the network; allowed.py: what it may name on this device
+explain.py           one-line validation errors
+reference.py         every key and component with its meaning, for `symphony options`; a JSON schema
+received.py          a recipe that came over the network; allowed.py: the local resources that it may use
 """

@@ -1,8 +1,9 @@
-"""What a received recipe may name of a device: the models this project ships, and what the device's owner listed.
+"""The local resources that a received recipe may use: the bundled models, and those that the device's owner
+listed.
 
-Nothing is looked up before it is allowed, and a refusal is the same whether the thing exists or not. A model's name and
-a data source can be a folder or a repository of the hub. Without this rule a server could make a device load any file,
-and learn from the errors which files exist.
+Nothing is looked up before it is allowed, and the error is the same whether or not the resource exists. A
+model's name and a data source can be a folder or a hub repository. Without this rule a server could make a
+device load any file, and learn from the errors which files exist.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ _PATH_SYNTAX = re.compile(r"[/\\*?]|\.\.")
 
 @dataclass(frozen=True)
 class Allowed:
-    """Everything that a device's owner has named.
+    """The resources that a device's owner has allowed.
 
     Attributes
     ----------
@@ -39,16 +40,14 @@ class Allowed:
     bindings: Bindings = field(default_factory=Bindings)
 
     def check(self, recipe: Recipe) -> None:
-        """Looks at the recipe alone.
+        """Check the recipe against the allowlist, without looking at any file.
 
         Raises
         ------
         RecipeError
-            It names what the owner did not list.
+            It names a resource that the owner did not list.
         """
-        installed = registry.items(
-            "models"
-        )  # on a device files are never loaded: what is here, its owner installed
+        installed = registry.items("models")  # a device loads no plug-in files, so its owner installed these
         if recipe.model.revision:  # anyone can add a revision to a hub repository by a pull request
             model = f"{recipe.model.name}@{recipe.model.revision}"
             if model not in self.models:
@@ -106,13 +105,13 @@ class Allowed:
 
     def _check_rewards(self, rows: RowsOptions) -> None:
         """Reject a recipe that needs reward functions unless the owner has named some."""
-        own = self.bindings.rewards.get(rows.name, ())
+        functions = self.bindings.rewards.get(rows.name, ())
         option = f"symphony up --reward {rows.name}=FILE.py:FUNCTION"
-        if not own and (rows.rewards or rows.metric == "reward"):
+        if not functions and (rows.rewards or rows.metric == "reward"):
             raise RecipeError(
                 f"tasks.rows.rewards: a device loads only reward code that its owner names ({option})"
             )
-        if rows.reward_weights and len(rows.reward_weights) != len(own):
+        if rows.reward_weights and len(rows.reward_weights) != len(functions):
             raise RecipeError(
                 f"tasks.rows.reward_weights = {rows.reward_weights}: the device's owner must name one function "
                 f"per weight ({option})"

@@ -1,4 +1,4 @@
-"""Options of what travels between agents: rule, selection, codec, defence (sections 5.1, 6.3)."""
+"""Options of the update exchange: rule, selection, codec, defence (sections 5.1, 6.3)."""
 
 from __future__ import annotations
 

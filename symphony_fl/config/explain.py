@@ -1,4 +1,6 @@
-"""What pydantic found wrong, as one line for people: the field, its value, what is allowed, and "did you mean"."""
+"""One-line messages for pydantic's validation errors: the field, its value, the allowed values and "did you
+mean".
+"""
 
 from __future__ import annotations
 
@@ -17,7 +19,7 @@ SHOWN = 80  # characters of a value
 
 
 def explain(error: ValidationError, schema: type[Options], values: Any) -> str:
-    """The first thing that is wrong with `values`, which are no `schema`."""
+    """Describe the first error from validating `values` against `schema`."""
     first = error.errors(include_url=False, include_context=True)[0]
     return explain_one(first["type"], first["loc"], first["input"], first.get("ctx", {}), schema, values)
 
@@ -25,64 +27,66 @@ def explain(error: ValidationError, schema: type[Options], values: Any) -> str:
 def explain_one(
     kind: str, loc: tuple[int | str, ...], value: Any, ctx: dict[str, Any], schema: type[Options], values: Any
 ) -> str:
-    """One line on one error; see pydantic's list of error types."""
+    """Describe one error in a line. `kind` is one of pydantic's error types."""
     where = ".".join(str(part) for part in loc if isinstance(part, str))
-    section, field = _find(schema, values, loc)
+    section, field = _locate_field(schema, values, loc)
     if kind == "extra_forbidden":
-        return _unknown_key(where, str(loc[-1]), section, schema)
+        return _describe_unknown_key(where, str(loc[-1]), section, schema)
     if kind == "missing":
         return f"{where}: missing; a serialized recipe must include every option"
-    said = f"{where} = {shown(value)}"
+    prefix = f"{where} = {shown(value)}"
     if kind == "component":
         names = registry.components(str(ctx["kind"]))
         return f"{where} = {shown(ctx['name'])}: unknown{did_you_mean(str(ctx['name']), names)}"
     if kind in ("mapping", "model_type", "dict_type"):
         return (
-            f"{said}: must be a mapping of keys to values" if where else "must be a mapping of keys to values"
+            f"{prefix}: must be a mapping of keys to values"
+            if where
+            else "must be a mapping of keys to values"
         )
     if kind == "literal_error" and field is not None:
-        return f"{said}: unknown{did_you_mean(str(value), choices(field.annotation))}"
+        return f"{prefix}: unknown{did_you_mean(str(value), choices(field.annotation))}"
     if kind in ("greater_than", "greater_than_equal", "less_than_equal") and field is not None:
-        return f"{said}: must be {range_of(field)}"
+        return f"{prefix}: must be {range_of(field)}"
     if kind == "finite_number":
-        return f"{said}: must be finite"
+        return f"{prefix}: must be finite"
     if kind == "list_type":
-        return f"{said}: must be a list"
+        return f"{prefix}: must be a list"
     wanted = {"int_type": int, "float_type": float, "bool_type": bool, "string_type": str}.get(kind)
-    return f"{said}: must be {WANTED[wanted]}" if wanted else f"{said}: {kind.replace('_', ' ')}"
+    return f"{prefix}: must be {WANTED[wanted]}" if wanted else f"{prefix}: {kind.replace('_', ' ')}"
 
 
 def idle_option(
     strategy: ComponentOptions, schema: type[Options], layers: Sequence[Mapping[str, Any]]
 ) -> str | None:
-    """The first option that a recipe sets in vain, since its strategy never reads it; `layers` lowest first.
+    """Describe the first option that the recipe sets but its strategy never reads. `layers` are lowest first.
 
-    A baseline extends the recipe it is compared with, and inherits options that it has no use for. So only what is set
-    together with the strategy or after it counts.
+    A baseline extends the recipe that it is compared with, and inherits options that it does not use. So only
+    options set together with the strategy, or after it, count.
     """
     for values in reversed(layers):
         if values.keys() >= get_options(schema).keys():
-            return None  # the resolved recipe of an earlier run: it says everything
+            return None  # the resolved recipe of an earlier run sets every option
         for section in strategy.unread:
             if section in values:
-                return f"{_first(section, values[section])}: has no effect under strategy {strategy.name!r}"
+                return f"{_format_first(section, values[section])}: has no effect under strategy {strategy.name!r}"
         if "strategy" in values:
             return None
     return None
 
 
-def _first(key: str, value: Any) -> str:
-    """The first option of a section, with its value."""
+def _format_first(key: str, value: Any) -> str:
+    """Format the first option of a section, with its value."""
     while isinstance(value, Mapping) and value:
         inner, value = next(iter(value.items()))
         key = key if inner == "name" else f"{key}.{inner}"
     return f"{key} = {shown(value)}"
 
 
-def _find(
+def _locate_field(
     schema: type[Options], values: Any, loc: tuple[int | str, ...]
 ) -> tuple[type[Options], FieldInfo | None]:
-    """The class of options that holds the last key of `loc`, and that key's field."""
+    """Return the options class that holds the last key of `loc`, and that key's field."""
     section, field, inner = schema, None, values
     for part in loc:
         if not isinstance(part, str):
@@ -100,20 +104,20 @@ def _find(
     return section, field
 
 
-def _unknown_key(where: str, key: str, section: type[Options], schema: type[Options]) -> str:
+def _describe_unknown_key(where: str, key: str, section: type[Options], schema: type[Options]) -> str:
     if reason := section.explain_rejected(key):
         return f"{where[:SHOWN]!r}: {reason}"
     if "." in key and where in option_paths(schema):  # as on the command line
         nested = where.replace(".", ": {") + ": ..." + "}" * where.count(".")
         return f"unknown key {shown(where)}; in a file write {nested}"
-    known = [name for name in get_options(section) if name != "name" or not _is_component(section)]
+    options = [name for name in get_options(section) if name != "name" or not _is_component(section)]
     if not _is_component(section):
-        paths = [] if difflib.get_close_matches(key, known, n=1) else option_paths(schema)
+        paths = [] if difflib.get_close_matches(key, options, n=1) else option_paths(schema)
         last = {path.rpartition(".")[2]: path for path in reversed(paths)}
         near = difflib.get_close_matches(key, last, n=1, cutoff=0.75)
         if near:
             return f"unknown key {shown(where)}; did you mean {last[near[0]]!r}?"
-        return f"unknown key {shown(where)}{did_you_mean(key, known)}"
+        return f"unknown key {shown(where)}{did_you_mean(key, options)}"
     name = section.model_fields["name"].default
     owners = [
         component.name
@@ -126,24 +130,24 @@ def _unknown_key(where: str, key: str, section: type[Options], schema: type[Opti
     if owners:
         listed = ", ".join(map(repr, owners[:-1])) + (" and " if owners[1:] else "") + repr(owners[-1])
         return f"{has}; {listed} {'have' if owners[1:] else 'has'} this option"
-    return has + (did_you_mean(key, known) if known else "; it takes no options")
+    return has + (did_you_mean(key, options) if options else "; it takes no options")
 
 
 def option_paths(schema: type[Options], prefix: str = "") -> list[str]:
-    """Every key of a recipe, those of all components included, once each."""
-    found: list[str] = []
+    """Return every key of a recipe once, including those of all components."""
+    paths: list[str] = []
     for name, field in get_options(schema).items():
         path, mark = f"{prefix}{name}", chosen(field)
         if mark is not None:
-            found.append(path)
+            paths.append(path)
             for component in registry.components(mark.kind).values():
                 inner = option_paths(component.options, f"{path}.")
-                found += [item for item in inner if item not in found and item != f"{path}.name"]
+                paths += [item for item in inner if item not in paths and item != f"{path}.name"]
         elif is_section(field.annotation):
-            found += option_paths(field.annotation, f"{path}.")
+            paths += option_paths(field.annotation, f"{path}.")
         else:
-            found.append(path)
-    return found
+            paths.append(path)
+    return paths
 
 
 def _is_component(section: type[Options]) -> bool:
@@ -151,30 +155,30 @@ def _is_component(section: type[Options]) -> bool:
 
 
 def choices(annotation: Any) -> tuple[str, ...]:
-    """The values of a field that takes one of a few texts; empty for any other."""
+    """Return the values of a `Literal` field; empty for any other."""
     return get_args(annotation) if get_origin(annotation) is Literal else ()
 
 
 def range_of(field: FieldInfo) -> str:
-    """Such as "at least 1 and at most 500"; empty for a field without bounds."""
+    """Describe a field's bounds, such as "at least 1 and at most 500"; empty without bounds."""
     parts = []
     for item in field.metadata:
-        for name, said in (("ge", "at least"), ("gt", "above"), ("le", "at most")):
+        for name, phrase in (("ge", "at least"), ("gt", "above"), ("le", "at most")):
             bound = getattr(item, name, None)
             if bound is not None:
-                parts.append(f"{said} {bound:g}" if isinstance(bound, float) else f"{said} {bound}")
+                parts.append(f"{phrase} {bound:g}" if isinstance(bound, float) else f"{phrase} {bound}")
     return " and ".join(parts)
 
 
 def did_you_mean(word: str, known: Iterable[str]) -> str:
-    """'; did you mean ...' for a near miss, else the list of what is known."""
+    """Return '; did you mean ...' for a near miss, or else the list of known names."""
     names = sorted(known)
     close = difflib.get_close_matches(word, names, n=1, cutoff=0.6)
     return f"; did you mean {close[0]!r}?" if close else f"; known: {', '.join(names)}"
 
 
 def shown(value: Any) -> str:
-    """A value in an error, cut to a bounded length."""
+    """Format a value for an error message, with a bounded length."""
     if isinstance(value, dict | list):
         return f"a {'mapping' if isinstance(value, dict) else 'list'} of {len(value)}"
     text = repr(value)

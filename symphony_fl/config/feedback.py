@@ -1,4 +1,4 @@
-"""Options of what an agent learns from people and judges (section 5.5)."""
+"""Options of learning from the feedback of people and judges (section 5.5)."""
 
 from __future__ import annotations
 

@@ -24,7 +24,7 @@ WANTED = {int: "an integer", float: "a number", bool: "true or false", str: "tex
 
 
 class ValueTypeError(ValueError):
-    """A value that cannot be what its option wants."""
+    """A value that cannot be converted to its option's type."""
 
     def __init__(self, key: str, value: object, wanted: str) -> None:
         super().__init__(f"{key} = {value!r}: must be {wanted}")
@@ -43,18 +43,18 @@ class Layer(NamedTuple):
 
 
 def chosen(field: FieldInfo) -> Chosen | None:
-    """The mark of a field whose value is a component, if it is one."""
+    """Return the `Chosen` marker of a field whose value is a component, or None."""
     return next((item for item in field.metadata if isinstance(item, Chosen)), None)
 
 
 def merged(schema: type[Options], below: Mapping[str, Any], above: Mapping[str, Any]) -> dict[str, Any]:
-    """`below`, changed by `above`. Keys that the schema lacks are kept, to be refused when all is validated."""
+    """Merge `above` into `below`. Unknown keys remain, so that validation rejects them."""
     values = dict(below)
     for key, value in above.items():
         field = schema.model_fields.get(key)
         mark = None if field is None else chosen(field)
         if field is not None and mark is not None:
-            values[key] = _component(field, mark, values.get(key), named(value))
+            values[key] = _merge_component(field, mark, values.get(key), named(value))
         elif field is not None and isinstance(value, Mapping) and is_section(field.annotation):
             values[key] = merged(field.annotation, values.get(key, {}), value)
         else:
@@ -63,7 +63,7 @@ def merged(schema: type[Options], below: Mapping[str, Any], above: Mapping[str, 
 
 
 def named(value: Any) -> Any:
-    """The short form of a component, its name, as a mapping; anything else as it is."""
+    """Expand a component's short form, its name, to a mapping. Other values are unchanged."""
     if isinstance(value, str):
         inner = yaml.load(value, yaml.BaseLoader) if value.startswith("{") else {"name": value}
         return inner if isinstance(inner, dict) else value
@@ -71,11 +71,11 @@ def named(value: Any) -> Any:
 
 
 def is_section(annotation: Any) -> TypeGuard[type[Options]]:
-    """True for a class of options that a recipe does not choose by name."""
+    """Return whether an annotation is an options class that a recipe does not choose by name."""
     return isinstance(annotation, type) and issubclass(annotation, Options)
 
 
-def _component(field: FieldInfo, mark: Chosen, below: Any, above: Any) -> Any:
+def _merge_component(field: FieldInfo, mark: Chosen, below: Any, above: Any) -> Any:
     default = field.get_default(call_default_factory=True)
     below = {"name": default.name} if below is None else below
     if not isinstance(above, Mapping) or not isinstance(below, Mapping):
@@ -85,33 +85,33 @@ def _component(field: FieldInfo, mark: Chosen, below: Any, above: Any) -> Any:
         schema = mark.options_of(name)
     except (KeyError, TypeError):
         return {"name": name, **above}
-    kept = below if below.get("name") == name else {"name": name}
-    return merged(schema, kept, above)
+    base = below if below.get("name") == name else {"name": name}
+    return merged(schema, base, above)
 
 
 def typed(schema: type[Options], values: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
-    """The same tree, in which texts such as "3" are what their option wants.
+    """Convert the tree's texts, such as "3", to their options' types.
 
     Raises
     ------
     ValueTypeError
         A value is not of its option's type and cannot be read as one.
     """
-    found = dict(values)
+    converted = dict(values)
     for key, field in schema.model_fields.items():
         if key not in values:
             continue
         value, where, mark = values[key], f"{prefix}{key}", chosen(field)
         if mark is not None or is_section(field.annotation):
-            found[key] = _typed_section(field, mark, value, where)
+            converted[key] = _convert_section(field, mark, value, where)
         else:
-            found[key] = _typed_value(field.annotation, value, where)
-    return found
+            converted[key] = _convert_value(field.annotation, value, where)
+    return converted
 
 
-def _typed_section(field: FieldInfo, mark: Chosen | None, value: Any, where: str) -> Any:
+def _convert_section(field: FieldInfo, mark: Chosen | None, value: Any, where: str) -> Any:
     if not isinstance(value, Mapping):
-        return value  # refused when all is validated
+        return value  # rejected by validation
     if mark is None:
         assert is_section(field.annotation)
         return typed(field.annotation, value, f"{where}.")
@@ -122,12 +122,12 @@ def _typed_section(field: FieldInfo, mark: Chosen | None, value: Any, where: str
     return typed(schema, value, f"{where}.")
 
 
-def _typed_value(kind: Any, value: Any, where: str) -> Any:
+def _convert_value(kind: Any, value: Any, where: str) -> Any:
     if get_origin(kind) is list:
         items = yaml.load(value, yaml.BaseLoader) if isinstance(value, str) else value
         if not isinstance(items, list):
             raise ValueTypeError(where, value, "a list, such as [a,b]")
-        return [_typed_value(get_args(kind)[0], item, where) for item in items]
+        return [_convert_value(get_args(kind)[0], item, where) for item in items]
     if is_section(kind):
         return typed(kind, value, f"{where}.") if isinstance(value, Mapping) else value
     if get_origin(kind) is Literal:

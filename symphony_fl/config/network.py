@@ -1,4 +1,4 @@
-"""Options of the network: the graph of who sends to whom, and hostile agents for experiments."""
+"""Options of the network: the communication graph, and Byzantine agents for experiments."""
 
 from __future__ import annotations
 

@@ -54,15 +54,15 @@ class Chosen:
         self.kind = kind
 
     def options_of(self, name: str) -> type[ComponentOptions]:
-        """The options class of that name.
+        """Return the options class of the named component.
 
         Raises
         ------
         KeyError
             No component of this kind has the name.
         """
-        found: type[ComponentOptions] = registry.components(self.kind)[name].options
-        return found
+        options: type[ComponentOptions] = registry.components(self.kind)[name].options
+        return options
 
     def __get_pydantic_core_schema__(self, source: Any, handler: GetCoreSchemaHandler) -> CoreSchema:
         return core_schema.with_info_plain_validator_function(
@@ -73,11 +73,11 @@ class Chosen:
     def __get_pydantic_json_schema__(
         self, schema: CoreSchema, handler: GetJsonSchemaHandler
     ) -> JsonSchemaValue:
-        known = registry.components(self.kind)
+        components = registry.components(self.kind)
         return {
             "anyOf": [
-                {"enum": list(known)},
-                *(handler(component.options.__pydantic_core_schema__) for component in known.values()),
+                {"enum": list(components)},
+                *(handler(component.options.__pydantic_core_schema__) for component in components.values()),
             ]
         }
 

@@ -5,8 +5,9 @@ loads a module, or a function, that calls `symphony_fl.register`. They are there
 named by a recipe (`plugins: [my_skill.py]`) and is for runs on this machine only: a device loads no code that a recipe
 names.
 
-A recipe's `plugins`, resolved, say what a run needs, so they are part of its digest and of the greeting:
-`file:/path#hash` of a file's content, `package:name==version` of a distribution whose components it uses.
+A recipe's `plugins`, resolved, list the run's requirements, so they are part of its digest and of the
+handshake: `file:/path#hash` of a file's content, `package:name==version` of a distribution whose components
+it uses.
 """
 
 from __future__ import annotations
@@ -28,11 +29,11 @@ MAX_FILE = 1 << 20  # bytes
 
 
 class PluginError(LocalError, ValueError):
-    """A plug-in that cannot be used; says which and why. The network is not told."""
+    """An unusable plug-in. The message names it and the reason, and is not sent over the network."""
 
 
 def resolve(entry: str, beside: Path) -> str:
-    """A recipe's entry as it travels: with the absolute path and the content's hash.
+    """Resolve a recipe's entry to its stored form, with the absolute path and the content's hash.
 
     Parameters
     ----------
@@ -41,7 +42,7 @@ def resolve(entry: str, beside: Path) -> str:
     Raises
     ------
     PluginError
-        There is no such file, or the entry is none.
+        There is no such file, or the entry is not a Python file.
     """
     if entry.startswith((FILE, PACKAGE)):
         return entry
@@ -50,11 +51,11 @@ def resolve(entry: str, beside: Path) -> str:
             f"plugins: {entry!r}: must be a Python file; installed plug-ins are discovered through their entry points"
         )
     path = (beside / Path(entry).expanduser()).resolve()
-    return f"{FILE}{path}#{_hash(path)}"
+    return f"{FILE}{path}#{_hash_file(path)}"
 
 
 def activate(entries: Iterable[str], *, files: bool) -> None:
-    """Make the components of a recipe's resolved entries known in this process.
+    """Register the components of a recipe's resolved plug-ins in this process.
 
     Parameters
     ----------
@@ -79,7 +80,7 @@ def activate(entries: Iterable[str], *, files: bool) -> None:
 
 
 def needed(used: Sequence[tuple[str, str]]) -> list[str]:
-    """The distributions that provide components, as entries; (kind, name) of each component used."""
+    """Return the `package:` entry of each distribution that provides one of the `used` (kind, name) components."""
     providers = {registry.providers(kind, name) for kind, name in used}
     return sorted(name for name in providers if name.startswith(PACKAGE))
 
@@ -96,46 +97,46 @@ def load_installed() -> None:
     installed = entry_points()  # reads the metadata of all distributions
     for kind in (*registry.PLUGGABLE, *registry.PLAIN):
         for entry in installed.select(group=f"symphony_fl.{kind}"):
-            with registry.providing(_provider(entry)):
+            with registry.providing(_format_provider(entry)):
                 try:
                     loaded = entry.load()
                     if callable(loaded) and not isinstance(loaded, type):
                         loaded()
                 except (Exception, SystemExit) as error:
                     raise PluginError(
-                        f"plug-in {_provider(entry)}: entry point {entry.name!r} of symphony_fl.{kind}: "
+                        f"plug-in {_format_provider(entry)}: entry point {entry.name!r} of symphony_fl.{kind}: "
                         f"{type(error).__name__}: {error}"
                     ) from error
 
 
-def _provider(entry: EntryPoint) -> str:
+def _format_provider(entry: EntryPoint) -> str:
     assert entry.dist is not None, entry
     return f"{PACKAGE}{entry.dist.name}=={entry.dist.version}"
 
 
 def _check_installed(entry: str) -> None:
-    known = {
+    providers = {
         component.provider for kind in registry.KINDS for component in registry.components(kind).values()
     } | {provider for kind in registry.PLAIN for _, provider in registry.items(kind).values()}
-    if entry not in known:
+    if entry not in providers:
         name = entry.removeprefix(PACKAGE).partition("==")[0]
-        there = [item for item in known if item.startswith(f"{PACKAGE}{name}==")]
-        has = there[0].removeprefix(PACKAGE) if there else "none"
+        versions = [item for item in providers if item.startswith(f"{PACKAGE}{name}==")]
+        installed = versions[0].removeprefix(PACKAGE) if versions else "none"
         raise PluginError(
-            f"plugins: the run requires {entry.removeprefix(PACKAGE)}; installed version: {has}"
+            f"plugins: the run requires {entry.removeprefix(PACKAGE)}; installed version: {installed}"
         )
 
 
 def _load_file(entry: str) -> None:
-    place, _, wanted = entry.removeprefix(FILE).rpartition("#")
-    path = Path(place)
-    found = _hash(path)
-    if found != wanted:
+    file, _, wanted = entry.removeprefix(FILE).rpartition("#")
+    path = Path(file)
+    actual = _hash_file(path)
+    if actual != wanted:
         raise PluginError(
-            f"plugins: {path}: changed since the run started (digest {found}, expected {wanted}); restore "
+            f"plugins: {path}: changed since the run started (digest {actual}, expected {wanted}); restore "
             "the file or start a new run"
         )
-    name = f"symphony_plugin_{found}"
+    name = f"symphony_plugin_{actual}"
     if name in sys.modules:
         return
     if str(path.parent) not in sys.path:  # it can import the modules next to it
@@ -152,7 +153,7 @@ def _load_file(entry: str) -> None:
         raise PluginError(f"plugins: {path}: {type(error).__name__}: {error}") from error
 
 
-def _hash(path: Path) -> str:
+def _hash_file(path: Path) -> str:
     try:
         data = path.read_bytes()
     except OSError as error:

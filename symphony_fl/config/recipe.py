@@ -1,12 +1,12 @@
 """Recipes: one YAML file names everything of an experiment; nothing is read that is not declared in `options.py`.
 
-A recipe is checked whole before any work starts: unknown keys (with "did you mean"), types, ranges and short names.
-What is left afterwards is a plain, typed `Recipe`; its digest is logged and checked by every agent. Configuration
+A recipe is checked whole before any work starts: unknown keys (with "did you mean"), types, ranges and short
+names. The result is a plain, typed `Recipe`; its digest is logged and checked by every agent. Configuration
 objects stop at the edge: components take explicit arguments (see `build/`).
 
-A file or override may refer to other keys and to the environment (`${oc.env:NAME}`): its author is the user who runs
-it. The resolved recipe travels to every agent of the run, so a recipe is no place for a secret. A received recipe may
-not contain references, and OmegaConf never sees it (`received.py`).
+A file or override may refer to other keys and to the environment (`${oc.env:NAME}`): its author is the user
+running it. The resolved recipe travels to every agent of the run, so it must not contain secrets. A received
+recipe may not contain references, and OmegaConf never sees it (`received.py`).
 """
 
 from __future__ import annotations
@@ -55,47 +55,47 @@ _LOADER = getattr(
 
 
 class RecipeError(PublicError, ValueError):
-    """A recipe that cannot be run; the message names the field, its value and what is allowed."""
+    """A recipe that cannot be run. The message names the field, its value and the allowed values."""
 
 
 class LocalRecipeError(RecipeError):
-    """The same, where the message speaks of files and programs of this machine; the network is told `public` alone."""
+    """A recipe error that mentions this machine's files or programs. Only `public` is sent over the network."""
 
     def __init__(self, message: str, public: str = "") -> None:
         super().__init__(message, public)
 
 
 def recipe_names() -> list[str]:
-    """Names of the recipes that ship with the project."""
+    """Return the names of the bundled recipes."""
     return sorted(path.stem for path in RECIPES_FOLDER.glob("*.yaml"))
 
 
 def load_recipe(name_or_path: str, overrides: Iterable[str] = (), *, common: Iterable[str] = ()) -> Recipe:
-    """The checked recipe of that name or file, with `key=value` overrides applied last.
+    """Load and validate the recipe of that name or file, applying `key=value` overrides last.
 
     `common` are overrides that hold for several recipes: they may be without effect in this one.
 
     Raises
     ------
     RecipeError
-        Names the recipe, the field, its value and what is allowed. Component names and what only holds
+        Names the recipe, the field, its value and the allowed values. Component names and constraints
         between fields are checked by `components.check_recipe`.
     """
-    own = [*_layers(name_or_path, seen=()), Layer(_parse_overrides(overrides), Path.cwd())]
+    user_layers = [*_load_layers(name_or_path, seen=()), Layer(_parse_overrides(overrides), Path.cwd())]
     shared = Layer(_parse_overrides(common), Path.cwd())
     try:
-        layers = translate_layers([*own, shared], name_or_path)
+        layers = translate_layers([*user_layers, shared], name_or_path)
     except (ValueError, yaml.YAMLError) as error:
-        raise LocalRecipeError(f"recipe {name_or_path!r}: {_one_line(error)}") from None
+        raise LocalRecipeError(f"recipe {name_or_path!r}: {_format_error(error)}") from None
     try:
-        plugins = _activated(layers)
+        plugins = _activate_plugins(layers)
     except PluginError as error:
         raise LocalRecipeError(f"recipe {name_or_path!r}: {error}") from None
     recipe = _build(layers, name_or_path, plugins)
     idle = idle_option(recipe.strategy, Recipe, [layer.values for layer in layers if layer is not shared])
     if idle is not None:
         raise LocalRecipeError(f"recipe {name_or_path!r}: {idle}")
-    used = needed(_components(recipe))
+    used = needed(_list_components(recipe))
     return _build(layers, name_or_path, list(dict.fromkeys([*plugins, *used]))) if used else recipe
 
 
@@ -123,7 +123,7 @@ def check_run_folder(recipe: Recipe, folder: Path) -> None:
 
 
 def check_common(recipes: Sequence[Recipe], common: Iterable[str]) -> None:
-    """Refuse an override of several recipes that none of them has a use for; raises RecipeError."""
+    """Raise RecipeError for a common override that none of the recipes uses."""
     strategies = [recipe.strategy for recipe in recipes]
     for override in common:
         section = override.partition("=")[0].partition(".")[0]
@@ -134,7 +134,7 @@ def check_common(recipes: Sequence[Recipe], common: Iterable[str]) -> None:
 
 @lru_cache(maxsize=8)
 def recipe_from_json(text: str, *, files: bool = False) -> Recipe:
-    """The recipe a server sent: complete, plain, and checked like a file's.
+    """Parse the complete, plain recipe that a server sent, and validate it like a file.
 
     `files` says whether its plug-ins may be loaded from files: where its author is this machine's user.
 
@@ -144,23 +144,23 @@ def recipe_from_json(text: str, *, files: bool = False) -> Recipe:
     Raises
     ------
     RecipeError
-        Names the field and what is allowed, and shows nothing but what was received.
+        Names the field and the allowed values, and quotes only the received text.
     """
     try:
         activate(plugins_of(text), files=files)
     except PluginError as error:
         raise LocalRecipeError(f"recipe received: {error}", error.public) from None
-    return _plain(text, source="received")
+    return _read_plain(text, source="received")
 
 
-def _plain(text: str, source: str) -> Recipe:
+def _read_plain(text: str, source: str) -> Recipe:
     try:
         return read_plain(text, Recipe)
     except NotPlainError as error:
         raise RecipeError(f"recipe {source!r}: {error}") from None
 
 
-def _layers(name_or_path: str, seen: tuple[Path, ...]) -> list[Layer]:
+def _load_layers(name_or_path: str, seen: tuple[Path, ...]) -> list[Layer]:
     path = _find(name_or_path, beside=seen[-1].parent if seen else None)
     if path in seen:
         raise LocalRecipeError(f"recipe {path.name!r}: extends itself")
@@ -170,7 +170,7 @@ def _layers(name_or_path: str, seen: tuple[Path, ...]) -> list[Layer]:
     parent = values.pop("extends", None)
     values.setdefault("name", path.stem)
     resolve_row_paths(values, path.parent)
-    below = [] if parent is None else _layers(str(parent), (*seen, path))
+    below = [] if parent is None else _load_layers(str(parent), (*seen, path))
     return [
         *below,
         Layer(values, path.parent, bundled=path.parent == RECIPES_FOLDER, file=path),
@@ -200,7 +200,7 @@ def _read_stored(path: Path) -> Layer | None:
 
 
 def _read_file(path: Path) -> dict[str, Any]:
-    """The keys of a file, references looked up."""
+    """Read a recipe file and resolve its references."""
     try:
         text = path.read_text(encoding="utf-8")
         node = yaml.compose(text, _LOADER)
@@ -208,13 +208,13 @@ def _read_file(path: Path) -> dict[str, Any]:
             raise LocalRecipeError(
                 f"recipe {str(path)!r}: must be a mapping of keys to values, and not empty"
             )
-        _refuse_octal(node, path)
+        _reject_octal(node, path)
         if "${" in text:
             _escape_templates(node)
             text = yaml.serialize(node)
         values = OmegaConf.to_container(OmegaConf.create(text), resolve=True)
     except (OmegaConfBaseException, yaml.YAMLError, OSError, UnicodeDecodeError) as error:
-        raise LocalRecipeError(f"recipe {str(path)!r}: {_one_line(error)}") from None
+        raise LocalRecipeError(f"recipe {str(path)!r}: {_format_error(error)}") from None
     assert isinstance(values, dict)
     return {str(key): value for key, value in values.items()}
 
@@ -231,8 +231,8 @@ def _escape_templates(node: yaml.Node, key: str = "") -> None:
         node.value = re.sub(r"(?<!\\)\$\{", r"\\${", node.value)
 
 
-def _refuse_octal(node: yaml.Node | None, path: Path) -> None:
-    """YAML reads 010 as 8; its author meant 10."""
+def _reject_octal(node: yaml.Node | None, path: Path) -> None:
+    """Reject numbers with leading zeros, because YAML reads 010 as 8."""
     if isinstance(node, yaml.ScalarNode):
         if node.style is None and _LEADING_ZERO.fullmatch(node.value):
             line = node.start_mark.line + 1
@@ -242,11 +242,11 @@ def _refuse_octal(node: yaml.Node | None, path: Path) -> None:
             )
     elif isinstance(node, yaml.SequenceNode):
         for item in node.value:
-            _refuse_octal(item, path)
+            _reject_octal(item, path)
     elif isinstance(node, yaml.MappingNode):
         for pair in node.value:
             for item in pair:
-                _refuse_octal(item, path)
+                _reject_octal(item, path)
 
 
 def _find(name_or_path: str, beside: Path | None) -> Path:
@@ -266,7 +266,7 @@ def _find(name_or_path: str, beside: Path | None) -> Path:
 
 
 def _parse_overrides(overrides: Iterable[str]) -> Mapping[str, Any]:
-    """`a.b=value` as a tree of texts, references looked up; `typed` makes of them what their options want."""
+    """Parse `a.b=value` overrides into a tree of texts with resolved references. `typed` converts them later."""
     tree: dict[str, Any] = {}
     items = list(overrides)
     for item in items:
@@ -288,29 +288,29 @@ def _parse_overrides(overrides: Iterable[str]) -> Mapping[str, Any]:
     try:
         values = OmegaConf.to_container(OmegaConf.create(tree), resolve=True)
     except (OmegaConfBaseException, yaml.YAMLError) as error:
-        raise LocalRecipeError(f"overrides {' '.join(items)!r}: {_one_line(error)}") from None
+        raise LocalRecipeError(f"overrides {' '.join(items)!r}: {_format_error(error)}") from None
     assert isinstance(values, dict)
     layer = {str(key): value for key, value in values.items()}
     resolve_row_paths(layer, Path.cwd())
     return layer
 
 
-def _activated(layers: Sequence[Layer]) -> list[str]:
-    """The plug-ins of all layers, resolved and loaded."""
-    found: list[str] = []
+def _activate_plugins(layers: Sequence[Layer]) -> list[str]:
+    """Resolve and load the plug-ins of all layers, and return them."""
+    plugins: list[str] = []
     for values, folder, *_ in layers:
         entries = values.get("plugins", [])
         entries = yaml.load(entries, yaml.BaseLoader) if isinstance(entries, str) else entries
         if not isinstance(entries, list) or not all(isinstance(entry, str) for entry in entries):
             raise PluginError(f"plugins = {entries!r}: must be a list of Python files")
-        found += [resolve(entry, folder) for entry in entries]
-    found = list(dict.fromkeys(found))
-    activate(found, files=True)
-    return found
+        plugins += [resolve(entry, folder) for entry in entries]
+    plugins = list(dict.fromkeys(plugins))
+    activate(plugins, files=True)
+    return plugins
 
 
-def _components(recipe: Recipe) -> list[tuple[str, str]]:
-    """(kind, name) of every component the recipe uses that plug-ins may provide."""
+def _list_components(recipe: Recipe) -> list[tuple[str, str]]:
+    """Return the (kind, name) of every component in the recipe that a plug-in may provide."""
     exchange, source = recipe.exchange, getattr(recipe.feedback, "source", None)
     return [
         ("strategies", recipe.strategy.name),
@@ -343,22 +343,25 @@ def _build(layers: Sequence[Layer], source: str, plugins: Sequence[str]) -> Reci
         if version is None:
             values.pop("stored_identity", None)
         values = typed(Recipe, values)
-        own = [
+        user_layers = [
             layer.values
             for layer in layers
             if layer.version is None and (not layer.bundled or "start" in (layer.values.get("adapter") or ()))
         ]
-        recipe = resolve_start(Recipe.model_validate(values), own)
+        recipe = resolve_start(Recipe.model_validate(values), user_layers)
     except ValidationError as error:
         raise LocalRecipeError(f"recipe {source!r}: {explain(error, Recipe, values)}") from None
     except (ValueTypeError, NotPlainError, AdapterFileError, yaml.YAMLError) as error:
-        raise LocalRecipeError(f"recipe {source!r}: {_one_line(error)}") from None
-    return _plain(recipe.to_json(), source)  # what will travel is what receivers read
+        raise LocalRecipeError(f"recipe {source!r}: {_format_error(error)}") from None
+    return _read_plain(recipe.to_json(), source)  # parse it as receivers will
 
 
 def _check_texts(value: Any, prefix: str) -> None:
-    """What a file referred to is resolved by now. What came of it is text: a second look, such as merging takes, would
-    look up what a value of the environment says."""
+    """Check the texts after their references are resolved.
+
+    Resolving them a second time, as merging would, could follow a reference inside an environment variable's
+    value.
+    """
     if isinstance(value, Mapping):
         for key, inner in value.items():
             _check_texts(inner, f"{prefix}{key}.")
@@ -369,7 +372,7 @@ def _check_texts(value: Any, prefix: str) -> None:
         check_text(value, prefix[:-1])
 
 
-def _one_line(error: BaseException) -> str:
+def _format_error(error: BaseException) -> str:
     line = " ".join(str(error).split())
     if isinstance(error, GrammarParseError | InterpolationKeyError):
         return line + "; for a literal ${, write \\${ (in YAML, within single quotes)"
