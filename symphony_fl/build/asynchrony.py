@@ -1,4 +1,4 @@
-"""What `async_gossip` needs to know of a recipe: how far its agents' rounds reach, and what it refuses.
+"""Round limits and validation of recipes with the `async_gossip` strategy.
 
 Agents count their own rounds. A run is over when all of them together have done agents x rounds.
 """
@@ -23,21 +23,21 @@ AHEAD = 1  # rounds finished and not yet fetched; the backpressure of a slow net
 
 
 def last_round(recipe: Recipe) -> int:
-    """The highest round an agent of the run can reach: in the extreme one does the work of all."""
+    """Return the highest round that an agent can reach. Without a barrier, one agent may do the work of all."""
     if isinstance(recipe.strategy, AutonomousOptions) and recipe.strategy.open_ended:
         return ROUND_LIMIT - 1
     return recipe.rounds * recipe.agents if recipe.asynchronous else recipe.rounds
 
 
 def rounds_ahead(recipe: Recipe) -> int:
-    """Rounds an agent may finish before they are asked for (section 5.4.1); 0 where agents are kept in step."""
+    """Return how many rounds an agent may finish before they are requested (section 5.4.1); 0 if synchronous."""
     return AHEAD if recipe.asynchronous else 0
 
 
 def kept_outboxes(recipe: Recipe) -> int:
-    """How many rounds' outboxes a home keeps, so that a server that lost its mail can be given it again.
+    """Return how many rounds of outboxes an agent retains, so that a server that lost them can recover them.
 
-    Where only a sender's newest update counts (`average`), older ones need not be kept.
+    Under `average` only a sender's newest update counts, so older ones are not needed.
     """
     if recipe.aggregates and not recipe.autonomous:
         return TREE_OUTBOXES
@@ -47,12 +47,12 @@ def kept_outboxes(recipe: Recipe) -> int:
 
 
 def check_asynchronous(recipe: Recipe, topology: Topology) -> None:
-    """Refuse what needs all agents in the same round.
+    """Reject options that need all agents in the same round.
 
     Raises
     ------
     RecipeError
-        Names the field, its value and what is allowed.
+        Names the field, its value and the allowed values.
     """
     check_hardware(recipe)
     if not recipe.asynchronous:
@@ -60,28 +60,28 @@ def check_asynchronous(recipe: Recipe, topology: Topology) -> None:
     exchange, options = recipe.exchange, recipe.async_gossip
     rule = exchange.rule
     if rule.name not in RULES:
-        _refuse("exchange.rule", rule.name, f"one of {', '.join(RULES)}")
+        _reject("exchange.rule", rule.name, f"one of {', '.join(RULES)}")
     if isinstance(rule, EpidemicOptions) and rule.combine != "agents":
-        _refuse(
+        _reject(
             "exchange.rule.combine", rule.combine, "'agents', because other modes wait for complete rounds"
         )
     if exchange.robust.name != "none":
-        _refuse(
+        _reject(
             "exchange.robust",
             exchange.robust.name,
             "'none', because robust aggregation needs all updates of a round",
         )
     if topology.period != 1:
-        _refuse("topology", topology.name, "a static graph")
+        _reject("topology", topology.name, "a static graph")
     if options.start_with > recipe.agents:
-        _refuse("strategy.start_with", options.start_with, f"at most the number of agents, {recipe.agents}")
+        _reject("strategy.start_with", options.start_with, f"at most the number of agents, {recipe.agents}")
     if options.start_with and isinstance(recipe.clock, VirtualClockOptions):
-        _refuse(
+        _reject(
             "strategy.start_with",
             options.start_with,
             "0 with the virtual clock, to keep the run reproducible",
         )
 
 
-def _refuse(field: str, value: object, allowed: str) -> None:
+def _reject(field: str, value: object, allowed: str) -> None:
     raise RecipeError(f"{field} = {value!r}: must be {allowed} (strategy 'async_gossip')")

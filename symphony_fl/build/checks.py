@@ -1,4 +1,4 @@
-"""Refuses recipes whose parts do not fit together, and options that would do nothing. Loads no model."""
+"""Validation of recipes: components that do not fit together, and options without effect. Loads no model."""
 
 from __future__ import annotations
 
@@ -60,19 +60,19 @@ from symphony_fl.learning.skills.base import ProposingSkill
 from symphony_fl.registry import RegistryError
 from symphony_fl.storage.adapter_files import AdapterFileError
 
-_ANY_LAYOUT = Layout(names=("any",), shapes=((1 << 20,),))  # to check what does not depend on the model
+_ANY_LAYOUT = Layout(names=("any",), shapes=((1 << 20,),))  # for checks that do not depend on the model
 _DATA_PROBLEM = "tasks: cannot be used with this device's data or reward functions; see its logs/agent.log"
 
 
 def check_recipe(recipe: Recipe, *, local: bool = True) -> Recipe:
-    """The recipe itself, once everything it names exists and fits together. Loads no model.
+    """Return the recipe after checking that its components exist and fit together. Loads no model.
 
     With `local=False` the agents run on other machines: data, reward code, model and adapter need not be here.
 
     Raises
     ------
     RecipeError
-        Names the field, its value and what is allowed.
+        Names the field, its value and the allowed values.
     """
     try:
         parse_memory(recipe.limits.memory)
@@ -114,7 +114,7 @@ def check_recipe(recipe: Recipe, *, local: bool = True) -> Recipe:
     try:
         if (
             not is_centralized(recipe) and recipe.agents > 1
-        ):  # the one has a tree of its own, the other no neighbour
+        ):  # a centralized run has its own tree, and a single agent has no neighbour
             if isinstance(recipe.topology, EdgesOptions) and not recipe.topology.edges:
                 raise RecipeError("topology.edges = []: must be pairs of agent numbers")
             check_asynchronous(recipe, recipe_topology(recipe))
@@ -159,8 +159,12 @@ def _check_data(recipe: Recipe) -> None:
 
 
 def _check_graph(recipe: Recipe, topology: Topology) -> None:
-    """Updates that build on one another, or are passed on, need a graph that stays: else copies of neighbours lack what
-    others were sent, and trees end after a round. Entries and partners that take turns must not do so in step."""
+    """Check that a time-varying graph suits the rule and the selection.
+
+    Updates that build on one another or are forwarded need a static graph. Otherwise the neighbours' copies
+    miss updates sent to others, and forwarding trees last only one round. A cyclic selection must not rotate
+    in step with the partners.
+    """
     rule, selection = recipe_rule(recipe, size=1, agent=0), recipe.exchange.selection
     if not recipe.gossips or topology.period == 1:
         return
@@ -179,26 +183,26 @@ def _check_graph(recipe: Recipe, topology: Topology) -> None:
 
 
 def _check_adversary(recipe: Recipe) -> None:
-    """Hostile agents exist, have something to send, and somebody to send it to."""
-    hostile, attack = recipe.adversary.agents, recipe.adversary.attack
-    for agent in hostile:
+    """Check that the Byzantine agents exist, have an attack, and have neighbours to attack."""
+    byzantine, attack = recipe.adversary.agents, recipe.adversary.attack
+    for agent in byzantine:
         if not 0 <= agent < recipe.agents:
             raise RecipeError(f"adversary.agents = {agent}: must be 0 to {recipe.agents - 1}")
-    if hostile and not recipe.gossips:
+    if byzantine and not recipe.gossips:
         raise RecipeError(
-            f"adversary.agents = {hostile}: attacks require a gossip strategy, got {recipe.strategy.name!r}"
+            f"adversary.agents = {byzantine}: attacks require a gossip strategy, got {recipe.strategy.name!r}"
         )
-    if hostile and isinstance(attack, NoAttackOptions):
-        raise RecipeError(f"adversary.attack = 'none': must name an attack for agents {hostile}")
-    if not hostile and not isinstance(attack, NoAttackOptions):
+    if byzantine and isinstance(attack, NoAttackOptions):
+        raise RecipeError(f"adversary.attack = 'none': must name an attack for agents {byzantine}")
+    if not byzantine and not isinstance(attack, NoAttackOptions):
         raise RecipeError(f"adversary.agents = []: must list the agents that run the attack {attack.name!r}")
     for field, value in (("rounds", recipe.adversary.rounds), ("ahead", recipe.adversary.ahead)):
-        if value and not hostile:
+        if value and not byzantine:
             raise RecipeError(f"adversary.{field} = {value}: has no effect unless adversary.agents is set")
 
 
 def _check_transport(recipe: Recipe) -> None:
-    """Agents that deliver mail to each other directly have edges, a process each, and no clock but the wall's."""
+    """Check that direct transport has a gossip graph, one process per agent and the wall clock."""
     if recipe.requests and not (recipe.ledger and recipe.exchange.transport == "iroh"):
         raise RecipeError("requests = true: requires ledger = true and exchange.transport = 'iroh'")
     if recipe.offers != "none" and not recipe.ledger:
@@ -226,7 +230,7 @@ def _check_transport(recipe: Recipe) -> None:
 
 
 def _check_learner(recipe: Recipe) -> None:
-    """Right answers fit, and no option of the learner is set for nothing."""
+    """Check that correct answers fit the token limit, and that every learner option has an effect."""
     learner = recipe.learner
     skills = [SKILLS[name] for name in recipe.tasks.skills]
     longest = max(skill.max_new_tokens for skill in skills)
@@ -257,7 +261,7 @@ def _check_learner(recipe: Recipe) -> None:
 
 
 def _check_adapter(recipe: Recipe, local: bool) -> None:
-    """Some model can have the adapter."""
+    """Check that the adapter's options and its starting adapter are valid."""
     options = recipe.adapter
     try:
         check_adapter(options.kind, options.rank, options.alpha, options.targets)
@@ -284,7 +288,7 @@ def _check_adapter(recipe: Recipe, local: bool) -> None:
 
 
 def _check_defence(recipe: Recipe) -> None:
-    """Options of a defence, or replaced by one, that would do nothing."""
+    """Reject options of a defence, or replaced by one, that would have no effect."""
     rule, robust = recipe.exchange.rule, recipe.exchange.robust
     epidemic = isinstance(rule, EpidemicOptions)
     if isinstance(robust, ClipOptions) and not epidemic and robust.agreement != ClipOptions().agreement:
@@ -307,7 +311,7 @@ def _check_defence(recipe: Recipe) -> None:
 
 
 def _check_guests(recipe: Recipe) -> None:
-    """Guests take over a state that all agents have in common: there must be one."""
+    """Check that all agents share one state, which late joiners can load."""
     most, after = recipe.guests.most, recipe.guests.after
     if not most:
         if after:
@@ -330,7 +334,7 @@ def _check_guests(recipe: Recipe) -> None:
 
 
 def _check_ranks(recipe: Recipe) -> None:
-    """Adapters of several ranks meet only where agents pass on what they cannot merge."""
+    """Check that mixed ranks use a rule under which agents forward the updates that they cannot merge."""
     ranks = recipe.adapter.ranks
     if not ranks:
         return
@@ -339,8 +343,8 @@ def _check_ranks(recipe: Recipe) -> None:
             f"adapter.ranks = {ranks}: must be 1 to 1024, at most one for each of {recipe.agents} agents"
         )
     rule, robust = recipe.exchange.rule, recipe.exchange.robust
-    passed_on = isinstance(rule, EpidemicOptions) and rule.combine == "agents"
-    if not recipe.gossips or not passed_on or not isinstance(robust, NoDefenceOptions):
+    forwards = isinstance(rule, EpidemicOptions) and rule.combine == "agents"
+    if not recipe.gossips or not forwards or not isinstance(robust, NoDefenceOptions):
         raise RecipeError(
             f"adapter.ranks = {ranks}: requires gossip with exchange.rule = 'epidemic', "
             "exchange.rule.combine = 'agents' and exchange.robust = 'none'"

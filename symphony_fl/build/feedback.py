@@ -1,4 +1,4 @@
-"""From a recipe to what learns from feedback: store, algorithms, lessons, and what is measured of them."""
+"""Construction of feedback training from a recipe: the store, the algorithms, their schedule and the metrics."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def with_lessons(
     store: Path,
     secret: bytes,
 ) -> Learner:
-    """The learner itself, or one that learns from feedback, too.
+    """Wrap the learner so that it also trains on feedback, if the recipe asks for that.
 
     Parameters
     ----------
@@ -83,18 +83,22 @@ def with_lessons(
     from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 
     seed = agent_seed(recipe, agent)
-    # What the losses read is the policy's own probability of an answer, so answers are sampled by it: at temperature 1.
+    # The losses use the policy's own probability of an answer, so answers are sampled at temperature 1.
     settings = replace(grpo_settings(recipe), learning_rate=options.learning_rate, temperature=1.0)
     chosen = options.preferences
     judge = RewardModel(policy, start) if isinstance(chosen, RewardModelOptions) else None
-    ways = (chosen, options.rewards, options.demonstrations)
-    algorithms = [found for way in ways if (found := _algorithm(way, judge, options.label_epsilon, secret))]
+    choices = (chosen, options.rewards, options.demonstrations)
+    algorithms = [
+        algorithm
+        for choice in choices
+        if (algorithm := _build_algorithm(choice, judge, options.label_epsilon, secret))
+    ]
     if options.documents:
         algorithms.append(Pretraining())
     return TaughtLearner(
         learner,
         PolicyGradient(policy, settings),
-        _lessons(options),
+        _build_schedule(options),
         algorithms,
         partial(open_store, recipe, agent, store),
         start,
@@ -106,7 +110,7 @@ def with_lessons(
     )
 
 
-def _lessons(options: LessonOptions) -> Lessons:
+def _build_schedule(options: LessonOptions) -> Lessons:
     from symphony_fl.learning.feedback.learner import Lessons
 
     return Lessons(
@@ -120,10 +124,10 @@ def _lessons(options: LessonOptions) -> Lessons:
     )
 
 
-def _algorithm(
+def _build_algorithm(
     options: ComponentOptions, judge: RewardModel | None, epsilon: float, secret: bytes
 ) -> Algorithm | None:
-    """What learns from one kind of feedback; None where nothing does."""
+    """Build the algorithm for one kind of feedback; None if that kind is unused."""
     from symphony_fl.learning.feedback.algorithms.awr import AWR
     from symphony_fl.learning.feedback.algorithms.dpo import DPO
     from symphony_fl.learning.feedback.algorithms.judged import Judged
@@ -148,11 +152,11 @@ def _algorithm(
             return SPIN(options.beta)
         case RewardModelOptions():
             assert judge is not None
-            return Judged(_online(options), judge, options.judge_steps, options.judge_rate)
+            return Judged(_build_online_algorithm(options), judge, options.judge_steps, options.judge_rate)
     return None
 
 
-def _online(options: RewardModelOptions) -> OnlineAlgorithm:
+def _build_online_algorithm(options: RewardModelOptions) -> OnlineAlgorithm:
     from symphony_fl.learning.feedback.algorithms.group_relative import GroupRelative
     from symphony_fl.learning.feedback.algorithms.ppo import PPO
 
@@ -180,42 +184,46 @@ def build_judges(recipe: Recipe, policy: Policy, model: str = "") -> tuple[Pairw
 
 
 def store_path(recipe: Recipe, identity: Path, run: Path) -> Path:
-    """Where an agent's feedback is: what its owner imported lies beside the key, for all runs; the recipe's own in the
-    folder of the run."""
+    """Return the path of an agent's feedback store.
+
+    Feedback that the owner imported is next to the key, for all runs. The recipe's own is in the run's
+    directory.
+    """
     options = recipe.feedback
-    own = isinstance(options, LessonOptions) and not isinstance(options.source, HomeSourceOptions)
-    return (run if own else identity) / FILE
+    is_per_run = isinstance(options, LessonOptions) and not isinstance(options.source, HomeSourceOptions)
+    return (run if is_per_run else identity) / FILE
 
 
 def open_store(recipe: Recipe, agent: int, path: Path) -> FeedbackStore:
-    """The agent's feedback; made at the first call, with its share of the recipe's source if that names one."""
+    """Open the agent's feedback store. The first call creates it, with the agent's share of the recipe's source."""
     if not path.exists():
         fresh = path.with_suffix(".new")
-        for left in path.parent.glob(f"{fresh.name}*"):  # by a process that died, with SQLite's own files
-            left.unlink()
+        # Left by a process that died, including SQLite's own files.
+        for leftover in path.parent.glob(f"{fresh.name}*"):
+            leftover.unlink()
         with closing(FeedbackStore(fresh)) as store:
-            for batch in batches(_share(recipe, agent)):
+            for batch in batches(_read_agent_records(recipe, agent)):
                 store.add(batch)
         fresh.replace(path)
     return FeedbackStore(path)
 
 
-def _share(recipe: Recipe, agent: int) -> Iterator[Record]:
-    """What an agent gets of the recipe's source."""
+def _read_agent_records(recipe: Recipe, agent: int) -> Iterator[Record]:
+    """Yield the agent's share of the recipe's feedback source."""
     options = recipe.feedback
     if not isinstance(options, LessonOptions) or not isinstance(options.source, RunSourceOptions):
-        for place, record in enumerate(_given(recipe)):
-            if place % recipe.agents == agent or isinstance(record.content, Guide):
+        for index, record in enumerate(_read_all_records(recipe)):
+            if index % recipe.agents == agent or isinstance(record.content, Guide):
                 yield record
         return
     earlier = home_folder(Path(options.source.path).expanduser(), agent) / FILE
-    if earlier.is_file():  # an agent that was told nothing has none
+    if earlier.is_file():  # an agent without feedback has no store
         with closing(FeedbackStore(earlier)) as store:
             yield from store
 
 
-def _given(recipe: Recipe) -> Iterator[Record]:
-    """The records of all agents, those of agent i at places i, i + N, ...; guides are for every agent."""
+def _read_all_records(recipe: Recipe) -> Iterator[Record]:
+    """Yield the records of all agents. Agent i gets those at i, i + N, ..., and every agent gets the guides."""
     options = recipe.feedback
     assert isinstance(options, LessonOptions)
     if isinstance(options.source, FileOptions):
@@ -237,27 +245,27 @@ def _build_raters(options: LessonOptions) -> Raters | None:
 
 
 def taste_kinds(options: LessonOptions) -> list[str]:
-    """Which synthetic records are learnt from."""
+    """Return the kinds of synthetic records that the algorithms train on."""
     ranks = isinstance(options.preferences, RRHFOptions)
     wanted = {
         "ranking" if ranks else "preference": options.preferences,
         "reward": options.rewards,
         "demonstration": options.demonstrations,
     }
-    return [kind for kind, way in wanted.items() if way.name != "none"]
+    return [kind for kind, choice in wanted.items() if choice.name != "none"]
 
 
 def feedback_figures(
     recipe: Recipe, policy: Policy, agent: int, round: int, start: np.ndarray, store: Path
 ) -> dict[str, float]:
-    """What an evaluation says of feedback after a round, of the adapter that the policy carries.
+    """Return the feedback metrics of the policy's adapter after a round.
 
     feedback/agreement        share of held-out pairs in which the preferred answer is the more probable one
     feedback/win_rate         share of fresh answers that people like better than one of theta_0 (simulated raters)
     feedback/liking           how much they like them
     feedback/epsilon          of the privacy of records up to here, and feedback/label_epsilon of labels
 
-    Own records that are private are not measured: the figures leave the device.
+    Private records are not measured, because the metrics leave the device.
     """
     options = recipe.feedback
     if not isinstance(options, LessonOptions):
@@ -271,25 +279,25 @@ def feedback_figures(
         pairs = [pair for content in held_out for pair in comparisons(content)]
         prompts = [pair.prompt for pair in pairs]
         liking, wins = liked(policy, start, prompts, raters.score, raters.max_new_tokens)
-        figures = {"feedback/liking": liking, "feedback/win_rate": wins}
+        metrics = {"feedback/liking": liking, "feedback/win_rate": wins}
     else:
-        figures = {}
-        with closing(open_store(recipe, agent, store)) as held:
+        metrics = {}
+        with closing(open_store(recipe, agent, store)) as feedback:
             rng = np.random.default_rng(_HELD_OUT_SEED)
-            drawn = held.draw(("preference", "ranking"), _MEASURED, rng, held_out=True)
+            drawn = feedback.draw(("preference", "ranking"), _MEASURED, rng, held_out=True)
         private = options.label_epsilon or isinstance(options.preferences, PrivateDPOOptions)
         contents = [] if private else [extract_content(record, recipe.tasks.skills) for record in drawn]
         pairs = [pair for content in contents for pair in comparisons(content)]
     form = grpo_settings(recipe).form
     pairs = [pair for pair in pairs if readable_contents([pair], policy.base, form, 0)]
     if pairs:
-        figures["feedback/agreement"] = agreement(policy, pairs, form)
+        metrics["feedback/agreement"] = agreement(policy, pairs, form)
     if options.label_epsilon:
-        figures["feedback/label_epsilon"] = options.label_epsilon
+        metrics["feedback/label_epsilon"] = options.label_epsilon
     if isinstance(options.preferences, PrivateDPOOptions):
-        with closing(open_store(recipe, agent, store)) as held:
-            count = max(1, held.count("preference", held_out=False))
-        steps = options.steps * sum(map(_lessons(options).due, range(1, round + 1)))
+        with closing(open_store(recipe, agent, store)) as feedback:
+            count = max(1, feedback.count("preference", held_out=False))
+        steps = options.steps * sum(map(_build_schedule(options).due, range(1, round + 1)))
         rate = min(1.0, options.batch / count)
-        figures["feedback/epsilon"] = epsilon_spent(options.preferences.noise, rate, steps)
-    return figures
+        metrics["feedback/epsilon"] = epsilon_spent(options.preferences.noise, rate, steps)
+    return metrics

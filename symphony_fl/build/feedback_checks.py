@@ -1,4 +1,4 @@
-"""Refuses, before a run starts, feedback that cannot be learnt from and options of it that would do nothing."""
+"""Validation of a recipe's feedback options before a run starts."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ from symphony_fl.errors import printable
 
 
 def check_feedback(recipe: Recipe) -> None:
-    """Feedback is learnt from where it can be, and no option of it is set for nothing.
+    """Check that the run can train on feedback, and that every feedback option has an effect.
 
     Raises
     ------
     RecipeError
-        Names the field, its value and what is allowed.
+        Names the field, its value and the allowed values.
     """
     options = recipe.feedback
     if not isinstance(options, LessonOptions):
@@ -38,8 +38,8 @@ def check_feedback(recipe: Recipe) -> None:
         raise RecipeError(
             f"learner = {recipe.learner.name!r}: must be 'grpo' or 'trl' for feedback = 'lessons'"
         )
-    ways = (options.preferences, options.rewards, options.demonstrations)
-    if not options.documents and all(way.name == "none" for way in ways):
+    choices = (options.preferences, options.rewards, options.demonstrations)
+    if not options.documents and all(choice.name == "none" for choice in choices):
         raise RecipeError(
             "feedback.preferences = 'none': must name an algorithm when feedback.rewards and "
             "feedback.demonstrations are also 'none'"
@@ -67,14 +67,14 @@ def check_feedback(recipe: Recipe) -> None:
             f"feedback.first_round = {options.first_round}: must be at most rounds = {recipe.rounds}"
         )
     if isinstance(chosen, PrivateDPOOptions):
-        _check_nothing_else(options, "feedback.preferences = 'private_dpo'")
+        _check_only_preferences(options, "feedback.preferences = 'private_dpo'")
         if find_spec("dp_accounting") is None:
             raise LocalRecipeError(
                 f"feedback.preferences = 'private_dpo': needs dp-accounting: {format_install_command('privacy')}"
             )
     if options.label_epsilon:
         named = f"feedback.label_epsilon = {options.label_epsilon}"
-        _check_nothing_else(options, named)
+        _check_only_preferences(options, named)
         if not isinstance(chosen, DPOOptions) or chosen.flipped:
             raise RecipeError(
                 f"feedback.preferences: must be 'dpo' with flipped = 0 for {named}, which sets the flip rate itself"
@@ -108,12 +108,12 @@ def check_feedback_file(recipe: Recipe, report: Callable[[str], None]) -> None:
         report(printable(f"warning: {path}: {line}"))
 
 
-def _check_nothing_else(options: LessonOptions, named: str) -> None:
-    """What protects preferences protects nothing else, so nothing else is learnt from."""
-    for field, way in (("rewards", options.rewards), ("demonstrations", options.demonstrations)):
-        if way.name != "none":
+def _check_only_preferences(options: LessonOptions, named: str) -> None:
+    """Reject other kinds of feedback, because the privacy mechanism protects only preferences."""
+    for field, choice in (("rewards", options.rewards), ("demonstrations", options.demonstrations)):
+        if choice.name != "none":
             raise RecipeError(
-                f"feedback.{field} = {way.name!r}: must be 'none' for {named}, which protects only preferences"
+                f"feedback.{field} = {choice.name!r}: must be 'none' for {named}, which protects only preferences"
             )
     if options.documents:
         raise RecipeError(

@@ -1,7 +1,7 @@
-"""Tasks beyond what a run trains on, by which generalisation is judged (the paper, section 6.4).
+"""Untrained tasks that measure generalisation (the paper, section 6.4).
 
-`tasks.unseen` names skills that no agent of the run trains on, `tasks.harder` levels above those that are trained. Both
-are drawn from the reserved tenth of all prompts (`learning/tasks.py`), like every held-out task.
+`tasks.unseen` names skills that no agent of the run trains on, `tasks.harder` levels above those that are
+trained. Both are drawn from the reserved tenth of all prompts (`learning/tasks/`), like every held-out task.
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ from symphony_fl.learning.tasks.task_sampler import held_out, held_out_level
 
 
 def unseen_tasks(recipe: Recipe) -> list[Task]:
-    """`tasks.held_out` tasks of each skill of `tasks.unseen`. Raises SkillError as `held_out` does."""
+    """Return `tasks.held_out` tasks of each skill in `tasks.unseen`. Raises SkillError as `held_out` does."""
     return held_out(recipe.tasks.unseen, recipe.tasks.held_out, recipe.tasks.held_out_seed)
 
 
 def harder_tasks(recipe: Recipe) -> list[Task]:
-    """`tasks.held_out` tasks of each entry of `tasks.harder`.
+    """Return `tasks.held_out` tasks of each entry in `tasks.harder`.
 
     Raises
     ------
@@ -28,22 +28,22 @@ def harder_tasks(recipe: Recipe) -> list[Task]:
         As `held_out_level` does.
     """
     options = recipe.tasks
-    found: list[Task] = []
+    tasks: list[Task] = []
     for entry in options.harder:
         skill, _, level = entry.rpartition(":")
         if not skill or not level.isdecimal() or len(level) > 4:
             raise RecipeError(f"tasks.harder = {entry!r}: must look like skill:difficulty")
-        found += held_out_level(skill, int(level), options.held_out, options.held_out_seed)
-    return found
+        tasks += held_out_level(skill, int(level), options.held_out, options.held_out_seed)
+    return tasks
 
 
 def check_generalization(recipe: Recipe) -> None:
-    """What generalisation is measured on is there, and no agent trains on it.
+    """Check that the generalisation tasks exist and that no agent trains on them.
 
     Raises
     ------
     RecipeError, SkillError
-        Names the field, its value and what is allowed.
+        Names the field, its value and the allowed values.
     """
     options = recipe.tasks
     for field, names in (("unseen", options.unseen), ("harder", options.harder)):

@@ -1,4 +1,4 @@
-"""From a recipe to what learns: policy, memory, sampler of tasks and learner of an agent.
+"""Construction of an agent's policy, memory, task sampler and learner from a recipe.
 
 torch and TRL are imported only when something is built with them, so the server can import this.
 """
@@ -51,7 +51,7 @@ if TYPE_CHECKING:
 
 
 def recipe_policy(recipe: Recipe, agent: int = 0) -> Policy:
-    """Base model and adapter of this process, of that agent's rank; loads them at the first call."""
+    """Return this process's base model with an adapter of the agent's rank. The first call loads them."""
     from symphony_fl.learning.model.adapters import get_policy
 
     apply_resources(recipe)
@@ -70,17 +70,16 @@ def recipe_policy(recipe: Recipe, agent: int = 0) -> Policy:
 
 
 def recipe_start(recipe: Recipe, policy: Policy, agent: int = 0) -> tuple[np.ndarray, bytes]:
-    """theta_0, the adapter that every agent of this one's rank begins with, float32 [P], and what envelopes name as the
-    base of their changes, 16 bytes.
+    """Return theta_0 for the agent's rank, float32 [P], and the 16-byte base digest that envelopes carry.
 
-    An adapter that the recipe names is taken as it is. Where a model must be taught the form of a proposal, that is
-    part of theta_0, once per machine (`common_start.py`).
-    Training may round differently on another processor, so the base is then the base model's digest with theta_0's.
+    An adapter that the recipe names is taken as it is. Where a model must be taught the form of a proposal,
+    that is part of theta_0, once per machine (`common_start.py`). Training may round differently on another
+    CPU, so the base is then the base model's digest with theta_0's.
     """
     if recipe.adapter.start:
-        policy.initial(recipe.seed)  # draws what stays frozen
-        found = adapters_in(Path(recipe.adapter.start).expanduser())
-        start = np.stack([load_adapter(folder, policy.layout) for folder in found]).mean(0)
+        policy.initial(recipe.seed)  # initializes the frozen factors
+        folders = adapters_in(Path(recipe.adapter.start).expanduser())
+        start = np.stack([load_adapter(folder, policy.layout) for folder in folders]).mean(0)
         return start, start_base(policy, start)
     bootstrap = _build_bootstrap(recipe, round=0) or _build_warm_start(recipe)
     if bootstrap is None:
@@ -119,12 +118,12 @@ def _build_warm_start(recipe: Recipe) -> WarmStart | None:
 
 
 def start_base(policy: Policy, start: np.ndarray) -> bytes:
-    """What envelopes name as the base of changes to a theta_0 that was trained."""
+    """Return the base digest that envelopes carry for a trained theta_0."""
     return hashlib.sha256(policy.base.digest + digest(start)).digest()[:DIGEST_BYTES]
 
 
 def start_name(recipe: Recipe, agent: int = 0) -> str:
-    """What the folder of an agent's theta_0 begins with; "" where nothing is taught. Needs no torch."""
+    """Return the prefix of the cache folder of an agent's theta_0; "" without a bootstrap. Needs no torch."""
     options, learner = recipe.selfplay, recipe.learner
     if (
         not isinstance(options, SelfPlayOptions)
@@ -134,18 +133,18 @@ def start_name(recipe: Recipe, agent: int = 0) -> str:
         or (recipe.tasks.rows and not isinstance(options, GroundedOptions))
     ):
         return ""
-    taught = [options.name, options.bootstrap, options.bootstrap_batch, options.bootstrap_rate]
-    asked = [recipe.seed, recipe.tasks.skills]
+    bootstrap = [options.name, options.bootstrap, options.bootstrap_batch, options.bootstrap_rate]
+    task_settings = [recipe.seed, recipe.tasks.skills]
     settings = [learner.beta1, learner.beta2, learner.weight_decay, learner.max_grad_norm]
     sampling = [learner.max_new_tokens, learner.temperature]
     adapter = recipe.adapter.model_dump(exclude={"ranks"}) | {"rank": agent_rank(recipe, agent)}
     model = [dump_stable(recipe.model), adapter]
-    text = json.dumps([taught, asked, settings, sampling, model], sort_keys=True)
+    text = json.dumps([bootstrap, task_settings, settings, sampling, model], sort_keys=True)
     return f"start-{hashlib.sha256(text.encode()).hexdigest()[:12]}"
 
 
 def recipe_memory(recipe: Recipe, path: Path) -> Memory | None:
-    """The agent's memory in that file, opened; None where the recipe has none."""
+    """Open the agent's memory in that file; None if the recipe has none."""
     options = recipe.memory
     if not isinstance(options, EpisodicOptions):
         return None
@@ -153,7 +152,7 @@ def recipe_memory(recipe: Recipe, path: Path) -> Memory | None:
 
 
 def recipe_reward(recipe: Recipe, agent: int) -> SharedReward:
-    """What an agent hears of everybody's rewards (section 5.2 (4)), fresh."""
+    """Create an agent's empty view of the shared reward (section 5.2 (4))."""
     options = recipe.reward if isinstance(recipe.reward, SharedRewardOptions) else SharedRewardOptions()
     return SharedReward(
         agent,
@@ -175,7 +174,8 @@ def recipe_learner(
     received: Sequence[Task] = (),
     start: np.ndarray | None = None,
 ) -> Learner:
-    """The agent's learner over its own skills. Its seed derives from (run, agent); rounds add theirs.
+    """Build the agent's learner for its own skills. Its seed derives from (run, agent), and each round adds
+    its own.
 
     The memory is read here, as of the round's beginning, and `shared` holds the shared reward of each skill that has
     one: a learner is for one round. `received` are tasks of the neighbours, and `start` theta_0, for self-play.
@@ -183,8 +183,8 @@ def recipe_learner(
     install_sources(recipe, agent)  # an agent's messages may each come to a fresh process
     seed, settings = agent_seed(recipe, agent), grpo_settings(recipe)
     if isinstance(recipe.selfplay, SelfPlayOptions) and not recipe.tasks.rows:
-        assert memory is not None  # check_recipe sees to it
-        return _selfplay(recipe, policy, agent, memory, settings, seed, shared, received, start)
+        assert memory is not None  # ensured by check_recipe
+        return _build_selfplay(recipe, policy, agent, memory, settings, seed, shared, received, start)
     sampler = recipe_sampler(recipe, agent, memory, seed, shared)
     if isinstance(recipe.learner, TRLOptions):
         from symphony_fl.learning.rl.trl_grpo import TRLGRPO  # takes many seconds and half a gigabyte
@@ -202,8 +202,8 @@ def recipe_learner(
         sampler,
         settings,
         seed,
-        _baseline(recipe, shared),
-        _probes(recipe, seed),
+        _build_baseline(recipe, shared),
+        _build_probes(recipe, seed),
         _build_supervision(recipe, agent, seed + 1, shared),
         _build_row_proposer(recipe, agent, memory, seed + 2, shared, start),
     )
@@ -267,11 +267,11 @@ def _get_proposer_shared_weight(recipe: Recipe) -> float:
 
 
 def agent_seed(recipe: Recipe, agent: int) -> int:
-    """What all chance in the agent's learning derives from."""
+    """Return the seed of all randomness in the agent's learning."""
     return int(np.random.SeedSequence([recipe.seed, agent]).generate_state(1)[0])
 
 
-def _baseline(recipe: Recipe, shared: Mapping[str, float]) -> Baseline | None:
+def _build_baseline(recipe: Recipe, shared: Mapping[str, float]) -> Baseline | None:
     from symphony_fl.learning.rl.grpo import Baseline
 
     options = recipe.reward
@@ -280,7 +280,7 @@ def _baseline(recipe: Recipe, shared: Mapping[str, float]) -> Baseline | None:
     return Baseline(shared, options.weight)
 
 
-def _probes(recipe: Recipe, seed: int) -> Probes | None:
+def _build_probes(recipe: Recipe, seed: int) -> Probes | None:
     options = recipe.reward
     if not isinstance(options, SharedRewardOptions) or not options.probes:
         return None
@@ -290,7 +290,7 @@ def _probes(recipe: Recipe, seed: int) -> Probes | None:
     return Probes(tuple(recipe.tasks.skills), options.probes, options.probed, seed, plays)
 
 
-def _selfplay(
+def _build_selfplay(
     recipe: Recipe,
     policy: Policy,
     agent: int,
@@ -305,7 +305,7 @@ def _selfplay(
 
     options, curriculum = recipe.selfplay, recipe.curriculum
     assert isinstance(options, SelfPlayOptions) and isinstance(curriculum, LearnabilityOptions)
-    assert isinstance(recipe.memory, EpisodicOptions)  # check_recipe sees to it
+    assert isinstance(recipe.memory, EpisodicOptions)  # ensured by check_recipe
     play = SelfPlaySettings(
         group=options.group,
         weight=options.weight,
@@ -332,24 +332,24 @@ def _selfplay(
         play,
         seed,
         shared,
-        _baseline(recipe, shared),
+        _build_baseline(recipe, shared),
         received,
         parts,
-        _probes(recipe, seed),
+        _build_probes(recipe, seed),
         start,
         _build_bootstrap(recipe, round=1),
     )
 
 
 def task_form(recipe: Recipe) -> TaskForm:
-    """How tasks are put to the model."""
+    """Return the format in which tasks become prompts."""
     from symphony_fl.learning.prompts.task_form import TaskForm
 
     return TaskForm(recipe.tasks.prompt == "chat", recipe.tasks.system, recipe.tasks.thinking)
 
 
 def grpo_settings(recipe: Recipe) -> GRPOSettings:
-    """What a step of eq. 7 is."""
+    """Return the hyperparameters of a step of eq. 7."""
     from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 
     options = recipe.learner

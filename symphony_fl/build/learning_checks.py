@@ -1,4 +1,4 @@
-"""Refuses recipes whose memory, self-play or shared reward has nothing to act on."""
+"""Validation of a recipe's memory, self-play and shared reward."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from symphony_fl.learning.tasks.task_sharing import can_be_shared
 
 
 def check_memory(recipe: Recipe) -> None:
-    """What reads a memory has one, and what is to be read acts."""
+    """Check that components that need a memory have one, and that its options have an effect."""
     if isinstance(recipe.memory, EpisodicOptions):
         if not recipe.memory.replay and recipe.memory.recall != EpisodicOptions().recall:
             raise RecipeError(
@@ -38,7 +38,7 @@ def check_memory(recipe: Recipe) -> None:
 
 
 def check_selfplay(recipe: Recipe) -> None:
-    """Self-play has skills that can be proposed, a curriculum, and a learner that can train on its own tasks."""
+    """Check that self-play has proposable skills, a curriculum, and a learner that can train on its own tasks."""
     options = recipe.selfplay
     if not isinstance(options, SelfPlayOptions):
         return
@@ -130,18 +130,20 @@ def _check_row_proposer(recipe: Recipe, named: str) -> None:
 
 
 def _check_sharing(recipe: Recipe, share: int) -> None:
-    """Tasks that are shared have somewhere to go, and are taken there."""
+    """Check that shared tasks have neighbours that can accept them."""
     if not share:
         return
     if not recipe.gossips:
         raise RecipeError(f"selfplay.share = {share}: must be 0 for strategy {recipe.strategy.name!r}")
     if not any(map(can_be_shared, recipe.tasks.skills)):
-        said = "tasks of these skills cannot be shared, because receivers cannot verify the proposed answers"
-        raise RecipeError(f"tasks.skills = {recipe.tasks.skills}: {said} (selfplay.share = {share})")
+        problem = (
+            "tasks of these skills cannot be shared, because receivers cannot verify the proposed answers"
+        )
+        raise RecipeError(f"tasks.skills = {recipe.tasks.skills}: {problem} (selfplay.share = {share})")
 
 
 def check_reward(recipe: Recipe) -> None:
-    """A shared reward is heard, and acts on something."""
+    """Check that the shared reward reaches the agents and has an effect."""
     options = recipe.reward
     if not isinstance(options, SharedRewardOptions):
         return

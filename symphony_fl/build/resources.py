@@ -34,7 +34,7 @@ _resolved: dict[tuple[object, ...], Resources] = {}
 
 
 class InsufficientMemoryError(LocalRecipeError):
-    """A job does not fit in an agent's memory budget. The network is not told the budget."""
+    """A job does not fit in an agent's memory budget. The budget is not sent over the network."""
 
 
 def set_local_resources(resources: Resources, *, private: bool = False) -> None:
@@ -177,6 +177,6 @@ def _read_memory_share(recipe: Recipe, at_once: int) -> int:
             return min(read_free_memory(device), int(psutil.virtual_memory().total) // at_once)
         except (RuntimeError, AssertionError, AttributeError, ValueError):
             pass  # loading the model reports an unusable device
-    own = psutil.Process().memory_info()
-    mapped = getattr(own, "shared", 0)  # mapped files already count as free
-    return int(read_free_memory() // at_once + own.rss - mapped)
+    usage = psutil.Process().memory_info()
+    mapped = getattr(usage, "shared", 0)  # mapped files already count as free
+    return int(read_free_memory() // at_once + usage.rss - mapped)

@@ -16,12 +16,12 @@ from symphony_fl.learning.tasks.task_sampler import InTurns, Sampler, TaskSample
 
 
 def recipe_emphasis(recipe: Recipe, agent: int, shared: Mapping[str, float]) -> dict[str, float]:
-    """The skills an agent practises in a round, and the part of each, relative to each other."""
-    options, own = recipe.reward, recipe.skills_of(agent)
+    """Return the skills that an agent practises in a round, with their relative weights."""
+    options, own_skills = recipe.reward, recipe.skills_of(agent)
     if not isinstance(options, SharedRewardOptions) or options.use != "curriculum":
-        return dict.fromkeys(own, 1.0)
-    among = recipe.tasks.skills if options.reach == "network" else own
-    return emphasis(shared, own, among, options.weight)
+        return dict.fromkeys(own_skills, 1.0)
+    among = recipe.tasks.skills if options.reach == "network" else own_skills
+    return emphasis(shared, own_skills, among, options.weight)
 
 
 def name_reward_cells(recipe: Recipe) -> dict[Cell, str]:
@@ -69,20 +69,20 @@ def build_row_sampler(recipe: Recipe, agent: int, seed: int, shared: Mapping[str
 def recipe_sampler(
     recipe: Recipe, agent: int, memory: Memory | None, seed: int, shared: Mapping[str, float]
 ) -> Sampler:
-    """Fresh tasks, and those that the memory brings back."""
+    """Build the agent's task sampler, which mixes fresh tasks with replayed ones."""
     if recipe.tasks.order == "shuffled" and not getattr(recipe.learner, "supervised", 0):
         return _build_epoch_sampler(recipe, agent, seed)
     parts, turns = recipe_emphasis(recipe, agent, shared), recipe.tasks.turns
     if turns:
         fresh: Sampler = InTurns(
-            [_fresh(recipe, {skill: 1.0}, memory, seed, shared) for skill in parts], turns
+            [_build_fresh_sampler(recipe, {skill: 1.0}, memory, seed, shared) for skill in parts], turns
         )
     else:
-        fresh = _fresh(recipe, parts, memory, seed, shared)
+        fresh = _build_fresh_sampler(recipe, parts, memory, seed, shared)
     options = recipe.memory
     if memory is None or not isinstance(options, EpisodicOptions) or not options.replay:
         return fresh
-    return ReplaySampler(fresh, _recall(options, memory, fresh, seed), options.replay, seed)
+    return ReplaySampler(fresh, _build_recall(options, memory, fresh, seed), options.replay, seed)
 
 
 def _build_epoch_sampler(recipe: Recipe, agent: int, seed: int) -> Sampler:
@@ -92,13 +92,13 @@ def _build_epoch_sampler(recipe: Recipe, agent: int, seed: int) -> Sampler:
     )
 
 
-def _fresh(
+def _build_fresh_sampler(
     recipe: Recipe, parts: Mapping[str, float], memory: Memory | None, seed: int, shared: Mapping[str, float]
 ) -> Sampler:
     curriculum = recipe.curriculum
     if not isinstance(curriculum, LearnabilityOptions):
         return TaskSampler(list(parts), seed)
-    assert memory is not None and isinstance(recipe.memory, EpisodicOptions)  # check_recipe sees to it
+    assert memory is not None and isinstance(recipe.memory, EpisodicOptions)  # ensured by check_recipe
     return Curriculum(
         list(parts),
         memory.counts(recipe.memory.discount),
@@ -112,7 +112,7 @@ def _fresh(
     )
 
 
-def _recall(options: EpisodicOptions, memory: Memory, fresh: Sampler, seed: int) -> Recall:
+def _build_recall(options: EpisodicOptions, memory: Memory, fresh: Sampler, seed: int) -> Recall:
     match options.recall:
         case "similar":
             return alike(memory, fresh)
