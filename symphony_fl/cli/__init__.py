@@ -1,18 +1,18 @@
 """The `symphony` command.
 
-main.py              the list of commands, and what becomes of errors; __main__.py: `python -m symphony_fl.cli`
-runs.py              commands that start runs; results.py: that read what runs left; devices.py: of devices and networks
+main.py              the list of commands, and error handling; __main__.py: `python -m symphony_fl.cli`
+runs.py              commands that start runs; results.py: that read results; devices.py: of devices and networks
 train.py             a run from a dataset and a model name
 recipes.py           commands about recipes and their options; data.py: real data for them
 adapters.py          chat, eval and export
 ask.py               one request; routing.py: routing quality; gateway.py: the HTTP server; demo.py: the console
 feedback.py          feedback import and export; impact.py: its effect; teach.py: training on it
-ledger.py            commands about what agents have on record; bench.py: what the parts do and cost
+ledger.py            commands about the ledgers; bench.py: component benchmarks
 arguments.py         arguments that several commands share, and how they are completed
 planner.py           the --planner option
-watched.py           runs that people watch
-compare.py           what is read from a tracking store; timing.py: simulated time
+watched.py           runs with a progress display
+compare.py           comparisons from a tracking store; timing.py: simulated time
 experiment.py        the paper's experiment
 
-Modules of commands import only typer at first: a command is refused before anything heavy is loaded.
+Modules of commands import only typer at first: an invalid command is rejected before anything heavy is loaded.
 """

@@ -22,28 +22,28 @@ class Command(TyperCommand):
     """A command whose options may take several words: `--seeds 0 1 2` is `--seeds 0 --seeds 1 --seeds 2`."""
 
     def get_params(self, ctx: click.Context) -> list[click.Parameter]:
-        """As click's; since 8.5 it forgets the help that typer 0.20 gave to arguments."""
-        found = super().get_params(ctx)
+        """Return click's parameters with the arguments' help from typer 0.20, which click drops since 8.5."""
+        params = super().get_params(ctx)
         hints = get_type_hints(inspect.unwrap(self.callback), include_extras=True) if self.callback else {}
-        for item in found:
+        for item in params:
             if isinstance(item, TyperArgument) and item.help is None:
                 marks = getattr(hints.get(item.name or ""), "__metadata__", ())
                 item.help = next((mark.help for mark in marks if isinstance(mark, ArgumentInfo)), None)
-        return found
+        return params
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """As click does, once every word has its option's name before it."""
+        """Repeat each multi-word option before each of its values, then parse as click does."""
         several = {
             name
             for item in self.params
             if isinstance(item, click.Option) and (item.metavar or "").endswith(SEVERAL)
             for name in item.opts
         }
-        return super().parse_args(ctx, list(_one_each(args, several)))
+        return super().parse_args(ctx, list(_repeat_options(args, several)))
 
 
-def _one_each(words: Sequence[str], several: Collection[str]) -> Iterator[str]:
-    """Each word after an option of `several`, up to the next option, with that option's name before it."""
+def _repeat_options(words: Sequence[str], several: Collection[str]) -> Iterator[str]:
+    """Yield the words, repeating an option of `several` before each of its values up to the next option."""
     option, first = "", False
     for word in words:
         if word in several:
@@ -58,14 +58,14 @@ def _one_each(words: Sequence[str], several: Collection[str]) -> Iterator[str]:
 
 
 def complete_recipe(incomplete: str) -> list[str]:
-    """Names of recipes that begin so."""
+    """Complete a recipe name."""
     from symphony_fl.config.recipe import recipe_names
 
     return [name for name in recipe_names() if name.startswith(incomplete)]
 
 
 def complete_key(incomplete: str) -> list[str]:
-    """Keys of a recipe that begin so, each with its `=`."""
+    """Complete a recipe key, including its `=`."""
     from symphony_fl.config.explain import option_paths
     from symphony_fl.config.options import Recipe
 
@@ -73,7 +73,7 @@ def complete_key(incomplete: str) -> list[str]:
 
 
 def complete_word(incomplete: str) -> list[str]:
-    """Names of recipes and keys that begin so."""
+    """Complete a recipe name or key."""
     return complete_recipe(incomplete) + complete_key(incomplete)
 
 
@@ -129,11 +129,11 @@ PageFile = Annotated[
 
 
 def check_writable(path: str | None, option: str = "--json") -> str | None:
-    """The same path; refuses an option's FILE that cannot be written before hours of work, not after."""
+    """Return `path` if it is writable, so that a bad FILE fails before hours of work instead of after."""
     if path is None:
         return None
     file = Path(path).expanduser()
-    with _leaving_nothing(file):
+    with _remove_if_created(file):
         try:
             file.parent.mkdir(parents=True, exist_ok=True)
             with file.open("a"):
@@ -146,19 +146,19 @@ def check_writable(path: str | None, option: str = "--json") -> str | None:
 
 
 def check_folder(path: str | None) -> str | None:
-    """The same path; refuses a folder that cannot be made."""
+    """Return `path` if the folder can be created."""
     if path is not None:
         from symphony_fl.storage.folders import made
 
         folder = Path(path).expanduser()
-        with _leaving_nothing(folder):
+        with _remove_if_created(folder):
             made(folder)
     return path
 
 
 @contextmanager
-def _leaving_nothing(path: Path) -> Iterator[None]:
-    """A file or folder that is made meanwhile is removed, with folders made for it: what comes next may be refused."""
+def _remove_if_created(path: Path) -> Iterator[None]:
+    """Remove the path and its parents if the block created them, because a later check may reject the command."""
     fresh = [each for each in (path, *path.parents) if not each.exists()]
     try:
         yield
@@ -171,20 +171,20 @@ def _leaving_nothing(path: Path) -> Iterator[None]:
 
 
 def distinct(seeds: list[int] | None) -> list[int] | None:
-    """The same seeds, none of which may be named twice."""
+    """Return the seeds, rejecting duplicates."""
     if len(set(seeds or ())) != len(seeds or ()):
         raise typer.BadParameter(f"{' '.join(map(str, seeds or ()))}: must not contain duplicates")
     return seeds
 
 
 def write_result(path: str | None, values: Any) -> None:
-    """What --json FILE asks for; nothing without it."""
+    """Write `values` to the --json FILE, if one was given."""
     from symphony_fl.storage.folders import write_json
 
     if path is None:
         return
     file = Path(path).expanduser()
-    if str(file) == "/dev/stdout":  # where it leads to a file, that must not be replaced
+    if str(file) == "/dev/stdout":  # it may point to a file, which must not be replaced
         print(json.dumps(values, indent=2))
     elif file.exists() and not file.is_file():  # a pipe must be written to, not replaced
         file.write_text(json.dumps(values, indent=2))
@@ -193,6 +193,6 @@ def write_result(path: str | None, values: Any) -> None:
 
 
 def with_folder(file: Path) -> Path:
-    """The same file, whose folder is there from now on: `check_writable` leaves none behind."""
+    """Create the file's folder, which `check_writable` does not leave behind, and return the file."""
     file.parent.mkdir(parents=True, exist_ok=True)
     return file

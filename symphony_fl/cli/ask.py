@@ -83,18 +83,18 @@ def ask(
     if agent:
         request = replace(request, agent=network.run.find_agent(agent).did)
     assistant = build_orchestrator(network, reader, planner)
-    graph = _understand(assistant, request, list(said or ()))
-    began = time.perf_counter()
+    graph = _clarify(assistant, request, list(said or ()))
+    start = time.perf_counter()
     response = asyncio.run(assistant.answer(request, graph))
-    took = time.perf_counter() - began
+    elapsed = time.perf_counter() - start
     _show(response)
     if learn:
-        _keep_lessons(response, folder)
-    write_result(json_file, _figures(response, took))
+        _store_feedback(response, folder)
+    write_result(json_file, _summarize_response(response, elapsed))
     return 0 if response.answered else 1
 
 
-def _keep_lessons(response: Response, device: Path) -> None:
+def _store_feedback(response: Response, device: Path) -> None:
     from contextlib import closing
 
     from symphony_fl.identity.key_file import KEY_FILE, open_key_file
@@ -106,31 +106,31 @@ def _keep_lessons(response: Response, device: Path) -> None:
         store.add(records)
 
 
-def _understand(assistant: Orchestrator, request: Request, said: list[str]) -> TaskGraph:
-    """Ask back until the request is clear; without a terminal the question is the refusal."""
+def _clarify(assistant: Orchestrator, request: Request, replies: list[str]) -> TaskGraph:
+    """Ask clarifying questions until the request is clear. Without a terminal, raise the question as an error."""
     from symphony_fl.requests.clarification import ClarifyingQuestion
     from symphony_fl.requests.request import RequestError
 
-    while isinstance(found := assistant.understand(request, said), ClarifyingQuestion):
+    while isinstance(parsed := assistant.understand(request, replies), ClarifyingQuestion):
         if not sys.stdin.isatty():
-            raise RequestError(f"{_asked(found)} (reply with --say)")
-        said.append(typer.prompt(_asked(found)))
-    return found
+            raise RequestError(f"{_format_question(parsed)} (reply with --say)")
+        replies.append(typer.prompt(_format_question(parsed)))
+    return parsed
 
 
-def _asked(question: ClarifyingQuestion) -> str:
+def _format_question(question: ClarifyingQuestion) -> str:
     return " ".join([question.text, "; or ".join(question.choices)]).strip()
 
 
 def _show(response: Response) -> None:
     from symphony_fl.requests.execution import Solved
 
-    for number, outcome in enumerate(response.outcomes, 1):
+    for step_number, outcome in enumerate(response.outcomes, 1):
         if isinstance(outcome, Solved):
             right = response.rewards.get(outcome.elected.award)
             verdict = "" if right is None else ", correct" if right == 1 else ", wrong"
             print(
-                f"  {number}. {outcome.step.skill} {outcome.question!r} -> {outcome.elected.text!r}  "
+                f"  {step_number}. {outcome.step.skill} {outcome.question!r} -> {outcome.elected.text!r}  "
                 f"({outcome.elected.agent[-8:]}{verdict})"
             )
             if outcome.elected.source:
@@ -138,7 +138,7 @@ def _show(response: Response) -> None:
     print(response.text)
 
 
-def _figures(response: Response, seconds: float) -> dict[str, object]:
+def _summarize_response(response: Response, seconds: float) -> dict[str, object]:
     from symphony_fl.requests.execution import Solved
 
     steps = [

@@ -1,4 +1,4 @@
-"""`symphony bench`: what the parts do and cost on this machine."""
+"""`symphony bench`: benchmarks of the components on this machine."""
 
 from __future__ import annotations
 
@@ -105,20 +105,20 @@ def bench(
         raise typer.BadParameter(
             "requires `symphony bench learn --workload long` or `short`", param_hint=flag
         )
-    with _clock(part):
-        figures = _measure_step(step, options) if step else _measure(part, file)
-    write_result(json_file, figures)  # before plots, which may fail and lie beside it
+    with _show_elapsed(part):
+        results = _measure_step(step, options) if step else _measure(part, file)
+    write_result(json_file, results)  # before the plots, which may fail
     if part.startswith("feedback"):
         from symphony_fl.benchmarks.feedback.figures import shown
 
-        print(shown(part, figures, Path(json_file).expanduser() if json_file else None))
+        print(shown(part, results, Path(json_file).expanduser() if json_file else None))
     else:
-        print(_routing_table(figures, json_file) if part == "routing" else json.dumps(figures, indent=2))
+        print(_format_routing(results, json_file) if part == "routing" else json.dumps(results, indent=2))
     return 0
 
 
-def _clock(part: str) -> Progress:
-    """On a terminal, how long it has taken so far: some parts take half an hour."""
+def _show_elapsed(part: str) -> Progress:
+    """Return a terminal display of the elapsed time, since some benchmarks take half an hour."""
     from rich.console import Console
     from rich.progress import Progress, SpinnerColumn, TimeElapsedColumn
 
@@ -134,7 +134,7 @@ def _clock(part: str) -> Progress:
 
 
 def _measure(part: str, file: Path | None) -> Any:
-    """Imported only when asked for: benchmarks load torch, one of them TRL."""
+    """Import and run a benchmark. The import is lazy because benchmarks load torch, and one loads TRL."""
     if part.startswith("feedback"):
         from symphony_fl.benchmarks.feedback.figures import run
 
@@ -187,11 +187,11 @@ def _parse_setting(text: str) -> tuple[str, Any]:
         ) from None
 
 
-def _routing_table(figures: Any, json_file: str | None) -> str:
-    """With a plot of the regret beside the JSON file."""
+def _format_routing(results: Any, json_file: str | None) -> str:
+    """Format the routing table, and plot the regret next to the JSON file."""
     from symphony_fl.benchmarks.routing.figures import table
     from symphony_fl.reports.regret import plot_regret
 
     if json_file:
-        plot_regret(figures["requests"], figures["curves"], Path(json_file).expanduser().with_suffix(".png"))
-    return table(figures)
+        plot_regret(results["requests"], results["curves"], Path(json_file).expanduser().with_suffix(".png"))
+    return table(results)

@@ -1,4 +1,4 @@
-"""What the `symphony` command reads out of a tracking store: comparisons and dashboards of runs that are done."""
+"""Comparisons and dashboards of finished runs, read from a tracking store."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class Store:
 
 
 def serve_page(store: Store, host: str, port: int) -> int:
-    """MLflow's web page on a tracking store, until it is stopped; its exit status.
+    """Serve the MLflow UI of a tracking store until it is stopped, and return its exit status.
 
     Raises
     ------
@@ -42,7 +42,7 @@ def serve_page(store: Store, host: str, port: int) -> int:
     LaunchError
         MLflow does not answer.
     """
-    uri = _mlflow(store)
+    uri = _resolve_mlflow_uri(store)
     if uri.startswith(("http://", "https://")):
         print(f"the tracking server has its own dashboard: {hide_password(uri)}")
         return 0
@@ -61,7 +61,7 @@ def serve_page(store: Store, host: str, port: int) -> int:
     with tempfile.TemporaryFile("w+", errors="replace") as log:
         server = subprocess.Popen(
             command,
-            # The page needs no jobs, and anyone who reaches it could make the server run some.
+            # The UI needs no jobs, and any client that reaches it could make the server run them.
             env=os.environ | {"MLFLOW_SERVER_ENABLE_JOB_EXECUTION": "false"},
             stdout=log,
             stderr=log,
@@ -72,14 +72,14 @@ def serve_page(store: Store, host: str, port: int) -> int:
             close_killed(uri)
             address = f"http://{f'[{host}]' if ':' in host else host}:{port}"
             _wait_for(server, address, log)
-            print(f"{_experiment_page(address, store.experiment)}  (stop with Ctrl-C)", flush=True)
+            print(f"{_find_experiment_url(address, store.experiment)}  (stop with Ctrl-C)", flush=True)
             return server.wait()
         finally:
             stop(server)
 
 
-def _mlflow(store: Store) -> str:
-    """The address of the store, which must be MLflow's to be read."""
+def _resolve_mlflow_uri(store: Store) -> str:
+    """Return the store's URI, which must be MLflow's."""
     uri = store.uri or resolve_tracking_uri()
     if uri.partition(":")[0] in KINDS:
         raise FolderError(
@@ -88,8 +88,8 @@ def _mlflow(store: Store) -> str:
     return uri
 
 
-def _page_file(named: str) -> Path:
-    """The file to be written; refused before anything is read where it has another form than we write."""
+def _check_page_file(named: str) -> Path:
+    """Validate the output file's suffix and permissions before anything is read, and return its path."""
     if not named.endswith(FORMS):
         raise FolderError(f"--out {named}: must end in {' or '.join(FORMS)}")
     check_writable(named, "--out")
@@ -97,7 +97,7 @@ def _page_file(named: str) -> Path:
 
 
 def _wait_for(server: subprocess.Popen[bytes], address: str, log: IO[str]) -> None:
-    """Until the page answers."""
+    """Wait until the UI responds."""
     import httpx
 
     from symphony_fl.launch.local_superlink import LaunchError
@@ -110,12 +110,12 @@ def _wait_for(server: subprocess.Popen[bytes], address: str, log: IO[str]) -> No
         except httpx.TransportError:
             time.sleep(0.2)
     log.seek(0)
-    said = log.read().strip().splitlines() or ["no output"]
-    raise LaunchError(f"the MLflow UI failed to start: {said[-1]}")
+    lines = log.read().strip().splitlines() or ["no output"]
+    raise LaunchError(f"the MLflow UI failed to start: {lines[-1]}")
 
 
-def _experiment_page(address: str, experiment: str) -> str:
-    """Where the experiment's runs are listed; the page's beginning where there is no such experiment yet."""
+def _find_experiment_url(address: str, experiment: str) -> str:
+    """Return the URL of the experiment's runs, or of the UI's start page if the experiment does not exist yet."""
     import httpx
 
     from symphony_fl.tracking.tracker import TRAINING_VIEW
@@ -139,13 +139,13 @@ def export(
     settings: Sequence[str],
     seeds: Sequence[int],
 ) -> int:
-    """The comparison of runs that are in the store; names of recipes, key=value and seeds choose among them.
+    """Compare the store's runs, filtered by recipe names, key=value settings and seeds.
 
-    Table to the terminal, rows to `json_file`, all of it to `out_file`.
+    The table goes to the terminal, the rows to `json_file`, and the full report to `out_file`.
     """
-    out = None if out_file is None else _page_file(out_file)
-    uri = _mlflow(store)
-    if (file := sqlite_file(uri)) and not file.exists():  # refused seconds before MLflow is loaded
+    out = None if out_file is None else _check_page_file(out_file)
+    uri = _resolve_mlflow_uri(store)
+    if (file := sqlite_file(uri)) and not file.exists():  # fail before spending seconds on loading MLflow
         raise FolderError(f"--uri {uri}: no such file; the first run creates it")
     from symphony_fl.reports import dashboard as page  # loads matplotlib and MLflow
     from symphony_fl.reports.tables import comparison_table, ways

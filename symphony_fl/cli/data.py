@@ -44,8 +44,8 @@ def data(
         splits = convert_benchmark(name, source, folder, most)
     except SkillError as error:
         raise typer.BadParameter(str(error), param_hint=name) from None
-    for split, found in splits.items():
-        print(describe_split(split, found))
+    for split, converted in splits.items():
+        print(describe_split(split, converted))
         key = "tasks.tests" if is_evaluation_split(split) else "tasks.sources"
-        print(f"  {key}=[{SKILLS[name]}={folder}:{split}@{found.digest}]")
+        print(f"  {key}=[{SKILLS[name]}={folder}:{split}@{converted.digest}]")
     return 0

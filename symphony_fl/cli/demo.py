@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from symphony_fl.config.options import Recipe
 
 RECIPE, MODEL_RECIPE = "society", "demo"
-LOOK = 0.2  # seconds between two looks whether the agents have been measured
+LOOK = 0.2  # seconds between checks for the agents' first evaluation
 
 
 def demo(
@@ -53,7 +53,7 @@ def demo(
     folder = symphony_folder() / name if run_dir is None else Path(run_dir).expanduser().resolve()
     with (
         listen("127.0.0.1", port, None, None) as listening,
-        _learning(folder, _load_recipe(folder, model), over=(folder / ENDED).is_file()),
+        _train_in_background(folder, _load_recipe(folder, model), over=(folder / ENDED).is_file()),
     ):
         from symphony_fl.gateways.server import serve
 
@@ -62,8 +62,8 @@ def demo(
 
 
 @contextmanager
-def _learning(folder: Path, recipe: Recipe, *, over: bool) -> Iterator[None]:
-    """Begins once the agents can answer; they go on learning in processes of their own, until the end."""
+def _train_in_background(folder: Path, recipe: Recipe, *, over: bool) -> Iterator[None]:
+    """Enter once the agents can answer. They keep training in their own processes until the block ends."""
     if over:
         yield
         return
@@ -87,7 +87,7 @@ def _learning(folder: Path, recipe: Recipe, *, over: bool) -> Iterator[None]:
         with shown:
             run.start()
             import_module("symphony_fl.gateways.server")  # takes seconds, as the agents' start does
-            while run.is_alive() and not _measured(folder):
+            while run.is_alive() and not _is_evaluated(folder):
                 time.sleep(LOOK)
         yield
     finally:
@@ -111,7 +111,7 @@ def _load_recipe(folder: Path, model: str) -> Recipe:
     return recipe
 
 
-def _measured(folder: Path) -> bool:
+def _is_evaluated(folder: Path) -> bool:
     from symphony_fl.serving.measured import measured
     from symphony_fl.storage.folders import FolderError
 

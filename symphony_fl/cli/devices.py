@@ -13,7 +13,7 @@ import typer
 from symphony_fl.cli.arguments import ResultFile, write_result
 
 DEFAULT_PORT = 9092
-LOCK_SECONDS = 10.0  # an agent process may still be on its way out
+LOCK_SECONDS = 10.0  # an agent process may still be exiting
 
 CpuShare = Annotated[
     float | None,
@@ -159,14 +159,14 @@ def up(
             raise typer.BadParameter(
                 f"cannot be combined with {named}; the invitation already sets them", param_hint="--join"
             )
-        number, superlink, root = _joined(folder, join)
+        number, superlink, root = _accept_invitation(folder, join)
     if not superlink or number is None:
         raise typer.BadParameter(
             "is required unless both --superlink and --number are given", param_hint="--join"
         )
     options = (threads or 0, longest, direct, announce, model or [], source or [], bindings, budget)
     joined = Device(folder, number, superlink, root, insecure, *options, cpu_share, self_play)
-    return 128 + device_up(joined, Needs(memory, disk, accelerator), _say)
+    return 128 + device_up(joined, Needs(memory, disk, accelerator), _print_line)
 
 
 def control(
@@ -205,8 +205,10 @@ def control(
     return 0
 
 
-def _joined(folder: Path, text: str) -> tuple[int, str, Path]:
-    """(number, superlink, its authority's certificate) of a device that an invitation admits."""
+def _accept_invitation(folder: Path, text: str) -> tuple[int, str, Path]:
+    """Join with an invitation. Return the agent's number, the SuperLink's address and the authority's
+    certificate.
+    """
     from symphony_fl.edge.invitations import join, read_invitation
     from symphony_fl.edge.keys import node_key
     from symphony_fl.storage.private import private_folder
@@ -278,7 +280,7 @@ def network(
     files = [
         Path(item).expanduser().resolve() if item else None for item in (certificate, key_file, authority)
     ]
-    return 128 + run_network(Network(network_folder(folder), host, port, name or [], *files), _say)
+    return 128 + run_network(Network(network_folder(folder), host, port, name or [], *files), _print_line)
 
 
 def status(
@@ -303,21 +305,21 @@ def status(
     from symphony_fl.storage.folders import named_run, symphony_folder
     from symphony_fl.storage.private import EdgeError
 
-    asked = device is not None or run is not None
+    has_selection = device is not None or run is not None
     folder = Path(device or symphony_folder() / "device").expanduser()
     runs = symphony_folder() / "runs"
-    found: dict[str, Any] = {}
-    if device is not None or (not asked and folder.exists()):
-        found["device"] = device_status(folder)
-        print(f"device {folder}\n{device_lines(found['device'])}")
-    if run is not None or (not asked and runs.exists()):
+    report: dict[str, Any] = {}
+    if device is not None or (not has_selection and folder.exists()):
+        report["device"] = device_status(folder)
+        print(f"device {folder}\n{device_lines(report['device'])}")
+    if run is not None or (not has_selection and runs.exists()):
         where = newest_run(runs) if run in (None, "newest") else named_run(str(run))
         agents, server = run_status(where), describe_server(where, time.time())
-        found |= {"run": str(where), "server": server, "agents": [asdict(agent) for agent in agents]}
+        report |= {"run": str(where), "server": server, "agents": [asdict(agent) for agent in agents]}
         print(f"run {where}\n  server: {server}\n{run_table(agents, time.time())}")
-    if not found:
+    if not report:
         raise EdgeError(f"{symphony_folder()}: no device or run found; pass --device or --run")
-    write_result(json_file, found)
+    write_result(json_file, report)
     return 0
 
 
@@ -367,11 +369,11 @@ def key(
 
 
 def network_folder(named: str | None) -> Path:
-    """The folder of a network, or the usual one."""
+    """Return the named network directory, or the default one."""
     from symphony_fl.storage.folders import symphony_folder
 
     return Path(named).expanduser().resolve() if named else symphony_folder() / "network"
 
 
-def _say(line: str) -> None:
+def _print_line(line: str) -> None:
     print(f"symphony: {line}", flush=True)

@@ -23,7 +23,7 @@ SEEDS = (0, 1, 2)
 
 @dataclass(frozen=True)
 class Asked:
-    """What was asked for; empty or None: the usual."""
+    """The command's arguments. Empty or None selects the default."""
 
     paradigms: Sequence[str]
     model: str
@@ -36,7 +36,7 @@ class Asked:
 
 
 def paper(asked: Asked) -> int:
-    """The paper's experiments: paradigms x seeds, resumable, and a report of them."""
+    """Run or resume every paradigm with every seed, and write the report."""
     from symphony_fl.experiment.paradigms import QUICK, TRACKING, plan, usual
     from symphony_fl.experiment.runner import result_of, run_all, run_folder_of, runs_at_once
     from symphony_fl.reports.tables import ways
@@ -44,7 +44,7 @@ def paper(asked: Asked) -> int:
     names = asked.paradigms or (QUICK if asked.quick else usual(asked.model))
     seeds = asked.seeds or (QUICK_SEEDS if asked.quick else SEEDS)
     planned = plan(list(dict.fromkeys(names)), seeds, asked.model, asked.quick)
-    folder = _folder(asked)
+    folder = _choose_folder(asked)
     for item in planned:
         if result_of(folder, item) is None:
             check_feasible(item.recipe, asked.runtime == IN_PROCESS)
@@ -54,10 +54,10 @@ def paper(asked: Asked) -> int:
         check_marks(Path(asked.readme))
     closed_run_folder(folder)
     parallel = asked.parallel or runs_at_once(planned, cores())
-    _say(f"folder {folder}")
+    _print_line(f"folder {folder}")
     if asked.quick:
-        _say("--quick is a smoke test: it has too few steps and seeds to rank the paradigms.")
-    failures = run_all(planned, folder, parallel, _say, asked.runtime)
+        _print_line("--quick is a smoke test: it has too few steps and seeds to rank the paradigms.")
+    failures = run_all(planned, folder, parallel, _print_line, asked.runtime)
     done = [item for item in planned if result_of(folder, item) is not None]
     for failure in failures:
         item = failure.planned
@@ -67,26 +67,26 @@ def paper(asked: Asked) -> int:
     from symphony_fl.experiment import report  # loads matplotlib and scipy
 
     results = [result for item in done if (result := result_of(folder, item)) is not None]
-    described = _described(asked, planned) | {"ways": ways(results)}
+    described = _describe_command(asked, planned) | {"ways": ways(results)}
     written = report.write(folder, described, done, lambda item: run_folder_of(folder, item))
     if asked.readme:
         report.into_readme(Path(asked.readme), written.tables, written.source)
     from symphony_fl.tracking.mlflow_store import log_summary
 
     log_summary(resolve_tracking_uri(), f"paper {asked.model}", written.files, TRACKING)
-    _say(f"report {written.page}")
+    _print_line(f"report {written.page}")
     return 1 if failures else 0
 
 
-def _folder(asked: Asked) -> Path:
+def _choose_folder(asked: Asked) -> Path:
     if asked.folder:
         return Path(asked.folder).expanduser().resolve()
     name = f"paper-{asked.model}{'-quick' if asked.quick else ''}"
     return symphony_folder() / "experiments" / name
 
 
-def _described(asked: Asked, planned: Sequence[Planned]) -> dict[str, str]:
-    """What was asked for, for the report: enough to ask for it again."""
+def _describe_command(asked: Asked, planned: Sequence[Planned]) -> dict[str, str]:
+    """Return the command that reproduces the experiment, for the report."""
     names = list(dict.fromkeys(item.paradigm for item in planned))
     seeds = list(dict.fromkeys(item.seed for item in planned))
     words = ["symphony experiment paper"]
@@ -98,5 +98,5 @@ def _described(asked: Asked, planned: Sequence[Planned]) -> dict[str, str]:
     return {"command": " ".join(words), "quick": "yes" if asked.quick else ""}
 
 
-def _say(line: str) -> None:
+def _print_line(line: str) -> None:
     print(line, flush=True)

@@ -1,4 +1,4 @@
-"""`symphony feedback`: what people said of answers, into an agent's home and out of it."""
+"""`symphony feedback`: import, export and inspection of an agent's feedback."""
 
 from __future__ import annotations
 
@@ -126,7 +126,7 @@ def feedback(
     ] = False,
 ) -> int:
     """Manage an agent's feedback records. See docs/feedback.md."""
-    given: dict[str, dict[str, object]] = {
+    options_by_action: dict[str, dict[str, object]] = {
         "import": {
             "FILE...": files,
             "--skip-bad": skip_bad,
@@ -153,10 +153,12 @@ def feedback(
         },
         "judge": {"--agent": agent, "--count": count, "--model": model, "--no-screening": no_screening},
     }
-    for options in given.values():
+    for options in options_by_action.values():
         for name, value in options.items():
-            if value and name not in given[action]:
-                users = " and ".join(f"`{other}`" for other in given if name in given[other])
+            if value and name not in options_by_action[action]:
+                users = " and ".join(
+                    f"`{other}`" for other in options_by_action if name in options_by_action[other]
+                )
                 raise typer.BadParameter(f"applies only to {users}, not to `{action}`", param_hint=name)
     if action == "impact":
         from symphony_fl.cli.impact import impact
@@ -176,29 +178,29 @@ def feedback(
     if action == "judge":
         write_result(json_file, _judge(home.expanduser(), agent, model, count, screen=not no_screening))
         return 0
-    store = _store(home.expanduser())
+    store = _open_store(home.expanduser())
     try:
         if action == "import":
             from symphony_fl.learning.feedback.transfer import Layout
 
             layout = Layout(split or "train", config, _parse_columns(column or []))
-            found = _import(
+            result = _import(
                 store, files or [], provenance, layout, skip_bad, home.expanduser() if sign else None
             )
         elif action == "export":
-            found = _export(store, out, form or "symphony", redact or [])
+            result = _export(store, out, form or "symphony", redact or [])
         elif action == "remove":
-            found = _remove(store, giver)
+            result = _remove(store, giver)
         else:
-            found = _stats(store) if action == "stats" else _guides(store)
+            result = _list_stats(store) if action == "stats" else _list_guides(store)
     finally:
         store.close()
-    write_result(json_file, found)
+    write_result(json_file, result)
     return 0
 
 
-def _store(home: Path) -> FeedbackStore:
-    """The feedback of an agent that is there: a mistyped folder is not made one."""
+def _open_store(home: Path) -> FeedbackStore:
+    """Open the feedback store of an existing agent. A mistyped folder is rejected, not created."""
     from symphony_fl.identity.key_file import KEY_FILE, KeyFileError
     from symphony_fl.learning.feedback.store import FILE, FeedbackStore
 
@@ -236,7 +238,7 @@ def _import(
     if not files:
         raise typer.BadParameter("must name a file to import", param_hint="FILE...")
     key = b"" if signer is None else open_key_file(signer / KEY_FILE).private_key
-    found: dict[str, object] = {}
+    counts_by_file: dict[str, object] = {}
     for file in files:
         try:
             counts = import_file(
@@ -244,16 +246,16 @@ def _import(
             )
         except InvalidRowError as error:
             raise InvalidRowError(f"{error} (--skip-bad skips such rows)") from None
-        known = counts.read - counts.new
-        print(f"{file}: {counts.new} new records, {known} duplicates, {counts.bad} rejected")
+        duplicates = counts.read - counts.new
+        print(f"{file}: {counts.new} new records, {duplicates} duplicates, {counts.bad} rejected")
         if counts.kinds:
             print("  read: " + ", ".join(f"{count} {kind}" for kind, count in sorted(counts.kinds.items())))
         if counts.first_bad:
             print(f"  first error: {printable(counts.first_bad)}")
         for line in counts.list_warnings():
             print(printable(f"warning: {file}: {line}"), file=sys.stderr)
-        found[str(file)] = vars(counts)
-    return found
+        counts_by_file[str(file)] = vars(counts)
+    return counts_by_file
 
 
 def _load_agent(folder: Path, number: int) -> tuple[FinishedRun, Answerer, FeedbackStore]:
@@ -274,7 +276,7 @@ def _load_agent(folder: Path, number: int) -> tuple[FinishedRun, Answerer, Feedb
     answerer = Answerer(
         policy, policy.get(), task_form(recipe), recipe.tasks.skills, recipe.learner.max_new_tokens
     )
-    return run, answerer, _store(folder if is_device else agent.home)
+    return run, answerer, _open_store(folder if is_device else agent.home)
 
 
 def _elicit(
@@ -382,7 +384,7 @@ def _remove(store: FeedbackStore, giver: str | None) -> dict[str, object]:
     return {"removed": removed}
 
 
-def _stats(store: FeedbackStore) -> dict[str, object]:
+def _list_stats(store: FeedbackStore) -> dict[str, object]:
     from symphony_fl.reports.tables import Table
 
     rows = store.stats()
@@ -393,25 +395,34 @@ def _stats(store: FeedbackStore) -> dict[str, object]:
     return {"groups": [dict(zip(head, row, strict=True)) for row in rows]}
 
 
-def _guides(store: FeedbackStore) -> dict[str, object]:
-    """The newest revision of each; its words are in the JSON file, for who wants to read what stands in prompts."""
+def _list_guides(store: FeedbackStore) -> dict[str, object]:
+    """List the newest revision of each guide. The JSON file also has the text that goes into prompts."""
     from symphony_fl.learning.feedback.contents import Guide
     from symphony_fl.reports.tables import Table
 
     head = ("domain", "kind", "name", "revision", "giver", "answers", "lacking")
     rows, texts = [], []
     for record in store.guides():
-        guide, told = record.content, record.provenance
+        guide, provenance = record.content, record.provenance
         assert isinstance(guide, Guide)
-        rows.append((told.domain, guide.kind, guide.name, guide.revision, told.giver, *store.checks(record)))
+        rows.append(
+            (
+                provenance.domain,
+                guide.kind,
+                guide.name,
+                guide.revision,
+                provenance.giver,
+                *store.checks(record),
+            )
+        )
         texts.append(guide.text)
-    cells = tuple(tuple(_cell(value) for value in row) for row in rows)
+    cells = tuple(tuple(_format_cell(value) for value in row) for row in rows)
     print(Table("guides", "", head, cells).text() if rows else "no expert guides")
-    found = [
+    guides = [
         dict(zip((*head, "text"), (*row, text), strict=True)) for row, text in zip(rows, texts, strict=True)
     ]
-    return {"guides": found}
+    return {"guides": guides}
 
 
-def _cell(value: object) -> str:
+def _format_cell(value: object) -> str:
     return f"{value:.3f}" if isinstance(value, float) else str(value) or "-"

@@ -147,7 +147,7 @@ def select_folder(
 
 
 def run_of(folder: Path | None, *, under_way: bool = False) -> Path:
-    """The run that was named, or the one that ended last.
+    """Return the named run's directory, or that of the run that ended last.
 
     Raises
     ------

@@ -1,4 +1,4 @@
-"""`symphony feedback impact`: what a run changed for those who gave its agents feedback, as text and in MLflow."""
+"""`symphony feedback impact`: a run's effect on the agreement with its feedback authors, as text and in MLflow."""
 
 from __future__ import annotations
 
@@ -25,28 +25,30 @@ HEAD = ("agent", "domain", "giver", "role", "pairs", "before", "after", "solved_
 
 
 def impact(run: Path, track: bool) -> dict[str, object]:
-    """Of every agent of a run that has feedback of its own: how often it agrees with each giver on each subject, and
-    what share of held-out tasks it solves where the subject is a skill, before the run and after it."""
+    """Report each agent's agreement with each feedback author by subject, before and after the run.
+
+    If the subject is a skill, the held-out accuracy is included. Agents without feedback are skipped.
+    """
     finished = FinishedRun(run)
-    rows = _rows(finished)
+    rows = _measure_rows(finished)
     if not rows:
         print("no held-out comparisons in this run")
         return {"impact": []}
-    cells = tuple(tuple(_cell(row[name]) for name in HEAD) for row in rows)
+    cells = tuple(tuple(_format_cell(row[name]) for name in HEAD) for row in rows)
     print(Table("impact", "", tuple(name.replace("_", " ") for name in HEAD), cells).text())
     (run / "plots").mkdir(exist_ok=True)
-    changes = {_label(row): (row["before"], row["after"]) for row in rows}
+    changes = {_format_label(row): (row["before"], row["after"]) for row in rows}
     picture = plot_impact(changes, run / "plots" / "impact.png")
     if track:
         with ended_run(finished.recipe, run) as tracker:
             for row in rows:
                 for step, when in ((0, "before"), (finished.recipe.rounds, "after")):
-                    tracker.agent(row["agent"], step, _metrics(row, when))
+                    tracker.agent(row["agent"], step, _build_metrics(row, when))
             tracker.artifact(picture, "plots")
     return {"impact": rows}
 
 
-def _rows(finished: FinishedRun) -> list[dict[str, Any]]:
+def _measure_rows(finished: FinishedRun) -> list[dict[str, Any]]:
     history, form = History(finished.folder / "history.jsonl"), grpo_settings(finished.recipe).form
     rows = []
     for agent in finished.agents:
@@ -56,14 +58,16 @@ def _rows(finished: FinishedRun) -> list[dict[str, Any]]:
         records = store.draw(("preference", "ranking"), MEASURED, np.random.default_rng(0), held_out=True)
         store.close()
         policy = finished.policy(agent)
-        start = _began(finished, policy, agent)
+        start = _build_initial_adapter(finished, policy, agent)
         for one in impacts(policy, start, records, form, finished.recipe.tasks.skills):
-            rows.append({"agent": agent.number} | asdict(one) | _solved(history, agent.number, one.domain))
+            rows.append(
+                {"agent": agent.number} | asdict(one) | _read_accuracies(history, agent.number, one.domain)
+            )
     return rows
 
 
-def _began(finished: FinishedRun, policy: Policy, agent: RunAgent) -> np.ndarray:
-    """The adapter that the run began with, float32 [P]: other kinds than `lora` begin as the base model does."""
+def _build_initial_adapter(finished: FinishedRun, policy: Policy, agent: RunAgent) -> np.ndarray:
+    """Return the run's initial adapter, float32 [P]. Kinds other than `lora` start equal to the base model."""
     now = policy.get()
     if finished.recipe.adapter.kind == "lora" or finished.recipe.adapter.start:
         start, _ = recipe_start(finished.recipe, policy, agent.number)
@@ -73,35 +77,38 @@ def _began(finished: FinishedRun, policy: Policy, agent: RunAgent) -> np.ndarray
     return start
 
 
-def _solved(history: History, agent: int, domain: str) -> dict[str, float | None]:
-    """The agent's accuracy on a skill at its first and its last evaluation; None where the domain is no skill."""
-    found = [
+def _read_accuracies(history: History, agent: int, domain: str) -> dict[str, float | None]:
+    """Return the agent's first and last accuracy on a skill; None if the domain is not a skill."""
+    accuracies = [
         event.metrics[f"accuracy/{domain}"]
         for event in history.events("evaluate")
         if event.agent == agent and f"accuracy/{domain}" in event.metrics
     ]
-    return {"solved_before": found[0] if found else None, "solved_after": found[-1] if found else None}
+    return {
+        "solved_before": accuracies[0] if accuracies else None,
+        "solved_after": accuracies[-1] if accuracies else None,
+    }
 
 
-def _metrics(row: Mapping[str, Any], when: str) -> dict[str, float]:
-    """impact/<domain>/agreement/<giver> and impact/<domain>/accuracy."""
+def _build_metrics(row: Mapping[str, Any], when: str) -> dict[str, float]:
+    """Return the metrics impact/<domain>/agreement/<author> and impact/<domain>/accuracy."""
     domain = safe_name(row["domain"] or "any")
     values = {
-        f"impact/{domain}/agreement/{_giver(row)}": row[when],
+        f"impact/{domain}/agreement/{_format_author(row)}": row[when],
         f"impact/{domain}/accuracy": row[f"solved_{when}"],
     }
     return {name: value for name, value in values.items() if value is not None}
 
 
-def _label(row: Mapping[str, Any]) -> str:
+def _format_label(row: Mapping[str, Any]) -> str:
     giver = f"…{row['giver'][-6:]}" if row["giver"] else row["role"]
     return f"agent {row['agent']}, {row['domain'] or 'any subject'}, {giver}"
 
 
-def _giver(row: Mapping[str, Any]) -> str:
-    """The did:key without what all have; the role where no giver is known."""
+def _format_author(row: Mapping[str, Any]) -> str:
+    """Return the author's did:key without its prefix, or the role if the author is unknown."""
     return str(row["giver"]).removeprefix("did:key:") or str(row["role"])
 
 
-def _cell(value: object) -> str:
+def _format_cell(value: object) -> str:
     return f"{value:.3f}" if isinstance(value, float) else "-" if value in (None, "") else str(value)

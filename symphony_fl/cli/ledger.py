@@ -43,20 +43,22 @@ def ledger(
 
     if (out is None) == (action == "export"):
         raise typer.BadParameter("is required for `export` and not allowed otherwise", param_hint="--out")
-    copies = [copy for path in paths for file in _ledgers(path.expanduser()) for copy in read_copies(file)]
+    copies = [
+        copy for path in paths for file in _find_ledgers(path.expanduser()) for copy in read_copies(file)
+    ]
     audits = [audit(copy) for copy in copies]
     findings = [(one.copy.source, finding) for one in audits for finding in one.findings]
     findings += [("", finding) for finding in compare(audits)]
     forked = {finding.log for _, finding in findings if finding.problem == "forked"}
-    found: dict[str, object] = {"findings": [{"source": source} | asdict(one) for source, one in findings]}
+    result: dict[str, object] = {"findings": [{"source": source} | asdict(one) for source, one in findings]}
     if out is not None:
         write_atomically(out.expanduser(), export_copies(copies))
     if action == "show":
-        shown = _profiles(audits, forked)
-        found["agents"] = [_facts(profile) for profile in shown]
-        print(_table(shown))
-    print(_summary(audits, findings))
-    write_result(json_file, found)
+        shown = _build_profiles(audits, forked)
+        result["agents"] = [_dump_profile(profile) for profile in shown]
+        print(_format_table(shown))
+    print(_format_summary(audits, findings))
+    write_result(json_file, result)
     return DAMAGED if findings else 0
 
 
@@ -88,15 +90,15 @@ def grant(
     return 0
 
 
-def _ledgers(path: Path) -> list[Path]:
-    """The ledgers of a run's agents, where the folder is a run's; else the path itself."""
+def _find_ledgers(path: Path) -> list[Path]:
+    """Return the ledgers of a run's agents if `path` is a run directory, and otherwise the path itself."""
     from symphony_fl.society.ledger.copies import LEDGER_FILE
 
     return sorted(path.glob(f"agents/*/{LEDGER_FILE}")) or [path]
 
 
-def _profiles(audits: list[Audit], forked: set[str]) -> list[Profile]:
-    """Of the longest copy of each log, as those see it whose own ledgers were named."""
+def _build_profiles(audits: list[Audit], forked: set[str]) -> list[Profile]:
+    """Build profiles from the longest copy of each log, from the viewpoint of the named ledgers' owners."""
     from symphony_fl.society.ledger.profiles import profiles
 
     longest: dict[str, Audit] = {}
@@ -108,7 +110,7 @@ def _profiles(audits: list[Audit], forked: set[str]) -> list[Profile]:
     )
 
 
-def _table(shown: list[Profile]) -> str:
+def _format_table(shown: list[Profile]) -> str:
     from symphony_fl.reports.tables import Table
 
     rows = []
@@ -146,8 +148,8 @@ def _table(shown: list[Profile]) -> str:
     return Table("agents", "", head, tuple(rows)).text()
 
 
-def _facts(one: Profile) -> dict[str, object]:
-    """A profile as JSON: what its statements hold, not their bytes."""
+def _dump_profile(one: Profile) -> dict[str, object]:
+    """Convert a profile to JSON, with its statements decoded."""
     stated = one.capabilities
     skills = (
         {} if stated is None else {skill.skill: [skill.score, *skill.interval] for skill in stated.skills}
@@ -155,7 +157,7 @@ def _facts(one: Profile) -> dict[str, object]:
     return {name: value for name, value in vars(one).items() if name != "capabilities"} | {"skills": skills}
 
 
-def _summary(audits: list[Audit], findings: list[tuple[str, Finding]]) -> str:
+def _format_summary(audits: list[Audit], findings: list[tuple[str, Finding]]) -> str:
     logs, records = len({one.copy.log for one in audits}), sum(one.signed for one in audits)
     copies = f"{len(audits)} copies of {logs} logs" if logs < len(audits) else f"{logs} logs"
     lines = [f"{copies}, {records} records signed by their authors"]

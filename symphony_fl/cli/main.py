@@ -1,8 +1,7 @@
-"""The `symphony` command: its list of commands, and what becomes of errors.
+"""The `symphony` command: its list of commands and its error handling.
 
-Exit status: 0 done, 1 a run failed, 2 the command or a recipe was refused, 130 interrupted by Ctrl-C, 143 by SIGTERM
-(128 + the signal's number). An error is one line on
-standard error that begins with `symphony: `.
+Exit status: 0 done, 1 a run failed, 2 the command or a recipe was rejected, 130 interrupted by Ctrl-C, 143 by
+SIGTERM (128 + the signal's number). An error is one line on standard error that begins with `symphony: `.
 """
 
 from __future__ import annotations
@@ -59,7 +58,7 @@ REFUSALS = {
     "symphony_fl.storage.folders.FolderError",
     "symphony_fl.storage.private.EdgeError",
 }
-"""Errors that refuse what was asked for, by name: importing them all would take longer than the refusal."""
+"""Validation errors, listed by name because importing them all would take longer than the validation."""
 NAMED_WRONGLY = (FileNotFoundError, FileExistsError, IsADirectoryError, NotADirectoryError, PermissionError)
 PANELS = {
     "Runs": (train.train, runs.run, runs.resume, runs.stop, runs.compare, runs.frontier, runs.experiment),
@@ -84,7 +83,7 @@ PANELS = {
 
 
 class Stopped(BaseException):
-    """The process was asked to end by a signal; raised, so that what it started and its temporary folders go first."""
+    """A termination signal, raised so that child processes and temporary folders are cleaned up first."""
 
     def __init__(self, number: int) -> None:
         super().__init__(f"stopped by {signal.Signals(number).name}")
@@ -92,10 +91,10 @@ class Stopped(BaseException):
 
 
 class Commands(TyperGroup):
-    """The group of all commands; what a command raises is its exit status and one line."""
+    """The group of all commands. It turns a command's error into an exit status and one line."""
 
     def invoke(self, ctx: click.Context) -> int:
-        """Run the command that was named; its exit status."""
+        """Run the named command and return its exit status."""
         try:
             return int(super().invoke(ctx) or 0)
         except KeyboardInterrupt:  # click would put an empty line before ours
@@ -103,50 +102,50 @@ class Commands(TyperGroup):
         except (click.Abort, click.ClickException, click.exceptions.Exit):
             raise
         except Exception as error:
-            status = _status_of(error)
+            status = _get_exit_status(error)
             if status is None:
                 raise
-            _complain(_words(error))
+            _print_error(_format_error(error))
             return status
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Entry point; returns the exit status."""
+    """Run the command line and return the exit status."""
     keep_private()
     words = sys.argv[1:] if arguments is None else list(arguments)
     try:
-        with _heeding_signals(), _shorten_warnings():
+        with _handle_signals(), _shorten_warnings():
             status = typer.main.get_command(_app()).main(words, prog_name="symphony", standalone_mode=False)
     except (KeyboardInterrupt, click.Abort):
-        _complain("interrupted")
+        _print_error("interrupted")
         return INTERRUPTED
     except Stopped as stopped:
-        _complain(str(stopped))
+        _print_error(str(stopped))
         return stopped.status
     except click.exceptions.NoArgsIsHelpError:  # has printed the help
         return REFUSED
     except click.UsageError as error:
         where = "symphony" if error.ctx is None else error.ctx.command_path
-        _complain(f"{error.format_message()} (see: {where} --help)")
+        _print_error(f"{error.format_message()} (see: {where} --help)")
         return REFUSED
     except click.ClickException as error:
-        _complain(error.format_message())
+        _print_error(error.format_message())
         return REFUSED
     return int(status or 0)
 
 
 @contextmanager
-def _heeding_signals() -> Iterator[None]:
-    """Signals that end a process raise `Stopped`, but those that it was told to ignore, as by nohup."""
-    ours = threading.current_thread() is threading.main_thread()  # only there can they be handled
-    heeded = [number for number in STOPPED if ours and signal.getsignal(number) is signal.SIG_DFL]
-    for number in heeded:
-        signal.signal(number, _stop)
+def _handle_signals() -> Iterator[None]:
+    """Raise `Stopped` on termination signals within the block, except those that are ignored, as under nohup."""
+    is_main_thread = threading.current_thread() is threading.main_thread()  # only there can they be handled
+    handled = [signum for signum in STOPPED if is_main_thread and signal.getsignal(signum) is signal.SIG_DFL]
+    for signum in handled:
+        signal.signal(signum, _stop)
     try:
         yield
     finally:
-        for number in heeded:
-            signal.signal(number, signal.SIG_DFL)
+        for signum in handled:
+            signal.signal(signum, signal.SIG_DFL)
 
 
 @contextmanager
@@ -168,9 +167,9 @@ def _shorten_warnings() -> Iterator[None]:
         warnings.formatwarning = default
 
 
-def _stop(number: int, frame: FrameType | None) -> None:
-    signal.signal(number, signal.SIG_IGN)  # a second one would leave the cleaning-up half done
-    raise Stopped(number)
+def _stop(signum: int, frame: FrameType | None) -> None:
+    signal.signal(signum, signal.SIG_IGN)  # a second one would leave the cleaning-up half done
+    raise Stopped(signum)
 
 
 def _app() -> typer.Typer:
@@ -212,8 +211,8 @@ def _common(
     """Agents that teach each other by gossip, on Flower."""
 
 
-def _status_of(error: Exception) -> int | None:
-    """The exit status of an error that is meant for people; None of a bug."""
+def _get_exit_status(error: Exception) -> int | None:
+    """Return the exit status of a user-facing error; None for a bug."""
     kinds = {f"{kind.__module__}.{kind.__qualname__}" for kind in type(error).__mro__}
     if FAILURE in kinds:
         return FAILED
@@ -224,13 +223,13 @@ def _status_of(error: Exception) -> int | None:
     return REFUSED if kinds & REFUSALS else None
 
 
-def _words(error: Exception) -> str:
+def _format_error(error: Exception) -> str:
     return (
         f"{error.filename}: {error.strerror}" if isinstance(error, OSError) and error.filename else str(error)
     )
 
 
-def _complain(message: str) -> None:
+def _print_error(message: str) -> None:
     print(f"symphony: {printable(message, len(message))}", file=sys.stderr)
 
 

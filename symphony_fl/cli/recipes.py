@@ -32,7 +32,7 @@ def recipes(
     from symphony_fl.config.recipe import load_recipe, recipe_names
 
     if show is not None:
-        print(_resolved(show, settings or ()), end="")
+        print(_dump_resolved(show, settings or ()), end="")
         return 0
     if settings:
         raise typer.BadParameter("needs --show RECIPE", param_hint=settings[0])
@@ -67,20 +67,20 @@ def options(
     if schema and pattern:
         raise typer.BadParameter("takes no PATTERN", param_hint="--schema")
     try:
-        found = matching(keys(Recipe), pattern.removesuffix("="))
+        matches = matching(keys(Recipe), pattern.removesuffix("="))
     except LookupError as error:
         raise RecipeError(str(error.args[0])) from None
     if schema:
         print(json.dumps(json_schema(Recipe), indent=2))
     elif as_json:
-        print(json.dumps({"keys": plain(found)}, indent=2))
+        print(json.dumps({"keys": plain(matches)}, indent=2))
     else:
-        print(markdown(found) if as_markdown else _listing(found), end="")
+        print(markdown(matches) if as_markdown else _format_listing(matches), end="")
     return 0
 
 
-def _resolved(name: str, settings: Sequence[str]) -> str:
-    """The recipe as YAML that gives the same recipe again; its digest as a comment."""
+def _dump_resolved(name: str, settings: Sequence[str]) -> str:
+    """Return the resolved recipe as YAML that loads back to it, with its digest as a comment."""
     from symphony_fl.config.recipe import dump_yaml, load_recipe
 
     recipe = load_recipe(name, settings)
@@ -88,13 +88,13 @@ def _resolved(name: str, settings: Sequence[str]) -> str:
     return f"# digest {recipe.digest}\n{text}"
 
 
-def _listing(found: Sequence[Key]) -> str:
-    """For a terminal."""
+def _format_listing(matches: Sequence[Key]) -> str:
+    """Format the keys for a terminal."""
     from symphony_fl.config.reference import sections
 
     width = min(shutil.get_terminal_size().columns, 120)
     lines: list[str] = []
-    for section, inside in sections(found).items():
+    for section, inside in sections(matches).items():
         about = f"{section}: {inside[0].about}" if inside[0].about else section
         lines += [*([""] if lines else []), *textwrap.wrap(about, width, subsequent_indent="  ")]
         for key in inside:

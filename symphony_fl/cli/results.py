@@ -1,4 +1,4 @@
-"""Commands that read what runs left: `report`, `diff`, `dashboard`, `timing`, `replay`."""
+"""Commands that read the results of runs: `report`, `diff`, `dashboard`, `timing`, `replay`."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def report(
                 Shown(
                     pair.task.prompt,
                     pair.task.answer,
-                    *((said.text, said.reward) for said in (pair.base, pair.agent)),
+                    *((completion.text, completion.reward) for completion in (pair.base, pair.agent)),
                 )
                 for pair in pairs
             ]

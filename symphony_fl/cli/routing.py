@@ -1,4 +1,4 @@
-"""`symphony routing`: how well tasks reach who solves them, among the agents of a finished run."""
+"""`symphony routing`: how well routers assign tasks to the agents of a finished run."""
 
 from __future__ import annotations
 
@@ -30,29 +30,33 @@ def routing(
 
     finished = FinishedRun(folder)
     try:
-        figures = real_agents.run(finished, tasks)
+        results = real_agents.run(finished, tasks)
     except SkillError as error:  # a skill has fewer held-out tasks
         raise RecipeError(f"--tasks {tasks}: {error}") from None
     plots = finished.folder / "plots"
     plots.mkdir(exist_ok=True)
-    picture = plot_regret(figures["requests"], figures["curves"], plots / "routing.png")
-    print(real_agents.table(figures))
-    write_result(json_file, figures)
+    picture = plot_regret(results["requests"], results["curves"], plots / "routing.png")
+    print(real_agents.table(results))
+    write_result(json_file, results)
     if (finished.folder / "tracking.json").is_file():
-        _track(finished, figures, picture)
+        _track(finished, results, picture)
     return 0
 
 
-def _track(finished: FinishedRun, figures: dict[str, Any], picture: Path) -> None:
+def _track(finished: FinishedRun, results: dict[str, Any], picture: Path) -> None:
     from symphony_fl.tracking.tracker import ended_run
 
-    values = {f"routing/{_name(who)}": fmean(shares) for who, shares in figures["solved"].items()}
-    values |= {f"calibration/{_name(what)}": error for what, error in figures["calibration"].items()}
+    values = {
+        f"routing/{_to_metric_name(router)}": fmean(shares) for router, shares in results["solved"].items()
+    }
+    values |= {
+        f"calibration/{_to_metric_name(label)}": error for label, error in results["calibration"].items()
+    }
     with ended_run(finished.recipe, finished.folder) as tracker:
         tracker.run(finished.recipe.rounds, values)
         tracker.artifact(picture, "plots")
 
 
-def _name(words: str) -> str:
-    """As MLflow's metrics are named."""
+def _to_metric_name(words: str) -> str:
+    """Convert a label to a metric name."""
     return words.lower().replace(",", "").replace(" ", "_")

@@ -69,7 +69,7 @@ def run(
     _check_place(network, in_process)
     if data is not None:
         settings = _add_benchmark_data(recipe, settings or (), data)
-    checked = _checked(recipe, settings or (), alone=network is None, in_process=in_process)
+    checked = _load_checked(recipe, settings or (), alone=network is None, in_process=in_process)
     from symphony_fl.config.recipe import RecipeError
     from symphony_fl.launch.flower import new_run_folder
 
@@ -188,7 +188,7 @@ def compare(
     if not names:
         raise RecipeError("compare: name at least one recipe")
     recipes = [
-        _checked(name, [f"seed={seed}"], alone=True, in_process=in_process, common=settings)
+        _load_checked(name, [f"seed={seed}"], alone=True, in_process=in_process, common=settings)
         for seed in seeds or [0]
         for name in names
     ]
@@ -202,7 +202,7 @@ def compare(
     rows: list[dict[str, Any]] = []
     for _, row in run_each([(recipe.name, recipe) for recipe in recipes], runtime_of(in_process)):
         rows.append(row)
-        write_result(json_file, {"runs": rows})  # what is done is kept, whatever comes next
+        write_result(json_file, {"runs": rows})  # save after each run, in case a later one fails
     print(comparison_table(rows) + f"\n\n  run {ways(rows)}")
     return 0 if all(row["status"] == "completed" for row in rows) else 1
 
@@ -237,10 +237,10 @@ def frontier(
     from symphony_fl.storage.folders import symphony_folder
 
     file = Path(json_file).expanduser() if json_file else symphony_folder() / "frontier.json"
-    rows = _known_rows(file)
+    rows = _read_frontier_rows(file)
     for point in points or ():
         name, *overrides = point.split() or [""]
-        _checked(name, [*overrides, f"seed={seeds[0]}"], alone=True, in_process=in_process)
+        _load_checked(name, [*overrides, f"seed={seeds[0]}"], alone=True, in_process=in_process)
     from symphony_fl.cli.watched import run_each, runtime_of
     from symphony_fl.experiment import frontier as grid  # loads matplotlib
     from symphony_fl.experiment.attacked import loss_table, losses, with_twins
@@ -251,17 +251,17 @@ def frontier(
     check_writable(str(file.with_suffix(".md")))
     wanted = grid.wanted(with_twins(points or grid.POINTS), seeds)
     for point, row in run_each(grid.still_to_run(wanted, rows), runtime_of(in_process)):
-        rows = [*_known_rows(file), {"point": point} | row]  # another command may have added some
+        rows = [*_read_frontier_rows(file), {"point": point} | row]  # another command may have added some
         write_result(str(file), {"runs": rows})
     done = grid.finished(wanted, rows)
-    found = grid.figures(done, wanted[0][0])
-    table = f"{grid.frontier_table(found)}\n\nRun {ways(done)}."
+    metrics = grid.figures(done, wanted[0][0])
+    table = f"{grid.frontier_table(metrics)}\n\nRun {ways(done)}."
     lost = losses(done)
     if lost:
         table += f"\n\nAccuracy that honest agents lose to Byzantine agents:\n\n{loss_table(lost)}"
     print(table)
     file.with_suffix(".md").write_text(table + "\n")
-    picture = grid.plot_frontier(found, file.with_suffix(".png"))
+    picture = grid.plot_frontier(metrics, file.with_suffix(".png"))
     uri, experiment_name = resolve_destination()
     log_summary(uri, "frontier", [picture, file.with_suffix(".md"), file], experiment_name)
     return 1 if grid.still_to_run(wanted, rows) else 0
@@ -327,8 +327,8 @@ def experiment(
     )
 
 
-def _known_rows(file: Path) -> list[dict[str, Any]]:
-    """What an earlier `symphony frontier` left in its results file; none where there is no file."""
+def _read_frontier_rows(file: Path) -> list[dict[str, Any]]:
+    """Return the rows that an earlier `symphony frontier` left in its results file; none without a file."""
     from symphony_fl.config.recipe import RecipeError
 
     if not file.exists():
@@ -357,7 +357,7 @@ def _run_one(
 
 
 def _check_place(network: str | None, in_process: bool) -> None:
-    """Refuse a network that is not there, and one beside --in-process."""
+    """Reject a network that is not running, or that is combined with --in-process."""
     if network is None:
         return
     from symphony_fl.cli.devices import network_folder
@@ -389,12 +389,13 @@ def _add_benchmark_data(name: str, overrides: Sequence[str], data: str) -> list[
     return [*(override for override in added if override.partition("=")[0] not in keys), *overrides]
 
 
-def _checked(
+def _load_checked(
     name: str, overrides: Sequence[str], alone: bool, in_process: bool, common: Sequence[str] = ()
 ) -> Recipe:
-    """The recipe, once everything that it names exists; what is wrong in itself is refused before much is loaded.
+    """Load and validate a recipe. Cheap checks run first, before heavy imports.
 
-    `alone`: on this machine, not on the devices of a network. `common`: overrides of all recipes that are compared.
+    `alone` means that it runs on this machine, not on a network's devices. `common` holds the overrides of
+    all compared recipes.
     """
     from symphony_fl.config.recipe import load_recipe
 

@@ -1,4 +1,4 @@
-"""`symphony teach`: the agents of a run learn from what was said of their answers."""
+"""`symphony teach`: train a run's agents on the feedback on their answers."""
 
 from __future__ import annotations
 

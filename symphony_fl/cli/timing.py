@@ -20,10 +20,10 @@ Row = dict[str, float | str | None]
 def print_timing(
     folders: Sequence[str], accuracy: float, megabits: Sequence[float], json_file: str | None
 ) -> int:
-    """The table of runs that are done to the terminal, its rows to `json_file`; the exit status."""
+    """Print the timing table of finished runs, write its rows to `json_file`, and return the exit status."""
     rows: list[Row] = []
     for folder in folders:
-        recipe, history = _run(named_run(folder))
+        recipe, history = _read_run(named_run(folder))
         rows += timing_rows(history, recipe, accuracy, megabits, Path(folder).name)
     print(timing_table(rows, accuracy))
     write_result(json_file, {"rows": rows})
@@ -33,13 +33,15 @@ def print_timing(
 def timing_rows(
     history: History, recipe: Recipe, accuracy: float, megabits: Sequence[float], name: str
 ) -> list[Row]:
-    """One row per link speed: seconds to the accuracy and of the whole run; on the recipe's own links where none are
-    named. A run without a round barrier has a row for the links it ran with only.
+    """Return one row per link speed, with the seconds to the accuracy and of the whole run.
+
+    Without `megabits`, the recipe's own links are used. A run without a round barrier has a row only for the
+    links that it ran with.
 
     Raises
     ------
     RecipeError
-        The run has no time on any of them, and why.
+        The run cannot be timed on any of the links.
     """
     from symphony_fl.simulation.round_time import (  # loads networkx
         TimeError,
@@ -47,15 +49,15 @@ def timing_rows(
         time_to_accuracy,
     )
 
-    own = recipe_fleet(recipe)
-    fleets: list[Fleet] = [own.connected(speed) for speed in megabits] or [own]
+    recipe_devices = recipe_fleet(recipe)
+    fleets: list[Fleet] = [recipe_devices.connected(speed) for speed in megabits] or [recipe_devices]
     rows: list[Row] = []
-    refused = ""
+    problem = ""
     for fleet in fleets:
         try:
             seconds = evaluated_seconds(history, recipe, fleet)
         except TimeError as error:
-            refused = str(error)
+            problem = str(error)
             continue
         reached = time_to_accuracy(history, accuracy, recipe, fleet)
         reports = history.mean("evaluate", "accuracy/mean")
@@ -63,19 +65,19 @@ def timing_rows(
             {
                 "run": name,
                 "strategy": recipe.strategy.name,
-                "mbit": _links(fleet),
+                "mbit": _format_links(fleet),
                 "seconds_to_accuracy": reached,
                 "seconds": seconds[max(seconds)] if seconds else None,
                 "accuracy_after": reports[max(reports)] if reports else None,
             }
         )
     if not rows:
-        raise RecipeError(f"{name}: {refused}")
+        raise RecipeError(f"{name}: {problem}")
     return rows
 
 
 def timing_table(rows: Sequence[Row], accuracy: float) -> str:
-    """For a terminal."""
+    """Format the rows for a terminal."""
     head = ("run", "strategy", "Mbit/s", f"s to {accuracy:g}", "total s", "accuracy after")
     lines = [head]
     for row in rows:
@@ -84,9 +86,9 @@ def timing_table(rows: Sequence[Row], accuracy: float) -> str:
                 str(row["run"]),
                 str(row["strategy"]),
                 str(row["mbit"]),
-                _number(row["seconds_to_accuracy"], ",.1f", "never"),
-                _number(row["seconds"], ",.1f", "-"),
-                _number(row["accuracy_after"], ".3f", "-"),
+                _format_number(row["seconds_to_accuracy"], ",.1f", "never"),
+                _format_number(row["seconds"], ",.1f", "-"),
+                _format_number(row["accuracy_after"], ".3f", "-"),
             )
         )
     widths = [max(len(line[column]) for line in lines) for column in range(len(head))]
@@ -95,7 +97,7 @@ def timing_table(rows: Sequence[Row], accuracy: float) -> str:
     )
 
 
-def _run(folder: Path) -> tuple[Recipe, History]:
+def _read_run(folder: Path) -> tuple[Recipe, History]:
     for name in ("recipe.json", "history.jsonl", "result.json"):
         if not (folder / name).is_file():
             raise RecipeError(f"{folder}: is not a finished run (no {name})")
@@ -103,8 +105,8 @@ def _run(folder: Path) -> tuple[Recipe, History]:
     return load_recipe(str(folder / "recipe.json")), History(folder / "history.jsonl")
 
 
-def _links(fleet: Fleet) -> str:
-    """Mbit/s of all links, as a recipe would say it."""
+def _format_links(fleet: Fleet) -> str:
+    """Format the links' speed in Mbit/s, in the recipe's notation."""
     links = {(item.up, item.down) for item in fleet.agents}
     if len(links) > 1:
         return "mixed"
@@ -114,5 +116,5 @@ def _links(fleet: Fleet) -> str:
     return f"{up:g}" if up == down else f"{up:g}/{down:g}"
 
 
-def _number(value: float | str | None, form: str, missing: str) -> str:
+def _format_number(value: float | str | None, form: str, missing: str) -> str:
     return missing if value is None else format(value, form)

@@ -1,4 +1,4 @@
-"""Runs that people watch: one with its summary, or several one after the other (`runs.py`)."""
+"""Runs with a progress display: a single one, or several in sequence (`runs.py`)."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ from symphony_fl.launch.runtime import FLOWER, IN_PROCESS, Runner, runner
 
 
 def runtime_of(in_process: bool) -> str:
-    """The runtime that the option names."""
+    """Return the runtime that --in-process selects."""
     return IN_PROCESS if in_process else FLOWER
 
 
 def run_one(recipe: Recipe, folder: Path, network: str | None, runtime: str) -> dict[str, Any]:
-    """On this machine alone, or on the devices of a network; its result."""
+    """Run a recipe on this machine or on a network's devices, and return its result."""
     check_tracking(recipe, folder)
     if network is None:
         check_feasible(recipe, runtime == IN_PROCESS)
@@ -35,16 +35,16 @@ def run_one(recipe: Recipe, folder: Path, network: str | None, runtime: str) -> 
 
         reserve_network(network_folder(network), folder, recipe.autonomous)
     run_preflight(recipe, print, local=network is None, resuming=(folder / "recipe.json").exists())
-    prepare_folder(recipe, folder)  # refused before anything starts where it cannot be made
-    what = "Flower" if runtime == FLOWER else "agents in-process"
+    prepare_folder(recipe, folder)  # fails before anything starts if it cannot be created
+    target = "Flower" if runtime == FLOWER else "agents in-process"
     length = "open-ended" if recipe.open_ended else counted(recipe.rounds, "round")
     size = f"{counted(recipe.agents, 'agent')}, {length}"
-    print(f"recipe {recipe.name}, seed {recipe.seed}: {size}; starting {what} ...")
+    print(f"recipe {recipe.name}, seed {recipe.seed}: {size}; starting {target} ...")
     print(f"folder {folder}", flush=True)
     try:
         with display() as shown:
             if network is not None:
-                return _run_on(network, recipe, folder, shown)
+                return _run_on_network(network, recipe, folder, shown)
             with runner(runtime, shown.step) as run_it:
                 return run_it(recipe, folder, shown.line, steps=shown.step)
     except KeyboardInterrupt:
@@ -57,13 +57,15 @@ def run_one(recipe: Recipe, folder: Path, network: str | None, runtime: str) -> 
                 file=sys.stderr,
             )
         elif recipe.strategy.name != "fedavg":  # whose state is lost with its server
-            there = "" if network is None else f" --network {network}"
-            print(f"symphony: continue this run with: symphony resume {folder}{there}", file=sys.stderr)
+            network_option = "" if network is None else f" --network {network}"
+            print(
+                f"symphony: continue this run with: symphony resume {folder}{network_option}", file=sys.stderr
+            )
         raise
 
 
-def _run_on(network: str, recipe: Recipe, folder: Path, shown: Display) -> dict[str, Any]:
-    """On the devices of that network."""
+def _run_on_network(network: str, recipe: Recipe, folder: Path, shown: Display) -> dict[str, Any]:
+    """Run a recipe on the devices of a network."""
     from symphony_fl.edge.network import network_superlink
 
     with network_superlink(network_folder(network)) as link:
@@ -71,7 +73,7 @@ def _run_on(network: str, recipe: Recipe, folder: Path, shown: Display) -> dict[
 
 
 def run_each(todo: Sequence[tuple[str, Recipe]], runtime: str) -> Iterator[tuple[str, dict[str, Any]]]:
-    """(name, its result) of one run after the other; Flower is not started where there is nothing to do."""
+    """Run the recipes in sequence and yield each name with its result. Without recipes, Flower is not started."""
     if not todo:
         return
     report = cache(print)  # recipes that share their data report the same lines
@@ -81,13 +83,13 @@ def run_each(todo: Sequence[tuple[str, Recipe]], runtime: str) -> Iterator[tuple
         check_feasible(recipe, runtime == IN_PROCESS)
         run_preflight(recipe, report, local=True, resuming=False)
     with display() as shown, runner(runtime, shown.step) as run_it:
-        for number, (name, recipe) in enumerate(todo, start=1):
-            shown.heading(f"[{number}/{len(todo)}] {name}, seed {recipe.seed}")
+        for index, (name, recipe) in enumerate(todo, start=1):
+            shown.heading(f"[{index}/{len(todo)}] {name}, seed {recipe.seed}")
             yield name, _run_or_report(run_it, recipe, runtime, shown)
 
 
 def _run_or_report(run_it: Runner, recipe: Recipe, runtime: str, shown: Display) -> dict[str, Any]:
-    """A failed run is a row of the comparison, not its end."""
+    """Return a run's result, or a failure row, so that one failed run does not end the comparison."""
     folder = new_run_folder(recipe)
     try:
         return run_it(recipe, folder, shown.line, steps=shown.step)
