@@ -129,18 +129,18 @@ def run(
         The run did not complete; names the cause and the log.
     """
     short = {"rounds": rounds, "agents": agents, "seed": seed}
-    given = {key: value for key, value in short.items() if value is not None}
+    shortcuts = {key: value for key, value in short.items() if value is not None}
     if isinstance(recipe, Recipe):
-        if given or overrides:
+        if shortcuts or overrides:
             raise RecipeError("overrides: cannot be applied to a loaded recipe; pass them to load_recipe()")
         checked = check_recipe(recipe)
     else:
-        checked = load_recipe(recipe, [*_texts(overrides), *_texts(given)])
-    place = new_run_folder(checked) if folder is None else Path(folder).expanduser().resolve()
-    if (place / "recipe.json").exists():
-        raise RecipeError(f"folder = {str(place)!r}: already contains a run; continue it with resume()")
+        checked = load_recipe(recipe, [*_texts(overrides), *_texts(shortcuts)])
+    run_dir = new_run_folder(checked) if folder is None else Path(folder).expanduser().resolve()
+    if (run_dir / "recipe.json").exists():
+        raise RecipeError(f"folder = {str(run_dir)!r}: already contains a run; continue it with resume()")
     _check_launch(checked, in_process, progress)
-    return _run(checked, place, in_process, progress)
+    return _run(checked, run_dir, in_process, progress)
 
 
 def resume(
@@ -165,14 +165,14 @@ def resume(
     LaunchError
         The run did not complete.
     """
-    place = Path(folder).expanduser().resolve()
-    if not (place / "recipe.json").is_file():
-        raise RecipeError(f"folder = {str(place)!r}: is not a run directory (no recipe.json)")
+    run_dir = Path(folder).expanduser().resolve()
+    if not (run_dir / "recipe.json").is_file():
+        raise RecipeError(f"folder = {str(run_dir)!r}: is not a run directory (no recipe.json)")
     changes = _texts(overrides) + ([] if rounds is None else [f"rounds={rounds}"])
-    recipe = check_recipe(load_resumed_recipe(place, changes))
-    _check_launch(recipe, in_process, progress, resumed=place)
-    prepare_folder(recipe, place)  # rejects before Flower starts
-    return _run(recipe, place, in_process, progress)
+    recipe = check_recipe(load_resumed_recipe(run_dir, changes))
+    _check_launch(recipe, in_process, progress, resumed=run_dir)
+    prepare_folder(recipe, run_dir)  # rejects before Flower starts
+    return _run(recipe, run_dir, in_process, progress)
 
 
 def compare(
@@ -214,8 +214,8 @@ def _check_launch(
 
 def _run(recipe: Recipe, folder: Path, in_process: bool, progress: Progress | None) -> Result:
     with runner(IN_PROCESS if in_process else FLOWER) as run_it:
-        figures = run_it(recipe, folder, progress or _silent)
-    return Result(recipe, folder, figures)
+        result = run_it(recipe, folder, progress or _silent)
+    return Result(recipe, folder, result)
 
 
 def _log_preflight(line: str) -> None:
@@ -225,21 +225,21 @@ def _log_preflight(line: str) -> None:
 
 
 def _silent(line: str) -> None:
-    """Progress that is not shown."""
+    """Discard a progress line."""
 
 
 def _texts(overrides: Overrides) -> list[str]:
-    """Overrides as `key=value`; values other than text as YAML's flow style has them."""
+    """Convert overrides to `key=value` strings, with values other than text in YAML's flow style."""
     if isinstance(overrides, str):
         return [overrides]
     if not isinstance(overrides, Mapping):
         return list(overrides)
     return [
-        f"{key}={value if isinstance(value, str | Path) else json.dumps(value, default=_plain)}"
+        f"{key}={value if isinstance(value, str | Path) else json.dumps(value, default=_to_plain)}"
         for key, value in overrides.items()
     ]
 
 
-def _plain(value: Any) -> Any:
-    """What numpy's numbers and arrays hold; anything else as text, such as paths."""
+def _to_plain(value: Any) -> Any:
+    """Convert NumPy numbers and arrays to plain values, and anything else, such as paths, to text."""
     return value.tolist() if hasattr(value, "tolist") else str(value)

@@ -1,8 +1,8 @@
-"""What the network is told of an error, and what stays on the device.
+"""The public text of errors, which may be sent over the network. Everything else stays on the device.
 
-A message may name paths, values of the environment or contents of files. So an error is told in words only where its
-class says that they may leave: an allow-list, kept by inheriting from `PublicError`. Of anything else the network gets
-the class's name and a reference, by which the device's owner finds the whole of it in the log.
+An error's message may include paths, environment values or file contents. So it is sent only if its class
+allows that by inheriting from `PublicError`. For any other error the network gets the class's name and a
+reference, with which the device's owner finds the details in the log.
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ MAX_TOLD = 1000  # characters
 
 
 class PublicError(Exception):
-    """An error that may be told: its message speaks of what was received and of what is allowed, of nothing local.
+    """An error whose message may be sent, because it mentions only received and allowed values.
 
     Parameters
     ----------
     message : for the log
-    public : told to the network in its place, where the message names something local; "" for nothing
+    public : sent instead of a message that mentions something local; "" sends no text
     """
 
     def __init__(self, message: str, public: str | None = None) -> None:
@@ -27,23 +27,23 @@ class PublicError(Exception):
 
 
 class LocalError(PublicError):
-    """An error whose message is about this machine: nothing of it is told, but for the words meant for it."""
+    """An error whose message is about this machine. Only its `public` text is sent."""
 
     def __init__(self, message: str, public: str = "") -> None:
         super().__init__(message, public)
 
 
 def new_reference() -> str:
-    """8 hex digits by which a line of the log is found."""
+    """Return 8 random hex digits that identify a line of the log."""
     return secrets.token_hex(4)
 
 
 def told(error: BaseException, reference: str) -> str:
-    """What the network is told: one printable line of bounded length.
+    """Return an error's text for the network: one printable line of bounded length.
 
     Parameters
     ----------
-    reference : of the line in the log that says all of it
+    reference : identifies the log line with the details
     """
     name = type(error).__name__
     if isinstance(error, PublicError) and error.public:
@@ -52,6 +52,6 @@ def told(error: BaseException, reference: str) -> str:
 
 
 def printable(text: str, most: int = MAX_TOLD) -> str:
-    """`text` on one line without control characters, cut to `most` characters: fit for a log and a terminal."""
+    """Return `text` on one line without control characters, cut to `most` characters, for a log or a terminal."""
     line = "".join(character if character.isprintable() else "?" for character in " ".join(text.split()))
     return line if len(line) <= most else line[: most - 3] + "..."

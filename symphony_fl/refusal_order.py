@@ -1,4 +1,4 @@
-"""Every reason to refuse each kind of message, in the order in which they are looked for."""
+"""The reasons to reject each kind of message, in the order in which they are checked."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ _SIGNED: tuple[type[Refusal], ...] = (
     UnknownSender,
     BadSignature,
 )
-"""What is looked at first in whatever an agent signed, in this order."""
+"""The first checks of any signed message."""
 
 REFUSALS: tuple[type[Refusal], ...] = (
     *_SIGNED,
@@ -67,7 +67,7 @@ REFUSALS: tuple[type[Refusal], ...] = (
     TooLarge,
     TooStale,
 )
-"""Every reason to refuse an envelope, in the order in which they are looked for."""
+"""The reasons to reject an envelope."""
 
 TASK_MESSAGE_REFUSALS: tuple[type[Refusal], ...] = (
     Oversized,
@@ -83,7 +83,7 @@ TASK_MESSAGE_REFUSALS: tuple[type[Refusal], ...] = (
     Replayed,
     FromTheFuture,
 )
-"""Every reason to refuse a task message, likewise."""
+"""The reasons to reject a task message."""
 
 SEALED_BOX_REFUSALS: tuple[type[Refusal], ...] = (
     Oversized,
@@ -96,7 +96,7 @@ SEALED_BOX_REFUSALS: tuple[type[Refusal], ...] = (
     FromTheFuture,
     Malformed,
 )
-"""Every reason to refuse a sealed box, likewise; `Replayed` (already received) is checked after these."""
+"""The reasons to reject a sealed box. `Replayed` (already received) is checked after these."""
 
 DIRECT_MESSAGE_REFUSALS: tuple[type[Refusal], ...] = (
     Crowded,
@@ -110,10 +110,10 @@ DIRECT_MESSAGE_REFUSALS: tuple[type[Refusal], ...] = (
     Oversized,
     NoRoom,
 )
-"""Every reason to refuse a delivery, likewise; its contents are checked as if they had come through the mailbox."""
+"""The reasons to reject a direct delivery. Its contents are then checked like those from the mailbox."""
 
 CHUNK_REFUSALS: tuple[type[Refusal], ...] = _SIGNED
-"""Every reason to refuse a chunk, likewise; `Replayed` (already received) is checked after these."""
+"""The reasons to reject a chunk. `Replayed` (already received) is checked after these."""
 
 CAPABILITY_REFUSALS: tuple[type[Refusal], ...] = (
     Oversized,
@@ -126,7 +126,7 @@ CAPABILITY_REFUSALS: tuple[type[Refusal], ...] = (
     Replayed,
     Equivocation,
 )
-"""Every reason to refuse a capability statement or an endorsement, likewise."""
+"""The reasons to reject a capability statement or an endorsement."""
 
 ROLLOUT_REFUSALS: tuple[type[Refusal], ...] = (
     *_SIGNED,
@@ -140,4 +140,4 @@ ROLLOUT_REFUSALS: tuple[type[Refusal], ...] = (
     WrongLogprobs,
     NotSampled,
 )
-"""Every reason to refuse rollouts, likewise."""
+"""The reasons to reject rollouts."""

@@ -1,14 +1,14 @@
-"""Why an envelope, a task message, a sealed box, rollouts or a key is refused: one named error per reason.
+"""The reasons to reject an envelope, a task message, a sealed box, rollouts or a key: one named error each.
 
-A refusal never ends a round. It is counted as `letters_refused/<name>` for task messages and as `refused/<name>` for
-everything else.
+A rejection never ends a round. It is counted as `letters_refused/<name>` for task messages and as
+`refused/<name>` for everything else.
 """
 
 from __future__ import annotations
 
 
 class Refusal(ValueError):
-    """A piece of mail, or a key, that was refused. `name` is stable and short: the last part of a metric's name."""
+    """A rejected message or key. `name` is stable and short, and forms the last part of a metric's name."""
 
     name = "envelope"
 
@@ -68,7 +68,7 @@ class FromTheFuture(Refusal):
 
 
 class TooLarge(Refusal):
-    """An entry beyond what training changes."""
+    """A value larger than any that training produces."""
 
     name = "too_large"
 
@@ -116,7 +116,7 @@ class WrongKind(Refusal):
 
 
 class WrongSelection(Refusal):
-    """Another selection than the run's, or another number of entries than the round's."""
+    """Another selection than the run's, or another number of parameters than the round's."""
 
     name = "wrong_selection"
 
@@ -134,7 +134,7 @@ class BadIndices(Refusal):
 
 
 class Bomb(Refusal):
-    """Values that decompress to more than the announced entries can need."""
+    """Values that decompress to more than the announced parameters can need."""
 
     name = "bomb"
 
@@ -182,7 +182,7 @@ class WrongLogprobs(Refusal):
 
 
 class NotSampled(Refusal):
-    """Rollouts with tokens that the step's chance does not draw from the weights they name: chosen, not sampled."""
+    """Rollouts with tokens that the step's seed does not draw from the stated weights: chosen, not sampled."""
 
     name = "not_sampled"
 
@@ -200,7 +200,7 @@ class TooLong(Refusal):
 
 
 class NotSealed(Refusal):
-    """Mail that is not encrypted, in a run whose edges are."""
+    """An unencrypted message in a run with encrypted edges."""
 
     name = "not_sealed"
 
@@ -218,7 +218,7 @@ class BadSeal(Refusal):
 
 
 class WrongPeer(Refusal):
-    """Another key for an agent than the one pinned, or first heard; or a key that is none."""
+    """Another key for an agent than the pinned or first received one, or an invalid key."""
 
     name = "wrong_peer"
 
@@ -236,12 +236,12 @@ class Crowded(Refusal):
 
 
 class NoRoom(Refusal):
-    """More mail than is kept for one sender until the receiver's next message, or than the disk holds."""
+    """More messages than are stored for one sender until the receiver's next merge, or than the disk holds."""
 
     name = "no_room"
 
 
 class Slow(Refusal):
-    """A connection that did not bring what it announced in time."""
+    """A connection that did not deliver the announced bytes in time."""
 
     name = "slow"

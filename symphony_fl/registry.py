@@ -1,8 +1,8 @@
-"""Names -> components: which options a component has, how it is built, and who provides it.
+"""The registry of components by name, with their options, factories and providers.
 
-A recipe names a component (`exchange.rule=epidemic`) and gives it options of its own (`exchange.rule.eta=1.5`). The
-package's own components are built in `build/`; those of plug-ins are built by what they register here. The bundled toy
-is such a plug-in.
+A recipe names a component (`exchange.rule=epidemic`) and gives it options of its own
+(`exchange.rule.eta=1.5`). The package's own components are built in `build/`; those of plug-ins are built by
+the factories that they register here. The bundled toy is such a plug-in.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ BUNDLED = {
 
 
 class RegistryError(ValueError):
-    """A component that cannot be registered; says which, and what is allowed."""
+    """A component that cannot be registered or built. The message names it and the allowed values."""
 
 
 @dataclass(frozen=True)
@@ -105,7 +105,7 @@ _provider = ContextVar("provider", default="this process")
 def add(kind: str, options: Iterable[type[Any]]) -> None:
     """Make the package's own components known under the default of their options' field `name`."""
     for item in options:
-        _enter(Component(kind, str(item.model_fields["name"].default), item))
+        _add_component(Component(kind, str(item.model_fields["name"].default), item))
 
 
 def register(kind: str, component: Any, *, options: type[Any] | None = None, name: str = "") -> None:
@@ -135,18 +135,20 @@ def register(kind: str, component: Any, *, options: type[Any] | None = None, nam
     if kind in PLUGGABLE:
         if options is None or "name" not in getattr(options, "model_fields", {}):
             raise RegistryError(f"{kind}: options must be an options class with a 'name' field")
-        _enter(Component(kind, str(options.model_fields["name"].default), options, provider, component))
+        _add_component(
+            Component(kind, str(options.model_fields["name"].default), options, provider, component)
+        )
     elif kind in PLAIN:
         if options is not None:
             raise RegistryError(f"{kind}: components of this kind take no options; omit the options argument")
-        _enter_item(kind, name or str(getattr(component, "name", "")), component, provider)
+        _add_item(kind, name or str(getattr(component, "name", "")), component, provider)
     else:
         raise RegistryError(f"kind = {kind!r}: must be one of {', '.join((*PLUGGABLE, *PLAIN))}")
 
 
 @contextmanager
 def providing(provider: str) -> Iterator[None]:
-    """While this lasts, what is registered comes from `provider`."""
+    """Attribute the components that are registered within the block to `provider`."""
     token = _provider.set(provider)
     try:
         yield
@@ -155,12 +157,12 @@ def providing(provider: str) -> Iterator[None]:
 
 
 def components(kind: str) -> Mapping[str, Component]:
-    """Every component of a kind by its name, in the order in which they were added."""
+    """Return the components of a kind by name, in the order of registration."""
     return _COMPONENTS[kind]
 
 
 def items(kind: str) -> Mapping[str, tuple[Any, str]]:
-    """Name -> (what was registered, its provider), of a kind of `PLAIN`."""
+    """Return the (component, provider) pairs of a kind of `PLAIN`, by name."""
     _load_bundled(kind)
     return _ITEMS[kind]
 
@@ -184,7 +186,7 @@ def _load_bundled(kind: str) -> None:
 
 
 def builder(kind: str, name: str) -> Callable[..., Any]:
-    """What builds a plug-in's component; whatever the plug-in's own code raises meanwhile is a RegistryError.
+    """Return a plug-in component's factory, wrapped so that the plug-in's own errors become RegistryError.
 
     Raises
     ------
@@ -195,11 +197,11 @@ def builder(kind: str, name: str) -> Callable[..., Any]:
     component = _COMPONENTS[kind].get(name)
     if component is None or component.build is None:
         raise RegistryError(f"{kind}: no plug-in registered {name!r}")
-    return _building(kind, name)(component.build)
+    return _wrap_build_errors(kind, name)(component.build)
 
 
 @contextmanager
-def _building(kind: str, name: str) -> Iterator[None]:
+def _wrap_build_errors(kind: str, name: str) -> Iterator[None]:
     try:
         yield
     except Exception as error:
@@ -208,27 +210,29 @@ def _building(kind: str, name: str) -> Iterator[None]:
 
 
 def providers(kind: str, name: str) -> str:
-    """Who provides that component."""
+    """Return the provider of a component."""
     if kind in _ITEMS:
-        found = _ITEMS[kind].get(name)
-        return OWN if found is None else found[1]
+        item = _ITEMS[kind].get(name)
+        return OWN if item is None else item[1]
     component = _COMPONENTS[kind].get(name)
     return OWN if component is None else component.provider
 
 
-def _enter(component: Component) -> None:
+def _add_component(component: Component) -> None:
     if component.kind not in KINDS:
         raise RegistryError(f"kind = {component.kind!r}: must be one of {', '.join(KINDS)}")
-    there = _COMPONENTS[component.kind].get(component.name)
-    if there is not None and there.options is not component.options:
-        raise RegistryError(f"{component.kind}: {component.name!r} is already registered by {there.provider}")
+    existing = _COMPONENTS[component.kind].get(component.name)
+    if existing is not None and existing.options is not component.options:
+        raise RegistryError(
+            f"{component.kind}: {component.name!r} is already registered by {existing.provider}"
+        )
     _COMPONENTS[component.kind][component.name] = component
 
 
-def _enter_item(kind: str, name: str, item: Any, provider: str) -> None:
+def _add_item(kind: str, name: str, item: Any, provider: str) -> None:
     if not name:
         raise RegistryError(f"{kind}: a name is missing")
-    there = _ITEMS[kind].get(name)
-    if there is not None and there[0] is not item:
-        raise RegistryError(f"{kind}: {name!r} is already registered by {there[1]}")
+    existing = _ITEMS[kind].get(name)
+    if existing is not None and existing[0] is not item:
+        raise RegistryError(f"{kind}: {name!r} is already registered by {existing[1]}")
     _ITEMS[kind][name] = (item, provider)
