@@ -4,7 +4,8 @@
     bytes/{sent,received,bootstrap,fetched}     cumulative `Traffic` per node
     accuracy/mean, result/<name>                the accuracy curve and the summary, written when the run ends
 
-Entries are spooled to disk. A background thread imports MLflow and delivers them, so no round waits for the store.
+Records are spooled to disk. A background thread imports MLflow and delivers them, so no round waits for the
+store.
 """
 
 from __future__ import annotations
@@ -37,7 +38,8 @@ MAX_METRICS = 1000  # per round and stage, because clients choose the metrics
 class MlflowLogger:
     """Log each call of `GossipStrategy.start` as one MLflow run.
 
-    A tracking failure is reported and does not stop training. ``symphony replay`` delivers the missed entries.
+    A tracking failure is reported and does not stop training. ``symphony replay`` delivers the missed
+    records.
 
     Parameters
     ----------

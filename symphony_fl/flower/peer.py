@@ -80,19 +80,21 @@ class Peer:
         if request.setup is not None:
             key = GossipSettings.model_validate_json(request.setup.settings).arrayrecord_key
             model = ModelFormat(request.setup.arrays).read_record(content.array_records[key])
-            kept = arrays if state is not None and state.setup == request.setup else {}  # the residual
+            retained = arrays if state is not None and state.setup == request.setup else {}  # the residual
             state = PeerState(
                 request.setup, request.epoch, generate_private_key(), request.after, model.buffers
             )
-            arrays = kept | {"weights": model.weights}
+            arrays = retained | {"weights": model.weights}
         if (
             state is None
             or state.epoch != request.epoch
             or not request.after <= state.merged <= request.through
         ):
             return None
-        own = {one.round for one in request.deliveries if one.packet is None and one.due > state.merged}
-        if own and (state.pending is None or own != {state.pending[0]}):
+        own_rounds = {
+            one.round for one in request.deliveries if one.packet is None and one.due > state.merged
+        }
+        if own_rounds and (state.pending is None or own_rounds != {state.pending[0]}):
             return None
         return cls(state, arrays)
 
@@ -118,7 +120,7 @@ class Peer:
             self.state.pending if self.state.pending and self.state.pending[0] > request.through else None
         )
         if self.state.pending and not pending and all(one.packet for one in fresh):
-            self._rule_arrays.pop("residual", None)  # it would correct an update that nobody received
+            self._rule_arrays.pop("residual", None)  # it would correct an update that no peer received
         self.state = self.state._replace(merged=request.through, pending=pending, reports=reports)
 
     def average_metric(self) -> float | None:

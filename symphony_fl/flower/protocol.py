@@ -1,4 +1,4 @@
-"""Messages between the strategy and the mod: one record of versioned msgpack beside the app's own records."""
+"""Messages between the strategy and the mod: one record of versioned msgpack next to the app's own records."""
 
 from __future__ import annotations
 

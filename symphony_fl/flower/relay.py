@@ -141,7 +141,7 @@ class Relay:
         self._mailboxes = {node: box for node, box in self._mailboxes.items() if not self._is_overfull(box)}
 
     def _post_result(self, round: int, packets: Mapping[int, Packet]) -> None:
-        """Have the nodes that replied sum their updates, and post the result."""
+        """Ask the nodes that replied to sum their updates, and post the result."""
         nodes = self._sort(weigh_packets(packets))
         if not nodes:
             return
@@ -223,8 +223,8 @@ class Relay:
     def _list_donors(self) -> Iterator[int]:
         """Yield the nodes that replied last, then those that can rebuild the model from the snapshot."""
         nodes = self._sort(self._grid.get_node_ids())
-        known = [node for node in nodes if node in self._mailboxes]
-        yield from sorted(known, key=lambda node: -self._mailboxes[node].merged)
+        tracked = [node for node in nodes if node in self._mailboxes]
+        yield from sorted(tracked, key=lambda node: -self._mailboxes[node].merged)
         if self._settings.rule != "average":
             yield from (node for node in nodes if node not in self._mailboxes)
 

@@ -16,7 +16,7 @@ from symphony_fl.exchange.rules.outer_step import derive_outer_step
 from symphony_fl.exchange.selection.selection import build_selection
 from symphony_fl.flower.errors import GossipError
 
-SMALL_MODEL = 1024  # weights up to which compression saves little beside the headers
+SMALL_MODEL = 1024  # weights up to which compression saves little compared with the headers
 DENSITY, TREE_DENSITY = 0.05, 0.5
 
 
