@@ -1,12 +1,12 @@
-"""`symphony up`: everything one device runs, kept running.
+"""`symphony up`: start and supervise the programs of one device.
 
-    FOLDER/ (0700)   key, node.key, node.pub   who the device is (`keys.py`)
+    FOLDER/ (0700)   key, node.key, node.pub   the device's identity (`keys.py`)
                      agent.sock, homes/        the agent process's
                      bindings.json             the owner's data and reward functions
                      resources.json            the owner's threads and memory budget
                      control.json              the owner's pause, CPU share and self-play settings
                      secret                    between SuperNode and executor
-                     flwr/, logs/              Flower's files; what each program says
+                     flwr/, logs/              Flower's files; each program's log
 
 Three programs: the agent process, with the model in it; Flower's SuperNode; and the executor, which hands the node's
 messages to the agent. The last two are one unit: a node that comes back has a new port and a new secret. Only the code
@@ -39,7 +39,7 @@ from symphony_fl.learning.model.free_memory import read_free_memory
 from symphony_fl.storage.folders import locked
 from symphony_fl.storage.private import EdgeError, private_folder
 
-HEALTH_SECONDS = 5.0  # an agent process must answer within
+HEALTH_SECONDS = 5.0  # timeout of a health check
 GIGABYTE = 1 << 30
 FLOWER = {
     "FLWR_TELEMETRY_ENABLED": "0",
@@ -57,16 +57,16 @@ class Device:
 
     Attributes
     ----------
-    folder : where all of it lies, private
+    folder : the private device directory
     number : the agent's number in the runs it takes part in
     superlink : host:port
     root_certificates : of the SuperLink; None for those of the system
     insecure : no TLS, hence no node authentication
     threads : PyTorch threads; 0 follows the run's `limits.threads`
-    longest : seconds an agent may be busy with one message before it is taken for hanging
-    direct : ip:port where neighbours reach the agent where a run has them exchange mail directly; empty for any
+    longest : seconds an agent may be busy with one message before it counts as hung
+    direct : ip:port where neighbours reach the agent in a run with direct transport; empty for any
     announce : ip:port under which they do, where a router stands between; empty for none
-    models, sources : what received recipes may name beside what this project ships (`allowed.py`)
+    models, sources : the resources that received recipes may use besides the bundled ones (`allowed.py`)
     bindings : the owner's data, test files and reward functions
     memory_limit : the agent's memory budget in bytes; 0 follows the run's `limits.memory`
     cpu_share, self_play : see `control.py`; None keeps the stored setting
@@ -91,7 +91,7 @@ class Device:
 
 @dataclass(frozen=True)
 class Needs:
-    """What a device must have: free memory and disk in GB, and an accelerator by torch's name, or "none"."""
+    """A device's requirements: free memory and disk in GB, and an accelerator by torch's name, or "none"."""
 
     memory: float = 1.0
     disk: float = 1.0
@@ -99,12 +99,12 @@ class Needs:
 
 
 def up(device: Device, needs: Needs, say: Callable[[str], None]) -> int:
-    """Run until stopped; the number of the signal that did it.
+    """Run the device until it is stopped, and return the number of the stopping signal.
 
     Raises
     ------
     EdgeError
-        An option cannot be, the device lacks something, its folder is not private, or it is up already.
+        An option is invalid, a requirement is not met, its folder is not private, or it is up already.
     """
     check_options(device)
     folder = private_folder(device.folder)
@@ -116,7 +116,7 @@ def up(device: Device, needs: Needs, say: Callable[[str], None]) -> int:
         say(f"public key for admitting this device to the network: {public}")
     check_flower(["clients.flower_patches.internals"], environment(folder, device.threads))
     with locked(folder / "up.lock", 1.0, EdgeError(f"{folder}: this device is already running")):
-        logs = _made(folder / "logs")
+        logs = _create_folder(folder / "logs")
         control = update_control(folder, cpu_share=device.cpu_share, self_play=device.self_play)
         if control != Control():
             say(f"{control.describe()}; change this with: symphony control")
@@ -133,7 +133,7 @@ def up(device: Device, needs: Needs, say: Callable[[str], None]) -> int:
 
 
 def check_options(device: Device) -> None:
-    """Refuse what no program could be started with, before one is started again and again. Raises EdgeError."""
+    """Raise EdgeError for invalid options, which would otherwise make the programs restart endlessly."""
     check_address("--superlink", device.superlink)
     if device.direct:
         check_address("--direct", device.direct, number=True, lowest=0)
@@ -146,33 +146,33 @@ def check_options(device: Device) -> None:
     try:
         ssl.create_default_context(cafile=device.root_certificates)
     except OSError as error:  # of which ssl.SSLError is one
-        why = "contains no certificate" if isinstance(error, ssl.SSLError) else error.strerror
-        raise EdgeError(f"--root-certificates {device.root_certificates}: {why}") from None
+        reason = "contains no certificate" if isinstance(error, ssl.SSLError) else error.strerror
+        raise EdgeError(f"--root-certificates {device.root_certificates}: {reason}") from None
 
 
 def check(folder: Path, needs: Needs) -> list[str]:
-    """What the device has, a line each.
+    """Check the device's requirements and return one line per resource.
 
     Raises
     ------
     EdgeError
-        Less than it must have.
+        A requirement is not met.
     """
     lines = []
-    for name, has, wants in (
+    for name, available, required in (
         ("memory", read_free_memory() / GIGABYTE, needs.memory),
         ("disk", shutil.disk_usage(folder).free / GIGABYTE, needs.disk),
     ):
-        if has < wants:
-            raise EdgeError(f"{name}: {has:.1f} GB free, at least {wants:g} GB required")
-        lines.append(f"{name}: {has:.1f} GB free")
+        if available < required:
+            raise EdgeError(f"{name}: {available:.1f} GB free, at least {required:g} GB required")
+        lines.append(f"{name}: {available:.1f} GB free")
     if needs.accelerator != "none":
-        lines.append(f"accelerator: {_accelerator(needs.accelerator)}")
+        lines.append(f"accelerator: {_probe_accelerator(needs.accelerator)}")
     return lines
 
 
 def health(folder: Path) -> dict[str, object] | None:
-    """The agent process's own word on how it is; None if it does not answer."""
+    """Return the agent process's health report; None if it does not answer."""
     try:
         with connect(folder / "agent.sock", HEALTH_SECONDS) as connection:
             send_frame(connection, HEALTH, b"")
@@ -184,7 +184,7 @@ def health(folder: Path) -> dict[str, object] | None:
 
 
 def environment(folder: Path, threads: int) -> dict[str, str]:
-    """Of all programs of a device or network: this Python's programs first, Flower's files in the folder."""
+    """Return the environment of a device's or network's programs, with Flower's files in `folder`."""
     return {
         **build_child_environment(),
         **FLOWER,
@@ -195,7 +195,7 @@ def environment(folder: Path, threads: int) -> dict[str, str]:
 
 
 def free_port() -> int:
-    """A loopback port that is free now."""
+    """Return a loopback port that is currently free."""
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         return int(probe.getsockname()[1])
@@ -207,17 +207,17 @@ def _agent(device: Device, folder: Path) -> Program:
     command += ["--direct", device.direct, "--announce", device.announce]
     command += [f"--model={name}" for name in device.models]
     command += [f"--source={entry}" for entry in device.sources]
-    return Program("agent", command, last_words, healthy=lambda: _well(health(folder), device.longest))
+    return Program("agent", command, last_words, healthy=lambda: _is_healthy(health(folder), device.longest))
 
 
-def _well(word: dict[str, object] | None, longest: float) -> bool:
-    """Whether an agent process answers, and is not stuck over one message."""
-    busy = None if word is None else word.get("busy_seconds")
+def _is_healthy(report: dict[str, object] | None, longest: float) -> bool:
+    """Return whether an agent process answers and is not stuck on one message."""
+    busy = None if report is None else report.get("busy_seconds")
     return isinstance(busy, int | float) and busy < longest
 
 
 def _node(device: Device, folder: Path) -> Sequence[Program]:
-    """SuperNode and executor; the secret between them and the node's port are new at every start."""
+    """Build the SuperNode and the executor. Their shared secret and the node's port are new at every start."""
     address = f"127.0.0.1:{free_port()}"
     command = [*PYTHON, "-m", "clients.device.supernode", "--superlink", device.superlink]
     command += ["--port", address.rpartition(":")[2]]
@@ -243,19 +243,20 @@ def _node(device: Device, folder: Path) -> Sequence[Program]:
 
 
 def check_flower(program: Sequence[str], surroundings: Mapping[str, str]) -> None:
-    """Refuse to start with a Flower whose internals are not the ones that keep strangers' code and commands out.
+    """Check that Flower's internals are the pinned ones, on which the protection from foreign code and
+    commands relies.
 
     Parameters
     ----------
-    program : the module, and its options, that compares Flower with what is known
+    program : the module, and its options, that compares Flower with the pinned digests
     surroundings : its environment
 
     Raises
     ------
     EdgeError
-        It is another one. There is no fallback: Flower's own programs let both in.
+        They differ. There is no fallback, because Flower's own programs lack that protection.
     """
-    asked = subprocess.run(
+    process = subprocess.run(
         [*PYTHON, "-m", *program],
         cwd=APP_FOLDER,
         env=surroundings,
@@ -263,22 +264,22 @@ def check_flower(program: Sequence[str], surroundings: Mapping[str, str]) -> Non
         text=True,
         check=False,
     )
-    if asked.returncode:
-        raise EdgeError(last_words(asked.stderr) or f"{' '.join(program)}: status {asked.returncode}")
+    if process.returncode:
+        raise EdgeError(last_words(process.stderr) or f"{' '.join(program)}: status {process.returncode}")
 
 
-def _accelerator(name: str) -> str:
-    """Ask torch, in a process of its own: it takes seconds and memory."""
+def _probe_accelerator(name: str) -> str:
+    """Return the accelerator's name. A child process asks torch, whose import takes seconds and memory."""
     code = (
         "import sys, torch; d = torch.device(sys.argv[1]); torch.zeros(1, device=d);"
         "print(torch.cuda.get_device_name(d) if d.type == 'cuda' else d)"
     )
-    done = subprocess.run([*PYTHON, "-c", code, name], capture_output=True, text=True, check=False)
-    if done.returncode:
-        raise EdgeError(f"--accelerator {name}: not usable here ({last_words(done.stderr)})")
-    return done.stdout.strip()
+    process = subprocess.run([*PYTHON, "-c", code, name], capture_output=True, text=True, check=False)
+    if process.returncode:
+        raise EdgeError(f"--accelerator {name}: not usable here ({last_words(process.stderr)})")
+    return process.stdout.strip()
 
 
-def _made(folder: Path) -> Path:
+def _create_folder(folder: Path) -> Path:
     folder.mkdir(exist_ok=True, mode=0o700)
     return folder
