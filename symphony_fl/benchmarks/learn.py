@@ -1,7 +1,8 @@
-"""What a GRPO step costs: our loop against TRL's GRPOTrainer and against itself by transformers' modules.
+"""The cost of a GRPO step: our loop against TRL's GRPOTrainer, and against itself through transformers' modules.
 
-The learners train the same adapter on the same base model, tasks and batch sizes, in one process. They take turns round
-by round, so that whatever else the machine does meets all alike. The first round of each is not counted. The result:
+The learners train the same adapter on the same base model, tasks and batch sizes, in one process. They take
+turns round by round, so that background load affects all alike. The first round of each is not counted. The
+result:
 
     model, entries, prompts, samples, max_new_tokens, steps (of a round), rounds, skills
     grpo, modules, trl         one object each; `modules` is `grpo` with the forward pass of transformers' modules:
@@ -15,7 +16,7 @@ by round, so that whatever else the machine does meets all alike. The first roun
         build_seconds          to construct the learner
     ratio                      grpo's median / trl's
     ratio_to_modules           median over the rounds of grpo's CPU time / that of modules in the same round
-    forward                    by what `grpo` computes: "llama_forward", or "transformers: " and why
+    forward                    the forward pass of `grpo`: "llama_forward", or "transformers: " and why
     context                    processor, threads, load, versions
 """
 
@@ -75,7 +76,8 @@ def run(
     dtype: str = "float32",
     device: str = "cpu",
 ) -> dict[str, Any]:
-    """The figures above, on one thread; ``dtype`` and ``device`` are the model's.
+    """Measure the results that the module docstring lists, on one thread. ``dtype`` and ``device`` are the
+    model's.
 
     ``skills`` defaults to all of the family made for the model: symbolic for tiny, else arithmetic.
     """
@@ -90,13 +92,13 @@ def run(
         measured = _take_turns(candidates, policy.initial(seed), rounds, steps)
     finally:
         torch.set_num_threads(threads)
-    figures = {
-        name: _figures(measured[name], steps) | {"build_seconds": candidate.build_seconds}
+    results = {
+        name: _summarize_turns(measured[name], steps) | {"build_seconds": candidate.build_seconds}
         for name, candidate in candidates.items()
     }
-    figures["trl"]["cpu_ms"] = None  # its phases are measured in wall time alone
+    results["trl"]["cpu_ms"] = None  # its phases are measured in wall time alone
     ratios = [
-        ours.cpu / theirs.cpu for ours, theirs in zip(measured["grpo"], measured["modules"], strict=True)
+        ours.cpu / baseline.cpu for ours, baseline in zip(measured["grpo"], measured["modules"], strict=True)
     ]
     reason = policy.modules_because
     return {
@@ -108,11 +110,11 @@ def run(
         "steps": steps,
         "rounds": rounds,
         "skills": list(names),
-        **figures,
-        "ratio": figures["grpo"]["seconds_per_step"] / figures["trl"]["seconds_per_step"],
+        **results,
+        "ratio": results["grpo"]["seconds_per_step"] / results["trl"]["seconds_per_step"],
         "ratio_to_modules": statistics.median(ratios),
         "forward": "llama_forward" if reason is None else f"transformers: {reason}",
-        "context": _context(),
+        "context": _describe_machine(),
     }
 
 
@@ -121,29 +123,29 @@ def _build(base: Base, settings: GRPOSettings, skills: Sequence[str], seed: int)
     built = {}
     for name, learner, policy in (("grpo", GRPO, plain), ("modules", GRPO, modules), ("trl", TRLGRPO, plain)):
         policy.set(policy.initial(seed))
-        began = time.perf_counter()
-        made: Learner = learner(policy, TaskSampler(skills, seed), settings, seed)
-        built[name] = _Candidate(made, policy, time.perf_counter() - began)
+        started = time.perf_counter()
+        instance: Learner = learner(policy, TaskSampler(skills, seed), settings, seed)
+        built[name] = _Candidate(instance, policy, time.perf_counter() - started)
     return built
 
 
 def _take_turns(
     candidates: Mapping[str, _Candidate], start: np.ndarray, rounds: int, steps: int
 ) -> dict[str, list[_Turn]]:
-    """The counted rounds of each; every one begins with the adapter `start`."""
+    """Time the learners' rounds in turn, each starting from the adapter `start`."""
     measured: dict[str, list[_Turn]] = {name: [] for name in candidates}
     for round in range(rounds + 1):
         for name, candidate in candidates.items():
             candidate.policy.set(start)
-            began, cpu = time.perf_counter(), time.process_time()
+            started, cpu = time.perf_counter(), time.process_time()
             report = candidate.learner.improve(round, steps)
             if round > 0:  # the first one warms up
-                turn = _Turn(time.perf_counter() - began, time.process_time() - cpu, report)
+                turn = _Turn(time.perf_counter() - started, time.process_time() - cpu, report)
                 measured[name].append(turn)
     return measured
 
 
-def _figures(measured: Sequence[_Turn], steps: int) -> dict[str, Any]:
+def _summarize_turns(measured: Sequence[_Turn], steps: int) -> dict[str, Any]:
     seconds = [turn.seconds / steps for turn in measured]
     return {
         "seconds_per_step": statistics.median(seconds),
@@ -161,7 +163,7 @@ def _figures(measured: Sequence[_Turn], steps: int) -> dict[str, Any]:
     }
 
 
-def _context() -> dict[str, Any]:
+def _describe_machine() -> dict[str, Any]:
     return {
         "processor": platform.processor() or platform.machine(),
         "cores": os.cpu_count(),

@@ -75,10 +75,10 @@ def measure_step(workload: Workload) -> StepCost:
 
 
 def _build_config(workload: Workload, folder: str) -> GRPOConfig:
-    known = [field.name for field in fields(GRPOConfig)]
+    field_names = [field.name for field in fields(GRPOConfig)]
     for name in workload.trl_settings:
-        if name not in known:
-            raise RecipeError(f"--trl-setting {name}: unknown{did_you_mean(name, known)}")
+        if name not in field_names:
+            raise RecipeError(f"--trl-setting {name}: unknown{did_you_mean(name, field_names)}")
     batch = workload.prompts * workload.samples
     rows = workload.trl_settings.get("per_device_train_batch_size", batch)
     if type(rows) is not int or rows < 1 or batch % rows:
