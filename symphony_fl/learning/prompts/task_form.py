@@ -30,7 +30,7 @@ _PROBE = "SymphonyReply"
 _TAG = re.compile(r"<[^<>\s]+>|\[[A-Za-z_]+\]")
 
 
-class ConversationError(ModelError):
+class ConversationError(ModelError, TemplateError):
     """A chat template rejects a sequence of messages."""
 
 
