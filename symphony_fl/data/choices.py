@@ -81,4 +81,5 @@ def _find_option(answer: str, options: dict[str, str], notation: str) -> int | N
     else:
         first = 0 if notation == "an index from 0" else 1
         names = [str(first + index) for index in range(len(options))]
+        answer = answer.removesuffix(".0")  # pandas writes a column with gaps as floats
     return names.index(answer) if answer and answer in names else None

@@ -105,6 +105,11 @@ def describe_data(profile: DataProfile, rows: RowsOptions) -> list[str]:
             if notation
             else "warning: the answers name none of the listed options, and are used as written"
         )
+    if columns.layout and columns.layout.tools and columns.answer and rows.metric != "tool_calls":
+        lines.append(
+            "warning: the prompts offer tools, but the answers are not scored as calls; write each call as "
+            '{"name": ..., "arguments": {...}} and use the metric tool_calls'
+        )
     if any(example.prefill for example in profile.sample):
         lines.append(f"{'prefill':<10} the model continues the prompt's last assistant message")
     elif columns.answer != columns.prompt and any(

@@ -68,7 +68,7 @@ def test_system_and_history_are_part_of_the_prompt(load, row, messages):
     ("options", "answers"),
     [
         ({"choices": ["x", "y"]}, {"answer": [0, 1]}),
-        ({"choices": ["x", "y"]}, {"answer": [1, 2]}),
+        ({"choices": ["x", "y"]}, {"answer": [1.0, 2.0]}),
         ({"options": ["x", "y"]}, {"answer": ["(a)", "B"]}),
         ({"options": ["x", "y"]}, {"answer": ["x", "y"]}),
         ({"choices": {"text": ["x", "y"], "label": ["1", "2"]}}, {"answerKey": ["1", "2"]}),
