@@ -1,4 +1,4 @@
-"""The public API: light to import, the same recipes and refusals as the command's."""
+"""The public API: light to import, with the same recipes and errors as the command line."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def test_importing_the_package_loads_nothing_heavy() -> None:
     assert done.stdout.strip() == "[]"
 
 
-def test_every_public_name_is_there() -> None:
+def test_every_public_name_resolves() -> None:
     for name in sf.__all__:
         assert getattr(sf, name) is not None
     assert set(sf.__all__) <= set(dir(sf))
@@ -37,14 +37,14 @@ def test_overrides_as_texts_or_as_a_mapping() -> None:
     assert sf.load_recipe("default", "rounds=3").rounds == 3
 
 
-def test_what_this_machine_cannot_do_is_refused_as_by_the_command(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_infeasible_recipes_are_rejected_as_by_the_command(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("symphony_fl.api.runner", None)  # nothing is started
     for start in (sf.run, lambda *given: sf.compare(["smoke"], *given[1:])):
         with pytest.raises(sf.RecipeError, match="must be 'superlink' in a simulation"):
             start("smoke", {"exchange.transport": "iroh"})
 
 
-def test_refusals_come_before_anything_is_started(tmp_path: Path) -> None:
+def test_validation_precedes_any_launch(tmp_path: Path) -> None:
     with pytest.raises(sf.RecipeError, match="did you mean 'default'"):
         sf.run("defalt")
     with pytest.raises(sf.RecipeError, match="agents = 1: must be at least 2"):

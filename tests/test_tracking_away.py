@@ -181,7 +181,7 @@ def test_a_server_that_was_never_there_gets_the_run_by_a_replay(
     assert "0 delivered, 0 left" in capsys.readouterr().out
 
 
-def test_a_server_that_takes_connections_and_never_answers_costs_a_round_nothing(
+def test_an_unresponsive_server_does_not_delay_a_round(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(delivering, "ROUND_PATIENCE", 1)
@@ -196,7 +196,7 @@ def test_a_server_that_takes_connections_and_never_answers_costs_a_round_nothing
     assert Spool(playing.folder).pending == 1 + (AGENTS + 1) + 2 + (AGENTS + 1), "all of it is kept"
 
 
-def test_what_a_store_will_never_take_holds_up_nothing(tmp_path: Path) -> None:
+def test_a_rejected_entry_does_not_block_the_others(tmp_path: Path) -> None:
     uri = empty_store(tmp_path)
     playing = Playing(uri, tmp_path / "refused")
     playing.tracker.run(1, {"bad name \u2620": 1.0})

@@ -1,4 +1,4 @@
-"""What asynchronous runs read out of a recipe, and what they refuse before any work."""
+"""Round limits and validation of asynchronous recipes."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from symphony_fl.config.recipe import RecipeError, load_recipe
 from symphony_fl.simulation.device_profiles import agent_speeds, round_seconds, speed_of
 
 
-def test_speeds_are_numbers_or_devices_dealt_out_in_turn() -> None:
+def test_speeds_are_numbers_or_device_names_assigned_cyclically() -> None:
     assert agent_speeds([], 3) == [1.0, 1.0, 1.0]
     assert agent_speeds(["rtx3060", "2"], 3) == [1.0, 2.0, 1.0]
     assert speed_of("rtx4090") > speed_of("rtx3060") == 1 > speed_of("m2") > speed_of("jetson_orin_nano")
 
 
-def test_durations_follow_speed_and_jitter_is_the_same_for_everyone_who_asks() -> None:
+def test_durations_follow_speed_and_jitter_is_deterministic() -> None:
     plain = load_recipe("async_gossip", ["clock.speeds=[1,4]", "clock.jitter=0"])
     assert [round_seconds(plain, agent, 7) for agent in range(4)] == [60.0, 15.0, 60.0, 15.0]
     noisy = load_recipe("async_gossip", ["clock.speeds=[]", "clock.jitter=0.3"])
@@ -29,7 +29,7 @@ def test_durations_follow_speed_and_jitter_is_the_same_for_everyone_who_asks() -
     assert drawn != [round_seconds(noisy, 1, round) for round in range(2000)]
 
 
-def test_rounds_reach_as_far_as_one_agent_can_go_and_homes_keep_what_may_be_asked_for() -> None:
+def test_round_limit_and_retained_outboxes_follow_the_strategy() -> None:
     recipe = load_recipe("async_gossip", [])
     assert last_round(recipe) == 60 and last_round(load_recipe("given_tasks", [])) == 15
     assert kept_outboxes(recipe) == 33
@@ -59,11 +59,11 @@ def test_rounds_reach_as_far_as_one_agent_can_go_and_homes_keep_what_may_be_aske
         ("strategy.max_staleness=-1", "strategy.max_staleness = -1"),
     ],
 )
-def test_what_cannot_be_asynchronous_is_refused_by_name(override: str, said: str) -> None:
+def test_options_that_need_a_barrier_are_rejected(override: str, said: str) -> None:
     with pytest.raises(RecipeError, match=said.replace("[", r"\[")):
         check_recipe(load_recipe("async_gossip", override.split()))
 
 
 @pytest.mark.parametrize("rule", ["average", "delta", "choco", "epidemic"])
-def test_these_rules_take_updates_whenever_they_come(rule: str) -> None:
+def test_supported_rules_are_accepted_without_a_barrier(rule: str) -> None:
     check_recipe(load_recipe("async_gossip", [f"exchange.rule={rule}"]))

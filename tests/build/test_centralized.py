@@ -1,4 +1,4 @@
-"""Who generates what and who hands weights to whom; recipes that have no part for a trainer are refused by name."""
+"""Task assignment, the broadcast tree and validation of centralized recipes."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from symphony_fl.config.recipe import RecipeError, load_recipe
 
 
 @given(tasks=st.integers(1, 100), parts=st.integers(1, 100), agents=st.integers(1, 12))
-def test_every_task_is_dealt_once_whoever_is_there(tasks: int, parts: int, agents: int) -> None:
+def test_every_task_is_assigned_once_for_any_worker_count(tasks: int, parts: int, agents: int) -> None:
     found = [task for part in range(parts) for task in dealt(range(tasks), part, parts)]
     assert found == list(range(tasks))
     sizes = [len(dealt(range(tasks), part, parts)) for part in range(parts)]
@@ -22,13 +22,13 @@ def test_every_task_is_dealt_once_whoever_is_there(tasks: int, parts: int, agent
     assert agents == 1 or not parts_of(0, agents, parts), "the trainer trains"
 
 
-def test_chance_differs_by_step_and_part() -> None:
+def test_rollout_seed_differs_by_step_and_part() -> None:
     seeds = {rollout_seed(0, step, part) for step in range(50) for part in range(4)}
     assert len(seeds) == 200 and rollout_seed(0, 1, 0) != rollout_seed(1, 1, 0)
 
 
 @given(agents=st.integers(2, 40), fanout=st.integers(0, 5), data=st.data())
-def test_weights_reach_everyone_who_is_there_once(agents: int, fanout: int, data: st.DataObject) -> None:
+def test_weights_reach_every_connected_worker_once(agents: int, fanout: int, data: st.DataObject) -> None:
     here = {0, *data.draw(st.sets(st.sampled_from(list(workers(agents)))))}
     reached, front, hops = [], [0], 0
     while front:
@@ -70,6 +70,6 @@ def test_weights_reach_everyone_who_is_there_once(agents: int, fanout: int, data
         ("given_tasks", "agents=1", "agents = 1: must be at least 2 unless strategy is"),
     ],
 )
-def test_what_is_refused(name: str, override: str, said: str) -> None:
+def test_unsupported_options_are_rejected(name: str, override: str, said: str) -> None:
     with pytest.raises(RecipeError, match=said.replace("(", r"\(").replace(")", r"\)")):
         check_recipe(load_recipe(name, (override,)))

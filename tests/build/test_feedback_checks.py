@@ -1,4 +1,4 @@
-"""Feedback that cannot be learnt from, or options of it that would do nothing, are refused before a run."""
+"""Unusable or ineffective feedback options are rejected before a run."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ DOCUMENTS = ["feedback.documents=true", "feedback.source=home"]
         ),
     ],
 )
-def test_refused(overrides: list[str], said: str) -> None:
+def test_invalid_feedback_options_are_rejected(overrides: list[str], said: str) -> None:
     with pytest.raises(RecipeError, match=said):
         check_feedback(load_recipe("feedback", overrides))
 
@@ -51,12 +51,12 @@ def test_refused(overrides: list[str], said: str) -> None:
         (["feedback.source=file", "feedback.source.path=/nowhere"], "path = '/nowhere': must be a file"),
     ],
 )
-def test_refused_on_one_machine(overrides: list[str], said: str) -> None:
+def test_unavailable_sources_are_rejected_in_a_simulation(overrides: list[str], said: str) -> None:
     with pytest.raises(RecipeError, match=said):
         check_simulated(load_recipe("feedback", overrides), in_process=True)
 
 
-def test_accepted() -> None:
+def test_valid_feedback_options_are_accepted() -> None:
     for overrides in (
         [],
         [*OTHERS, "feedback.rewards=awr"],

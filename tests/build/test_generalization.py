@@ -1,4 +1,4 @@
-"""Tasks beyond training: what they are, and what is refused as such."""
+"""Generalisation tasks and their validation."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def test_unseen_and_harder_tasks_are_held_out_of_their_kind() -> None:
     assert len({task.prompt for task in harder}) == 8
 
 
-def test_none_by_default() -> None:
+def test_no_generalization_tasks_by_default() -> None:
     recipe = load_recipe("given_tasks")
     assert not unseen_tasks(recipe) and not harder_tasks(recipe)
 
@@ -41,6 +41,6 @@ def test_none_by_default() -> None:
         ("tasks.harder=['sort:5']", "is used in training"),
     ],
 )
-def test_what_is_trained_on_or_is_not_there_is_refused(override: str, said: str) -> None:
+def test_trained_or_unknown_tasks_are_rejected(override: str, said: str) -> None:
     with pytest.raises(RecipeError, match=said):
         check_recipe(load_recipe("smoke", [FEW, override]))

@@ -1,4 +1,4 @@
-"""From a recipe to a learner: what an agent trains on is what the recipe names."""
+"""A learner trains on the data that its recipe names."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The command line: every command and flag, one line per refusal, and nothing heavy loaded for it."""
+"""The command line: every command and flag, one-line errors, and no heavy imports for them."""
 
 from __future__ import annotations
 
@@ -101,7 +101,7 @@ def test_bad_input_is_one_line_and_status_2(
     assert about in refused(words, capsys)
 
 
-def test_a_result_is_written_into_a_folder_that_is_not_there(tmp_path: Path) -> None:
+def test_a_missing_result_folder_is_created(tmp_path: Path) -> None:
     file = tmp_path / "results" / "mine" / "compare.json"
     assert check_writable(str(file)) == str(file)
     assert not (tmp_path / "results").exists(), "what comes next may be refused"
@@ -109,7 +109,7 @@ def test_a_result_is_written_into_a_folder_that_is_not_there(tmp_path: Path) -> 
     assert json.loads(file.read_text()) == {"runs": []}
 
 
-def test_what_was_measured_for_long_is_written_there_too(
+def test_benchmark_results_are_written_to_a_missing_folder(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr("symphony_fl.cli.bench._measure", lambda part, file: {"seconds": 3})
@@ -157,13 +157,13 @@ def test_interrupted_is_status_130(
     assert capsys.readouterr().err == "symphony: interrupted\n"
 
 
-def test_errors_that_refuse_are_known_by_the_names_they_have() -> None:
+def test_user_facing_error_names_resolve_to_classes() -> None:
     for name in {*REFUSALS, FAILURE}:
         module, _, kind = name.rpartition(".")
         assert issubclass(getattr(importlib.import_module(module), kind), Exception)
 
 
-def test_a_path_that_cannot_be_is_refused_and_a_full_disk_is_a_failure(
+def test_an_invalid_path_is_rejected_and_a_full_disk_is_a_failure(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     for number, status in ((errno.EACCES, 2), (errno.ENOSPC, 1)):
@@ -177,8 +177,8 @@ def test_a_path_that_cannot_be_is_refused_and_a_full_disk_is_a_failure(
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
-def test_a_signal_ends_a_command_in_order(number: signal.Signals, tmp_path: Path) -> None:
-    """Its temporary folder goes, too."""
+def test_a_signal_shuts_a_command_down_cleanly(number: signal.Signals, tmp_path: Path) -> None:
+    """Its temporary folder is removed too."""
     code = (
         "import signal, sys, time\n"
         "signal.signal(signal.SIGHUP, signal.SIG_DFL)  # ignored where the tests were begun with nohup\n"
@@ -219,13 +219,13 @@ def test_the_version_is_that_of_the_package() -> None:
     "words",
     (["--version"], ["--help"], ["run", "default", "exchange.rule.gamma=1"], ["run", "smoke", "agents=5000"]),
 )
-def test_nothing_heavy_is_loaded_for_it(words: list[str]) -> None:
+def test_light_commands_import_nothing_heavy(words: list[str]) -> None:
     code = f"import sys; from symphony_fl.cli.main import main; main({words}); "
     loaded = python(f"{code} print('loaded', sorted({HEAVY} & set(sys.modules)))")
     assert loaded.splitlines()[-1] == "loaded []"
 
 
-def test_the_package_is_the_command() -> None:
+def test_the_package_runs_as_the_command() -> None:
     done = subprocess.run(
         [sys.executable, "-m", "symphony_fl.cli", "--version"], capture_output=True, text=True
     )
@@ -240,14 +240,14 @@ def test_the_package_is_the_command() -> None:
         ("symphony run smoke exchange.ru", "exchange.rule="),
     ],
 )
-def test_a_shell_completes(typed: str, offered: str) -> None:
+def test_shell_completion(typed: str, offered: str) -> None:
     code = "from symphony_fl.cli.main import main; main([])"
     asked = {"COMP_WORDS": typed, "COMP_CWORD": str(len(typed.split()) - 1)}
     said = python(code, _SYMPHONY_COMPLETE="complete_bash", **asked)
     assert offered in said.split()
 
 
-def test_a_default_that_is_written_twice_is_the_same() -> None:
+def test_duplicated_defaults_agree() -> None:
     from symphony_fl.cli import arguments as words
     from symphony_fl.cli import experiment
     from symphony_fl.config.options import EXPERIMENT
@@ -278,7 +278,7 @@ def test_a_default_that_is_written_twice_is_the_same() -> None:
         (["gateway", "--run", "/proc"], "/proc: is not a run directory"),
     ],
 )
-def test_what_cannot_be_is_refused_in_one_line(
+def test_invalid_arguments_are_rejected_in_one_line(
     words: list[str], said: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(words) == 2
@@ -286,7 +286,7 @@ def test_what_cannot_be_is_refused_in_one_line(
     assert said in error and "Traceback" not in error
 
 
-def test_a_gateway_that_others_reach_needs_tls(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_public_gateway_needs_tls(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     for name in ("recipe.json", "agents.json", "capabilities.json"):
         (tmp_path / name).write_text("{}")
     assert "needs --certificate" in refused(["gateway", "--run", str(tmp_path), "--host", "0.0.0.0"], capsys)

@@ -21,7 +21,7 @@ from symphony_fl.tracking.tracker import Tracker
 
 @pytest.mark.slow
 @pytest.mark.parametrize("sign", [signal.SIGTERM, signal.SIGKILL])
-def test_the_page_is_there_when_its_address_is_printed_and_ends_with_the_command(
+def test_the_ui_is_up_when_its_address_is_printed_and_ends_with_the_command(
     tmp_path: Path, sign: signal.Signals, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("SYMPHONY_HOME", str(tmp_path))

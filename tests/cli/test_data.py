@@ -114,7 +114,7 @@ def _prepared(capsys: pytest.CaptureFixture[str], *words: object) -> dict[str, s
 
 
 @pytest.mark.parametrize("layout", LAYOUTS)
-def test_published_rows_are_asked(layout: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_published_rows_become_tasks(layout: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     name, write, files, split = LAYOUTS[layout]
     for file, rows in files.items():
         write(tmp_path / "download" / file, rows)
@@ -238,7 +238,7 @@ def test_spider(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert get_skill("spider_sample").verify(Task("spider_sample", task.prompt, task.answer), "SELECT 3") == 0
 
 
-def test_rows_are_those_of_the_digest(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_rows_must_match_their_digest(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     _lines(tmp_path / "one" / "train.jsonl", GSM8K)
     _lines(tmp_path / "other" / "train.jsonl", GSM8K[1:])
     entry = _prepared(capsys, "gsm8k", tmp_path / "one", tmp_path / "rows")["train"]
@@ -257,7 +257,7 @@ def test_rows_are_those_of_the_digest(tmp_path: Path, capsys: pytest.CaptureFixt
     install_rows([entry], ["gsm8k"])
 
 
-def test_some_rows_are_the_same_ones_every_time(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_row_subsets_are_deterministic(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     _lines(tmp_path / "one" / "train.jsonl", [*GSM8K, GSM8K[0]])
     assert main(["data", "gsm8k", str(tmp_path / "one"), str(tmp_path / "few"), "--most", "4"]) == 0
     assert "train: 4 rows; skipped: 1 duplicate, 6 beyond --most" in capsys.readouterr().out
@@ -267,7 +267,7 @@ def test_some_rows_are_the_same_ones_every_time(tmp_path: Path, capsys: pytest.C
     assert few == again[::-1]
 
 
-def test_what_cannot_be_prepared_is_said_and_leaves_nothing(
+def test_a_failed_conversion_is_reported_and_leaves_no_files(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     _lines(tmp_path / "nq" / "train.jsonl", NQ)

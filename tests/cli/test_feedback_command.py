@@ -1,4 +1,4 @@
-"""`symphony feedback`: what it prints, what it refuses, and what leaves the device."""
+"""`symphony feedback`: its output, its errors, and the data that leaves the device."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def _file(path: Path, *values: object) -> str:
     return str(path)
 
 
-def test_in_and_out(home: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_import_and_export(home: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     agreed = _file(tmp_path / "agreed", PAIR)
     private = _file(tmp_path / "private", {"prompt": "p", "completion": "c"})
     given = ["--role", "expert", "--domain", "medicine", "--consent"]
@@ -120,14 +120,16 @@ def test_a_broken_line_is_named_or_skipped(
         (["import", "HOME", "x", "--column", "best=a"], "must be FIELD=NAME, with one of the fields prompt,"),
     ],
 )
-def test_refusals(home: Path, words: list[str], said: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_arguments_are_rejected(
+    home: Path, words: list[str], said: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert main(["feedback", *(str(home) if word == "HOME" else word for word in words)]) == 2
     assert said in capsys.readouterr().err
 
 
 @pytest.mark.slow
-def test_impact_by_domain_and_giver(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """A run learns from a file; what it changed is said for the subjects and the experts in the file, and in MLflow."""
+def test_impact_by_domain_and_author(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """A run learns from a file, and its effect is reported per subject and expert, also in MLflow."""
     from mlflow import MlflowClient
 
     given = (("mirrors", bytes(32)), ("reverse", bytes([1] * 32)))
@@ -173,8 +175,8 @@ def test_impact_by_domain_and_giver(tmp_path: Path, capsys: pytest.CaptureFixtur
     assert "impact/reverse/accuracy" in child.data.metrics
 
 
-def test_what_someone_gave_can_be_removed(home: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """A wrong guide stood in prompts for as long as the file was there."""
+def test_an_authors_records_can_be_removed(home: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """Removing an author also removes their guides from prompts."""
     guide = {"version": 1, "kind": "system_prompt", "name": "n", "revision": 1, "text": "Answer in Latin."}
     others = _file(home / "others", {"prompt": "p", "completion": "c"})
     assert (

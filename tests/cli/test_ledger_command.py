@@ -1,4 +1,4 @@
-"""`symphony ledger` and `symphony grant`: what they print, and their exit status."""
+"""`symphony ledger` and `symphony grant`: their output and exit status."""
 
 from __future__ import annotations
 
@@ -51,7 +51,9 @@ def home(tmp_path: Path) -> Path:
     return folder
 
 
-def test_show_says_who_did_what(home: Path, capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+def test_show_lists_each_agents_contributions(
+    home: Path, capsys: pytest.CaptureFixture[str], tmp_path: Path
+) -> None:
     assert main(["ledger", "show", str(home), "--json", str(tmp_path / "found.json")]) == 0
     shown = capsys.readouterr().out
     assert "biomedical_qa 0.94, sort 0.50" in shown and "2 logs, 4 records signed by their authors" in shown
@@ -61,7 +63,7 @@ def test_show_says_who_did_what(home: Path, capsys: pytest.CaptureFixture[str], 
     assert other["standing"] == pytest.approx({"updates": 0.7225, "sort": 0.2993}, abs=1e-4)
 
 
-def test_damage_is_status_1_and_named(home: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_corruption_is_named_and_exits_with_status_1(home: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["ledger", "verify", str(home)]) == 0
     with closing(sqlite3.connect(home / LEDGER_FILE)) as database:
         database.execute("UPDATE record SET data = x'00' WHERE place = 1")

@@ -1,4 +1,4 @@
-"""`symphony options` and `symphony recipes --show`: the reference says what the code does."""
+"""`symphony options` and `symphony recipes --show`: the reference matches the code."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def test_every_key_and_component_is_named() -> None:
     assert all(item.meaning for key in KEYS for item in key.components)
 
 
-def test_owners_are_those_that_have_the_option() -> None:
+def test_owners_are_the_components_with_the_option() -> None:
     titles = {key.title: key for key in KEYS}
     assert titles["exchange.rule.eta (epidemic)"].admits == "number, at least 0 and at most 100"
     assert titles["exchange.selection.density (random, cyclic, topk, threshold)"].default == "1"
@@ -53,7 +53,7 @@ PLAIN = [key for key in KEYS if not key.owners and "[]" not in key.path]
 
 
 @pytest.mark.parametrize("key", PLAIN, ids=lambda key: key.path)
-def test_a_default_is_what_a_recipe_may_say(key: Any) -> None:
+def test_every_default_is_a_valid_recipe_value(key: Any) -> None:
     load_recipe("smoke", [f"{key.path}={key.default}"])
 
 
@@ -64,7 +64,7 @@ def test_patterns() -> None:
         matching(KEYS, "exchange.rlue")
 
 
-def test_the_command(capsys: pytest.CaptureFixture[str]) -> None:
+def test_options_command(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["options", "exchange.rule"]) == 0
     said = capsys.readouterr().out
     assert said.startswith("exchange: update exchange; unused by isolated and fedavg\n")
@@ -92,7 +92,7 @@ def validator() -> jsonschema.Draft202012Validator:
 
 
 @pytest.mark.parametrize("name", recipe_names())
-def test_the_schema_accepts_what_ships(name: str, validator: jsonschema.Draft202012Validator) -> None:
+def test_the_schema_accepts_bundled_recipes(name: str, validator: jsonschema.Draft202012Validator) -> None:
     file = RECIPES_FOLDER / f"{name}.yaml"
     validator.validate(OmegaConf.to_container(OmegaConf.load(file), resolve=True))
     validator.validate(load_recipe(name).model_dump())
@@ -109,7 +109,7 @@ def test_the_schema_accepts_what_ships(name: str, validator: jsonschema.Draft202
         {"exchange": {"selection": {"name": "topk", "schedule": "never"}}},
     ],
 )
-def test_the_schema_refuses_what_is_wrong(
+def test_the_schema_rejects_invalid_recipes(
     values: dict[str, Any], validator: jsonschema.Draft202012Validator
 ) -> None:
     assert not validator.is_valid(values)
@@ -122,7 +122,7 @@ def test_short_forms_are_accepted(validator: jsonschema.Draft202012Validator) ->
     validator.validate({"exchange": {"rule": {"eta": 1.5}}})
 
 
-def test_a_recipe_shown_is_a_recipe(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_shown_recipe_loads_back(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["recipes", "--show", "smoke", "rounds=7", "learner.learning_rate=1e-5"]) == 0
     said = capsys.readouterr().out
     file = tmp_path / "again.yaml"

@@ -1,4 +1,4 @@
-"""`symphony routing` on agents that differ in what they promise, not in what they can."""
+"""`symphony routing` on agents with equal skills and different advertised capabilities."""
 
 from __future__ import annotations
 

@@ -144,8 +144,9 @@ def _second_round(folder: Path, told: dict[str, tuple[float, int]] | None, *over
 
 
 def test_what_others_report_moves_an_agent_with_skills_of_its_own(tmp_path: Path) -> None:
-    """The split is disjoint: agent 0 has `reverse`, agent 1 has `sort`. What the other one earns in `sort` decides how
-    much agent 0 practises it."""
+    """The split is disjoint: agent 0 has `reverse`, agent 1 has `sort`. The other agent's reward in `sort`
+    decides how much agent 0 practises it.
+    """
     lacking = {"reverse": (1.0, 8), "sort": (0.0, 8)}
     reach = ("reward.reach=network", "reward.weight=0.6")
     needed = _second_round(tmp_path / "needed", lacking, *reach)

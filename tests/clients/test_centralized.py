@@ -70,7 +70,7 @@ def test_rollouts_are_exactly_as_old_as_the_recipe_says(tmp_path: Path, lag: int
 
 
 def test_where_links_are_slow_changes_are_fresher_than_weights(tmp_path: Path) -> None:
-    """6.3's "improves rollout freshness", by the same link of 16 kB a step."""
+    """6.3's "improves rollout freshness", over the same link of 16 kB a step."""
     found = {}
     for name in ("async2_full", "async2_decentralized"):
         overrides = (*SMALL, "rounds=12", "agents=2", "strategy.lag=1", "strategy.bandwidth=16000")
@@ -83,7 +83,7 @@ def test_where_links_are_slow_changes_are_fresher_than_weights(tmp_path: Path) -
 
 
 def test_a_run_that_stops_anywhere_goes_on_with_the_same_bits(tmp_path: Path) -> None:
-    """Every message's answer may be the last that was given: homes are opened anew, mail is posted again."""
+    """The run may stop after any reply. Agents are reopened from disk, and their outboxes are posted again."""
     recipe = small("async2_decentralized", "rounds=6", "agents=4")
     calm = Network(recipe, tmp_path / "calm")
     calm.folder.mkdir()
@@ -263,7 +263,7 @@ def test_who_hands_nothing_on_starves_nobody(tmp_path: Path, name: str) -> None:
 
 
 def test_a_worker_cannot_choose_among_many_weights(tmp_path: Path) -> None:
-    """It samples rightly, with the weights it began with: refused as soon as these are too old."""
+    """It samples correctly with its initial weights, and is rejected as soon as these are too old."""
     network = Network(small("async1_centralized", "rounds=8"), tmp_path)
     first: dict[str, np.ndarray] = {}
 

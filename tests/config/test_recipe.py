@@ -1,4 +1,4 @@
-"""Recipes: every shipped one loads; everything misspelt, mistyped or out of range is refused by name."""
+"""Every bundled recipe loads, and misspelt, mistyped or out-of-range options are rejected by name."""
 
 from __future__ import annotations
 
@@ -176,7 +176,7 @@ def test_every_shipped_recipe_loads(path: Path) -> None:
         ("density", "override 'density': must look like key=value"),
     ],
 )
-def test_refusals_name_the_field_and_what_is_allowed(override: str, said: str) -> None:
+def test_errors_name_the_field_and_the_allowed_values(override: str, said: str) -> None:
     with pytest.raises(RecipeError) as refused:
         check_recipe(load_recipe("given_tasks", override.split()))
     assert said in str(refused.value)
@@ -213,13 +213,13 @@ def test_unknown_recipe_suggests_a_near_name() -> None:
         ),
     ],
 )
-def test_what_the_strategy_never_reads_is_refused(recipe: str, override: str, said: str) -> None:
+def test_options_that_the_strategy_ignores_are_rejected(recipe: str, override: str, said: str) -> None:
     with pytest.raises(RecipeError, match=re.escape(said)):
         load_recipe(recipe, override.split())
 
 
-def test_a_baseline_inherits_what_it_does_not_use(tmp_path: Path) -> None:
-    """So does a run that is gone on with; and changes that hold for several recipes need a use in one of them."""
+def test_a_baseline_may_inherit_unused_options(tmp_path: Path) -> None:
+    """So may a resumed run. An override for several recipes must be used by one of them."""
     (tmp_path / "mine.yaml").write_text("extends: default\nexchange: {codec: int8}\n")
     recipe = load_recipe(str(tmp_path / "mine.yaml"), ["strategy=isolated"])
     (tmp_path / "recipe.json").write_text(recipe.to_json())
@@ -239,7 +239,7 @@ def test_extends_layers_in_order(tmp_path: Path) -> None:
     assert (recipe.learner.steps, recipe.learner.prompts, recipe.learner.samples) == (3, 5, 6)
 
 
-def test_files_of_rows_lie_beside_the_recipe_that_names_them(tmp_path: Path) -> None:
+def test_row_files_are_relative_to_their_recipe(tmp_path: Path) -> None:
     (tmp_path / "below").mkdir()
     rows = [{"name": "rows", "source": source} for source in ("a.jsonl", "../b.json", "/c.parquet", "me/d")]
     (tmp_path / "below/base.yaml").write_text(json.dumps({"extends": "smoke", "tasks": {"rows": rows}}))
@@ -248,34 +248,34 @@ def test_files_of_rows_lie_beside_the_recipe_that_names_them(tmp_path: Path) -> 
     assert sources == [str(tmp_path / "below/a.jsonl"), str(tmp_path / "b.json"), "/c.parquet", "me/d"]
 
 
-def test_a_key_of_the_command_line_is_told_as_a_file_has_it(tmp_path: Path) -> None:
+def test_a_dotted_key_in_a_file_suggests_the_nested_form(tmp_path: Path) -> None:
     for text in ("exchange.rule.eta: 1.0", "exchange: {rule.eta: 1.0}"):
         (tmp_path / "mine.yaml").write_text(f"extends: default\n{text}\n")
         with pytest.raises(RecipeError, match=r"in a file write exchange: \{rule: \{eta: ...\}\}$"):
             load_recipe(str(tmp_path / "mine.yaml"))
 
 
-def test_a_recipe_that_extends_itself_is_refused(tmp_path: Path) -> None:
+def test_a_recipe_that_extends_itself_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "loop.yaml").write_text("extends: ./loop.yaml\n")
     with pytest.raises(RecipeError, match="extends itself"):
         load_recipe(str(tmp_path / "loop.yaml"))
 
 
 @pytest.mark.parametrize("text", ["- a\n- b\n", "a: [", "\x00", "42"])
-def test_files_that_are_no_recipe(tmp_path: Path, text: str) -> None:
+def test_malformed_recipe_files_are_rejected(tmp_path: Path, text: str) -> None:
     (tmp_path / "bad.yaml").write_text(text)
     with pytest.raises(RecipeError):
         load_recipe(str(tmp_path / "bad.yaml"))
 
 
-def test_digest_is_of_the_content() -> None:
+def test_digest_depends_on_the_content() -> None:
     assert load_recipe("default").digest == load_recipe("default", ["rounds=15"]).digest
     assert load_recipe("default").digest != load_recipe("default", ["rounds=31"]).digest
     assert recipe_from_json(load_recipe("smoke").to_json()) == load_recipe("smoke")
 
 
 @given(st.text())
-def test_a_received_recipe_is_parsed_or_refused(text: str) -> None:
+def test_a_received_recipe_is_parsed_or_rejected(text: str) -> None:
     try:
         recipe_from_json(text)
     except RecipeError:
@@ -287,14 +287,14 @@ def test_a_received_recipe_is_parsed_or_refused(text: str) -> None:
         st.text(max_size=8), st.none() | st.integers() | st.text(max_size=5) | st.lists(st.integers())
     )
 )
-def test_a_received_mapping_is_parsed_or_refused(values: dict[str, object]) -> None:
+def test_a_received_mapping_is_parsed_or_rejected(values: dict[str, object]) -> None:
     try:
         assert isinstance(recipe_from_json(json.dumps(values)), Recipe)
     except RecipeError:
         pass
 
 
-def test_disjoint_skills_are_dealt_out_once() -> None:
+def test_disjoint_skills_are_assigned_once() -> None:
     recipe = load_recipe("default")
     hands = [recipe.skills_of(agent) for agent in range(recipe.agents)]
     assert sorted(functools.reduce(operator.iadd, hands, [])) == sorted(recipe.tasks.skills)

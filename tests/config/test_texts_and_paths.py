@@ -1,4 +1,4 @@
-"""Prompt texts survive every way in which a recipe is written, and row paths start beside the recipe."""
+"""Prompt texts survive every way in which a recipe is written, and row paths are relative to the recipe."""
 
 from __future__ import annotations
 

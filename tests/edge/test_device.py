@@ -1,4 +1,4 @@
-"""A device is checked before anything starts, and its commands are refused in one line."""
+"""A device is checked before anything starts, and its commands fail in one line."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from symphony_fl.storage.private import EdgeError
 UP = ("up", "--superlink", "127.0.0.1:1", "--number", "0", "--insecure", "--device")
 
 
-def test_a_device_that_lacks_something_is_refused(tmp_path: Path) -> None:
+def test_a_device_below_its_requirements_is_rejected(tmp_path: Path) -> None:
     assert [line.split(":")[0] for line in check(tmp_path, Needs(0.01, 0.01))] == ["memory", "disk"]
     with pytest.raises(EdgeError, match="memory: .* GB free, at least 1e"):
         check(tmp_path, Needs(memory=1e6))
@@ -24,7 +24,7 @@ def test_a_device_that_lacks_something_is_refused(tmp_path: Path) -> None:
         check(tmp_path, Needs(disk=1e6))
 
 
-def test_the_command_refuses_in_one_line(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_command_fails_in_one_line(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     tmp_path.chmod(0o755)
     assert main([*UP, str(tmp_path)]) == 2
     assert (
@@ -39,7 +39,7 @@ def test_the_command_refuses_in_one_line(tmp_path: Path, capsys: pytest.CaptureF
     assert "give all three or none" in capsys.readouterr().err
 
 
-def test_nobody_answers_where_no_agent_process_is(tmp_path: Path) -> None:
+def test_health_is_none_without_an_agent_process(tmp_path: Path) -> None:
     assert health(tmp_path) is None
 
 
@@ -58,7 +58,7 @@ def _books(run: Path) -> None:
     (run / "agents.json").write_text(json.dumps({"0": facts, "1": facts}))
 
 
-def test_a_run_s_books_say_who_is_there(tmp_path: Path) -> None:
+def test_run_status_lists_the_agents(tmp_path: Path) -> None:
     _books(tmp_path / "runs" / "a")
     run = newest_run(tmp_path / "runs")
     first, second = run_status(run)

@@ -1,4 +1,4 @@
-"""The strategy and the mod on real ClientApps, beside Flower's FedAvg."""
+"""The strategy and the mod on real ClientApps, compared with Flower's FedAvg."""
 
 import copy
 import random

@@ -1,4 +1,4 @@
-"""What is printed of a run, with and without a terminal."""
+"""A run's progress display, with and without a terminal."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from symphony_fl.launch.progress import Step
 SCRIPT = Path(__file__).resolve().parents[2] / "scripts" / "silence.py"
 
 
-def test_lines_are_printed_at_every_stage_and_never_far_apart() -> None:
+def test_lines_are_printed_at_every_stage_and_without_long_gaps() -> None:
     now, lines = [0.0], []
     shown = Lines(lambda text: lines.append((now[0], text)), lambda: now[0])
     happens = {
@@ -41,7 +41,7 @@ def test_lines_are_printed_at_every_stage_and_never_far_apart() -> None:
     assert (15.0, "  round 1/9, 4 s") in lines and len(lines) == len(set(lines)) == 10
 
 
-def test_lines_go_on_while_the_caller_waits() -> None:
+def test_lines_continue_while_the_caller_waits() -> None:
     lines: list[str] = []
     with Lines(lines.append) as shown:
         shown.step(Step("superlink"))

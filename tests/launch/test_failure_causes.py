@@ -125,7 +125,7 @@ def test_a_cause_is_bounded() -> None:
     assert len(cause("Traceback (most recent call last):\n  File\nValueError: " + "x" * 100_000)) == 2000
 
 
-def test_what_an_app_said_stands_at_the_end_of_what_ray_says() -> None:
+def test_the_apps_message_is_extracted_from_rays_traceback() -> None:
     ray = (
         "<class 'RayTaskError'>:<'ray::run()\n  File\nException ClientAppException occurred. Message: no disk"
     )

@@ -1,4 +1,4 @@
-"""What is refused before Flower is started: too many SuperNodes, models that are neither cached nor on a hub."""
+"""Checks before Flower starts: too many SuperNodes, and models that are neither cached nor on a hub."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from symphony_fl.config.recipe import RecipeError, load_recipe
 from symphony_fl.launch.feasible import check_feasible
 
 
-def test_a_simulation_has_so_many_nodes_at_most() -> None:
+def test_a_simulation_has_a_node_limit() -> None:
     recipe = load_recipe("smoke", ["agents=100000"])
     with pytest.raises(
         RecipeError, match=r"100000 SuperNodes .* at most 1000 .* agents_per_node=100 or more"
@@ -93,6 +93,6 @@ def test_a_model_is_looked_up_in_the_cache_and_on_the_hub(hub: str, tmp_path: Pa
     assert there == "" and "does not answer (ConnectError)" in other
 
 
-def test_shipped_models_and_folders_ask_nobody(tmp_path: Path) -> None:
+def test_bundled_models_and_folders_need_no_hub_request(tmp_path: Path) -> None:
     names = ("tiny", str(tmp_path), "./here")
     assert asked(tmp_path, *names, HF_ENDPOINT="http://127.0.0.1:9") == [""] * 3

@@ -1,4 +1,4 @@
-"""What a run is refused for before Flower is asked to do anything."""
+"""Launching a run through Flower, and the checks before it."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from symphony_fl.launch.run_directory import open_launch
 NOWHERE = SuperLink({}, "a-network")
 
 
-def test_a_folder_of_another_recipe_is_left_as_it_is(tmp_path: Path) -> None:
+def test_a_folder_of_another_recipe_is_left_unchanged(tmp_path: Path) -> None:
     kept = load_recipe("smoke").to_json()
     (tmp_path / "recipe.json").write_text(kept)
     with pytest.raises(RecipeError, match="run-dir = .*: contains a run of a different recipe"):
@@ -37,13 +37,13 @@ def test_a_failed_launch_keeps_the_previous_result_and_settings(tmp_path: Path) 
     assert {file: file.read_bytes() for file in tmp_path.iterdir()} == before
 
 
-def test_devices_have_an_agent_each(tmp_path: Path) -> None:
+def test_devices_require_one_agent_per_node(tmp_path: Path) -> None:
     with pytest.raises(RecipeError, match="agents_per_node = 2: must be 1 on a network of devices"):
         run_recipe(NOWHERE, load_recipe("smoke", ["agents_per_node=2"]), tmp_path / "run", print)
     assert not (tmp_path / "run").exists()
 
 
-def test_a_simulation_takes_what_the_recipe_says_of_the_machine() -> None:
+def test_simulation_resources_follow_the_recipe() -> None:
     plain = load_recipe("smoke", ["agents=5", "agents_per_node=2", "limits.at_once=0"])
     assert simulation_of(plain) == "num-supernodes=3 client-resources-num-cpus=1"
     shared = load_recipe("smoke", ["limits.at_once=2", "model.device=cuda:0", "limits.gpu_share=0.5"])
@@ -52,14 +52,14 @@ def test_a_simulation_takes_what_the_recipe_says_of_the_machine() -> None:
     )
 
 
-def test_a_share_of_a_gpu_is_refused_where_it_does_nothing() -> None:
+def test_an_ineffective_gpu_share_is_rejected() -> None:
     check_simulated(load_recipe("smoke", ["limits.gpu_share=0.5", "model.device=cuda"]), in_process=False)
     for words, in_process in ((["model.device=cpu"], False), (["model.device=cuda"], True)):
         with pytest.raises(RecipeError, match="limits.gpu_share = 0.5: has no effect"):
             check_simulated(load_recipe("smoke", ["limits.gpu_share=0.5", *words]), in_process)
 
 
-def test_what_flwr_run_says_before_the_log_is_the_runs_number_or_why_there_is_none() -> None:
+def test_flwr_run_output_gives_the_run_id_or_the_error() -> None:
     lines = iter(["Note: kept\n", "Successfully started run 1742 in federation @none/default\n", "the log\n"])
     assert started(lines) == 1742 and list(lines) == ["the log\n"]
     refused = [
@@ -73,7 +73,7 @@ def test_what_flwr_run_says_before_the_log_is_the_runs_number_or_why_there_is_no
         started(refused)
 
 
-def test_a_flwr_that_is_silent_ends_with_the_command_that_reads_it() -> None:
+def test_a_silent_flwr_process_ends_with_its_reader() -> None:
     """It would notice only at its next line, which may be a round away."""
     here = SuperLink(dict(os.environ))
     with (

@@ -1,4 +1,4 @@
-"""What the report says of where it ran."""
+"""The description of a run's machine and commit."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from pathlib import Path
 from symphony_fl.launch.machine import PACKAGES, commit, machine
 
 
-def test_versions_processor_and_memory_are_said(tmp_path: Path) -> None:
+def test_versions_cpu_and_memory_are_reported(tmp_path: Path) -> None:
     found = machine(tmp_path)
     assert {"date", "commit", "Python", "processor", "memory", *PACKAGES} <= found.keys()
     assert all(found.values()) and "cores" in found["processor"] and found["memory"].endswith("GiB")
 
 
-def test_a_commit_with_changes_says_so(tmp_path: Path) -> None:
+def test_uncommitted_changes_are_marked(tmp_path: Path) -> None:
     assert commit(tmp_path) == "unknown (no git checkout)"
     git = ("git", "-C", str(tmp_path), "-c", "user.name=a", "-c", "user.email=a@b")
     (tmp_path / "file").write_text("one")

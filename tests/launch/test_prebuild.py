@@ -1,4 +1,4 @@
-"""What is built while Flower starts."""
+"""Building the model and the initial adapter while Flower starts."""
 
 from __future__ import annotations
 

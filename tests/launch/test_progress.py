@@ -1,4 +1,4 @@
-"""What a run says of itself: steps in logs, and how they read."""
+"""Progress steps in a run's log, and their display."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ FIGURES = Step("figures", round=3, rounds=15, figures={"accuracy": 0.5, "sent": 
 
 @pytest.mark.parametrize("step", [TRAIN, FIGURES, Step("agents", 0, 4), Step("results")])
 @pytest.mark.parametrize("before", ["", "INFO :      ", "\x1b[92mINFO \x1b[0m:      "])
-def test_a_step_is_read_as_it_was_logged(step: Step, before: str) -> None:
+def test_a_step_round_trips_through_the_log(step: Step, before: str) -> None:
     assert read_step(before + step.line() + "\n") == step
 
 
@@ -37,11 +37,11 @@ def test_a_step_is_read_as_it_was_logged(step: Step, before: str) -> None:
         STEP + '{"stage": ' + "[" * 100_000 + "}",
     ],
 )
-def test_what_is_no_step_is_none(line: str) -> None:
+def test_malformed_steps_are_ignored(line: str) -> None:
     assert read_step(line) is None
 
 
-def test_lines_go_to_whom_they_are_meant_for() -> None:
+def test_lines_are_routed_to_steps_or_progress() -> None:
     lines: list[str] = []
     steps: list[Step] = []
     for line in (
@@ -53,7 +53,7 @@ def test_lines_go_to_whom_they_are_meant_for() -> None:
     assert (lines, steps) == (["round 1/2, 3 s"], [TRAIN])
 
 
-def test_a_watch_says_where_the_run_is_and_for_how_long() -> None:
+def test_a_watch_reports_the_stage_and_its_duration() -> None:
     watch = Watch(0.0)
     assert watch.status(3.0) == "starting, 3 s"
     assert watch.hear(Step("superlink"), 4.0) and watch.status(6.4) == "starting Flower's SuperLink, 2 s"
@@ -66,7 +66,7 @@ def test_a_watch_says_where_the_run_is_and_for_how_long() -> None:
     assert watch.what() == "round 3/15: 3 of 4 agents have trained"
 
 
-def test_agents_without_a_common_round_are_not_said_to_start_for_ever() -> None:
+def test_asynchronous_runs_leave_the_starting_stage() -> None:
     watch = Watch(0.0)
     watch.hear(Step("agents", 0, 1), 0.0)
     watch.hear(Step("agents", 1, 1), 1.0)
@@ -77,7 +77,7 @@ def test_agents_without_a_common_round_are_not_said_to_start_for_ever() -> None:
     assert watch.what() == "round 2/2"
 
 
-def test_what_is_left_follows_from_the_rounds_that_are_over() -> None:
+def test_time_left_is_estimated_from_finished_rounds() -> None:
     watch = Watch(0.0)
     watch.hear(Step("figures", round=0, rounds=10), 100.0)
     assert watch.left(101.0) is None and watch.share() == 0.0
@@ -94,14 +94,14 @@ def test_what_is_left_follows_from_the_rounds_that_are_over() -> None:
     assert watch.figures == {"accuracy": 0.4}
 
 
-def test_a_resumed_run_counts_from_where_it_went_on() -> None:
+def test_a_resumed_run_estimates_from_its_own_rounds() -> None:
     watch = Watch(0.0)
     watch.hear(Step("figures", round=7, rounds=10), 100.0)
     watch.hear(Step("figures", round=8, rounds=10), 104.0)
     assert watch.left(104.0) == pytest.approx(8.0)
 
 
-def test_figures_and_durations_for_people() -> None:
+def test_metrics_and_durations_are_formatted() -> None:
     assert figures_line({"sent": 12340.0, "accuracy": 0.5}) == "accuracy 0.500, 12.3 kB sent"
     assert figures_line({}) == ""
     assert (duration(119.4), duration(150.0)) == ("119 s", "2 min")

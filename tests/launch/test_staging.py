@@ -1,4 +1,4 @@
-"""What `flwr run` is given to bundle."""
+"""The copy of the app that `flwr run` bundles."""
 
 from __future__ import annotations
 

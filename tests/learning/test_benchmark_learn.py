@@ -1,4 +1,4 @@
-"""The benchmark of a GRPO step: complete figures. Judging them is the reader's task, not a test's."""
+"""The benchmark of a GRPO step reports complete results. Their values are not judged here."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import pytest
 
 
 @pytest.mark.slow
-def test_every_figure_is_there_and_they_fit_together() -> None:
+def test_results_are_complete_and_consistent() -> None:
     from symphony_fl.benchmarks.learn import run  # loads TRL
 
     figures = run(steps=2, prompts=8, samples=8, rounds=3, skills=("reverse", "max"))

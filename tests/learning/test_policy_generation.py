@@ -1,4 +1,4 @@
-"""What a policy chooses is what its log-probabilities say."""
+"""A policy's choices follow its log-probabilities."""
 
 from __future__ import annotations
 

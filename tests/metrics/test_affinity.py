@@ -1,4 +1,4 @@
-"""Capability vectors, affinity and diversity against hand-computed figures."""
+"""Capability vectors, affinity and diversity against hand-computed values."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def test_wilson_by_hand() -> None:
     assert found.high == pytest.approx(1 / 1.4 + 2 / 1.4 * np.sqrt(0.026))
 
 
-def test_nothing_tried_nothing_known() -> None:
+def test_no_attempts_give_the_widest_interval() -> None:
     assert wilson(Counts(0, 0)) == Capability(0.5, 0.0, 1.0, 0)
 
 
@@ -42,7 +42,7 @@ def test_the_interval_holds_the_rate_and_narrows(rate: float, attempts: float, z
     assert many.high - many.low < few.high - few.low
 
 
-def test_wilson_covers_what_it_says() -> None:
+def test_wilson_has_its_nominal_coverage() -> None:
     """About 95 of 100 intervals hold the true rate."""
     rng = np.random.default_rng(0)
     solved = rng.binomial(40, 0.15, size=4000)
@@ -53,7 +53,7 @@ def test_wilson_covers_what_it_says() -> None:
 @pytest.mark.parametrize(
     "counts", [Counts(1, 2), Counts(1, -1), Counts(float("inf"), 1), Counts(float("nan"), 0)]
 )
-def test_impossible_counts_are_refused(counts: Counts) -> None:
+def test_impossible_counts_are_rejected(counts: Counts) -> None:
     with pytest.raises(ValueError, match="solved = .* of attempts"):
         wilson(counts)
 
@@ -88,7 +88,7 @@ def test_specialisation_by_hand() -> None:
 
 
 @given(SCORES)
-def test_diversity_knows_no_order_and_has_bounds(scores_NS: np.ndarray) -> None:
+def test_diversity_is_permutation_invariant_and_bounded(scores_NS: np.ndarray) -> None:
     rng = np.random.default_rng(0)
     shuffled_NS = rng.permutation(rng.permutation(scores_NS, axis=0), axis=1)
     assert 0 <= diversity(scores_NS) <= 1
@@ -98,6 +98,6 @@ def test_diversity_knows_no_order_and_has_bounds(scores_NS: np.ndarray) -> None:
 
 
 @pytest.mark.parametrize("scores", [np.zeros(3), np.zeros((0, 2)), np.array([[1.5]]), np.array([[np.nan]])])
-def test_improper_scores_are_refused(scores: np.ndarray) -> None:
+def test_invalid_scores_are_rejected(scores: np.ndarray) -> None:
     with pytest.raises(ValueError, match="scores: "):
         diversity(scores)

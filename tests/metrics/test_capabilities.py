@@ -1,4 +1,4 @@
-"""From reported accuracies to capability vectors and figures, against hand-computed ones, out of real history files."""
+"""Capability vectors and metrics from real history files, against hand-computed values."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def _history(path: Path) -> History:
     return history
 
 
-def test_scores_are_those_of_the_round_by_number_and_skill(tmp_path: Path) -> None:
+def test_scores_are_ordered_by_agent_and_skill(tmp_path: Path) -> None:
     history = _history(tmp_path / "history.jsonl")
     agents, scores_NS = skill_scores(history, 5, SKILLS)
     assert agents == [2, 10]
@@ -51,7 +51,7 @@ def test_a_report_without_a_skill_is_named(tmp_path: Path) -> None:
         skill_scores(history, 0, ("sort", "reverse"))
 
 
-def test_figures_by_hand(tmp_path: Path) -> None:
+def test_metrics_by_hand(tmp_path: Path) -> None:
     history = _history(tmp_path / "history.jsonl")
     same = network_figures(skill_scores(history, 0, SKILLS)[1])
     third = 1 / 3  # both profiles are (1/3, 2/3)
@@ -68,7 +68,7 @@ def test_figures_by_hand(tmp_path: Path) -> None:
     assert second == {"specialisation": 1.0, "affinity/sort": 0.375, "affinity/add": -0.125}
 
 
-def test_capabilities_outlive_json_and_a_resume(tmp_path: Path) -> None:
+def test_capabilities_survive_json_and_a_resume(tmp_path: Path) -> None:
     history = _history(tmp_path / "history.jsonl")
     dids = {2: "did:key:zTwo", 10: "did:key:zTen"}
     published = by_did(capability_vectors(history, 5, SKILLS, 4), dids)

@@ -1,4 +1,4 @@
-"""The figures of a run against hand-computed ones, and a history cut short by a kill."""
+"""A run's metrics against hand-computed values, and a history truncated by a kill."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def test_a_repeated_event_replaces_the_first(tmp_path: Path) -> None:
     assert history.total("bytes/sent") == {0: 7.0, 1: 200.0}
 
 
-def test_it_is_read_back_and_a_torn_last_line_is_dropped(tmp_path: Path) -> None:
+def test_history_is_read_back_and_a_torn_last_line_is_dropped(tmp_path: Path) -> None:
     path = tmp_path / "history.jsonl"
     before = _filled(path)
     before.close()
@@ -73,7 +73,7 @@ def test_an_empty_run_has_a_summary(tmp_path: Path) -> None:
     assert summary["accuracy_after"] is None and summary["rounds"] == 0
 
 
-def test_what_the_server_refused_is_in_the_summary_too(tmp_path: Path) -> None:
+def test_the_summary_includes_the_servers_rejections(tmp_path: Path) -> None:
     history = History(tmp_path / "history.jsonl", write=True)
     history.add(Event("train", 1, 0, {"refused/replayed": 2.0}))
     history.add(Event("bytes", 1, 1, {"bytes/sent": 10.0, "refused/message": 1.0}))
@@ -81,8 +81,8 @@ def test_what_the_server_refused_is_in_the_summary_too(tmp_path: Path) -> None:
     history.close()
 
 
-def test_who_reads_a_run_leaves_its_files_alone(tmp_path: Path) -> None:
-    """A line that is being written was cut off when someone looked at the run."""
+def test_reading_a_history_does_not_modify_it(tmp_path: Path) -> None:
+    """A reader must not truncate a line that is still being written."""
     path = tmp_path / "history.jsonl"
     _filled(path).close()
     path.write_bytes(path.read_bytes() + b'{"kind": "tra')

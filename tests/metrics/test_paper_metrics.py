@@ -27,7 +27,7 @@ def test_accuracy_by_level_counts_every_agents_tasks() -> None:
     assert list(accuracy_by_level(tasks, ["1111"])) == [1, 2]
 
 
-def test_outcomes_of_other_tasks_are_refused() -> None:
+def test_outcomes_of_other_tasks_are_rejected() -> None:
     with pytest.raises(ValueError, match=r"solved\[0\]: has 1 results, expected one per task \(2\)"):
         accuracy_by_level([Task("sort", "a", "a"), Task("sort", "b", "b")], ["1"])
 
@@ -59,7 +59,7 @@ def test_collaboration_and_gain_per_kilobyte() -> None:
     assert gain_per_kilobyte(0.3, 0.9, 0) is None
 
 
-def test_convergence_is_read_off_straight_lines() -> None:
+def test_convergence_is_interpolated_linearly() -> None:
     curve = [(0, 0.2), (100, 0.6), (200, 0.7), (300, 0.6)]
     assert samples_to_share(curve, 1.0) == 100  # the final gain, 0.4, is there at the second evaluation
     assert samples_to_share(curve, 0.5) == pytest.approx(50)

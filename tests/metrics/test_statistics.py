@@ -16,7 +16,7 @@ def test_interval_of_three_seeds() -> None:
     assert found.half == pytest.approx(4.302653 * 0.1 / math.sqrt(3), rel=1e-6)
 
 
-def test_one_seed_has_no_interval_and_none_no_mean() -> None:
+def test_one_seed_has_no_interval_and_no_seed_has_no_mean() -> None:
     found = estimate([0.5])
     assert found is not None and found.half is None
     assert estimate([]) is None

@@ -1,4 +1,4 @@
-"""Components from outside the package: found, built, part of the digest; refused where they may not come from."""
+"""Plug-in components are found, built and included in the digest, and rejected from untrusted sources."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ def test_a_files_rule_is_built_with_its_own_options() -> None:
         load_recipe("gossip", [*RULE, "exchange.rule.most=0"])
 
 
-def test_other_kinds(tmp_path: Path) -> None:
+def test_other_component_kinds_can_be_registered(tmp_path: Path) -> None:
     (tmp_path / "own.py").write_text(OWN)
     recipe = load_recipe(
         "gossip",
@@ -97,7 +97,7 @@ def test_other_kinds(tmp_path: Path) -> None:
     assert recipe_codec(recipe).name == "plain"
 
 
-def test_a_skill_is_asked_like_any_other() -> None:
+def test_a_plugin_skill_is_used_like_any_other() -> None:
     recipe = check_recipe(load_recipe("smoke", [f"plugins=[{VOWELS}]", "tasks.skills=[reverse,vowels]"]))
     task = SKILLS["vowels"].generate(np.random.default_rng(0), 5)
     assert SKILLS["vowels"].verify(task, task.answer) == 1.0 and SKILLS["vowels"].verify(task, "x") == 0.0
@@ -115,14 +115,14 @@ def test_content_is_part_of_the_digest_and_checked_wherever_it_is_loaded(tmp_pat
         recipe_from_json(recipe.to_json().replace('"name":"gossip"', '"name":"other"', 1), files=True)
 
 
-def test_a_device_loads_no_file_and_tells_nothing_of_it() -> None:
+def test_a_device_loads_no_file_and_reveals_no_path() -> None:
     text = load_recipe("gossip", RULE).to_json()
     with pytest.raises(RecipeError) as refused:
         recipe_from_json(text)
     assert "devices do not load code" in refused.value.public and str(EXAMPLES) not in refused.value.public
 
 
-def test_a_received_recipe_loads_nothing_before_it_is_refused(tmp_path: Path) -> None:
+def test_a_received_recipe_loads_nothing_before_it_is_rejected(tmp_path: Path) -> None:
     marker = tmp_path / "ran"
     evil = tmp_path / "evil.py"
     evil.write_text(f"open({str(marker)!r}, 'w')\n")
@@ -152,13 +152,13 @@ def test_a_file_that_fails_is_named(tmp_path: Path, text: str, said: str) -> Non
 
 
 @pytest.mark.parametrize("entry", ["nowhere.py", "some-package", "vowels"])
-def test_what_is_no_plug_in_is_refused(entry: str) -> None:
+def test_invalid_plugin_entries_are_rejected(entry: str) -> None:
     with pytest.raises(RecipeError, match="plugins"):
         load_recipe("smoke", [f"plugins=[{entry}]"])
 
 
 @pytest.mark.parametrize("kind", ["selections", "topologies"])
-def test_what_its_plug_in_cannot_build_is_refused_in_one_line(tmp_path: Path, kind: str) -> None:
+def test_a_failing_factory_is_reported_in_one_line(tmp_path: Path, kind: str) -> None:
     """The builder takes none of the arguments that it is called with."""
     key = {"selections": "exchange.selection", "topologies": "topology"}[kind]
     (tmp_path / "odd.py").write_text(
@@ -171,7 +171,7 @@ def test_what_its_plug_in_cannot_build_is_refused_in_one_line(tmp_path: Path, ki
     assert "\n" not in str(refused.value) and str(tmp_path) not in refused.value.public
 
 
-def test_names_are_taken_once() -> None:
+def test_duplicate_names_are_rejected() -> None:
     load_recipe("gossip", RULE)
     taken = registry.components("rules")["average"].options
     other = type("Other", (taken,), {"__module__": __name__})
@@ -196,7 +196,7 @@ class _Installed(Distribution):
         return self.folder
 
 
-def test_what_is_installed_is_found_by_its_entry_points(
+def test_installed_plugins_are_found_by_their_entry_points(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "my_rules.py").write_text(BOUNDED.read_text().replace("bounded", "bounded_installed"))
@@ -217,7 +217,7 @@ def test_what_is_installed_is_found_by_its_entry_points(
         sys.modules.pop("my_rules", None)
 
 
-def test_devices_ask_only_rows_that_their_owner_listed() -> None:
+def test_devices_read_only_rows_that_their_owner_listed() -> None:
     recipe = load_recipe(
         "smoke",
         [

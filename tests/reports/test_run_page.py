@@ -1,4 +1,4 @@
-"""`symphony report` shows what the agent's own adapter writes; `symphony diff` what two runs differ in."""
+"""`symphony report` shows an agent's own completions, and `symphony diff` the differences of two runs."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def finished(folder: Path, accuracy: float, solved: str) -> Path:
     return folder
 
 
-def test_the_page_of_a_run_shows_what_an_agent_writes_beside_its_base_model(
+def test_the_page_compares_an_agents_completions_with_the_base_models(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     run = finished(tmp_path / "run", 0.5, "01")

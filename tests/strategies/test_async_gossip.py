@@ -1,5 +1,6 @@
-"""Asynchronous gossip over Flower's real grid: no agent waits for the slow, the lost or the sleeping; nothing counts
-twice; and with the virtual clock the numbers do not depend on what really happened when."""
+"""Asynchronous gossip over Flower's real grid: no agent waits for the slow, the lost or the sleeping; nothing
+counts twice; and with the virtual clock the numbers do not depend on real timing.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What agents can do before they learn is measured under every strategy: results are told as a gain over it."""
+"""Every strategy evaluates the agents before they train, because results are reported as a gain over that."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Agents whose processors rounded theta_0 differently begin alike all the same, in real runs of real agents."""
+"""Agents whose CPUs rounded theta_0 differently still agree on one, in real runs."""
 
 from __future__ import annotations
 

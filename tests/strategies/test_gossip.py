@@ -1,4 +1,4 @@
-"""A reply that was lost with its node: the agent is greeted again, and its neighbours get what they missed, once."""
+"""A reply is lost with its node. The handshake is repeated, and the neighbours get the missed update once."""
 
 from __future__ import annotations
 

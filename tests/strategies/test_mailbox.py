@@ -1,4 +1,4 @@
-"""The mailbox delivers each envelope to each neighbour, forgets only what arrived, and is bounded."""
+"""The mailbox delivers each envelope to each neighbour, drops only confirmed ones, and is bounded."""
 
 from __future__ import annotations
 

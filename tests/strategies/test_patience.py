@@ -1,4 +1,4 @@
-"""How long the server waits for agents that start slowly, and what it says of one that failed."""
+"""The server's timeouts for agents that start slowly, and its report of a failed one."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What agents report on evaluation rounds, through real Flower messages into a real history and MLflow."""
+"""The agents' evaluation reports, through real Flower messages into a real history and MLflow."""
 
 from __future__ import annotations
 

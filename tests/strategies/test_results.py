@@ -1,4 +1,4 @@
-"""What a run says of its parts, from a history made by hand."""
+"""A run's summary of its components, from a constructed history."""
 
 from __future__ import annotations
 

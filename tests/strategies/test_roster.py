@@ -1,4 +1,4 @@
-"""Whom the roster admits: the first key heard for a number, and no key under two numbers."""
+"""The roster admits the first key received for a number, and no key under two numbers."""
 
 from __future__ import annotations
 
@@ -137,7 +137,9 @@ def test_who_could_not_introduce_itself_is_greeted_again(monkeypatch: pytest.Mon
 
 
 def test_who_answers_late_or_never_keeps_nobody_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
-    """One loads its model for long; another's greeting is lost with its node, which comes back under the same id."""
+    """One loads its model for long; another's handshake is lost with its node, which comes back under the
+    same id.
+    """
     TaskIdentity.run_id, TaskIdentity.node_id, TaskIdentity.task_id = 1, 1, 1
     keys = {node: generate_private_key() for node in (11, 12, 13)}
     now = [0.0]
@@ -195,7 +197,7 @@ def test_addresses_are_handed_on_and_bad_ones_keep_nobody_else_out() -> None:
 
 
 def test_nobody_takes_a_place_without_its_key() -> None:
-    """A did:key is public: who names one must sign what it was greeted with, for this run and number."""
+    """A did:key is public, so its holder must sign the handshake's nonce for this run and number."""
     true, false = generate_private_key(), generate_private_key()
     roster = Roster(2, ConfigRecord({"run": RUN}))
     for node, content in enumerate(

@@ -108,7 +108,7 @@ def test_weights_and_biases_gets_offline_runs_under_one_id(tmp_path: Path) -> No
         ("sqlite:///mlflow.db", "or use an absolute path, as in sqlite:////"),
     ],
 )
-def test_a_store_that_cannot_be_is_refused_before_anything_starts(
+def test_an_invalid_store_is_rejected_before_anything_starts(
     uri: str, said: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr("symphony_fl.storage.event_files.importlib.util.find_spec", lambda name: None)

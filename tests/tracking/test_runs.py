@@ -1,4 +1,4 @@
-"""Comparisons and dashboards out of a tracking store say what the runs' own results say."""
+"""Comparisons and dashboards from a tracking store match the runs' own results."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def made(tmp_path_factory: pytest.TempPathFactory) -> tuple[str, list[dict[str, 
     return uri, results
 
 
-def test_the_table_is_compares_own_to_the_last_character(made: tuple[str, list[dict[str, Any]]]) -> None:
+def test_the_table_equals_that_of_compare(made: tuple[str, list[dict[str, Any]]]) -> None:
     uri, results = made
     rows = stored_rows(uri, "symphony-fl", ["default", "fedavg"])
     assert len(rows) == 4
@@ -85,7 +85,7 @@ def test_the_table_is_compares_own_to_the_last_character(made: tuple[str, list[d
     assert "1 (1 failed)" in comparison_table(rows) and "±" in comparison_table(rows)
 
 
-def test_runs_that_differ_at_the_end_of_a_long_prompt_stay_apart(tmp_path: Path) -> None:
+def test_runs_that_differ_at_the_end_of_a_long_prompt_stay_distinct(tmp_path: Path) -> None:
     uri = empty_store(tmp_path)
     for ending in "ab":
         recipe = load_recipe("smoke", [f"tasks.system={'x' * 600}{ending}", "tracking.agents=false"])
@@ -159,7 +159,7 @@ def run(uri: str, *arguments: str) -> int:
     return main([*arguments, "--uri", uri])
 
 
-def test_a_dashboard_is_one_file_that_needs_nothing_else(
+def test_a_dashboard_is_one_self_contained_file(
     made: tuple[str, list[dict[str, Any]]], tmp_path: Path
 ) -> None:
     assert run(made[0], "dashboard", "kind=run", "--out", str(tmp_path / "all.html")) == 0
@@ -173,7 +173,9 @@ def test_a_dashboard_is_one_file_that_needs_nothing_else(
     assert "95 % confidence interval" in text, "an interval has a name"
 
 
-def test_markdown_has_its_pictures_beside_it(made: tuple[str, list[dict[str, Any]]], tmp_path: Path) -> None:
+def test_markdown_is_written_with_its_pictures(
+    made: tuple[str, list[dict[str, Any]]], tmp_path: Path
+) -> None:
     out = tmp_path / "new" / "all.md"
     assert run(made[0], "compare", "--from-mlflow", "default", "--out", str(out)) == 0
     text = out.read_text()
@@ -204,7 +206,7 @@ def test_compare_from_mlflow_prints_the_table_and_writes_the_rows(
         (["dashboard", "seed=1"], "requires --out FILE"),
     ],
 )
-def test_what_cannot_be_done_is_said(
+def test_invalid_requests_are_reported(
     made: tuple[str, list[dict[str, Any]]],
     arguments: list[str],
     said: str,
@@ -217,7 +219,7 @@ def test_what_cannot_be_done_is_said(
 def test_killed_runs_neither_spoil_a_comparison_nor_its_labels(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Two runs killed at their start, three finished ones: one of the killed ones never told its parameters."""
+    """Two runs killed at their start and three finished ones. One killed run never logged its parameters."""
     monkeypatch.setenv("SYMPHONY_HOME", str(tmp_path))
     uri = empty_store(tmp_path)
     client = MlflowClient(uri)
@@ -269,7 +271,7 @@ def test_a_label_names_few_settings_and_stays_unique(tmp_path: Path) -> None:
     assert all(re.search(r" and \d more \(#[0-9a-f]{4}\)$", label) for label in labels)
 
 
-def test_reading_makes_no_store(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_reading_does_not_create_a_store(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     uri = f"sqlite:///{tmp_path / 'mlflow.db'}"
     assert run(uri, "compare", "--from-mlflow") == 2
     assert "no such file; the first run creates it" in capsys.readouterr().err

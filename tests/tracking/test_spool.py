@@ -1,4 +1,4 @@
-"""What a run says to its tracking server is on disk first, in order, and survives kills at any byte."""
+"""Tracking records are written to disk first, in order, and survive a kill at any byte."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def test_every_entry_is_delivered_once_and_in_order_however_often_it_is_opened(
     assert seen == entries and Spool(folder).pending == 0
 
 
-def test_what_was_delivered_but_not_counted_comes_again(tmp_path: Path) -> None:
+def test_an_uncounted_delivery_is_repeated(tmp_path: Path) -> None:
     spool = Spool(tmp_path)
     spool.append({"n": 1})
     for _, size in spool.waiting():
@@ -81,13 +81,13 @@ def test_entries_are_added_while_older_ones_wait_and_state_is_kept(tmp_path: Pat
         (ENTRIES, '{}\nx\n{"a":1}\n', "line 2"),
     ],
 )
-def test_files_that_are_no_spool_are_refused(tmp_path: Path, name: str, text: str, said: str) -> None:
+def test_corrupt_spools_are_rejected(tmp_path: Path, name: str, text: str, said: str) -> None:
     (tmp_path / name).write_text(text)
     with pytest.raises(SpoolError, match=said):
         Spool(tmp_path)
 
 
-def test_of_all_runs_those_are_replayed_that_can_be(
+def test_replay_all_skips_runs_that_cannot_be_replayed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("SYMPHONY_HOME", str(tmp_path))
@@ -109,7 +109,7 @@ def test_of_all_runs_those_are_replayed_that_can_be(
     assert main(["replay", "nothing"]) == 2
 
 
-def test_an_entry_is_one_line_whatever_is_in_it(tmp_path: Path) -> None:
+def test_an_entry_is_always_one_line(tmp_path: Path) -> None:
     spool = Spool(tmp_path)
     spool.append({"text": "one\ntwo\r\u2028three"})
     spool.sync()

@@ -1,4 +1,4 @@
-"""What is tracked stays where people look for it."""
+"""The location and contents of tracked runs."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from symphony_fl.tracking.mlflow_store import log_summary, make_store
 from symphony_fl.tracking.tracker import Tracker
 
 
-def test_artifacts_lie_beside_the_store_whatever_the_working_folder(
+def test_artifacts_are_next_to_the_store_for_any_working_folder(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Flower runs a ServerApp in a folder of its own, which is deleted after the run."""
@@ -36,7 +36,7 @@ def test_artifacts_lie_beside_the_store_whatever_the_working_folder(
     assert MlflowClient(uri).list_artifacts(tracker.parent, "plots")[0].path == "plots/result.json"
 
 
-def test_a_run_says_where_it_comes_from_and_what_it_made(tmp_path: Path) -> None:
+def test_a_run_logs_its_origin_and_its_outputs(tmp_path: Path) -> None:
     uri = empty_store(tmp_path)
     recipe = load_recipe("smoke", [])
     prepare_folder(recipe, tmp_path / "run")
@@ -80,7 +80,7 @@ def test_a_run_that_is_resumed_is_running_again(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("uri", ["sqlite:///{folder}/mlflow.db", "localhost:5000"])
-def test_a_run_goes_on_where_its_store_cannot_be_opened(uri: str, tmp_path: Path) -> None:
+def test_a_run_continues_if_its_store_cannot_be_opened(uri: str, tmp_path: Path) -> None:
     (tmp_path / "mlflow.db").write_text("no database")
     run = tmp_path / "run"
     run.mkdir()
@@ -91,7 +91,7 @@ def test_a_run_goes_on_where_its_store_cannot_be_opened(uri: str, tmp_path: Path
     assert tracker.pending > 2, "all of it waits for a replay"
 
 
-def test_a_store_whose_making_was_killed_is_made_anew(tmp_path: Path) -> None:
+def test_a_store_killed_during_creation_is_recreated(tmp_path: Path) -> None:
     """MLflow cannot open a file in which only some of its tables are."""
     uri = f"sqlite:///{tmp_path / 'mlflow.db'}"
     code = f"from symphony_fl.tracking.mlflow_store import make_store; make_store({uri!r})"

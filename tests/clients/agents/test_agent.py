@@ -104,7 +104,7 @@ def test_a_round_asked_for_twice_is_trained_once(tmp_path: Path) -> None:
 
 
 def test_the_first_key_heard_is_kept(tmp_path: Path) -> None:
-    """A relay that hands out another key for a neighbour later gets its envelopes refused, not accepted."""
+    """A relay that hands out another key for a neighbour later gets its envelopes rejected."""
     recipe, roster = _pair(tmp_path)
     impostor = Agent(Home(tmp_path / "impostor"), 1, recipe, "a-run")
     agent = _open(tmp_path, 0, recipe)

@@ -1,4 +1,4 @@
-"""Whose key is whose: pins and first words are kept, swaps are refused by name, and a key signed over to is taken."""
+"""Pinned and first-received keys persist, swaps are rejected by name, and signed rotations are accepted."""
 
 from __future__ import annotations
 

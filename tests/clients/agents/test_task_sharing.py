@@ -1,4 +1,4 @@
-"""Tasks shared between two agents on the real embedded model, without Flower, and what hostile ones cannot do."""
+"""Tasks shared between two agents on the bundled toy model, without Flower, and the limits on malicious ones."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ def fresh() -> State:
 
 
 def test_one_agents_proposals_are_trained_on_by_the_other(tmp_path: Path) -> None:
-    """Agent 1 plays `sort`; agent 0, whose skill is `reverse`, solves what agent 1 wrote, and remembers it."""
+    """Agent 1 plays `sort`; agent 0, whose skill is `reverse`, solves agent 1's tasks and stores the episodes."""
     recipe = recipe_of("learner.prompts=16")
     agents = [agent_of(tmp_path, number, recipe) for number in (0, 1)]
     roster = {agent.number: agent.did for agent in agents}

@@ -1,4 +1,4 @@
-"""What an agent keeps of its updates: smoothness by hand, two rounds at most, nothing unless asked for."""
+"""An agent's trace of its updates: smoothness by hand, at most two rounds, and nothing unless enabled."""
 
 from __future__ import annotations
 

@@ -153,7 +153,7 @@ def test_killed_over_a_round_it_answers_after_its_restart_and_stops_when_told(
 
 
 def test_the_dead_take_up_no_place_and_no_time(tmp_path: Path, start: Start) -> None:
-    """Nodes that die one after the other while it learns: its health is answered, so it is not killed for that."""
+    """Nodes die one after another while the agent trains. Health checks are still answered, so it is not killed."""
     long = load_recipe("smoke", ("agents=2", "rounds=6", "learner.steps=60"))
     device = tmp_path / "device"
     start(device)

@@ -1,4 +1,4 @@
-"""Working ahead of the server: only where the strategy allows it, and no further than what is fetched."""
+"""Working ahead of the server: only where the strategy allows it, and no further than the fetched rounds allow."""
 
 from __future__ import annotations
 

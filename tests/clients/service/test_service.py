@@ -1,4 +1,4 @@
-"""What a device answers when it is asked twice."""
+"""A device's replies to repeated requests."""
 
 from __future__ import annotations
 

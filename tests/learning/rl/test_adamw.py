@@ -7,7 +7,7 @@ import torch
 from symphony_fl.learning.rl.adamw import AdamW
 
 
-def test_every_step_is_torchs_to_the_bit() -> None:
+def test_every_step_is_bit_identical_to_torch() -> None:
     generator = torch.Generator().manual_seed(0)
     shapes = ((8, 96), (96, 8), (7, 33), (2, 2))
     start = [torch.randn(shape, generator=generator) for shape in shapes]

@@ -85,7 +85,7 @@ def test_rewards_rise(base: Base) -> None:
 def test_the_gradient_is_that_of_the_whole_batch(
     base: Base, normalization: str, rows_per_pass: int, kl: float
 ) -> None:
-    """Rows without advantage left out and the rest cut to pieces: the same gradient as one plain pass over all."""
+    """Dropping rows without advantage and splitting the rest gives the gradient of one plain pass."""
     policy = _policy(base)
     drawn = policy.initial(1)
     policy.set(
@@ -128,7 +128,7 @@ def test_the_gradient_is_that_of_the_whole_batch(
 
 
 @pytest.mark.parametrize("dropout", [0.0, 0.1])
-def test_the_same_seed_learns_the_same_and_nothing_global_moves(base: Base, dropout: float) -> None:
+def test_learning_is_deterministic_and_leaves_global_rngs_alone(base: Base, dropout: float) -> None:
     before = (torch.get_rng_state(), np.random.get_state()[1].copy(), random.getstate())
     adapters = []
     for seed in (3, 3, 4):
@@ -152,7 +152,7 @@ def test_steps_of_a_round_differ_and_rounds_differ(base: Base) -> None:
     assert not np.array_equal(seen[0], seen[1]) and not np.array_equal(seen[0], seen[2])
 
 
-def test_state_carries_the_optimizer_to_the_last_bit(base: Base) -> None:
+def test_state_restores_the_optimizer_exactly(base: Base) -> None:
     policy = _policy(base)
     learner = _learner(policy)
     fresh = learner.state()
@@ -182,7 +182,7 @@ def test_state_carries_the_optimizer_to_the_last_bit(base: Base) -> None:
 
 
 @pytest.mark.parametrize("missing", ["exp_avg", "exp_avg_sq", "step"])
-def test_a_state_that_does_not_fit_is_refused(base: Base, missing: str) -> None:
+def test_a_mismatched_state_is_rejected(base: Base, missing: str) -> None:
     learner = _learner(_policy(base))
     state = learner.state()
     with pytest.raises(ValueError, match=f"'{missing}' must be present"):
@@ -192,7 +192,7 @@ def test_a_state_that_does_not_fit_is_refused(base: Base, missing: str) -> None:
             learner.load_state({**state, missing: state[missing][:-1]})
 
 
-def test_groups_that_all_earn_the_same_change_nothing(base: Base) -> None:
+def test_groups_with_equal_rewards_change_nothing(base: Base) -> None:
     policy = _policy(base)
     before = policy.get()
     learner = _learner(policy, skill="never", weight_decay=0.1)
@@ -266,6 +266,6 @@ def test_kl_holds_the_policy_back(base: Base) -> None:
         ({"scale_rewards": "batch"}, "scale_rewards 'batch': must be one of"),
     ],
 )
-def test_senseless_settings_are_refused(base: Base, options: dict, message: str) -> None:
+def test_invalid_settings_are_rejected(base: Base, options: dict, message: str) -> None:
     with pytest.raises(ValueError, match=message):
         _learner(_policy(base), **options)

@@ -39,7 +39,7 @@ def test_a_shared_reward_that_is_added_changes_nothing(
 
 
 @given(GROUPS, st.integers(0, 1024), st.integers(0, 8))
-def test_the_mixture_moves_each_group_by_its_lead(
+def test_the_mixture_shifts_each_group_by_its_gap_to_the_baseline(
     sixteenths: list[list[int]], shared: int, weight: int
 ) -> None:
     """r - mean(r) + weight * (mean(r) - baseline), which is another update wherever the two differ."""
@@ -67,7 +67,7 @@ def test_mixed_advantages_by_hand() -> None:
 
 
 @pytest.mark.parametrize("scale", ["none", "group"])
-def test_without_weight_or_baseline_it_is_the_group_to_the_bit(scale: str) -> None:
+def test_without_weight_or_baseline_the_mixture_equals_group_advantages(scale: str) -> None:
     rewards = torch.rand(5, 7, generator=torch.Generator().manual_seed(0))
     plain = group_advantages(rewards, scale)
     for baseline, weight in (
@@ -80,7 +80,7 @@ def test_without_weight_or_baseline_it_is_the_group_to_the_bit(scale: str) -> No
     assert not torch.equal(mixed_advantages(rewards, torch.full((5,), 0.3), 0.7, scale), plain)
 
 
-def test_its_weight_alone_changes_the_update() -> None:
+def test_only_a_nonzero_weight_changes_the_update() -> None:
     """Gradients of the whole loss: the same bits without weight, others with it, also where all failed alike."""
     rewards, baseline = torch.tensor([[1.0, 0.0], [0.0, 0.0]]), torch.tensor([0.25, 0.25])
     old = torch.full((4, 3), -1.0)
@@ -111,7 +111,7 @@ def test_its_weight_alone_changes_the_update() -> None:
         (torch.tensor([0.0, math.inf]), 0.5, "baseline: .*inf"),
     ],
 )
-def test_impossible_mixtures_are_refused(baseline: torch.Tensor | None, weight: float, message: str) -> None:
+def test_invalid_mixtures_are_rejected(baseline: torch.Tensor | None, weight: float, message: str) -> None:
     with pytest.raises(ValueError, match=message):
         mixed_advantages(torch.zeros(2, 4), baseline, weight)
     with pytest.raises(ValueError, match="scale_rewards 'std'"):
@@ -158,7 +158,7 @@ def test_loss_and_gradient_by_hand(normalization: str, expected: float) -> None:
     torch.testing.assert_close(logprobs.grad, torch.tensor([[-1.0 / divisor, 0.0], [0.0, 0.0]]))
 
 
-def test_a_ratio_outside_is_not_clipped_when_that_would_help() -> None:
+def test_the_ratio_is_clipped_only_pessimistically() -> None:
     logprobs = torch.tensor([[-1.0], [-1.0]], requires_grad=True)
     old = torch.tensor([[-1.0 + LN2], [-1.0 - LN2]])  # ratio 1/2 with A = 1; ratio 2 with A = -1
     loss = grpo_loss(logprobs, old, torch.tensor([1.0, -1.0]), torch.ones(2, 1), max_tokens=1)
@@ -181,7 +181,7 @@ def test_kl_is_added_per_token() -> None:
 
 @pytest.mark.parametrize("junk", [math.nan, math.inf, -math.inf, 1e30])
 @pytest.mark.parametrize("normalization", ["dr_grpo", "token", "sequence"])
-def test_what_is_masked_does_not_matter(junk: float, normalization: str) -> None:
+def test_masked_tokens_do_not_affect_the_loss(junk: float, normalization: str) -> None:
     logprobs, old, advantages, mask = _batch()
     spoilt = logprobs.detach().clone().masked_fill(mask == 0, junk).requires_grad_()
     losses = [
@@ -220,7 +220,7 @@ def test_gradient_by_finite_differences(normalization: str) -> None:
     assert torch.autograd.gradcheck(loss, (logprobs.requires_grad_(),))
 
 
-def test_an_unknown_normalization_is_refused() -> None:
+def test_an_unknown_normalization_is_rejected() -> None:
     logprobs, old, advantages, mask = _batch()
     with pytest.raises(ValueError, match="normalization 'mean': must be one of dr_grpo, token, sequence"):
         grpo_loss(logprobs, old, advantages, mask, normalization="mean", max_tokens=5)
@@ -234,7 +234,7 @@ def _gradient(ratio: str, logprobs: list[float], old: list[float], advantage: fl
     return [round(value, 6) for value in found[0].tolist()]
 
 
-def test_how_tokens_of_older_weights_count_by_hand() -> None:
+def test_off_policy_token_weights_by_hand() -> None:
     """Ratios 1, 1/2, 3; the gradient of a token is -(weight) x advantage."""
     new, old = [-1.0, -1.0 - LN2, -1.0], [-1.0, -1.0, -1.0 - math.log(3.0)]
     assert _gradient("clipped", new, old, 1.0) == [-1.0, -0.5, 0.0], "beyond 1.28 nothing is gained"
@@ -246,7 +246,7 @@ def test_how_tokens_of_older_weights_count_by_hand() -> None:
         _gradient("some", new, old, 1.0)
 
 
-def test_on_policy_all_ratios_are_one_gradient() -> None:
+def test_on_policy_all_ratios_give_the_same_gradient() -> None:
     new = [-0.5, -1.5, -2.5]
     assert _gradient("clipped", new, new, 0.7) == _gradient("truncated", new, new, 0.7)
     assert _gradient("clipped", new, new, 0.7) == _gradient("none", new, new, 0.7)

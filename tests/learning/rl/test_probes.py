@@ -59,7 +59,7 @@ def test_probing_is_deterministic_and_leaves_the_adapter_alone(
         assert {count for _, count in found.values()} == {6}
 
 
-def test_what_the_model_cannot_propose_is_not_reported(gradient: PolicyGradient) -> None:
+def test_skills_without_valid_proposals_are_not_reported(gradient: PolicyGradient) -> None:
     """`add` was never taught to this model, so it writes no task of it."""
     found = Probes(("reverse", "add"), 6, 2, seed=7, proposed=True).probe(gradient, 1, Meter())
     assert "reverse" in found and "add" not in found

@@ -1,4 +1,4 @@
-"""Rollouts sampled elsewhere: the same tensors again, and proof of which weights and which chance sampled them."""
+"""Rollouts sampled elsewhere: exact reconstruction, and verification of their weights and seed."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def checked(policy: Policy, rollout: Rollout, seed: int = SEED) -> tuple[float, 
     return check_sampled(policy, rollout, temperature=1.0, max_new_tokens=16, seed=seed, rows_per_pass=10)
 
 
-def test_what_travelled_is_what_was_sampled(policy: Policy) -> None:
+def test_rollouts_are_rebuilt_exactly(policy: Policy) -> None:
     ours = RolloutLearner(policy, SETTINGS).sample(TASKS, SEED).rollout
     theirs = rebuilt(policy.base, PROMPTS, *flat_completions(ours))
     for name in ("prompt_ids", "prompt_mask", "completion_ids", "completion_mask", "logprobs"):
@@ -50,7 +50,7 @@ def test_what_travelled_is_what_was_sampled(policy: Policy) -> None:
     assert ours.texts == theirs.texts
 
 
-def test_the_weights_and_the_chance_that_sampled_are_recognised(policy: Policy) -> None:
+def test_the_sampling_weights_and_seed_are_verified(policy: Policy) -> None:
     policy.set(moved(policy, 0.05))
     rollout = RolloutLearner(policy, SETTINGS).sample(TASKS, SEED).rollout
     apart, missed = checked(policy, rollout)
@@ -60,7 +60,7 @@ def test_the_weights_and_the_chance_that_sampled_are_recognised(policy: Policy) 
     assert checked(policy, rollout)[0] > 0.01, "other weights recorded these"
 
 
-def test_completions_cut_short_or_drawn_out_are_found(policy: Policy) -> None:
+def test_truncated_or_extended_completions_are_detected(policy: Policy) -> None:
     rollout = RolloutLearner(policy, SETTINGS).sample(TASKS, SEED).rollout
     lengths, ids, _ = flat_completions(rollout)
     assert ends_as_sampled(policy.base, PROMPTS, lengths, ids, 16)
@@ -73,8 +73,8 @@ def test_completions_cut_short_or_drawn_out_are_found(policy: Policy) -> None:
     )
 
 
-def test_tokens_chosen_instead_of_sampled_are_found(policy: Policy) -> None:
-    """Their log-probabilities are true: only chance tells."""
+def test_tokens_chosen_instead_of_sampled_are_detected(policy: Policy) -> None:
+    """Their log-probabilities are correct, so only the uniform draws reveal them."""
     rollout = RolloutLearner(policy, SETTINGS).sample(TASKS, SEED).rollout
     other = RolloutLearner(policy, SETTINGS).sample(TASKS, SEED + 1).rollout
     apart, missed = checked(policy, other)
@@ -113,7 +113,7 @@ def test_parts_weigh_by_their_completions(policy: Policy) -> None:
     np.testing.assert_allclose(found[0], found[1], rtol=1e-4, atol=1e-6)
 
 
-def test_nothing_came_and_nothing_moves(policy: Policy) -> None:
+def test_no_rollouts_leave_the_adapter_unchanged(policy: Policy) -> None:
     start = policy.get()
     RolloutLearner(policy, SETTINGS).learn([], [], 0, Meter())
     assert np.array_equal(policy.get(), start)

@@ -50,7 +50,7 @@ def _batch(rows: list[int], lengths: list[int], width: int, seed: int) -> tuple[
         ([0], [3]),
     ],
 )
-def test_same_as_one_row_each(
+def test_shared_prompts_match_unshared_rows(
     model: LlamaForCausalLM, rows: list[int], lengths: list[int], temperature: float
 ) -> None:
     batch = _batch(rows, lengths, width=max(lengths), seed=1)

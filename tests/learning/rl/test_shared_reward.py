@@ -1,4 +1,6 @@
-"""The shared reward: windows and delays by hand, any order, restarts, refusals, and what a liar can do."""
+"""The shared reward: windows and delays by hand, order independence, restarts, rejections and a liar's
+influence.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +33,7 @@ def _earned(mean: float, count: int = 1, name: str = "add") -> list[RewardReport
 
 
 def test_a_window_and_its_delay_by_hand() -> None:
-    """One agent earns 0, 1/2, 1 in rounds 1 to 3. A window of 2 that ends a round ago slides over them."""
+    """One agent reports 0, 1/2, 1 in rounds 1 to 3. A window of 2 that ends a round ago slides over them."""
     shared = _shared(window=2, delay=1)
     for round, mean in ((1, 0.0), (2, 0.5), (3, 1.0)):
         assert not shared.hear(0, round, _earned(mean))
@@ -56,7 +58,7 @@ def test_rounds_weigh_by_their_tasks_and_agents_equally() -> None:
     assert shared.value(2) == 0.5625
 
 
-def test_skills_apart_and_together() -> None:
+def test_values_by_skill_and_over_all_skills() -> None:
     shared = _shared()
     shared.hear(1, 1, [RewardReport("add", 1.0, 1), RewardReport("sort", 0.0, 3)])
     assert (shared.value(2, "add"), shared.value(2, "sort"), shared.value(2)) == (1.0, 0.0, 0.25)
@@ -65,7 +67,7 @@ def test_skills_apart_and_together() -> None:
         shared.value(2, "fly")
 
 
-def test_an_agent_not_heard_of_a_skill_has_no_voice_in_it() -> None:
+def test_an_agent_without_reports_of_a_skill_does_not_affect_it() -> None:
     shared = _shared()
     shared.hear(0, 1, _earned(0.5))
     shared.hear(1, 1, _earned(1.0, name="sort"))
@@ -128,7 +130,7 @@ def test_a_liar_stays_between_the_others(
 @pytest.mark.parametrize(("trim", "agents"), [(None, 5), (0.25, 8), (0.01, 4), (None, 2)])
 @pytest.mark.parametrize("lie", [-1e6, 1e6])
 def test_the_bound_is_reached(trim: float | None, agents: int, lie: float) -> None:
-    """A liar that reports a million moves the value as far as is said, so no smaller bound is true."""
+    """A liar that reports a million moves the value to the stated bound, so the bound is tight."""
     others = [float(np.float32(value)) for value in np.linspace(0.2, 0.8, agents - 1)]
     shared = _shared(agents, trim=trim, number=1)
     for sender, value in enumerate(others, start=1):
@@ -152,7 +154,7 @@ def test_order_and_repetition_do_not_matter(
     delay: int,
     trim: float | None,
 ) -> None:
-    """To the bit, in the state and so in every value; and as a list of all that was said gives it."""
+    """The state and every value are bit-identical, and equal a computation from the list of all reports."""
     ordered, mixed = _shared(3, window, delay, trim), _shared(3, window, delay, trim)
     shuffled = [*calls, *calls]
     random.shuffle(shuffled)
@@ -196,7 +198,7 @@ def test_the_first_report_of_a_round_stands() -> None:
     assert shared.value(2) == 0.25
 
 
-def test_what_is_ignored_is_counted_by_reason() -> None:
+def test_ignored_reports_are_counted_by_reason() -> None:
     shared = _shared()
     reports = [
         RewardReport("add", math.nan, 1),
@@ -212,13 +214,13 @@ def test_what_is_ignored_is_counted_by_reason() -> None:
     assert shared.value(2) == 0.5
 
 
-def test_reports_are_clipped_to_what_a_reward_can_be() -> None:
+def test_reports_are_clipped_to_the_unit_interval() -> None:
     shared = _shared(agents=2)
     shared.hear(0, 1, [RewardReport("add", 1e300, 1), RewardReport("sort", -1e300, 1)])
     assert (shared.value(2, "add"), shared.value(2, "sort")) == (1.0, 0.0)
 
 
-def test_rounds_that_cannot_be_are_refused() -> None:
+def test_impossible_rounds_are_rejected() -> None:
     shared = _shared(window=2, delay=1)
     shared.hear(0, 10, _earned(0.5))
     assert shared.hear(3, 10, _earned(0.5)) == shared.hear(-1, 10, _earned(0.5)) == Counter(unknown_sender=1)
@@ -229,7 +231,7 @@ def test_rounds_that_cannot_be_are_refused() -> None:
     assert not shared.hear(1, 10 + AHEAD, _earned(0.5))
 
 
-def test_a_sender_in_the_future_harms_only_its_own_voice() -> None:
+def test_a_sender_in_the_future_affects_only_its_own_reports() -> None:
     shared = _shared()
     for sender, value in ((0, 0.25), (1, 0.5), (2, 0.75)):
         shared.hear(sender, 1, _earned(value))
@@ -239,7 +241,7 @@ def test_a_sender_in_the_future_harms_only_its_own_voice() -> None:
     assert shared.value(2) == 0.25
 
 
-def test_after_a_long_absence_of_ones_own_others_are_heard_again() -> None:
+def test_reports_are_accepted_again_after_a_long_absence() -> None:
     shared = _shared()
     far = 3 * AHEAD
     assert shared.hear(1, far, _earned(0.5)) == Counter(absurd=1)
@@ -292,7 +294,7 @@ def test_the_state_is_a_copy_both_ways_and_does_not_grow() -> None:
         ({"more": np.zeros(1)}, "state has .*'more'"),
     ],
 )
-def test_a_state_of_another_run_is_refused_whole(changed: dict[str, np.ndarray], message: str) -> None:
+def test_a_state_of_another_run_is_rejected_atomically(changed: dict[str, np.ndarray], message: str) -> None:
     shared = _shared()
     other = _shared()
     other.hear(1, 1, _earned(0.5))
@@ -315,7 +317,7 @@ def test_a_state_of_another_run_is_refused_whole(changed: dict[str, np.ndarray],
         (0, 3, SKILLS, 1, 1, math.nan, "trim = nan"),
     ],
 )
-def test_parameters_out_of_range_are_refused(
+def test_parameters_out_of_range_are_rejected(
     number: int,
     agents: int,
     skills: tuple[str, ...],

@@ -1,4 +1,4 @@
-"""What cannot be learnt from is skipped and counted: long prompts and numbers that are not finite."""
+"""Unusable steps are skipped and counted: long prompts and non-finite numbers."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def _skill(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(SKILLS, "letters", _Letters())  # type: ignore[arg-type]
 
 
-def test_a_prompt_beyond_the_context_is_refused_with_both_lengths(policy: Policy) -> None:
+def test_a_prompt_beyond_the_context_is_rejected_with_both_lengths(policy: Policy) -> None:
     base = policy.base
     for prompt, new in (("a" * 200, 4), ("a" * POSITIONS, 1), ("a" * (POSITIONS - 3), 4)):
         with pytest.raises(
@@ -98,7 +98,7 @@ def test_long_tasks_are_skipped_and_counted_and_the_others_are_learnt(policy: Po
     assert np.array_equal(policy.get(), before)
 
 
-def test_held_out_tasks_beyond_the_context_earn_nothing(policy: Policy) -> None:
+def test_held_out_tasks_beyond_the_context_score_zero(policy: Policy) -> None:
     tasks = _Tasks(["a" * 200, "abc"]).tasks
     policy.set(policy.initial(0))
     found = []
@@ -143,15 +143,15 @@ def test_one_infinite_gradient_leaves_adapter_and_optimizer_as_they_were(
     assert learner.improve(3, 1).figures == {} and not np.array_equal(policy.get(), adapter)
 
 
-def test_rewards_that_are_no_numbers_are_named(policy: Policy, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_non_finite_rewards_are_named(policy: Policy, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(_Letters, "verify", lambda *_: math.nan)
     before = policy.get()
     report = GRPO(policy, _Tasks(["ab"]), SETTINGS, 0).improve(1, 2)
     assert report.figures == {"skipped/not_finite": 2.0} and np.array_equal(policy.get(), before)
 
 
-def test_logits_that_are_not_finite_are_refused(policy: Policy) -> None:
-    """An adapter of finite entries can still overflow the numbers between its layers."""
+def test_non_finite_logits_are_rejected(policy: Policy) -> None:
+    """An adapter with finite weights can still overflow the activations."""
     policy.set(np.full(policy.layout.size, 1e30, dtype=np.float32))
     for temperature, seed in ((1.0, 3), (0.0, None)):
         with pytest.raises(LogitsNotFinite, match="logits are not finite"):
@@ -167,7 +167,7 @@ def test_logits_that_are_not_finite_are_refused(policy: Policy) -> None:
     assert report.figures == {"skipped/logits": 2.0}
 
 
-def test_an_adapter_that_is_not_finite_is_refused(policy: Policy) -> None:
+def test_a_non_finite_adapter_is_rejected(policy: Policy) -> None:
     policy.set(policy.initial(0))
     wrong = policy.get()
     wrong[[3, 5]] = math.inf, math.nan
@@ -177,9 +177,7 @@ def test_an_adapter_that_is_not_finite_is_refused(policy: Policy) -> None:
 
 
 @given(reward=st.floats(0, 1), samples=st.integers(2, 16), scale=st.sampled_from(["none", "group"]))
-def test_a_group_that_earned_the_same_has_no_advantage_at_all(
-    reward: float, samples: int, scale: str
-) -> None:
+def test_equal_rewards_give_exactly_zero_advantage(reward: float, samples: int, scale: str) -> None:
     rewards = torch.full((2, samples), reward)
     rewards[1, ::2] = float(np.nextafter(np.float32(reward), np.float32(1)))  # 0.1 + 0.2 and 0.3
     assert not group_advantages(rewards, scale).any()

@@ -1,4 +1,4 @@
-"""TRL's trainer as a learner: our loss and gradient are its own; it leaves policy and chance as they were."""
+"""TRL's trainer as a learner: its loss and gradient equal ours, and it leaves the policy and the RNGs unchanged."""
 
 from __future__ import annotations
 
@@ -131,7 +131,7 @@ def test_rewards_rise(base: Base) -> None:
     assert np.mean([r.reward for r in reports[-2:]]) > reports[0].reward + 0.05
 
 
-def test_moves_and_reports(base: Base) -> None:
+def test_training_moves_the_adapter_and_reports(base: Base) -> None:
     policy = _policy(base)
     start = policy.get()
     learner = _learner(policy, prompts=8, samples=4, learning_rate=3e-3)
@@ -144,7 +144,7 @@ def test_moves_and_reports(base: Base) -> None:
     assert learner.improve(9, 0).steps == 0
 
 
-def test_policy_model_and_chance_are_left_as_they_were(base: Base) -> None:
+def test_policy_model_and_rngs_are_left_unchanged(base: Base) -> None:
     policy = _policy(base, shift=0.05)
     tokens = torch.tensor([[5, 6, 7, 8]])
     with torch.no_grad():
@@ -213,7 +213,7 @@ def test_inner_epochs_reuse_the_samples(base: Base) -> None:
     assert report.tokens <= 3 * 16 * 10
 
 
-def test_state_is_that_of_our_learner(base: Base) -> None:
+def test_state_is_compatible_with_our_learner(base: Base) -> None:
     policy = _policy(base)
     learner = _learner(policy)
     learner.improve(0, 2)
@@ -247,7 +247,7 @@ def test_4_bit_adapter_stays_float32() -> None:
         ({"inner_epochs": 0}, "inner_epochs 0"),
     ],
 )
-def test_refused_settings(base: Base, setting: dict[str, object], message: str) -> None:
+def test_invalid_settings_are_rejected(base: Base, setting: dict[str, object], message: str) -> None:
     with pytest.raises(ValueError, match=message):
         _learner(_policy(base), **setting)
 

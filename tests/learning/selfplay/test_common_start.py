@@ -46,7 +46,7 @@ def built(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[int]]:
     yield seeds
 
 
-def test_it_is_built_once_and_differs_by_all_it_depends_on(tmp_path: Path, built: list[int]) -> None:
+def test_the_start_is_built_once_and_keyed_by_its_inputs(tmp_path: Path, built: list[int]) -> None:
     policy = Policy(load_base("tiny"), kind="lora", rank=4, alpha=8.0)
     mine = policy.initial(5) + np.float32(0.01)
     policy.set(mine)
@@ -71,7 +71,7 @@ def test_it_is_built_once_and_differs_by_all_it_depends_on(tmp_path: Path, built
     assert np.array_equal(first, again), "the same bits, whenever this machine builds it"
 
 
-def test_a_cache_that_holds_something_else_is_refused(tmp_path: Path) -> None:
+def test_a_corrupt_cache_is_rejected(tmp_path: Path) -> None:
     policy = Policy(load_base("tiny"), kind="lora", rank=4, alpha=8.0)
     common_start(policy, 0, TAUGHT, SETTINGS, cache=tmp_path)
     (folder,) = tmp_path.glob("start-*/")
@@ -80,7 +80,7 @@ def test_a_cache_that_holds_something_else_is_refused(tmp_path: Path) -> None:
         common_start(policy, 0, TAUGHT, SETTINGS, cache=tmp_path)
 
 
-def test_all_agents_begin_with_it_and_build_it_once(
+def test_all_agents_share_the_start_and_build_it_once(
     tmp_path: Path, built: list[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     recipe = load_recipe("default", FEW)
@@ -99,7 +99,7 @@ def test_all_agents_begin_with_it_and_build_it_once(
         agent.close()
 
 
-def test_given_tasks_begin_with_the_adapter_that_is_drawn(built: list[int]) -> None:
+def test_runs_without_self_play_begin_with_the_seeded_adapter(built: list[int]) -> None:
     for name in ("given_tasks", "gossip", "fedavg", "selfplay_smollm2"):
         assert start_name(load_recipe(name)) == ""
     recipe = load_recipe("given_tasks")

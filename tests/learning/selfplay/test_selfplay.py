@@ -1,4 +1,4 @@
-"""Self-play: what a proposal is and earns, what is trained, and that nothing given or reserved slips in."""
+"""Self-play: parsing and rewards of proposals, training, and the exclusion of given and reserved tasks."""
 
 from __future__ import annotations
 
@@ -91,7 +91,7 @@ def test_every_question_that_is_generated_can_be_proposed(
 @given(
     st.sampled_from(SYMBOLIC), st.integers(1, 7), st.text("abct059+-=<>", max_size=10) | st.text(max_size=8)
 )
-def test_what_is_read_is_a_question_of_that_difficulty(skill: SymbolicSkill, level: int, text: str) -> None:
+def test_a_parsed_proposal_has_the_requested_difficulty(skill: SymbolicSkill, level: int, text: str) -> None:
     if level not in skill.difficulties:
         return
     try:
@@ -103,7 +103,7 @@ def test_what_is_read_is_a_question_of_that_difficulty(skill: SymbolicSkill, lev
     assert int(task.answer) >= 0 if skill.name == "subtract" else task.answer
 
 
-def test_reasons() -> None:
+def test_invalid_proposals_name_their_reason() -> None:
     reverse = SYMBOLIC[0]
     for text, reason in (("abc", "out_of_bounds"), ("ab!d", "unparsable"), ("a" * 40, "too_long")):
         with pytest.raises(ProposalError) as refused:
@@ -111,7 +111,7 @@ def test_reasons() -> None:
         assert refused.value.reason == reason
 
 
-def test_a_task_of_another_difficulty_counts_where_the_recipe_says_so(tmp_path: Path) -> None:
+def test_relabelling_accepts_a_task_of_another_difficulty(tmp_path: Path) -> None:
     reverse = SYMBOLIC[0]
     memory, curriculum = Memory(tmp_path / "memory.sqlite", capacity=10), Curriculum(["reverse"], {}, 0)
     strict, lenient = (
@@ -126,7 +126,7 @@ def test_a_task_of_another_difficulty_counts_where_the_recipe_says_so(tmp_path: 
     memory.close()
 
 
-def test_a_proposal_earns_its_learnability_shared_among_duplicates() -> None:
+def test_a_proposals_reward_is_its_learnability_discounted_by_duplicates() -> None:
     a, b, c = (Task("reverse", f"<reverse>{text}=", text) for text in ("ab", "bc", "cd"))
     times = {a.prompt: 2, b.prompt: 1, c.prompt: 1}
     earned = proposal_rewards([a, a, b, None, c], {a.prompt: 0.5, b.prompt: 0.25}, times)
@@ -135,7 +135,7 @@ def test_a_proposal_earns_its_learnability_shared_among_duplicates() -> None:
     assert proposal_rewards([a], {a.prompt: 1.0}).tolist() == [0.0]
 
 
-def test_the_tally_sees_a_collapse() -> None:
+def test_proposal_stats_detect_a_collapse() -> None:
     wide, narrow = ProposalStats(5), ProposalStats(5)
     wide.proposed([Task(s, f"<{s}>a{i}=", "") for i, s in enumerate(("sort", "add", "max", "swap"))])
     narrow.proposed([Task("sort", "<sort>ab=", "", 2)] * 3 + [None])
@@ -177,7 +177,7 @@ def test_a_free_proposer_writes_the_request_as_well(base: Base) -> None:
     assert paid.tolist() == pytest.approx([0.375] * 3 + [-1.125]), "duplicates cost nothing: why it collapses"
 
 
-def test_a_free_proposer_needs_something_to_ask(base: Base) -> None:
+def test_a_free_proposer_needs_a_common_prompt_prefix(base: Base) -> None:
     with pytest.raises(SkillError, match="no common prefix"):
         free_prompt([SYMBOLIC[0], Shouted()], base.tokenizer)
 
@@ -340,7 +340,7 @@ def test_an_anchor_pulls_back_to_an_earlier_adapter(taught: Policy) -> None:
 
 
 def test_rows_of_an_anchored_step_are_chosen_where_the_model_is(base: Base) -> None:
-    """Another default device stands in for a GPU, on which an index made elsewhere is refused."""
+    """Another default device stands in for a GPU, on which an index made elsewhere is rejected."""
     gradient = PolicyGradient(fresh(base), SETTINGS)
     paid = torch.tensor([0.5, 0.0, -1.0, 0.5])
     scored = Scored(
@@ -351,7 +351,7 @@ def test_rows_of_an_anchored_step_are_chosen_where_the_model_is(base: Base) -> N
     assert torch.equal(batch.advantages, paid)
 
 
-def test_senseless_settings_are_refused(base: Base, tmp_path: Path) -> None:
+def test_invalid_settings_are_rejected(base: Base, tmp_path: Path) -> None:
     memory = Memory(tmp_path / "m.sqlite", capacity=10)
     with pytest.raises(ValueError, match="group 3"):
         SelfPlay(fresh(base), SYMBOLIC[:1], memory, SETTINGS, replace(PLAY, group=3), 0)

@@ -50,7 +50,7 @@ def test_answers_to_gsm8k_reach_their_number(policy: Policy) -> None:
 
 @pytest.mark.parametrize(("name", "tokens"), [("gsm8k", 64), ("hotpotqa", 100)])
 def test_some_proposals_are_tasks(policy: Policy, name: str, tokens: int) -> None:
-    """A few suffice: self-play rewards what is valid, and shows them as examples."""
+    """A few suffice: self-play rewards valid proposals and shows them as examples."""
     skill = SKILLS[name]
     assert isinstance(skill, ProposingSkill)
     valid = 0

@@ -1,4 +1,4 @@
-"""The curriculum: what it prefers, what it guarantees, and that a learner that follows it needs fewer samples."""
+"""The curriculum: its preferences, its guarantees and its sample efficiency."""
 
 from __future__ import annotations
 
@@ -35,13 +35,13 @@ def _shares(curriculum: Curriculum, draws: int = 4000) -> dict[Cell, float]:
 
 
 def test_learnability_is_the_share_of_mixed_groups() -> None:
-    """Under a uniform prior: nothing known is worth one half, and 3 of 8 groups 4 / 10."""
+    """Under a uniform prior, no evidence gives one half, and 3 of 8 groups give 4 / 10."""
     assert learnability(Counts(0, 0)) == 0.5
     assert learnability(Counts(64, 20, 8, 3)) == 0.4
     assert learnability(Counts(64, 32, 8, 0)) == 0.1, "half of it solved, but never half of a group"
 
 
-def test_it_prefers_what_is_solved_sometimes() -> None:
+def test_sometimes_solved_cells_are_preferred() -> None:
     counts = {
         ("max", 1): Counts(800, 800, 100, 0),
         ("min", 1): Counts(800, 400, 100, 100),
@@ -55,16 +55,17 @@ def test_it_prefers_what_is_solved_sometimes() -> None:
     assert shares["max", 1] + shares["max", 2] < 0.01
 
 
-def test_what_is_unknown_is_tried() -> None:
+def test_unknown_cells_are_explored() -> None:
     """All of "add" unknown, of "max" known to be far too hard: nearly all draws are of the unknown."""
     counts = {("max", 1): Counts(800, 0, 100, 0)}
     shares = _shares(Curriculum(["max", "add"], counts, 0, floor=0.0, by="cell"))
     assert shares["add", 1] > 0.95
 
 
-def test_skills_are_drawn_evenly_and_levels_by_worth() -> None:
-    """Of "add", level 1: 9 of 10 groups mixed, half of them repeated; 2: 4 of 10; 3: none of 8, one task solved.
-    Worth: (10 / 12)^2 / 4, (5 / 12)^2, (1 / 10)^2; the floor adds 0.1 / 3 of the skill."""
+def test_skills_are_drawn_evenly_and_levels_by_priority() -> None:
+    """Of "add", level 1: 9 of 10 groups mixed, half of them repeated; 2: 4 of 10; 3: none of 8, one task
+    solved. Priorities: (10 / 12)^2 / 4, (5 / 12)^2, (1 / 10)^2; the floor adds 0.1 / 3 of the skill.
+    """
     counts = {
         ("add", 1): Counts(160, 80, 10, 9),
         ("add", 2): Counts(80, 8, 10, 4),
@@ -84,7 +85,7 @@ def test_skills_are_drawn_evenly_and_levels_by_worth() -> None:
     assert [shares["add", level] for level in (1, 2, 3)] == pytest.approx(expected / 2, abs=0.02)
 
 
-def test_a_cell_pays_for_its_repetitions() -> None:
+def test_repetitions_lower_a_cells_priority() -> None:
     assert freshness(Counts(64, 9, 8, 1), 8) == 1.0, "eight groups of eight, each the first at its task"
     assert freshness(Counts(256, 9, 8, 1), 8) == 0.25, "each task four times in its round"
     assert freshness(Counts(0, 0), 8) == 1.0
@@ -174,7 +175,7 @@ def test_excluded_prompts_are_not_drawn() -> None:
         (lambda: Curriculum(["max"], {}, 0, mastery=1.0), "mastery = 1.0"),
     ],
 )
-def test_improper_arguments_are_refused(make: Callable[[], Curriculum], message: str) -> None:
+def test_invalid_arguments_are_rejected(make: Callable[[], Curriculum], message: str) -> None:
     with pytest.raises(ValueError, match=message):
         make()
 
@@ -223,7 +224,7 @@ def test_a_learner_that_follows_it_needs_fewer_samples() -> None:
     st.floats(0, 1),
     st.integers(1, len(SKILLS)),
 )
-def test_practice_follows_what_the_network_lacks_within_bounds(
+def test_practice_follows_the_networks_weaknesses_within_bounds(
     shared: dict[str, float], weight: float, owned: int
 ) -> None:
     own = SKILLS[:owned]
@@ -247,7 +248,7 @@ def test_practice_by_hand() -> None:
     )
 
 
-def test_skills_are_drawn_by_their_parts() -> None:
+def test_skills_are_drawn_by_their_emphasis() -> None:
     parts = {"reverse": 0.25, "sort": 0.75, "add": 2.0}
     curriculum = Curriculum(list(parts), {}, 0, emphasis=parts)
     rng = np.random.default_rng(0)
@@ -264,7 +265,7 @@ def test_skills_are_drawn_by_their_parts() -> None:
 def test_one_liar_moves_the_practice_within_its_bound(
     honest: list[tuple[float, ...]], lie: tuple[float, ...], weight: float
 ) -> None:
-    """Agent 0 has one of three skills; the last of its neighbours reports what it likes."""
+    """Agent 0 has one of three skills; the last of its neighbours reports arbitrary values."""
     skills = ["reverse", "sort", "add"]
 
     def heard(last: tuple[float, ...]) -> dict[str, float]:

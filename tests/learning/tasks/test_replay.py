@@ -69,12 +69,12 @@ def test_an_empty_memory_leaves_the_batch_fresh(tmp_path: Path) -> None:
     memory.close()
 
 
-def test_an_improper_share_is_refused(memory: Memory) -> None:
+def test_an_invalid_share_is_rejected(memory: Memory) -> None:
     with pytest.raises(ValueError, match="share = 1.1"):
         ReplaySampler(TaskSampler(["sort"], 0), stored(memory), 1.1, 0)
 
 
-def test_retrieval_brings_back_what_is_most_like_fresh_tasks(memory: Memory) -> None:
+def test_retrieval_returns_the_tasks_most_similar_to_fresh_ones(memory: Memory) -> None:
     recall = alike(memory, TaskSampler(["max"], 0))
     found = recall(np.random.default_rng(0), 6, 2, 0)
     fresh = TaskSampler(["max"], 0).sample(6, 2, 0)
@@ -84,7 +84,7 @@ def test_retrieval_brings_back_what_is_most_like_fresh_tasks(memory: Memory) -> 
     assert recall(np.random.default_rng(0), 0, 2, 0) == []
 
 
-def test_a_summary_brings_new_tasks_of_what_was_counted(memory: Memory) -> None:
+def test_a_summary_yields_new_tasks_of_the_counted_skills(memory: Memory) -> None:
     recall = renewed(memory.counts(), 0)
     found = recall(np.random.default_rng(0), 50, 2, 0)
     assert len(found) == 50 and {task.skill for task in found} == {"max"}

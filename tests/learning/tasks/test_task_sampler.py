@@ -86,7 +86,7 @@ class _Three:
         return float(completion == task.answer)
 
 
-def test_a_small_skill_says_what_it_lacks(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_small_skill_reports_too_few_held_out_prompts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(SKILLS, "three", _Three())
     assert [task.prompt for task in held_out(["three"], 1, 0)] == [_Three.prompts[0]]
     with pytest.raises(SkillError, match="'three' has only about 1 held-out prompts and 2 were asked for"):
@@ -100,7 +100,7 @@ def test_a_small_skill_says_what_it_lacks(monkeypatch: pytest.MonkeyPatch) -> No
     ("skills", "message"),
     [([], "at least one skill"), (["max", "max"], "named twice"), (["maxx"], "mean 'max'")],
 )
-def test_a_sampler_without_proper_skills_is_refused(skills: list[str], message: str) -> None:
+def test_a_sampler_without_valid_skills_is_rejected(skills: list[str], message: str) -> None:
     with pytest.raises(SkillError, match=message):
         TaskSampler(skills, 0)
 

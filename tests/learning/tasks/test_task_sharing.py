@@ -1,4 +1,4 @@
-"""What is taken from strangers and what is not, and which proposals are worth showing."""
+"""Validation of received tasks, and the choice of proposals to share."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def reason(offered: Proposal, skills: tuple[str, ...] = NAMES, known: tuple[str,
     return refused.value.reason
 
 
-def test_what_a_neighbour_wrote_is_read_with_the_answer_computed_here() -> None:
+def test_a_received_proposal_gets_a_locally_computed_answer() -> None:
     outcomes: Counter[str] = Counter()
 
     @examples(200)
@@ -59,7 +59,7 @@ def test_what_a_neighbour_wrote_is_read_with_the_answer_computed_here() -> None:
     assert outcomes["taken"] and outcomes["reserved"]
 
 
-def test_any_text_is_refused_by_name_or_a_task_with_its_own_answer() -> None:
+def test_any_text_is_rejected_by_name_or_parsed_with_a_local_answer() -> None:
     outcomes: Counter[str] = Counter()
 
     @examples(300)
@@ -110,7 +110,7 @@ def test_poisoned_tasks(skill: str, difficulty: int, text: str, said: str | None
     assert reason(proposal(skill, difficulty, text)) == said
 
 
-def test_code_is_run_here() -> None:
+def test_received_code_is_executed_locally() -> None:
     task = accept(proposal("code_deduction", 1, "def f(x): return x + 4  # f(5)"), NAMES, ())
     assert task.answer == "9" and task.origin == "received"
     forbidden = proposal("code_deduction", 1, "def f(x): return open(x)  # f(5)")
@@ -133,7 +133,7 @@ class Mute:
     generate, verify = SYMBOLIC[0].generate, SYMBOLIC[0].verify
 
 
-def test_a_skill_that_says_nothing_of_its_answers_takes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_skill_that_cannot_compute_answers_accepts_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     not_computed = {"gsm8k", "gsm_symbolic", "hotpotqa", "nq", "openqa", "text2sql", "spider_sample"}
     assert {name for name in NAMES if not can_be_shared(name)} == not_computed
     monkeypatch.setitem(SKILLS, "silent", Silent())
