@@ -29,7 +29,7 @@ from symphony_fl.tracking.tracker import Tracker
 
 METRIC_NAME = re.compile(r"[a-z_]+(/[A-Za-z0-9_.-]+)?")
 MAX_METRICS = 1000  # per reply
-# Next to the progress bar.
+# The metrics shown next to the progress bar.
 SHOWN = {"reward": "reward/local", "accuracy": "accuracy/mean", "sent": "bytes/sent"}
 DIRECT, FALLBACK = "direct/", "fallback/"  # `clients/transport/peer_to_peer.py`
 MAX_DIRECT = 1 << 40  # most bytes that an agent may report from one sender at once

@@ -156,10 +156,8 @@ def _check_running(process: subprocess.Popen[bytes], log: Path) -> None:
     if code is None:
         return
     lines = log.read_text(errors="replace").strip().splitlines() if code >= 0 else []
-    is_own_error = len(lines) > 0 and lines[-1].startswith(
-        "Error: "
-    )  # our programs report errors in one line
-    reason = lines[-1].removeprefix("Error: ") if is_own_error else " ".join(lines[-3:])
+    is_ours = len(lines) > 0 and lines[-1].startswith("Error: ")  # our programs report errors in one line
+    reason = lines[-1].removeprefix("Error: ") if is_ours else " ".join(lines[-3:])
     raise LaunchError(f"Flower's SuperLink {how_ended(code)}" + (f": {reason}" if reason else ""))
 
 

@@ -82,9 +82,8 @@ def diversity(scores_NS: np.ndarray) -> float:
     if max_divergence == 0:
         return 0.0
     mixture_entropy = _compute_entropy(profiles_NS.mean(axis=0, keepdims=True))[0]
-    return float(
-        np.clip((mixture_entropy - _compute_entropy(profiles_NS).mean()) / max_divergence, 0.0, 1.0)
-    )  # rounding
+    # Clip rounding errors.
+    return float(np.clip((mixture_entropy - _compute_entropy(profiles_NS).mean()) / max_divergence, 0.0, 1.0))
 
 
 def _compute_profiles(scores_NS: np.ndarray) -> np.ndarray:

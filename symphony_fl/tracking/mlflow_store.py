@@ -230,9 +230,7 @@ def make_store(uri: str) -> None:
         if file.exists():
             return
         staging = file.with_name(f".{file.name}.new")
-        for leftover in file.parent.glob(
-            f"{staging.name}*"
-        ):  # by a process that was killed, with its journal
+        for leftover in file.parent.glob(f"{staging.name}*"):  # from a killed process, with its journal
             leftover.unlink()
         MlflowClient(tracking_uri=f"{SQLITE}{staging}").search_experiments(max_results=1)
         staging.rename(file)
