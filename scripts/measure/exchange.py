@@ -22,7 +22,8 @@ from symphony_fl.training.plan import TrainRequest, plan_training
 
 MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
 COMMON = "limits.threads=1 limits.at_once=1 tracking.plots=false tracking.agents=false"
-SNIPS_JOB = "rounds=10 selfplay=none reward=local learner.prompts=1 learner.samples=2 tasks.validation=0 tasks.order=random"
+SNIPS_JOB = "rounds=10 selfplay=none reward=local learner.prompts=1 learner.samples=2"
+SNIPS_JOB += " tasks.validation=0 tasks.order=random"
 _HIGH_RATE = "learner.learning_rate=5e-3"  # for exchanges without an outer step
 _TREE = "exchange.rule=tree exchange.selection=dense"
 SNIPS = {
