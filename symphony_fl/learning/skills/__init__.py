@@ -1,4 +1,4 @@
-"""The skills: what an agent can be asked, and how an answer is checked. No torch below this line.
+"""Skills: task generators and answer verifiers. This package does not import torch.
 
 base.py           Task, the Skill protocol
 arithmetic.py     few-shot arithmetic for pretrained models; few_shot.py: the form; arithmetic_shots.py: for proposers
@@ -6,9 +6,9 @@ programs/         outputs, inputs and programs of small functions
 sql/              questions about a database
 datasets/         GSM8K, HotpotQA, Natural Questions and other rows
 questions.py      questions in plain lines; proposals.py: tasks that a model writes
-requested.py      the task of a question that a person asks
+requested.py      a user's question as a task
 expressions.py    arithmetic evaluated exactly; metrics.py: how answers are compared; numbers.py: the number in one
-text.py           where the answer is in what a model wrote; requested.py: a person's question as a task
+text.py           extraction of answers from completions, and of questions from prompts
 answers.py        answer extraction and metrics of rows; structured.py: JSON and tool calls
 normalization.py  text as `match` and `f1` compare it; corruptions.py: wrong answers that test a metric
 reward_functions.py   TRL reward functions; reward_source.py: saving a callable as a file
@@ -60,7 +60,7 @@ _INSTALLED: dict[str, Source] = {}  # skills of this process whose rows are not 
 
 
 def get_skill(name: str) -> Skill:
-    """The skill of that short name.
+    """Return the skill with this name.
 
     Raises
     ------
@@ -75,12 +75,12 @@ def get_skill(name: str) -> Skill:
 
 
 def install_registered() -> None:
-    """From here on, ``get_skill`` gives the skills of plug-ins too.
+    """Make the skills of plug-ins available to ``get_skill``.
 
     Raises
     ------
     SkillError
-        A plug-in's skill lacks what every skill has, or has the name of another one.
+        A plug-in's skill lacks a member of `Skill`, or its name is taken.
     """
     for name, (skill, provider) in registry.items("skills").items():
         if provider == registry.OWN:
@@ -93,7 +93,7 @@ def install_registered() -> None:
 
 
 def install_prompts(skills: Sequence[PromptAnswer]) -> None:
-    """From here on, in this process, ``get_skill`` gives these skills of rows, in place of earlier rows.
+    """Register row-based skills in this process, replacing earlier ones of the same names.
 
     Raises
     ------
@@ -107,9 +107,9 @@ def install_prompts(skills: Sequence[PromptAnswer]) -> None:
 
 
 def install_rows(entries: Sequence[str], skills: Sequence[str]) -> None:
-    """From here on, in this process, ``get_skill`` gives these skills with the rows that the entries name.
+    """Load the datasets that ``entries`` name into their skills, for this process.
 
-    Called for every recipe before its tasks are drawn, also for one without entries; the same call again does
+    Called for every recipe before its tasks are drawn, even if it names no dataset; the same call again does
     nothing. Skills are looked up by name wherever tasks are drawn or judged, so a name means one set of rows for as
     long as the process lives.
 

@@ -74,26 +74,25 @@ def _draw(rng: np.random.Generator, numbers: range) -> int:
     return int(rng.integers(numbers[0], numbers[-1] + 1))
 
 
-def _of_digits(digits: int) -> range:
-    """The positive numbers of that many digits."""
+def _get_digit_range(digits: int) -> range:
     return range(10 ** (digits - 1), 10**digits)
 
 
-def _read(form: re.Pattern[str], question: str) -> tuple[str, ...]:
-    """The groups of a question of that form.
+def _match_question(form: re.Pattern[str], question: str) -> tuple[str, ...]:
+    """Return the groups of a question that matches the pattern.
 
     Raises
     ------
     ProposalError
-        It is of another form.
+        The question does not match.
     """
-    found = form.fullmatch(question)
-    if found is None:
+    match = form.fullmatch(question)
+    if match is None:
         raise ProposalError("unparsable", f"{question[:60]!r} does not match the pattern {form.pattern!r}")
-    return found.groups(default="")
+    return match.groups(default="")
 
 
-def _require(number: int, allowed: range) -> None:
+def _check_range(number: int, allowed: range) -> None:
     if number not in allowed:
         raise ProposalError("out_of_bounds", f"{number} is outside {allowed[0]}..{allowed[-1]}")
 
@@ -104,16 +103,16 @@ def _draw_addition(rng: np.random.Generator, difficulty: int) -> str:
 
 
 def _solve_addition(question: str, difficulty: int) -> str:
-    numbers = [int(digits) for digits in _read(_SUM, question)]
-    for number, allowed in zip(numbers, _PROPOSED_ADDENDS[difficulty], strict=True):
-        _require(number, allowed)
+    numbers = [int(digits) for digits in _match_question(_SUM, question)]
+    for addend, allowed in zip(numbers, _PROPOSED_ADDENDS[difficulty], strict=True):
+        _check_range(addend, allowed)
     return str(sum(numbers))
 
 
 def _draw_pair(rng: np.random.Generator, digits: int) -> str:
-    """Two different numbers of that many digits."""
-    a = _draw(rng, _of_digits(digits))
-    b = _draw(rng, _of_digits(digits))
+    """Draw two distinct numbers with this many digits."""
+    a = _draw(rng, _get_digit_range(digits))
+    b = _draw(rng, _get_digit_range(digits))
     return f"{a} or {b}?" if a != b else _draw_pair(rng, digits)
 
 
@@ -126,31 +125,31 @@ def _solve_smaller(question: str, difficulty: int) -> str:
 
 
 def _read_pair(question: str, digits: int) -> tuple[int, int]:
-    a, b = (int(number) for number in _read(_PAIR, question))
-    _require(max(a, b), _of_digits(digits))
+    a, b = (int(group) for group in _match_question(_PAIR, question))
+    _check_range(max(a, b), _get_digit_range(digits))
     if a == b:
         raise ProposalError("trivial", f"compares {a} with itself")
     return a, b
 
 
 def _draw_next_number(rng: np.random.Generator, difficulty: int) -> str:
-    return f"{_draw(rng, _of_digits(difficulty + 1))}?"
+    return f"{_draw(rng, _get_digit_range(difficulty + 1))}?"
 
 
 def _solve_next_number(question: str, difficulty: int) -> str:
-    (number,) = _read(_AFTER, question)
-    _require(int(number), _of_digits(difficulty + 1))
-    return str(int(number) + 1)
+    (digits,) = _match_question(_AFTER, question)
+    _check_range(int(digits), _get_digit_range(difficulty + 1))
+    return str(int(digits) + 1)
 
 
 def _draw_first_letter(rng: np.random.Generator, difficulty: int) -> str:
-    """A made-up word of alternating consonants and vowels."""
-    letters = [str(rng.choice(_VOWELS if place % 2 else _ONSETS)) for place in range(difficulty)]
+    """Draw a pseudo-word of alternating consonants and vowels."""
+    letters = [str(rng.choice(_VOWELS if index % 2 else _ONSETS)) for index in range(difficulty)]
     return "".join(letters)
 
 
 def _solve_first_letter(question: str, difficulty: int) -> str:
-    (word,) = _read(_WORD, question)
+    (word,) = _match_question(_WORD, question)
     if len(word) != difficulty:
         raise ProposalError("out_of_bounds", f"{word!r} has {len(word)} letters, not {difficulty}")
     return word[0]
@@ -166,14 +165,14 @@ def _draw_word_problem(rng: np.random.Generator, difficulty: int) -> str:
 
 
 def _solve_word_problem(question: str, difficulty: int) -> str:
-    had, verb, changed, more = _read(_STORY, question)
+    had, verb, changed, more = _match_question(_STORY, question)
     a, b, adds = int(had), int(changed), verb in _PROPOSED_MORE
     if not adds and (more or verb not in _PROPOSED_LESS):
         raise ProposalError("unparsable", f"'{verb} {changed}{more}' is not a known addition or subtraction")
     if adds == (difficulty == 2):
         raise ProposalError("out_of_bounds", f"{verb!r} is not allowed at difficulty {difficulty}")
-    _require(a, _PROPOSED_HAD[difficulty])
-    _require(b, _CHANGED)
+    _check_range(a, _PROPOSED_HAD[difficulty])
+    _check_range(b, _CHANGED)
     if b > a and not adds:
         raise ProposalError("out_of_bounds", f"cannot subtract {b} from {a}")
     return str(a + b if adds else a - b)

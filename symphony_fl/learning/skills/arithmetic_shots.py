@@ -1,4 +1,4 @@
-"""What the proposer of an arithmetic skill is shown: questions of one difficulty, and the words before each.
+"""Few-shot examples for proposing arithmetic tasks: questions by difficulty, and their prefix.
 
 Plain numbers and the commonest names, many of them, keep a small model to the form. Valid questions of
 SmolLM2-135M-Instruct out of 32 per skill, at temperature 1: addition 22, larger 22, smaller 22, next_number 24,

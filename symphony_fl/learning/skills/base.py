@@ -23,7 +23,7 @@ def is_reserved(prompt: str) -> bool:
 
 
 class SkillError(ValueError):
-    """A skill was asked for something it does not have (an unknown name, a difficulty out of range)."""
+    """An invalid request to a skill, such as an unknown name or a difficulty out of range."""
 
 
 ProposalReason = Literal[
@@ -32,12 +32,12 @@ ProposalReason = Literal[
 
 
 class ProposalError(SkillError):
-    """A proposed task is no task. ``reason`` is short enough to be counted by:
+    """A proposed task is invalid. ``reason`` is a short label for counting:
 
-    unparsable         it has not the form that was asked for
+    unparsable         it does not have the requested format
     too_long           it, or its answer, exceeds the skill's length limit
     out_of_bounds      well formed, but not of this difficulty
-    refused            it uses what the executor forbids
+    refused            it uses a construct that the executor forbids
     executor           the executor ran it and found no answer: an exception, a time or memory limit
     non_deterministic  two runs gave two answers
     trivial            its answer does not depend on the question
@@ -77,7 +77,7 @@ class After:
 
 
 Stop = str | After
-"""What ends a text that a model writes, and is no part of it; never empty."""
+"""A non-empty string that ends a completion and is removed from it."""
 
 
 class Skill(Protocol):
@@ -117,7 +117,7 @@ class ChatSkill(Skill, Protocol):
     """A skill that can be asked as a chat."""
 
     def chat(self, task: Task) -> list[dict[str, str]]:
-        """The same task as messages (``role``, ``content``) for an instruction-tuned model's chat template."""
+        """Return the task as messages (``role``, ``content``) for a chat template."""
         ...
 
 
@@ -138,7 +138,7 @@ class ProposingSkill(ChatSkill, Protocol):
     def proposal_tokens(self) -> int: ...
 
     def propose_prompt(self, examples: Sequence[Task], difficulty: int) -> str:
-        """The text with which a model is asked for a new task of this difficulty, after the given examples.
+        """Return the prompt that requests a new task of this difficulty, after the given examples.
 
         Raises
         ------
@@ -148,30 +148,30 @@ class ProposingSkill(ChatSkill, Protocol):
         ...
 
     def parse_proposal(self, text: str, difficulty: int) -> Task:
-        """The task in a model's completion of ``propose_prompt``, its answer computed by the skill's own executor.
+        """Parse a completion of ``propose_prompt`` into a task, whose answer the skill's executor computes.
 
         ``origin`` is "proposed". The text is untrusted.
 
         Raises
         ------
         ProposalError
-            It is no valid task of this difficulty; ``reason`` says why.
+            It is not a valid task of this difficulty; ``reason`` says why.
         """
         ...
 
 
 @runtime_checkable
 class TeachableSkill(ProposingSkill, Protocol):
-    """A skill whose form of proposals a model can be taught by examples, where it would not find it by itself."""
+    """A skill whose proposal format can be taught by demonstration, for models that do not discover it."""
 
     def proposal_of(self, task: Task) -> str:
-        """What a model would write to propose this task: `parse_proposal` reads it back."""
+        """Return the completion that proposes this task: the inverse of `parse_proposal`."""
         ...
 
 
 @runtime_checkable
 class ComputingSkill(ProposingSkill, Protocol):
-    """A skill that says whether it takes tasks from strangers: see `computes_answer`."""
+    """A skill that declares whether it accepts tasks from untrusted sources; see `computes_answer`."""
 
     @property
     def computes_answer(self) -> bool:
@@ -186,12 +186,12 @@ class ExecutingSkill(ProposingSkill, Protocol):
     """A skill whose proposals are programs that must be run, which takes time."""
 
     def parse_within(self, text: str, difficulty: int, allowance: Allowance) -> Task:
-        """As `parse_proposal`, within what is left of the allowance, and charged to it."""
+        """Parse as `parse_proposal` does, within the remaining time allowance, and charge the time to it."""
         ...
 
 
 def draw_difficulty(rng: np.random.Generator, levels: range, difficulty: int | None, skill: str) -> int:
-    """The given difficulty, checked, or one drawn uniformly from ``levels``.
+    """Validate and return the given difficulty, or draw one uniformly from ``levels``.
 
     Raises
     ------
@@ -205,7 +205,7 @@ def draw_difficulty(rng: np.random.Generator, levels: range, difficulty: int | N
 
 
 def check_difficulty(levels: range, difficulty: int, skill: str) -> None:
-    """Raises SkillError unless the difficulty is one of ``levels``."""
+    """Raise SkillError unless the difficulty is one of ``levels``."""
     if difficulty not in levels:
         raise SkillError(f"skill {skill!r}: difficulty {difficulty} is outside {levels[0]}..{levels[-1]}")
 

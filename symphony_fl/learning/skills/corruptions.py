@@ -19,8 +19,8 @@ def corrupt_answer(metric: str, answer: str) -> dict[str, str]:
         text = find_marked_answer(text) or text
     numbers = list(_NUMBER.finditer(text))
     variants = {}
-    if number := next((number for number in numbers if number[2].strip("0.,")), None):
-        before, sign, digits, after = text[: number.start()], number[1], number[2], text[number.end() :]
+    if match := next((match for match in numbers if match[2].strip("0.,")), None):
+        before, sign, digits, after = text[: match.start()], match[1], match[2], text[match.end() :]
         variants["a changed digit"] = f"{before}{sign}{int(digits[0]) % 9 + 1}{digits[1:]}{after}"
         variants["a flipped sign"] = f"{before}{'' if sign else '-'}{digits}{after}"
     if _DECIMAL_SEPARATOR.search(text):

@@ -15,7 +15,7 @@ _SIGNS = str.maketrans({"×": "*", "÷": "/", "−": "-"})
 
 
 def evaluate(expression: str) -> tuple[Fraction, int]:
-    """The exact value, and how many operations (+ - * /) it takes. ``"(12 + 5) * 2"`` gives ``(34, 2)``.
+    """Return the exact value and the number of operations (+ - * /): ``(34, 2)`` for ``"(12 + 5) * 2"``.
 
     Decimals are read as written (0.1 is one tenth) and thousands separators are dropped.
 
@@ -37,22 +37,22 @@ def evaluate(expression: str) -> tuple[Fraction, int]:
         tree = ast.parse(text, mode="eval").body
     except SyntaxError:
         raise ProposalError("unparsable", f"bad expression: {text!r} is not arithmetic") from None
-    return _value(tree, text), sum(isinstance(node, ast.BinOp) for node in ast.walk(tree))
+    return _evaluate_node(tree, text), sum(isinstance(node, ast.BinOp) for node in ast.walk(tree))
 
 
-def _value(node: ast.expr, text: str) -> Fraction:
+def _evaluate_node(node: ast.expr, text: str) -> Fraction:
     match node:
         case ast.Constant(value=int() | float()):
             # From the text: the parsed float has already lost the decimals that were written.
             return Fraction(str(ast.get_source_segment(text, node)))
         case ast.UnaryOp(op=ast.USub(), operand=operand):
-            return -_value(operand, text)
+            return -_evaluate_node(operand, text)
         case ast.BinOp(left=left, op=op, right=right):
-            return _apply(op, _value(left, text), _value(right, text), text)
+            return _apply_operator(op, _evaluate_node(left, text), _evaluate_node(right, text), text)
     raise ProposalError("unparsable", f"bad expression: {text!r} uses more than + - * / and brackets")
 
 
-def _apply(op: ast.operator, left: Fraction, right: Fraction, text: str) -> Fraction:
+def _apply_operator(op: ast.operator, left: Fraction, right: Fraction, text: str) -> Fraction:
     match op:
         case ast.Add():
             return left + right

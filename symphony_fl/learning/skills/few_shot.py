@@ -42,12 +42,12 @@ class FewShotSkill:
     Attributes
     ----------
     draw : (rng, difficulty) to a question.
-    solve : (question, difficulty) to its answer; raises ProposalError for what ``draw`` could not have written in
-        form and bounds.
+    solve : (question, difficulty) to its answer; raises ProposalError if the question violates the format or bounds
+        of ``draw``.
     examples : of answering, before every question.
-    frame : what stands before and behind a question in its prompt.
-    shots : what a proposer is shown, by difficulty.
-    instruction : what a chat model is told.
+    frame : the text before and after a question in its prompt.
+    shots : the proposer's examples, by difficulty.
+    instruction : the instruction for chat models.
     answer_form : must match a whole line; its group is the answer.
     """
 
@@ -74,12 +74,12 @@ class FewShotSkill:
         return self._task(self.draw(rng, level), level, "generated")
 
     def verify(self, task: Task, completion: str) -> float:
-        """1 if the completion's first line gives exactly the answer (a letter in either case), else 0."""
-        found = self.answer_form.fullmatch(first_line(completion))
-        return float(found is not None and found.group(1).lower() == task.answer)
+        """Return 1 if the completion's first line is exactly the answer (a letter in either case), else 0."""
+        match = self.answer_form.fullmatch(first_line(completion))
+        return float(match is not None and match.group(1).lower() == task.answer)
 
     def propose_prompt(self, examples: Sequence[Task], difficulty: int) -> str:
-        """Questions of this difficulty, one a line, examples (those of it) before the last shot.
+        """List questions of this difficulty, one per line, with matching examples before the last shot.
 
         Raises
         ------
@@ -87,14 +87,14 @@ class FewShotSkill:
             An example of another skill, or a difficulty out of range.
         """
         check_difficulty(self.difficulties, difficulty, self.name)
-        known = [(self._question(task), task.difficulty) for task in examples]
+        example_questions = [(self._question(task), task.difficulty) for task in examples]
         lead = self.shots[difficulty].lead
         *shots, last = self.shots[difficulty].questions
-        shown = [*shots, *(question for question, level in known if level == difficulty), last]
+        shown = [*shots, *(question for question, level in example_questions if level == difficulty), last]
         return "".join(f"{lead} {question}\n" for question in shown) + lead
 
     def proposal_of(self, task: Task) -> str:
-        """The question alone, with the space before it, which belongs to a model's next token.
+        """Return the question with a leading space, which belongs to the model's next token.
 
         Raises
         ------
@@ -104,12 +104,12 @@ class FewShotSkill:
         return f" {self._question(task)}"
 
     def parse_proposal(self, text: str, difficulty: int) -> Task:
-        """The task of the question on the first line; the rest is not read.
+        """Parse the first line as a question and return its task.
 
         Raises
         ------
         ProposalError
-            It is no question of this skill and difficulty.
+            It is not a question of this skill and difficulty.
         SkillError
             A difficulty out of range.
         """
@@ -121,7 +121,7 @@ class FewShotSkill:
         return self._task(line, difficulty, "proposed")
 
     def chat(self, task: Task) -> list[dict[str, str]]:
-        """The question as a message, without the few-shot examples.
+        """Return the question as a message, without the few-shot examples.
 
         Raises
         ------

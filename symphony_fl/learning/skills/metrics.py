@@ -60,8 +60,8 @@ def normalise_answer(text: str) -> str:
     return drop_articles(normalize_text(text))
 
 
-def _normalised(prediction: str, gold: str) -> tuple[str, str]:
-    """Both as they are compared: by the first form that leaves something of the gold answer."""
+def _normalise_pair(prediction: str, gold: str) -> tuple[str, str]:
+    """Apply to both texts the first normalisation that leaves the gold answer non-empty."""
     for form in (normalise_answer, normalize_text):
         if form(gold):
             return form(prediction), form(gold)
@@ -69,18 +69,18 @@ def _normalised(prediction: str, gold: str) -> tuple[str, str]:
 
 
 def exact_match(prediction: str, golds: Sequence[str]) -> float:
-    """1 if the prediction equals one of the accepted answers after normalisation, else 0; an empty one equals none."""
-    pairs = (_normalised(prediction, gold) for gold in golds)
-    return float(any(said == meant != "" for said, meant in pairs))
+    """Return 1 if the normalised prediction is non-empty and equals an accepted answer, else 0."""
+    pairs = (_normalise_pair(prediction, gold) for gold in golds)
+    return float(any(predicted == expected != "" for predicted, expected in pairs))
 
 
 def f1(prediction: str, golds: Sequence[str]) -> float:
-    """Harmonic mean of precision and recall over normalised words, with multiplicity; the best of the golds."""
+    """Return the best F1 against any gold answer, over normalised words with multiplicity."""
     return max((_f1(prediction, gold) for gold in golds), default=0.0)
 
 
 def _f1(prediction: str, gold: str) -> float:
-    predicted, expected = _normalised(prediction, gold)
+    predicted, expected = _normalise_pair(prediction, gold)
     return overlap_f1(predicted.split(), expected.split())
 
 
@@ -91,19 +91,19 @@ def overlap_f1(predicted: Collection[str], expected: Collection[str]) -> float:
 
 
 def gsm8k_answer(text: str) -> str | None:
-    r"""The number after the first ``####``, without thousands separators; ``None`` if there is none.
+    r"""Return the number after the first ``####`` without thousands separators, or None.
 
     ``"5 + 4 = 9\\n#### 1,009."`` gives ``"1009"``.
     """
-    found = _GSM8K.search(text)
-    return found.group(1).replace(",", "").rstrip(".") if found else None
+    match = _GSM8K.search(text)
+    return match.group(1).replace(",", "").rstrip(".") if match else None
 
 
 def math_equal(gold: str, answer: str) -> bool:
-    r"""Whether math-verify holds the two expressions (plain or LaTeX) for equal: ``\\frac{1}{2}`` and ``0.5``.
+    r"""Return whether math-verify finds two plain or LaTeX expressions equal: ``\\frac{1}{2}`` and ``0.5``.
 
     Its timeouts are signals, which work in a main thread only, while agents may run in others. So they are off, and
-    what could run for long (high powers, factorials, sums, long texts) is refused beforehand: not equal.
+    potentially slow inputs (high powers, factorials, sums, long texts) count as unequal.
     """
     if gold.split() == answer.split():
         return True
@@ -119,7 +119,7 @@ def math_equal(gold: str, answer: str) -> bool:
 
 
 def _is_harmless(text: str) -> bool:
-    """Short, made of known signs, and with powers so low that neither numbers nor expanded polynomials explode."""
+    """Check length, symbols and powers, so that neither numbers nor expanded polynomials explode."""
     if len(text) > LONGEST_EXPRESSION or not _HARMLESS.fullmatch(text) or _SCIENTIFIC.search(text):
         return False
     if not _COMMANDS.issuperset(_COMMAND.findall(text)):
@@ -137,5 +137,5 @@ def _as_latex(text: str) -> str:
 
 
 def first_line(completion: str) -> str:
-    """The first line of the answer, stripped: a few-shot answer ends with its line."""
+    """Return the stripped first line, where a few-shot answer ends."""
     return without_thoughts(completion).partition("\n")[0].strip()

@@ -10,7 +10,7 @@ GSM8K's published pattern takes the digits behind ``####`` and drops the rest: `
     1,200   1{,}200                                  1200, as published: commas are dropped wherever they are
     5/6   \frac{5}{6}                                five sixths
     2e3   2k   2 thousand                            2000
-    5 (or 3 + 2)                                     5: what stands in brackets behind it is a remark
+    5 (or 3 + 2)                                     5: trailing brackets hold a remark
     5 or 6   5 + 6   5:30   5²   5**2   5 1/2        nothing: more than one number
 
 Values are exact fractions; a number has at most `LONGEST` characters.
@@ -44,15 +44,15 @@ _CURRENCIES = re.compile(r"[$€£¥₹]+")
 
 
 def read_number(text: str) -> Fraction | None:
-    """The number that a line states; None where it does not begin with one, or states several."""
-    found = _read(text)
-    return None if found is None else found[0]
+    """Return the number that starts a line; None if there is none, or if the line has several."""
+    parsed = _split_number(text)
+    return None if parsed is None else parsed[0]
 
 
 def read_lone_number(text: str) -> Fraction | None:
-    """The same, only where the line holds nothing else: no unit and no remark."""
-    found = _read(text)
-    return None if found is None or found[1].strip(" .%$") else found[0]
+    """Return the number on a line that holds nothing else, not even a unit or a remark."""
+    parsed = _split_number(text)
+    return None if parsed is None or parsed[1].strip(" .%$") else parsed[0]
 
 
 def read_last_number(text: str) -> Fraction | None:
@@ -61,11 +61,11 @@ def read_last_number(text: str) -> Fraction | None:
     plain = _HYPHEN.sub(";", " ".join(_strip_markup(line).split()))
     plain = _CURRENCIES.sub("$", plain)
     numbers = [
-        number for number in _NUMBER.finditer(plain) if not _UNIT_END.match(plain, number.start("digits"))
+        match for match in _NUMBER.finditer(plain) if not _UNIT_END.match(plain, match.start("digits"))
     ]
     if not numbers or len(numbers[-1][0]) > LONGEST:
         return None
-    return _value(numbers[-1], sys.float_info.max_10_exp)
+    return _evaluate_match(numbers[-1], sys.float_info.max_10_exp)
 
 
 def _strip_markup(text: str) -> str:
@@ -73,35 +73,35 @@ def _strip_markup(text: str) -> str:
     return _MARKUP.sub(" ", _FRACTION.sub(r"\1/\2", plain))
 
 
-def _read(text: str) -> tuple[Fraction, str] | None:
-    """The number and what follows it."""
+def _split_number(text: str) -> tuple[Fraction, str] | None:
+    """Return the leading number and the remaining text."""
     if len(text) > LONGEST:
         return None
     plain = _strip_markup(text).lstrip(" =:([")
-    found = _NUMBER.match(plain)
-    if found is None or (found["sign"] and found["inner"]):
+    match = _NUMBER.match(plain)
+    if match is None or (match["sign"] and match["inner"]):
         return None
-    rest = plain[found.end() :]
+    rest = plain[match.end() :]
     if rest[:1].isnumeric() or _MORE.search(_REMARK.sub("", rest)):
         return None
-    value = _value(found)
+    value = _evaluate_match(match)
     return None if value is None else (value, rest)
 
 
-def _value(found: re.Match[str], largest_power: int = _LARGEST_POWER) -> Fraction | None:
-    value = _fraction(found["digits"])
-    if found["below"] is not None:
-        below = _fraction(found["below"])
-        if below == 0:
+def _evaluate_match(match: re.Match[str], largest_power: int = _LARGEST_POWER) -> Fraction | None:
+    value = _parse_fraction(match["digits"])
+    if match["below"] is not None:
+        denominator = _parse_fraction(match["below"])
+        if denominator == 0:
             return None
-        value /= below
-    if found["power"] is not None:
-        if abs(int(found["power"])) > largest_power:
+        value /= denominator
+    if match["power"] is not None:
+        if abs(int(match["power"])) > largest_power:
             return None
-        value *= Fraction(10) ** int(found["power"])
-    value *= _FACTORS.get((found["short"] or found["word"] or "").lower(), 1)
-    return -value if "-" in (found["sign"], found["inner"]) else value
+        value *= Fraction(10) ** int(match["power"])
+    value *= _FACTORS.get((match["short"] or match["word"] or "").lower(), 1)
+    return -value if "-" in (match["sign"], match["inner"]) else value
 
 
-def _fraction(digits: str) -> Fraction:
+def _parse_fraction(digits: str) -> Fraction:
     return Fraction(digits.replace(",", "").rstrip("."))

@@ -35,22 +35,22 @@ class Proposals(Protocol):
     def tokens(self) -> int: ...
 
     def prompt(self, examples: Sequence[tuple[str, str]], difficulty: int) -> str:
-        """What the model continues; ``examples`` are (question, answer) of known tasks."""
+        """Return the proposal prompt; ``examples`` are the (question, answer) pairs of known tasks."""
         ...
 
     def parse(self, text: str, difficulty: int) -> tuple[str, str]:
-        """(question, answer) of one proposal; the answer is what the family's executor found, or confirmed.
+        """Parse a proposal into (question, answer). The family's executor computes or confirms the answer.
 
         Raises
         ------
         ProposalError
-            The text is no task of that difficulty.
+            The text is not a task of that difficulty.
         """
         ...
 
 
 def read_fields(text: str, labels: Sequence[str]) -> list[str]:
-    """The contents of the labelled lines, in the order of ``labels``, each one line and not empty.
+    """Return the non-empty, single-line contents of the labelled lines, in the order of ``labels``.
 
     Raises
     ------
@@ -68,8 +68,8 @@ def read_fields(text: str, labels: Sequence[str]) -> list[str]:
         raise ProposalError("unparsable", f"missing line: {len(lines)} lines, expected {', '.join(labels)}")
     contents = []
     for label, line in zip(labels, lines, strict=False):
-        found, colon, content = line.strip().partition(":")
-        if not colon or found != label:
+        prefix, colon, content = line.strip().partition(":")
+        if not colon or prefix != label:
             raise ProposalError("unparsable", f"missing line: expected {label!r}: got {line[:40]!r}")
         if not content.strip():
             raise ProposalError("unparsable", f"empty line: nothing follows {label!r}")
@@ -78,10 +78,10 @@ def read_fields(text: str, labels: Sequence[str]) -> list[str]:
 
 
 def check_question(question: str) -> None:
-    """Raises ProposalError unless it ends with its only question mark."""
+    """Raise ProposalError unless the question has three or more words and ends with its only question mark."""
     if question.count("?") != 1 or not question.endswith("?") or len(question.split()) < 3:
-        said = f"bad question: {question[:60]!r} must be one question of three words or more"
-        raise ProposalError("unparsable", said)
+        message = f"bad question: {question[:60]!r} must be one question of three words or more"
+        raise ProposalError("unparsable", message)
 
 
 class ReadingProposals:
@@ -149,9 +149,9 @@ class ReadingProposals:
     """Proposals of each difficulty, as (question, answer): without them a model does not know the form."""
 
     def prompt(self, examples: Sequence[tuple[str, str]], difficulty: int) -> str:
-        known = (one for one in examples if "Passage:" in one[0])
+        with_passage = (one for one in examples if "Passage:" in one[0])
         shown = "".join(
-            f"{question}\nA: {answer}\n\n" for question, answer in (*self.shots[difficulty], *known)
+            f"{question}\nA: {answer}\n\n" for question, answer in (*self.shots[difficulty], *with_passage)
         )
         return f"{self.instruction.format(sentences=SENTENCES_PER_LEVEL * difficulty)}\n\n{shown}Passage:"
 

@@ -36,7 +36,7 @@ class Form:
         return f"{self._shown()}{question}\nA:"
 
     def question(self, prompt: str) -> str:
-        """The question inside a prompt of this form.
+        """Extract the question from a prompt of this form.
 
         Raises
         ------
@@ -49,7 +49,7 @@ class Form:
         return prompt[len(shown) : -len("\nA:")]
 
     def chat(self, question: str) -> list[dict[str, str]]:
-        """The question as chat messages, without the few-shot examples."""
+        """Return the question as chat messages, without the few-shot examples."""
         content = question.removeprefix("Q: ")
         return [{"role": "system", "content": self.instruction}, {"role": "user", "content": content}]
 
@@ -94,7 +94,7 @@ class QuestionSkill:
         return self.score(completion, task.answer.split("\n"))
 
     def chat(self, task: Task) -> list[dict[str, str]]:
-        """The task for an instruct model: its chat template's input.
+        """Return the task as messages for a chat template.
 
         Raises
         ------
@@ -104,7 +104,7 @@ class QuestionSkill:
         return self.form.chat(self.form.question(task.prompt))
 
     def propose_prompt(self, examples: Sequence[Task], difficulty: int) -> str:
-        """The text with which a model is asked for a new task; its continuation is for ``parse_proposal``.
+        """Return the prompt that requests a new task; ``parse_proposal`` reads its completion.
 
         Raises
         ------
@@ -112,16 +112,16 @@ class QuestionSkill:
             The difficulty is not one of the skill's, or an example is of another skill.
         """
         self._check(difficulty)
-        known = [(self.form.question(task.prompt), task.answer.split("\n")[0]) for task in examples]
-        return self.proposals.prompt(known, difficulty)
+        pairs = [(self.form.question(task.prompt), task.answer.split("\n")[0]) for task in examples]
+        return self.proposals.prompt(pairs, difficulty)
 
     def parse_proposal(self, text: str, difficulty: int) -> Task:
-        """The task that a model wrote, checked by the family's executor; its origin is "proposed".
+        """Parse a proposal into a task with origin "proposed", validated by the family's executor.
 
         Raises
         ------
         ProposalError
-            The text is no task of that difficulty.
+            The text is not a task of that difficulty.
         SkillError
             The difficulty is not one of the skill's.
         """

@@ -8,7 +8,7 @@ from symphony_fl.learning.skills.questions import QuestionSkill
 
 
 def requested_task(skill: Skill, question: str) -> Task | None:
-    """The task of a question; None where the skill does not take it.
+    """Convert a question to a task, or return None if the skill cannot parse it.
 
     A skill that computes answers reads the question in its own form, and the task has the answer. Others take any
     question, put in their form, and the answer is not known: it is "".

@@ -169,8 +169,8 @@ def _load_function(entry: str) -> Callable[..., Any]:
     except (Exception, SystemExit) as error:
         raise RewardError(f"reward {entry!r}: import failed: {_describe_error(error, entry)}") from error
     if not callable(members.get(name)):
-        known = ", ".join(key for key, value in members.items() if inspect.isfunction(value)) or "none"
-        raise RewardError(f"reward {entry!r}: the file has no function {name!r}; its functions: {known}")
+        available = ", ".join(key for key, value in members.items() if inspect.isfunction(value)) or "none"
+        raise RewardError(f"reward {entry!r}: the file has no function {name!r}; its functions: {available}")
     function: Callable[..., Any] = members[name]
     return function
 

@@ -1,4 +1,4 @@
-"""Where the answer is in what a model wrote, and the question in what it was asked."""
+"""Extraction of answers from completions, and of questions from prompts."""
 
 from __future__ import annotations
 
@@ -22,8 +22,10 @@ _EMPHASIS_LEVELS = 3
 
 
 def without_thoughts(completion: str) -> str:
-    """What follows a reasoning model's ``<think>...</think>``, whose first tag may stand in the prompt; nothing if the
-    thoughts did not end."""
+    """Return the text after ``<think>...</think>``, or "" if the block is not closed.
+
+    The opening tag may be part of the prompt.
+    """
     answer = _CLOSED.split(completion)[-1].lstrip()
     return "" if _OPENED.search(answer) else answer
 
@@ -72,12 +74,12 @@ def _find_boxed(text: str) -> str | None:
 
 
 def question_of(prompt: str) -> str:
-    """The last block of a few-shot prompt whose blocks are separated by blank lines."""
+    """Return the last block of a few-shot prompt whose blocks are separated by blank lines."""
     return prompt.rpartition(BLANK)[2]
 
 
 def answer_block(completion: str) -> str:
-    """The first fenced block of a completion (a chat model's), else all up to the first blank line; stripped."""
+    """Return a completion's first fenced block, or else its text up to the first blank line, stripped."""
     before, fence, fenced = without_thoughts(completion).partition(_FENCE)
     if not fence:
         return before.strip().partition(BLANK)[0].strip()
@@ -87,5 +89,5 @@ def answer_block(completion: str) -> str:
 
 
 def answer_line(completion: str) -> str:
-    """The first line of ``answer_block``."""
+    """Return the first line of ``answer_block``."""
     return answer_block(completion).partition("\n")[0].strip()

@@ -99,7 +99,7 @@ def test_judging(name: str, answer: str, completion: str, reward: float) -> None
     assert SKILLS[name].verify(Task(name, "", answer), completion) == reward
 
 
-def test_unknown_difficulty_is_refused() -> None:
+def test_unknown_difficulty_is_rejected() -> None:
     with pytest.raises(SkillError, match="difficulty 9"):
         SKILLS["addition"].generate(np.random.default_rng(0), 9)
 
@@ -133,7 +133,7 @@ def test_a_generated_question_is_of_one_difficulty(skill: FewShotSkill, seed: in
 
 @every_skill
 @given(text=st.text())
-def test_any_text_is_read_or_refused(skill: FewShotSkill, text: str) -> None:
+def test_any_text_is_read_or_rejected(skill: FewShotSkill, text: str) -> None:
     for level in skill.difficulties:
         try:
             _check_read(skill, skill.parse_proposal(text, level), level)
@@ -153,7 +153,7 @@ FORMS = {
 
 @every_skill
 @given(data=st.data())
-def test_what_is_read_is_answered_rightly(skill: FewShotSkill, data: st.DataObject) -> None:
+def test_parsed_proposals_have_correct_answers(skill: FewShotSkill, data: st.DataObject) -> None:
     """Texts near the form: each is of at most one difficulty, and its answer that of an independent computation."""
     text = data.draw(st.from_regex(FORMS[skill.name], fullmatch=True))
     read = []
@@ -195,7 +195,7 @@ def _check_read(skill: FewShotSkill, task: Task, level: int) -> None:
         ("word_problem", 2, " Tom has 5 apples and sells 6", "out_of_bounds"),
     ],
 )
-def test_refusals_are_named(name: str, level: int, text: str, reason: str) -> None:
+def test_rejections_give_a_reason(name: str, level: int, text: str, reason: str) -> None:
     with pytest.raises(ProposalError) as refused:
         SKILLS[name].parse_proposal(text, level)  # type: ignore[attr-defined]
     assert refused.value.reason == reason

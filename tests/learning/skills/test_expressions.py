@@ -1,4 +1,4 @@
-"""The evaluator against Python's own arithmetic; everything else is refused by name."""
+"""The evaluator against Python's arithmetic; anything else is rejected with a reason."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def test_value_and_operations_of_any_tree(tree: tuple[str, Fraction, int]) -> No
         ("7", Fraction(7), 0),
     ],
 )
-def test_by_hand(text: str, value: Fraction, operations: int) -> None:
+def test_known_values(text: str, value: Fraction, operations: int) -> None:
     assert evaluate(text) == (value, operations)
 
 
@@ -71,12 +71,12 @@ def test_by_hand(text: str, value: Fraction, operations: int) -> None:
         ("1+" * LONGEST + "1", "long expression"),
     ],
 )
-def test_refused(text: str, reason: str) -> None:
+def test_invalid_expressions_are_rejected(text: str, reason: str) -> None:
     with pytest.raises(ProposalError, match=reason):
         evaluate(text)
 
 
-def test_any_text_is_evaluated_or_refused() -> None:
+def test_any_text_is_evaluated_or_rejected() -> None:
     outcomes: Counter[str] = Counter()
 
     @given(st.text("0123456789+-*/(). ,e_xj", max_size=60) | st.text(max_size=60))

@@ -57,7 +57,7 @@ def test_exact_match_ignores_articles_case_and_punctuation(text: str) -> None:
         ("", "", False),
     ],
 )
-def test_answers_of_which_little_is_left(gold: str, prediction: str, right: bool) -> None:
+def test_answers_that_normalise_to_almost_nothing(gold: str, prediction: str, right: bool) -> None:
     assert exact_match(prediction, [gold]) == (f1(prediction, [gold]) == 1) == right
 
 
@@ -114,14 +114,14 @@ def test_math_equal(gold: str, answer: str, equal: bool) -> None:
 @pytest.mark.parametrize(
     "text", ["9^9^9^9", "9**9**9**9", "9^{999999999}", "99999!", r"\sum_{i=1}^{9} i", "9" * 101]
 )
-def test_what_could_run_for_ever_is_not_tried(text: str) -> None:
+def test_expensive_expressions_are_not_evaluated(text: str) -> None:
     assert len(text) <= LONGEST_EXPRESSION + 1
     assert math_equal("1", text) is False and math_equal(text, "1") is False
 
 
 @settings(examples(60), deadline=5000)
 @given(st.text(r"0123456789x+-*/^(){}$\., ", max_size=40))
-def test_any_expression_is_judged_and_soon(text: str) -> None:
+def test_any_expression_is_scored_quickly(text: str) -> None:
     assert math_equal("7", text) in (True, False)
 
 
@@ -140,5 +140,5 @@ def test_a_first_line_is_one_line(text: str) -> None:
         ("\n\nRome", "Rome"),
     ],
 )
-def test_thoughts_are_no_part_of_an_answer(completion: str, answer: str) -> None:
+def test_reasoning_is_stripped_from_answers(completion: str, answer: str) -> None:
     assert first_line(completion) == answer

@@ -1,4 +1,4 @@
-"""The number that an answer states, against what a reader would say."""
+"""Parsing the number that an answer states, in many notations."""
 
 from __future__ import annotations
 
@@ -102,7 +102,7 @@ NONE = (
 
 
 @pytest.mark.parametrize("text", FIVE)
-def test_five(text: str) -> None:
+def test_notations_of_five(text: str) -> None:
     assert read_number(text) == 5
 
 

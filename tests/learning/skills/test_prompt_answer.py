@@ -1,4 +1,4 @@
-"""Rows of prompts and answers: every metric against values worked out by hand; rows that are none are named."""
+"""Rows of prompts and answers: every metric against known values, and errors for invalid rows."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def test_rows_of_three_formats_are_the_same_tasks(tmp_path: Path, ending: str) -
         skill.generate(np.random.default_rng(0), 2)
 
 
-def test_lines_are_read_as_people_and_programs_write_them(
+def test_jsonl_tolerates_bom_blank_lines_and_unicode_separators(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """With a byte order mark, empty lines, and characters that only Python takes for the end of a line."""
@@ -91,7 +91,7 @@ def test_lines_are_read_as_people_and_programs_write_them(
         ([{"prompt": "a", "answer": "[[1, 2]]"}], "python", "as JSON"),
     ],
 )
-def test_rows_that_are_none_are_named(tmp_path: Path, rows: list[object], metric: str, said: str) -> None:
+def test_invalid_rows_are_reported(tmp_path: Path, rows: list[object], metric: str, said: str) -> None:
     (tmp_path / "rows.json").write_text(json.dumps(rows))
     with pytest.raises(SkillError, match="rows of 'mine'") as refused:
         _skill(tmp_path / "rows.json", metric).tasks  # noqa: B018

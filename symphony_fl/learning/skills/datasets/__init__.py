@@ -1,7 +1,7 @@
 """Skills whose tasks are rows of a dataset.
 
 rows.py              tasks out of rows; loaders.py, text_rows.py: published formats; sources.py: naming a dataset
-published.py         a folder of rows out of what their authors publish; prepared.py: what is in it, by digest
+published.py         conversion of published files into a folder of rows; prepared.py: its manifest
 benchmark_tests.py   test splits of the benchmarks
 prompt_answer.py     any rows with a prompt and an answer, by a chosen metric; row_sets.py: their subsets
 documents.py         questions about unlabelled documents; document_sets.py: their subsets; reading.py: their prompt

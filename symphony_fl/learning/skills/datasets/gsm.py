@@ -55,30 +55,30 @@ FORM = Form(
 
 
 def level_of(steps: int) -> int:
-    """Difficulty of a solution of that many steps."""
+    """Return the difficulty of a solution with this many steps."""
     return min(max(steps - 1, 1), HARDEST)
 
 
 def score(completion: str, answers: Sequence[str]) -> float:
-    r"""1 if the answer's number equals the given one; what follows another "Q:" is not read.
+    r"""Return 1 if the completion's number equals the gold answer. Text after another "Q:" is ignored.
 
-    The number is read (`numbers.py`) behind the first ``####``, as published. Where there is none: in the last
-    ``\boxed{}``, as chat models write it, or on a first line that holds nothing else.
+    The number (`numbers.py`) follows the first ``####``, as published. The fallbacks are the last ``\boxed{}``, as
+    chat models write it, and a first line that holds only a number.
     """
     answer = without_thoughts(completion).split("\nQ:", 1)[0]
-    number = extract_number(answer, strict=True)
-    return float(number is not None and number == read_number(answers[0]))
+    value = extract_number(answer, strict=True)
+    return float(value is not None and value == read_number(answers[0]))
 
 
 def read_gsm8k(row: Row) -> tuple[str, str, int]:
-    """A row's (question, answer, difficulty); GSM8K marks every step of a solution as ``<<48/2=24>>``."""
+    """Return a row's (question, answer, difficulty). GSM8K marks each solution step as ``<<48/2=24>>``."""
     answer = gsm8k_answer(row["answer"])
     assert answer is not None  # the format's check has seen it
     return f"Q: {' '.join(row['question'].split())}", answer, level_of(row["answer"].count("<<"))
 
 
 def draw_symbolic(rng: np.random.Generator, difficulty: int) -> tuple[str, str]:
-    """One problem of GSM-Symbolic whose solution has the right number of steps (its equations are counted)."""
+    """Draw a GSM-Symbolic problem of this difficulty, counting its solution's equations as steps."""
     try:
         from reasoning_gym import create_dataset  # imports sympy and more, two seconds
     except ImportError as error:
@@ -156,10 +156,10 @@ class ExpressionProposals:
             raise ProposalError("out_of_bounds", message)
         if value.denominator != 1 or not 0 <= value < _LARGEST:
             raise ProposalError("executor", f"bad answer: {value} must be a whole number in [0, {_LARGEST})")
-        said = {number.replace(",", "") for number in _NUMBER.findall(question)}
-        used = {number.replace(",", "") for number in _NUMBER.findall(expression)}
-        unsaid = {number for number in used - said - _UNSAID if float(number) > 10}
-        if unsaid or not used & said:
+        stated = {literal.replace(",", "") for literal in _NUMBER.findall(question)}
+        used = {literal.replace(",", "") for literal in _NUMBER.findall(expression)}
+        unstated = {literal for literal in used - stated - _UNSAID if float(literal) > 10}
+        if unstated or not used & stated:
             raise ProposalError(
                 "trivial", f"unrelated expression: {expression[:60]!r} uses numbers that the question lacks"
             )

@@ -7,8 +7,8 @@
     nq_open    google-research-datasets/nq_open      question, answer: list of accepted answers
 
 Files and folders are read by `symphony_fl.data.tables`.
-``data/`` beside this file holds some dozens of model-written rows in each format: they make every skill
-work offline, through the same reading code, and are far too few to compare with published figures.
+The adjacent ``data/`` holds some dozens of model-written rows in each format: they make every skill
+work offline, through the same reading code, and are far too few to compare with published results.
 """
 
 from __future__ import annotations
@@ -31,19 +31,19 @@ Check = Callable[[Any], bool]
 
 SHIPPED = Path(__file__).parent / "data"
 SHIPPED_SPLIT = "train"
-_SPOILT = 0.01  # share of a file's rows that may be left out
+_MAX_BAD_SHARE = 0.01  # share of a file's rows that may be left out
 ENDINGS = frozenset({".jsonl", ".json", ".parquet"})
 
 
 @dataclass(frozen=True)
 class Format:
-    """A dataset's rows: each field's check, and what the check asks for. ``config`` is the hub's configuration."""
+    """A dataset's rows: each field's check, and its requirement. ``config`` is the hub's configuration."""
 
     config: str | None
     fields: dict[str, tuple[Check, str]]
 
     def check(self, row: Any, where: str) -> None:
-        """Raises SkillError, naming row and field, unless every field is there and right; others are ignored."""
+        """Raise SkillError, naming row and field, if a field is missing or invalid. Extra fields are ignored."""
         if not isinstance(row, dict):
             raise SkillError(f"{where}: must be an object of fields, is {str(row)[:40]!r}")
         for field, (is_right, wanted) in self.fields.items():
@@ -54,7 +54,7 @@ class Format:
 
 
 def load_rows(format: str, source: str, split: str) -> list[Row]:
-    """All rows of one split, checked.
+    """Load and validate all rows of one split.
 
     ``source`` is a folder or file if there is one of that path, else a hub name ``owner/name``.
 
@@ -70,17 +70,17 @@ def load_rows(format: str, source: str, split: str) -> list[Row]:
     if not local and not HUB_NAME.fullmatch(source):
         raise SkillError(f"rows of {format}: source {source!r} is neither a folder nor a hub name owner/name")
     table = read_intact(source, split, "" if local else FORMATS[format].config or "")
-    places = (table.locate(number) for number in table.numbers)
+    locations = (table.locate(row_number) for row_number in table.numbers)
     if not len(table):
         raise SkillError(f"{source}: no rows in {', '.join(table.files) or split}")
-    right, wrong = right_rows(list(table), source, FORMATS[format], places)
-    if wrong:
-        _LOG.warning("%s: %d of %d rows left out, such as: %s", source, len(wrong), len(table), wrong[0])
-    return right
+    valid, errors = right_rows(list(table), source, FORMATS[format], locations)
+    if errors:
+        _LOG.warning("%s: %d of %d rows left out, such as: %s", source, len(errors), len(table), errors[0])
+    return valid
 
 
 def read_intact(source: str | Path, split: str = "train", config: str = "") -> Table:
-    """Read a published dataset. Raises `SkillError` if more than `_SPOILT` of its rows are unreadable."""
+    """Read a published dataset. Raises `SkillError` if more than `_MAX_BAD_SHARE` of its rows are unreadable."""
     try:
         table = read_table(source, split=split, config=config)
     except DataError as error:
@@ -88,9 +88,9 @@ def read_intact(source: str | Path, split: str = "train", config: str = "") -> T
     for note in table.notes:
         _LOG.warning("%s", note)
     if table.skipped:
-        number, reason = table.skipped[0]
-        problem = f"{source}, {table.locate(number)}: {reason}"
-        if len(table.skipped) > _SPOILT * (len(table) + len(table.skipped)):
+        row_number, reason = table.skipped[0]
+        problem = f"{source}, {table.locate(row_number)}: {reason}"
+        if len(table.skipped) > _MAX_BAD_SHARE * (len(table) + len(table.skipped)):
             raise SkillError(problem)
         _LOG.warning("%d unreadable rows left out, such as: %s", len(table.skipped), problem)
     return table
@@ -105,29 +105,29 @@ def read_file(file: Path) -> list[Any]:
 def right_rows(
     rows: list[Any], where: str, format: Format, places: Iterable[str] | None = None
 ) -> tuple[list[Row], list[SkillError]]:
-    """(the rows of the format, what is wrong with the others): large published sets hold a few.
+    """Return the valid rows and the errors of the others; large published datasets have a few.
 
     `places` names each row in messages; by default rows are counted from 1.
 
     Raises
     ------
     SkillError
-        There are no rows, or more than `_SPOILT` of them are wrong.
+        There are no rows, or more than `_MAX_BAD_SHARE` of them are wrong.
     """
     if not rows:
         raise SkillError(f"{where}: no rows")
-    right, wrong = [], []
-    places = places or (f"row {number}" for number in range(1, len(rows) + 1))
-    for place, row in zip(places, rows, strict=True):
+    valid, errors = [], []
+    places = places or (f"row {row_number}" for row_number in range(1, len(rows) + 1))
+    for location, row in zip(places, rows, strict=True):
         try:
-            format.check(row, f"{where}, {place}")
+            format.check(row, f"{where}, {location}")
         except SkillError as error:
-            wrong.append(error)
+            errors.append(error)
         else:
-            right.append(row)
-    if len(wrong) > _SPOILT * len(rows):
-        raise wrong[0]
-    return right, wrong
+            valid.append(row)
+    if len(errors) > _MAX_BAD_SHARE * len(rows):
+        raise errors[0]
+    return valid, errors
 
 
 def _is_text(value: Any) -> bool:
@@ -135,8 +135,8 @@ def _is_text(value: Any) -> bool:
 
 
 def _is_solution(value: Any) -> bool:
-    number = gsm8k_answer(value) if isinstance(value, str) else None
-    return number is not None and read_number(number) is not None
+    answer = gsm8k_answer(value) if isinstance(value, str) else None
+    return answer is not None and read_number(answer) is not None
 
 
 def _is_list_of(is_right: Check) -> Check:
@@ -144,7 +144,7 @@ def _is_list_of(is_right: Check) -> Check:
 
 
 def _is_pair(first: str, of_first: Check, second: str, of_second: Check) -> Check:
-    """Two lists of one length under these keys, as the hub stores a list of pairs."""
+    """Build a check for two equally long lists under these keys, the hub's layout for a list of pairs."""
 
     def is_right(value: Any) -> bool:
         if not (isinstance(value, dict) and {first, second} <= value.keys()):

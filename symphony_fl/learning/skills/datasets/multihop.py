@@ -37,7 +37,7 @@ from symphony_fl.learning.skills.proposals import ReadingProposals, read_fields
 from symphony_fl.learning.skills.questions import Form, QuestionSkill
 
 _LEVELS = range(1, 4)
-_BESIDES = 2  # fewer where nothing more can be told, as of countries
+_DISTRACTORS = 2  # distractor facts; fewer if the subjects have no unused relations, as with countries
 _HOTPOT_LEVELS = {"easy": 1, "medium": 2, "hard": 3}
 
 WORLD_FORM = Form(
@@ -75,21 +75,21 @@ HOTPOT_FORM = Form(
 
 
 def score(completion: str, answers: Sequence[str]) -> float:
-    """Exact match of the first line."""
+    """Score the first line by exact match."""
     return score_answer("match", answers, completion)
 
 
 def draw_world(rng: np.random.Generator, hops: int) -> tuple[str, str]:
-    """(question, answer) about a new world."""
+    """Draw a (question, answer) pair about a new world."""
     names = Names(rng)
     chain = draw_chain(rng, hops)
     path, other = follow(names, chain), follow(names, chain)
-    facts = path + other + more_facts(rng, names, path + other, _BESIDES)
+    facts = path + other + more_facts(rng, names, path + other, _DISTRACTORS)
     return f"Facts: {tell(rng, facts)}\nQ: {ask(chain, path[0].subject)}", path[-1].object
 
 
 def read_hotpotqa(row: Row) -> tuple[str, str, int]:
-    """A row's (question, answer, difficulty): every paragraph of its context, titles in brackets."""
+    """Return a row's (question, answer, difficulty), with all context paragraphs and bracketed titles."""
     paragraphs = zip(row["context"]["title"], row["context"]["sentences"], strict=True)
     passage = " ".join(
         f"[{title}] {' '.join(' '.join(sentences).split())}" for title, sentences in paragraphs
@@ -99,21 +99,21 @@ def read_hotpotqa(row: Row) -> tuple[str, str, int]:
 
 
 class ChainProposals:
-    """Facts and a question about the end of a chain of ``difficulty`` hops, with at least one fact beside it."""
+    """Facts and a question about the end of a chain of ``difficulty`` hops, with at least one distractor."""
 
     computes_answer = True
     tokens = 128
 
     def prompt(self, examples: Sequence[tuple[str, str]], difficulty: int) -> str:
         shots = [question for question, _ in (*WORLD_FORM.examples, *examples)]
-        shown = "".join(f"{question}\n\n" for question in shots if _hops(question) == difficulty)
+        shown = "".join(f"{question}\n\n" for question in shots if _count_hops(question) == difficulty)
         if difficulty == 3:
             shown = f"{_THREE_HOPS}\n\n{shown}"
         return f"New facts about new names, and a question that takes {difficulty} of them:\n\n{shown}Facts:"
 
     def parse(self, text: str, difficulty: int) -> tuple[str, str]:
-        told, question = read_fields(text, ("Facts", "Q"))
-        facts = read_facts(told)
+        facts_text, question = read_fields(text, ("Facts", "Q"))
+        facts = read_facts(facts_text)
         chain, start = read_question(question)
         if len(chain) != difficulty:
             raise ProposalError(
@@ -121,9 +121,9 @@ class ChainProposals:
             )
         answer = resolve(facts, chain, start)
         if len(facts) <= difficulty:
-            said = f"no distractor: {len(facts)} facts, difficulty {difficulty} needs more"
-            raise ProposalError("out_of_bounds", said)
-        return f"Facts: {told}\nQ: {question}", answer
+            message = f"no distractor: {len(facts)} facts, difficulty {difficulty} needs more"
+            raise ProposalError("out_of_bounds", message)
+        return f"Facts: {facts_text}\nQ: {question}", answer
 
 
 _THREE_HOPS = (
@@ -132,7 +132,7 @@ _THREE_HOPS = (
 )
 
 
-def _hops(question: str) -> int:
+def _count_hops(question: str) -> int:
     return len(read_question(question.rpartition("Q: ")[2])[0])
 
 

@@ -5,8 +5,8 @@
     openqa   reading comprehension: one fact out of three sentences per level, asked in words other than the passage's
 
 Judged by exact match of the first line after SQuAD's normalisation, as published.
-A proposal is a passage, a question and an answer that stands in the passage; for nq too, since what a model
-asks from its own knowledge cannot be checked here.
+A proposal is a passage, a question and an answer that stands in the passage; for nq too, since a question
+from the model's own knowledge cannot be checked here.
 """
 
 from __future__ import annotations
@@ -50,12 +50,12 @@ NQ_FORM = Form(
 
 
 def score(completion: str, answers: Sequence[str]) -> float:
-    """Exact match of the first line with one of the accepted answers."""
+    """Score the first line by exact match with any accepted answer."""
     return score_answer("match", answers, completion)
 
 
 def draw_passage(rng: np.random.Generator, difficulty: int) -> tuple[str, str]:
-    """(question, answer) about one fact of a new passage."""
+    """Draw a (question, answer) pair about one fact of a new passage."""
     names = Names(rng)
     facts = [follow(names, draw_chain(rng, hops=1))[0] for _ in range(SENTENCES_PER_LEVEL * difficulty)]
     asked = facts[0]  # the passage is shuffled
@@ -63,7 +63,7 @@ def draw_passage(rng: np.random.Generator, difficulty: int) -> tuple[str, str]:
 
 
 def read_nq(row: Row) -> tuple[str, str, int]:
-    """A row's (question, accepted answers one a line, 1): the rows say nothing of difficulty."""
+    """Return a row's (question, accepted answers one per line, 1); the dataset has no difficulties."""
     question = " ".join(row["question"].split()).rstrip("? ")
     return f"Q: {question}?", "\n".join(" ".join(answer.split()) for answer in row["answer"]), 1
 

@@ -1,6 +1,6 @@
-"""Folders of rows that `symphony data` has made: what is in them, by digest, so that all agents ask the same.
+"""The manifest of a folder that `symphony data` prepared. Its digests ensure that all agents use the same rows.
 
-``source.json`` beside the rows:
+``source.json`` in that folder:
 
     {"format": 1, "splits": {"train": {"rows": 7473, "left_out": {"too long": 2},
                                        "files": {"train.jsonl": [bytes, sha256], ...}}}}
@@ -42,12 +42,12 @@ class Split:
 
 
 def described(folder: Path, names: list[str]) -> dict[str, tuple[int, str]]:
-    """The files of a split, as `Split.files`."""
+    """Return the size and digest of each file, for `Split.files`."""
     return {name: ((folder / name).stat().st_size, _sha256(folder / name)) for name in sorted(names)}
 
 
 def write_splits(folder: Path, splits: Mapping[str, Split]) -> None:
-    """Leave ``source.json`` in the folder."""
+    """Write ``source.json`` to the folder."""
     entries = {
         name: {"rows": split.rows, "left_out": dict(split.left_out), "files": dict(split.files)}
         for name, split in splits.items()
@@ -56,7 +56,7 @@ def write_splits(folder: Path, splits: Mapping[str, Split]) -> None:
 
 
 def check_split(folder: Path, split: str, digest: str = "") -> bool:
-    """Whether the folder is a prepared one, whose rows need no further checks.
+    """Verify a split and return whether the folder is prepared, so that its rows need no further checks.
 
     Raises
     ------
@@ -71,19 +71,19 @@ def check_split(folder: Path, split: str, digest: str = "") -> bool:
         return False
     try:
         entry = json.loads((folder / FILE).read_text("utf-8"))["splits"][split]
-        files = {name: (int(size), str(known)) for name, (size, known) in entry["files"].items()}
-        found = Split(entry["rows"], entry["left_out"], files)
+        files = {name: (int(size), str(sha256)) for name, (size, sha256) in entry["files"].items()}
+        manifest = Split(entry["rows"], entry["left_out"], files)
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise SkillError(
             f"{folder / FILE}: no split {split!r}, or corrupt ({type(error).__name__})"
         ) from None
-    for name, (size, known) in found.files.items():
+    for name, (size, sha256) in manifest.files.items():
         file = folder / name
         same = file.is_file() and file.stat().st_size == size
-        if not same or (file.suffix != _LARGE and _sha256(file) != known):
+        if not same or (file.suffix != _LARGE and _sha256(file) != sha256):
             raise SkillError(f"{file}: missing or changed since it was prepared; run symphony data again")
-    if digest and found.digest != digest:
-        raise SkillError(f"folder {folder}, {split}: has digest {found.digest}, the recipe names {digest}")
+    if digest and manifest.digest != digest:
+        raise SkillError(f"folder {folder}, {split}: has digest {manifest.digest}, the recipe names {digest}")
     return True
 
 

@@ -1,4 +1,4 @@
-"""Data sets in the files that their authors publish, made into a folder of rows for `tasks.sources`.
+"""Conversion of published dataset files into a folder of rows for `tasks.sources`.
 
     gsm8k      openai/grade-school-math: data/train.jsonl; the hub's openai/gsm8k: main/train-00000-of-00001.parquet
     nq         nq_open/NQ-open.train.jsonl; the hub's google-research-datasets/nq_open
@@ -32,8 +32,8 @@ class Published:
     as_on_the_hub: Callable[[Any], Any] = lambda row: row
 
 
-def _hotpot_row(row: Any) -> Any:
-    """The authors' pairs [title, sentences] as the hub's two lists."""
+def _convert_hotpot_row(row: Any) -> Any:
+    """Convert the authors' [title, sentences] pairs to the hub's two lists."""
     if not isinstance(row, dict) or not isinstance(row.get("context"), list):
         return row
     facts, context = row.get("supporting_facts") or [], row["context"]
@@ -43,15 +43,15 @@ def _hotpot_row(row: Any) -> Any:
             **{field: row[field] for field in ("question", "answer", "type", "level")},
             "supporting_facts": {
                 "title": [title for title, _ in facts],
-                "sent_id": [place for _, place in facts],
+                "sent_id": [sentence_id for _, sentence_id in facts],
             },
             "context": {"title": [title for title, _ in context], "sentences": [text for _, text in context]},
         }
-    except (KeyError, TypeError, ValueError):  # the format's check says what is wrong
+    except (KeyError, TypeError, ValueError):  # the format's check reports the error
         return row
 
 
-def _hub(split: str, folder: str) -> tuple[str, ...]:
+def _list_hub_patterns(split: str, folder: str) -> tuple[str, ...]:
     return (f"{folder}/{split}-*-of-*.parquet", f"{split}-*-of-*.parquet", f"{split}.parquet")
 
 
@@ -61,7 +61,7 @@ PUBLISHED: dict[str, Published] = {
         {
             split: (
                 *(f"{folder}{split}.jsonl" for folder in ("", "data/", "grade_school_math/data/")),
-                *_hub(split, "main"),
+                *_list_hub_patterns(split, "main"),
             )
             for split in ("train", "test")
         },
@@ -69,11 +69,15 @@ PUBLISHED: dict[str, Published] = {
     "nq": Published(
         "nq_open",
         {
-            "train": ("NQ-open.train.jsonl", "nq_open/NQ-open.train.jsonl", *_hub("train", "nq_open")),
+            "train": (
+                "NQ-open.train.jsonl",
+                "nq_open/NQ-open.train.jsonl",
+                *_list_hub_patterns("train", "nq_open"),
+            ),
             "validation": (
                 "NQ-open.dev.jsonl",
                 "nq_open/NQ-open.dev.jsonl",
-                *_hub("validation", "nq_open"),
+                *_list_hub_patterns("validation", "nq_open"),
                 "NQ-open.efficientqa.dev.1.1.jsonl",
             ),
         },
@@ -81,10 +85,10 @@ PUBLISHED: dict[str, Published] = {
     "hotpotqa": Published(
         "hotpotqa",
         {
-            "train": ("hotpot_train_v1.1.json", *_hub("train", "distractor")),
-            "validation": ("hotpot_dev_distractor_v1.json", *_hub("validation", "distractor")),
+            "train": ("hotpot_train_v1.1.json", *_list_hub_patterns("train", "distractor")),
+            "validation": ("hotpot_dev_distractor_v1.json", *_list_hub_patterns("validation", "distractor")),
         },
-        _hotpot_row,
+        _convert_hotpot_row,
     ),
 }
 
@@ -99,37 +103,37 @@ def prepare(name: str, source: Path, folder: Path, most: int) -> dict[str, Split
     SkillError
         None is there, or its rows are not of the data set's format.
     """
-    data, found = PUBLISHED[name], {}
+    data, prepared = PUBLISHED[name], {}
     splits = {split: matching(source, patterns) for split, patterns in data.splits.items()}
     for split, files in ({"test": [source]} if source.is_file() else splits).items():
         if not files:
             continue
         where = ", ".join(file.name for file in files)
         rows = [data.as_on_the_hub(row) for file in files for row in read_file(file)]
-        right, wrong = right_rows(rows, where, FORMATS[data.format])
-        left_out = Counter({"malformed": len(wrong)})
-        kept = _distinct(right)
-        left_out["duplicate"] = len(right) - len(kept)
-        chosen = some(kept, most, lambda row: str(row["question"]))
-        left_out["beyond --most"] = len(kept) - len(chosen)
+        valid, errors = right_rows(rows, where, FORMATS[data.format])
+        left_out = Counter({"malformed": len(errors)})
+        unique = _drop_duplicates(valid)
+        left_out["duplicate"] = len(valid) - len(unique)
+        chosen = some(unique, most, lambda row: str(row["question"]))
+        left_out["beyond --most"] = len(unique) - len(chosen)
         with (folder / f"{split}.jsonl").open("w", encoding="utf-8") as file:
             file.writelines(
-                json.dumps(_fields(row, data.format), ensure_ascii=False) + "\n" for row in chosen
+                json.dumps(_select_fields(row, data.format), ensure_ascii=False) + "\n" for row in chosen
             )
-        found[split] = Split(len(chosen), +left_out, described(folder, [f"{split}.jsonl"]))
-    if not found:
-        looked = ", ".join(patterns[0] for patterns in data.splits.values())
-        raise SkillError(f"folder {source}: no files of {name} in it; expected {looked}")
-    return found
+        prepared[split] = Split(len(chosen), +left_out, described(folder, [f"{split}.jsonl"]))
+    if not prepared:
+        expected = ", ".join(patterns[0] for patterns in data.splits.values())
+        raise SkillError(f"folder {source}: no files of {name} in it; expected {expected}")
+    return prepared
 
 
 def matching(source: Path, patterns: Sequence[str]) -> list[Path]:
-    """The files of the first pattern that has any."""
+    """Return the files of the first pattern that matches any."""
     return next((files for pattern in patterns if (files := sorted(source.glob(pattern)))), [])
 
 
 def some(rows: Sequence[Row], most: int, text: Callable[[Row], str]) -> list[Row]:
-    """At most so many rows, chosen by a hash of their text, in their order; 0: all."""
+    """Select at most ``most`` rows by a hash of their text, preserving order; 0 selects all."""
     if not most or len(rows) <= most:
         return list(rows)
     digests = [hashlib.sha256(text(row).encode("utf-8", "replace")).digest() for row in rows]
@@ -137,12 +141,12 @@ def some(rows: Sequence[Row], most: int, text: Callable[[Row], str]) -> list[Row
     return [row for row, digest in zip(rows, digests, strict=True) if digest <= last]
 
 
-def _distinct(rows: Sequence[Row]) -> list[Row]:
-    """The first row of every question (with its paragraphs, where it has some)."""
+def _drop_duplicates(rows: Sequence[Row]) -> list[Row]:
+    """Keep the first row for each question and context."""
     return list({json.dumps([row["question"], row.get("context")]): row for row in reversed(rows)}.values())[
         ::-1
     ]
 
 
-def _fields(row: Row, format: str) -> Row:
+def _select_fields(row: Row, format: str) -> Row:
     return {field: row[field] for field in FORMATS[format].fields}

@@ -36,7 +36,7 @@ class RowDraw:
         Raises
         ------
         SkillError
-            What ``load_rows`` raises.
+            Propagated from ``load_rows``.
         """
         levels: dict[int, list[tuple[str, str]]] = {}
         for row in load_rows(self.format, self.source, self.split):
@@ -45,7 +45,7 @@ class RowDraw:
         return levels
 
     def __call__(self, rng: np.random.Generator, difficulty: int) -> tuple[str, str]:
-        """One row of that difficulty, uniformly."""
+        """Draw one row of this difficulty uniformly."""
         rows = self.by_difficulty.get(difficulty)
         if not rows:
             raise SkillError(
@@ -55,12 +55,12 @@ class RowDraw:
 
 
 def shipped(format: str, read: Callable[[Row], tuple[str, str, int]]) -> RowDraw:
-    """A draw from the rows that come with the package."""
+    """Return a sampler over the bundled rows."""
     return RowDraw(format, read, source=str(SHIPPED / format), split=SHIPPED_SPLIT)
 
 
 def with_rows(skill: QuestionSkill, source: str, split: str) -> QuestionSkill:
-    """The same skill over other rows: those of a folder, or of a hub dataset ``owner/name``. They are read now.
+    """Return a copy of the skill with rows loaded from a folder or a hub dataset ``owner/name``.
 
     Its difficulties are those the rows have.
 

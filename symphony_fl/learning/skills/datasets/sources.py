@@ -47,24 +47,24 @@ class Source:
 
 
 def parse_source(entry: str) -> Source:
-    """The parts of an entry; nothing is read.
+    """Parse an entry without reading its data.
 
     Raises
     ------
     SkillError
         It has another form, or names a folder relative to the current one.
     """
-    found = _ENTRY.fullmatch(entry)
-    if found is None:
+    match = _ENTRY.fullmatch(entry)
+    if match is None:
         raise SkillError(f"{entry!r}: must look like skill=folder-or-hub-name:split")
-    place = found["place"]
-    if not place.startswith(("/", "~")) and (not _HUB_NAME.fullmatch(place) or Path(place).exists()):
-        raise SkillError(f"{entry!r}: {place!r} must be a hub name owner/name, or a folder from / or ~ on")
-    return Source(found["skill"], place, found["split"], found["digest"] or "")
+    location = match["place"]
+    if not location.startswith(("/", "~")) and (not _HUB_NAME.fullmatch(location) or Path(location).exists()):
+        raise SkillError(f"{entry!r}: {location!r} must be a hub name owner/name, or a folder from / or ~ on")
+    return Source(match["skill"], location, match["split"], match["digest"] or "")
 
 
 def with_source(skill: Skill, source: Source) -> Skill:
-    """The same skill over other rows, which are read now.
+    """Return a copy of the skill with rows loaded from the source.
 
     Raises
     ------

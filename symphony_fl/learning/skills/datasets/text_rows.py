@@ -13,7 +13,7 @@ from symphony_fl.learning.skills.datasets.loaders import ENDINGS, read_intact
 
 
 def read_rows(source: str | Path, split: str, fields: Sequence[str]) -> list[dict[str, str]]:
-    """The named text fields of every row.
+    """Return the named text fields of every row.
 
     Parameters
     ----------
@@ -31,9 +31,9 @@ def read_rows(source: str | Path, split: str, fields: Sequence[str]) -> list[dic
         path.stat()
     table = read_intact(source, split)
     rows = []
-    for number, row in zip(table.numbers, table, strict=True):
+    for row_number, row in zip(table.numbers, table, strict=True):
         for field in fields:
             if not isinstance(row.get(field), str):
-                raise SkillError(f"{source}: {table.locate(number)}: {field!r} must be text")
+                raise SkillError(f"{source}: {table.locate(row_number)}: {field!r} must be text")
         rows.append({field: row[field] for field in fields})
     return rows

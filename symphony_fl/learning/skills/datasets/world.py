@@ -2,7 +2,7 @@
 
     Tilo works for Varex. Varex is based in Nolburg. Nolburg lies in Korland.
 
-A relation gives each subject one object. Nothing here can be known from elsewhere: who answers has read.
+A relation gives each subject one object. All names are invented, so an answer requires reading the text.
 """
 
 from __future__ import annotations
@@ -33,12 +33,12 @@ class Relation:
     who: str
 
     def read(self, sentence: str) -> tuple[str, str] | None:
-        """(subject, object) of a sentence, without its full stop, of this relation."""
+        """Parse a sentence of this relation, without its full stop, into (subject, object)."""
         pattern = (
             re.escape(self.sentence).replace(r"\{s\}", f"(?P<s>{_NAME})").replace(r"\{o\}", f"(?P<o>{_NAME})")
         )
-        found = re.fullmatch(pattern, sentence)
-        return (found["s"], found["o"]) if found else None
+        match = re.fullmatch(pattern, sentence)
+        return (match["s"], match["o"]) if match else None
 
 
 @dataclass(frozen=True)
@@ -87,12 +87,12 @@ class Names:
 
 
 def draw_chain(rng: np.random.Generator, hops: int) -> list[Relation]:
-    """A random path of relations, each beginning at the kind where the one before ended."""
+    """Draw a path of relations, each starting at the entity type where the previous one ends."""
     while True:
         chain = [RELATIONS[int(rng.integers(len(RELATIONS)))]]
         while len(chain) < hops:
             following = [relation for relation in RELATIONS if relation.subject == chain[-1].object]
-            if not following:  # nothing is told of languages
+            if not following:  # no relation has a language as its subject
                 break
             chain.append(following[int(rng.integers(len(following)))])
         if len(chain) == hops:
@@ -100,7 +100,7 @@ def draw_chain(rng: np.random.Generator, hops: int) -> list[Relation]:
 
 
 def follow(names: Names, chain: Sequence[Relation]) -> list[Fact]:
-    """Facts along a chain, all its names new."""
+    """Generate the facts along a chain, with new names."""
     subject = names.new(chain[0].subject)
     facts = []
     for relation in chain:
@@ -110,23 +110,23 @@ def follow(names: Names, chain: Sequence[Relation]) -> list[Fact]:
 
 
 def more_facts(rng: np.random.Generator, names: Names, facts: Sequence[Fact], most: int) -> list[Fact]:
-    """Up to ``most`` further facts about subjects that ``facts`` speak of, with new objects."""
-    told = {(fact.subject, fact.relation) for fact in facts}
+    """Draw up to ``most`` further facts about the subjects of ``facts``, with new objects."""
+    stated = {(fact.subject, fact.relation) for fact in facts}
     kinds = {fact.subject: fact.relation.subject for fact in facts}
-    open_ = [
-        (s, r) for s, kind in kinds.items() for r in RELATIONS if r.subject == kind and (s, r) not in told
+    unused = [
+        (s, r) for s, kind in kinds.items() for r in RELATIONS if r.subject == kind and (s, r) not in stated
     ]
-    chosen = rng.permutation(len(open_))[:most]
-    return [Fact(open_[i][1], open_[i][0], names.new(open_[i][1].object)) for i in chosen]
+    chosen = rng.permutation(len(unused))[:most]
+    return [Fact(unused[i][1], unused[i][0], names.new(unused[i][1].object)) for i in chosen]
 
 
 def tell(rng: np.random.Generator, facts: Sequence[Fact]) -> str:
-    """The facts as one line of text, in random order."""
+    """Format the facts as one line, in random order."""
     return " ".join(str(facts[i]) for i in rng.permutation(len(facts)))
 
 
 def read_facts(text: str) -> list[Fact]:
-    """The facts of a text.
+    """Parse a text into facts.
 
     Raises
     ------
@@ -149,29 +149,29 @@ def _read_fact(sentence: str) -> Fact:
         pair = relation.read(sentence)
         if pair is not None:
             return Fact(relation, *pair)
-    known = ", ".join(relation.sentence.format(s="X", o="Y") for relation in RELATIONS)
-    raise ProposalError("unparsable", f"unreadable fact: {sentence[:60]!r} is none of: {known}")
+    templates = ", ".join(relation.sentence.format(s="X", o="Y") for relation in RELATIONS)
+    raise ProposalError("unparsable", f"unreadable fact: {sentence[:60]!r} is none of: {templates}")
 
 
 def ask(chain: Sequence[Relation], start: str) -> str:
-    """The question for the end of a chain: ``What is the seat of the employer of Tilo?``"""
+    """Format the question about the end of a chain, such as the seat of the employer of Tilo."""
     path = "".join(f"the {relation.name} of " for relation in reversed(chain))
     return f"{'Who' if chain[-1].object == 'person' else 'What'} is {path}{start}?"
 
 
 def read_question(question: str) -> tuple[list[Relation], str]:
-    """(chain, start) of a question that ``ask`` could have written.
+    """Parse a question in the format of ``ask`` into (chain, start).
 
     Raises
     ------
     ProposalError
-        It could not.
+        The question has another format.
     """
-    found = re.fullmatch(r"(?:Who|What) is (.+)\?", question)
-    *path, start = found[1].split(" of ") if found else [""]
+    match = re.fullmatch(r"(?:Who|What) is (.+)\?", question)
+    *path, start = match[1].split(" of ") if match else [""]
     if not path or not all(part.startswith("the ") for part in path) or not re.fullmatch(_NAME, start):
-        said = f"unreadable question: {question[:60]!r} is not 'What is the X of the Y of Z?'"
-        raise ProposalError("unparsable", said)
+        message = f"unreadable question: {question[:60]!r} is not 'What is the X of the Y of Z?'"
+        raise ProposalError("unparsable", message)
     names = [part.removeprefix("the ") for part in path]
     unknown = [name for name in names if name not in _BY_NAME]
     if unknown:
@@ -180,7 +180,7 @@ def read_question(question: str) -> tuple[list[Relation], str]:
 
 
 def resolve(facts: Sequence[Fact], chain: Sequence[Relation], start: str) -> str:
-    """Follows a chain of relations through the facts to its end.
+    """Follow a chain of relations through the facts and return its last object.
 
     Raises
     ------

@@ -15,7 +15,7 @@ stand behind the program in ``Task.answer``, as comments: ``# f(5) == 16``.
 A proposal is a program and, behind `#`, calls: ``def f(x): return 3 * x + 1  # f(4)`` (six calls for induction). It
 must be within the difficulty's number of operations, read all its parameters, and give the same plain results in two
 processes with different hash seeds. Departures from Absolute Zero: no message with an induction task; programs may use
-the subset of Python in executors/python_syntax.py; results of an induction task that are all equal are refused.
+the subset of Python in executors/python_syntax.py; results of an induction task that are all equal are rejected.
 """
 
 from __future__ import annotations
@@ -87,7 +87,7 @@ class CodeSkill:
 
     @property
     def computes_answer(self) -> bool:
-        """The executor runs the proposed program: its outputs are the answer, or what is judged by."""
+        """True: the executor runs the proposed program, and its outputs determine the answer."""
         return True
 
     def generate(self, rng: np.random.Generator, difficulty: int | None = None) -> Task:
@@ -99,7 +99,7 @@ class CodeSkill:
         return Task(self.name, self.examples + question, answer, difficulty, origin)
 
     def verify(self, task: Task, completion: str) -> float:
-        """1 if the completion's first block is right when run, else 0. Takes up to a few seconds for hostile programs.
+        """Return 1 if the completion's first block is correct when run, else 0. Malicious programs take seconds.
 
         Raises
         ------
@@ -112,7 +112,7 @@ class CodeSkill:
         return [{"role": "user", "content": f"{self.instruction}{BLANK}{question_of(task.prompt)}"}]
 
     def propose_prompt(self, examples: Sequence[Task], difficulty: int) -> str:
-        """Shots and examples as proposals, one after the other; the completion is one more."""
+        """Format the shots and examples as proposals, for the model to continue with one more."""
         level = OPERATIONS[self._level(difficulty)]
         shown = [(program, inputs[: self.calls]) for program, inputs in SHOTS[difficulty]]
         lines = [
@@ -142,7 +142,9 @@ class CodeSkill:
             tree = parse_program(source.strip(), PROGRAM_CHARS)
             count, unused = operations(tree), unused_parameters(tree)
             program = canonical(tree)
-            arguments = [read_literals(call, VALUE_CHARS) for call in _calls(f"f({rest}".partition("\n")[0])]
+            arguments = [
+                read_literals(call, VALUE_CHARS) for call in _parse_calls(f"f({rest}".partition("\n")[0])
+            ]
         except PythonError as error:
             raise ProposalError(_REASONS[error.reason], str(error)) from None
         if count not in OPERATIONS[level]:
@@ -154,7 +156,7 @@ class CodeSkill:
             )
         if unused:
             raise ProposalError("trivial", f"f does not read {', '.join(unused)}")
-        outputs = _outputs([Call(program, values) for values in arguments], allowance)
+        outputs = _compute_outputs([Call(program, values) for values in arguments], allowance)
         return self.task(Example(program, inputs, outputs), level, "proposed")
 
     def _level(self, difficulty: int) -> int:
@@ -164,13 +166,13 @@ class CodeSkill:
         return difficulty
 
 
-def _outputs(calls: Sequence[Call], allowance: Allowance) -> tuple[str, ...]:
-    """The literals of the calls' results, which are short, the same in two runs, and not all equal.
+def _compute_outputs(calls: Sequence[Call], allowance: Allowance) -> tuple[str, ...]:
+    """Run the calls and return their results as literals.
 
     Raises
     ------
     ProposalError
-        They are not.
+        A call fails, or the results are too long, differ between two runs or are all equal.
     """
     outcomes = run_twice(calls, _PROPOSAL_LIMITS, allowance, all_or_none=True)
     for outcome in outcomes:
@@ -188,29 +190,29 @@ def _outputs(calls: Sequence[Call], allowance: Allowance) -> tuple[str, ...]:
     return texts
 
 
-def _calls(text: str) -> list[str]:
-    """The argument lists in ``f(1), f(2, 'a')``.
+def _parse_calls(text: str) -> list[str]:
+    """Return the argument lists in ``f(1), f(2, 'a')``.
 
     Raises
     ------
     PythonError
-        It is something else.
+        The text is not a list of calls.
     """
     try:
         node = ast.parse(text.strip().rstrip(".,;"), mode="eval").body
     except (SyntaxError, ValueError, RecursionError, MemoryError):
         raise PythonError("unparsable", f"{text[:80]!r} is not a list of calls to f") from None
     calls = node.elts if isinstance(node, ast.Tuple) else [node]
-    found = []
+    argument_lists = []
     for call in calls:
         if not isinstance(call, ast.Call) or ast.unparse(call.func) != "f" or call.keywords:
             raise PythonError("unparsable", f"{text[:80]!r} is not a list of calls to f")
-        found.append(", ".join(map(ast.unparse, call.args)))
-    return found
+        argument_lists.append(", ".join(map(ast.unparse, call.args)))
+    return argument_lists
 
 
-def _returns(program: str, pairs: Sequence[tuple[str, str]]) -> bool:
-    """Whether a program (untrusted) gives the (trusted) output of every pair of argument list and output."""
+def _passes_cases(program: str, pairs: Sequence[tuple[str, str]]) -> bool:
+    """Return whether an untrusted program produces the trusted output for every (arguments, output) pair."""
     try:
         calls = [Call(program, read_literals(arguments, VALUE_CHARS)) for arguments, _ in pairs]
     except PythonError:
@@ -247,36 +249,36 @@ def _read_abduction(question: str, answer: str) -> tuple[str, tuple[str, ...]]:
 
 def _judge_abduction(question: str, answer: str, completion: str) -> bool:
     program, _, rest = question.rpartition("\nf(?) = ")
-    given = answer_line(completion)
-    if given.startswith("f(") and given.endswith(")"):
-        given = given[2:-1]
-    return given == answer or _returns(program, [(given, rest.removesuffix("\n? ="))])
+    arguments = answer_line(completion)
+    if arguments.startswith("f(") and arguments.endswith(")"):
+        arguments = arguments[2:-1]
+    return arguments == answer or _passes_cases(program, [(arguments, rest.removesuffix("\n? ="))])
 
 
 def _write_induction(example: Example) -> tuple[str, str]:
     pairs = list(zip(example.inputs, example.outputs, strict=True))
-    shown = [f"f({given}) = {output}" for given, output in pairs[:_SHOWN]]
-    checks = [f"# f({given}) == {output}" for given, output in pairs]
+    shown = [f"f({arguments}) = {output}" for arguments, output in pairs[:_SHOWN]]
+    checks = [f"# f({arguments}) == {output}" for arguments, output in pairs]
     return "\n".join([*shown, "Program:"]), "\n".join([example.program, *checks])
 
 
-def _pairs(answer: str) -> list[tuple[str, str]]:
-    """The (argument list, output) pairs behind the program."""
+def _parse_pairs(answer: str) -> list[tuple[str, str]]:
+    """Parse the (arguments, output) pairs that follow the program."""
     lines = [line.removeprefix("# ") for line in answer.split("\n") if line.startswith("# f(")]
     nodes = [ast.parse(line, mode="eval").body for line in lines]
     return [
-        (_calls(ast.unparse(node.left))[0], ast.unparse(node.comparators[0]))
+        (_parse_calls(ast.unparse(node.left))[0], ast.unparse(node.comparators[0]))
         for node in nodes
         if isinstance(node, ast.Compare)
     ]
 
 
 def _read_induction(question: str, answer: str) -> tuple[str, tuple[str, ...]]:
-    return answer.partition("\n# f(")[0], tuple(given for given, _ in _pairs(answer))
+    return answer.partition("\n# f(")[0], tuple(arguments for arguments, _ in _parse_pairs(answer))
 
 
 def _judge_induction(question: str, answer: str, completion: str) -> bool:
-    return _returns(answer_block(completion), _pairs(answer))
+    return _passes_cases(answer_block(completion), _parse_pairs(answer))
 
 
 CODE: tuple[CodeSkill, ...] = (

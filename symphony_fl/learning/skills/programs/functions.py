@@ -123,7 +123,7 @@ SHOTS: dict[int, tuple[tuple[str, tuple[str, ...]], ...]] = {
         ),
     ),
 }
-"""Programs with six arguments, by difficulty: what a proposer is shown."""
+"""The proposer's few-shot programs by difficulty, each with six inputs."""
 
 _ONSETS, _VOWELS = "bcdfglmnprst", "aeiou"
 
@@ -142,14 +142,14 @@ Draw = Callable[[np.random.Generator, int, int], Example]
 
 
 def draw_template(rng: np.random.Generator, difficulty: int, calls: int) -> Example:
-    """A program of one line with fresh constants. Draws again until the results differ and are short."""
+    """Draw a one-line program with fresh constants, retrying until its results are short and not all equal."""
     kinds = _TEMPLATES[difficulty]
     kind = str(rng.choice(list(kinds)))
     source = str(rng.choice(kinds[kind]))
     for letter in "ABC":
         source = source.replace(letter, str(rng.integers(2, 10)))
     program = f"def f(x): return {source}"
-    values = [_value(rng, kind) for _ in range(calls)]
+    values = [_draw_value(rng, kind) for _ in range(calls)]
     # our own text with small constants: it needs no process of its own
     scope = builtins_of_programs()
     outputs = [repr(call_function(program, (value,), scope)) for value in values]
@@ -161,12 +161,12 @@ def draw_template(rng: np.random.Generator, difficulty: int, calls: int) -> Exam
 
 
 def operations(tree: ast.AST) -> int:
-    """How much a program does: the number of its operations, wherever they are written."""
+    """Count the operations in a program, at any depth."""
     return sum(isinstance(node, _OPERATIONS) for node in ast.walk(tree))
 
 
 def unused_parameters(tree: ast.Module) -> list[str]:
-    """Parameters of ``f`` that its body never reads."""
+    """Return the parameters of ``f`` that its body never reads."""
     (function,) = [node for node in tree.body if isinstance(node, ast.FunctionDef) and node.name == "f"][-1:]
     arguments = function.args
     named = [
@@ -185,7 +185,7 @@ def unused_parameters(tree: ast.Module) -> list[str]:
 
 
 def canonical(tree: ast.Module) -> str:
-    """The program without comments, docstrings and blank lines; on one line where it is a single statement.
+    """Return the program without comments, docstrings and blank lines; a single statement goes on one line.
 
     Raises
     ------
@@ -205,14 +205,14 @@ def canonical(tree: ast.Module) -> str:
 
 
 def arguments_text(values: tuple[object, ...]) -> str:
-    """Arguments as they stand between the brackets of a call."""
+    """Format values as the argument list of a call."""
     return ", ".join(map(repr, values))
 
 
-def _value(rng: np.random.Generator, kind: str) -> object:
+def _draw_value(rng: np.random.Generator, kind: str) -> object:
     if kind == "int":
         return int(rng.integers(1, 30))
     if kind == "list":
-        return [int(number) for number in rng.integers(0, 20, size=rng.integers(2, 6))]
+        return [int(item) for item in rng.integers(0, 20, size=rng.integers(2, 6))]
     syllables = rng.integers(2, 4)
     return "".join(rng.choice(list(_ONSETS)) + rng.choice(list(_VOWELS)) for _ in range(syllables))

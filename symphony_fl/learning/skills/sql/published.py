@@ -58,7 +58,7 @@ def prepare(name: str, source: Path, folder: Path, most: int) -> dict[str, Split
     SkillError
         No split is there with its tables and databases, or a file is not of the data set's format.
     """
-    found: dict[str, Split] = {}
+    splits: dict[str, Split] = {}
     tables: dict[str, Row] = {}
     for split, part in PUBLISHED[name].items():
         files = [source / file for file in part.rows if (source / file).is_file()]
@@ -69,25 +69,25 @@ def prepare(name: str, source: Path, folder: Path, most: int) -> dict[str, Split
                 raise SkillError(f"folder {source}: contains {files[0].name}, but {needed} is missing")
         headers = read_headers(source / part.tables)
         tables |= {entry["db_id"]: entry for entry in read_file(source / part.tables)}
-        rows = [_question(row, file) for file in files for row in read_file(file)]
+        rows = [_convert_row(row, file) for file in files for row in read_file(file)]
         chosen = some(rows, most, lambda row: row["question"])
         left_out = Counter({"beyond --most": len(rows) - len(chosen)})
-        right = _judged(chosen, source / part.databases, headers, left_out)
-        if not right:
+        valid = _filter_runnable(chosen, source / part.databases, headers, left_out)
+        if not valid:
             raise SkillError(f"{files[0]}: no row can be scored: {dict(left_out)}")
-        (folder / f"{split}.json").write_text(json.dumps(right, ensure_ascii=False, indent=1), "utf-8")
-        for database in sorted({row["db_id"] for row in right}):
+        (folder / f"{split}.json").write_text(json.dumps(valid, ensure_ascii=False, indent=1), "utf-8")
+        for database in sorted({row["db_id"] for row in valid}):
             _link(source / part.databases / _file(database), folder / "database" / _file(database))
-        found[split] = Split(len(right), +left_out, {})
-    if not found:
-        looked = ", ".join(part.rows[0] for part in PUBLISHED[name].values())
-        raise SkillError(f"folder {source}: no files of {name} in it; expected {looked}")
+        splits[split] = Split(len(valid), +left_out, {})
+    if not splits:
+        expected = ", ".join(part.rows[0] for part in PUBLISHED[name].values())
+        raise SkillError(f"folder {source}: no files of {name} in it; expected {expected}")
     (folder / "tables.json").write_text(json.dumps(list(tables.values()), ensure_ascii=False), "utf-8")
-    return {split: _with_files(folder, split, one) for split, one in found.items()}
+    return {split: _attach_files(folder, split, one) for split, one in splits.items()}
 
 
-def _question(row: Row, file: Path) -> Row:
-    """db_id, question and query of a row of either data set."""
+def _convert_row(row: Row, file: Path) -> Row:
+    """Return the db_id, question and query of a Spider or BIRD row."""
     query = row.get("query", row.get("SQL"))
     texts = {"db_id": row.get("db_id"), "question": row.get("question"), "query": query}
     for field, text in texts.items():
@@ -98,18 +98,18 @@ def _question(row: Row, file: Path) -> Row:
     return texts | {"question": f"{asked} (Hint: {hint})" if hint else asked}
 
 
-def _judged(
+def _filter_runnable(
     rows: list[Row], databases: Path, headers: Mapping[str, str], left_out: Counter[str]
 ) -> list[Row]:
-    """The rows whose query gives a result, with their difficulty; why the others are left out is counted."""
+    """Return the rows whose query runs, with their difficulty. Count the others in ``left_out``."""
     named = [
         name for name in dict.fromkeys(row["db_id"] for row in rows) if name in headers
     ]  # lead to no other folder
-    there = {name for name in named if (databases / _file(name)).is_file()}
-    hold_files(databases / _file(name) for name in sorted(there))
-    right = []
+    present = {name for name in named if (databases / _file(name)).is_file()}
+    hold_files(databases / _file(name) for name in sorted(present))
+    valid = []
     for row in sorted(rows, key=lambda row: row["db_id"]):
-        if row["db_id"] not in there:
+        if row["db_id"] not in present:
             left_out["database missing"] += 1
             continue
         try:
@@ -117,8 +117,8 @@ def _judged(
         except SqlError as error:
             left_out[f"query {error.reason}"] += 1
             continue
-        right.append(row | {"level": level})
-    return right
+        valid.append(row | {"level": level})
+    return valid
 
 
 def _file(database: str) -> str:
@@ -135,7 +135,7 @@ def _link(source: Path, target: Path) -> None:
         shutil.copyfile(source, target)
 
 
-def _with_files(folder: Path, split: str, found: Split) -> Split:
+def _attach_files(folder: Path, split: str, counts: Split) -> Split:
     used = {row["db_id"] for row in json.loads((folder / f"{split}.json").read_text("utf-8"))}
     names = [f"{split}.json", "tables.json", *(f"database/{_file(name)}" for name in used)]
-    return Split(found.rows, found.left_out, described(folder, names))
+    return Split(counts.rows, counts.left_out, described(folder, names))

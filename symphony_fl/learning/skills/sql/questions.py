@@ -135,18 +135,18 @@ SHOTS: dict[int, tuple[Question, ...]] = {
                  "SELECT title FROM song WHERE minutes > (SELECT avg(minutes) FROM song)"),
     ),
 }  # fmt: skip
-"""What a proposer is shown of each difficulty."""
+"""The proposer's few-shot examples by difficulty."""
 
 
 def draw_question(rng: np.random.Generator, difficulty: int) -> Question:
-    """One of the templates about one of the pairs of tables, columns and constants drawn anew."""
+    """Draw a template, a pair of tables, and the columns and constants that fill the template."""
     parent, child = parse_schema(_DOMAINS[rng.integers(len(_DOMAINS))])
-    parent, child = _shuffled(parent, rng), _shuffled(child, rng)
+    parent, child = _shuffle_columns(parent, rng), _shuffle_columns(child, rng)
     # the second table alone is as good a subject as the first, but only the first is referred to
     subject = child if difficulty < 3 and rng.random() < 0.5 else parent
     question, query = _TEMPLATES[difficulty][rng.integers(len(_TEMPLATES[difficulty]))]
-    a, b = _columns(subject, "text", rng)
-    x, y = _columns(subject, "int", rng)
+    a, b = _draw_columns(subject, "text", rng)
+    x, y = _draw_columns(subject, "int", rng)
     low = 2000 if "year" in (x, y) else 10
     v = int(rng.integers(low, low + 30))
     slots = {
@@ -160,21 +160,21 @@ def draw_question(rng: np.random.Generator, difficulty: int) -> Question:
         "n": int(rng.integers(1, 4)),
         "word": str(rng.choice(WORDS)),
         "c": child.name,
-        "d": _columns(child, "text", rng)[0],
-        "z": _columns(child, "int", rng)[0],
+        "d": _draw_columns(child, "text", rng)[0],
+        "z": _draw_columns(child, "int", rng)[0],
     }
     return Question(schema_text((parent, child)), question.format(**slots), query.format(**slots))
 
 
-def _columns(table: Table, kind: str, rng: np.random.Generator) -> tuple[str, str]:
-    """Two different columns of that type, in chance order; keys are none."""
+def _draw_columns(table: Table, kind: str, rng: np.random.Generator) -> tuple[str, str]:
+    """Draw two distinct non-key columns of this type."""
     names = [name for name, its in table.columns if its == kind and not name.endswith("id")]
     first, second = rng.permutation(len(names))[:2]
     return names[first], names[second]
 
 
-def _shuffled(table: Table, rng: np.random.Generator) -> Table:
-    """The table with its columns behind the keys in another order."""
+def _shuffle_columns(table: Table, rng: np.random.Generator) -> Table:
+    """Shuffle a table's non-key columns, keeping the keys first."""
     keys = [column for column in table.columns if column[0].endswith("id")]
     rest = [column for column in table.columns if column not in keys]
-    return Table(table.name, (*keys, *(rest[place] for place in rng.permutation(len(rest)))))
+    return Table(table.name, (*keys, *(rest[index] for index in rng.permutation(len(rest)))))

@@ -8,7 +8,7 @@ A Spider folder holds
 
 The hub has the rows (`xlangai/spider`) but not the databases, which are always read from the folder. A question is
 judged on its one database, as Spider does. Rows whose own query gives no result there (a misspelt column, too many
-rows) are left out when the folder is read, and said. Slow ones stay: how long a query takes depends on the machine.
+rows) are dropped on loading, with a warning. Slow ones stay: how long a query takes depends on the machine.
 """
 
 from __future__ import annotations
@@ -45,8 +45,11 @@ class SpiderWorld:
     def __init__(
         self, folder: Path, rows: str | Path | None = None, split: str = "validation", prepared: bool = False
     ) -> None:
-        """``rows`` is a `.json` file or a hub name; by default the folder's dev.json. ``prepared``: `symphony data` has
-        run the queries already."""
+        """Configure the source without reading it.
+
+        ``rows`` is a `.json` file or a hub name; by default the folder's dev.json. ``prepared`` means that `symphony
+        data` has already run the queries.
+        """
         self.folder = folder
         self._prepared = prepared
         self._source = folder / "dev.json" if rows is None else rows
@@ -75,7 +78,7 @@ class SpiderWorld:
         return self._headers[name]
 
     def shots(self, difficulty: int) -> Sequence[Question]:
-        """None: made-up tables are in no database. A proposer needs tasks out of memory (`selfplay.examples`)."""
+        """Return no shots, since invented tables are in no database. Proposers rely on `selfplay.examples`."""
         return ()
 
     def databases(self, header: str, gold: str) -> list[Database]:
@@ -87,7 +90,7 @@ class SpiderWorld:
         return {(row["question"], row["query"].strip()): row["level"] for row in rows}
 
     def _level(self, name: str, query: str) -> int:
-        """A query that is late stays: all agents must have the same questions, and some machines are busy."""
+        """Return a query's difficulty even if it times out: busy machines must load the same questions."""
         try:
             return judged_level(self._file(name), query)
         except SqlError as error:
@@ -99,7 +102,7 @@ class SpiderWorld:
         return self.folder / "database" / name / f"{name}.sqlite"
 
     def difficulties(self) -> range:
-        """Those that its questions have.
+        """Return the range of the questions' difficulties.
 
         Raises
         ------
@@ -126,7 +129,7 @@ class SpiderWorld:
             return
         self._headers = read_headers(self.folder / "tables.json")
         rows = read_rows(self._source, self._split, ("db_id", "question", "query"))
-        known = self._known_levels() if self._prepared else {}
+        prepared_levels = self._known_levels() if self._prepared else {}
         for row in rows:
             if row["db_id"] not in self._headers:
                 raise SkillError(f"{self._source}: db_id {row['db_id']!r} is not in tables.json")
@@ -135,27 +138,27 @@ class SpiderWorld:
         except FileNotFoundError as error:
             raise SkillError(f"{self.folder}: {error}") from None
         levels: dict[int, list[Question]] = {}
-        why: Counter[str] = Counter()
-        first = ""
+        drop_counts: Counter[str] = Counter()
+        first_error = ""
         for row in rows:
             query = row["query"].strip()
             try:
-                level = known.get((row["question"], query)) or self._level(row["db_id"], query)
+                level = prepared_levels.get((row["question"], query)) or self._level(row["db_id"], query)
             except SqlError as error:
-                why[error.reason] += 1
-                first = first or f"{error}: {query[:200]}"
+                drop_counts[error.reason] += 1
+                first_error = first_error or f"{error}: {query[:200]}"
                 continue
             question = Question(self._headers[row["db_id"]], " ".join(row["question"].split()), query)
             levels.setdefault(level, []).append(question)
-        self._levels, self.dropped = levels, why.total()
-        if why:
-            counts = ", ".join(f"{count} {reason}" for reason, count in why.most_common())
-            said = "%s: %d of %d questions left out (%s), such as: %s"
-            _LOG.warning(said, self._source, self.dropped, len(rows), counts, first)
+        self._levels, self.dropped = levels, drop_counts.total()
+        if drop_counts:
+            counts = ", ".join(f"{count} {reason}" for reason, count in drop_counts.most_common())
+            message = "%s: %d of %d questions left out (%s), such as: %s"
+            _LOG.warning(message, self._source, self.dropped, len(rows), counts, first_error)
 
 
 def judged_level(file: Path, query: str) -> int:
-    """The difficulty of a gold query.
+    """Run a gold query and return its difficulty.
 
     Raises
     ------
@@ -168,7 +171,7 @@ def judged_level(file: Path, query: str) -> int:
 
 
 def with_folder(skill: Text2SQL, folder: Path, split: str, prepared: bool = False) -> Text2SQL:
-    """The same skill over the questions in ``folder/split.json`` and the folder's databases, which are read now.
+    """Return a copy of the skill that loads ``folder/split.json`` and the folder's databases.
 
     Raises
     ------
@@ -183,7 +186,7 @@ def with_folder(skill: Text2SQL, folder: Path, split: str, prepared: bool = Fals
 
 
 def read_headers(path: Path) -> dict[str, str]:
-    """``db_id: table(column type, ...); ...; keys a.x = b.y`` of every database.
+    """Return each database's header: ``db_id: table(column type, ...); ...; keys a.x = b.y``.
 
     Raises
     ------
@@ -191,29 +194,34 @@ def read_headers(path: Path) -> dict[str, str]:
         Not of Spider's format.
     """
     try:
-        return {entry["db_id"]: _header(entry) for entry in json.loads(path.read_text(encoding="utf-8"))}
+        return {
+            entry["db_id"]: _format_header(entry) for entry in json.loads(path.read_text(encoding="utf-8"))
+        }
     except (KeyError, IndexError, TypeError, ValueError) as error:
         raise SkillError(f"{path}: not of Spider's format: {type(error).__name__}: {error}") from None
 
 
-def _header(entry: dict[str, Any]) -> str:
+def _format_header(entry: dict[str, Any]) -> str:
     if not _DB_ID.fullmatch(entry["db_id"]):
         raise ValueError(f"db_id {entry['db_id']!r}: letters, digits and _ only")
     tables, columns = entry["table_names_original"], entry["column_names_original"]
-    held: list[list[str]] = [[] for _ in tables]
+    table_columns: list[list[str]] = [[] for _ in tables]
     for (table, column), kind in zip(columns, entry["column_types"], strict=True):
         if table >= 0:  # the first column is *, of no table
-            held[table].append(f"{_quoted(column)} {_TYPES.get(kind, kind)}")
-    parts = [f"{_quoted(name)}({', '.join(own)})" for name, own in zip(tables, held, strict=True)]
+            table_columns[table].append(f"{_quote_name(column)} {_TYPES.get(kind, kind)}")
+    parts = [
+        f"{_quote_name(name)}({', '.join(definitions)})"
+        for name, definitions in zip(tables, table_columns, strict=True)
+    ]
     keys = [
-        " = ".join(f"{_quoted(tables[columns[i][0]])}.{_quoted(columns[i][1])}" for i in pair)
+        " = ".join(f"{_quote_name(tables[columns[i][0]])}.{_quote_name(columns[i][1])}" for i in pair)
         for pair in entry["foreign_keys"]
     ]
     return f"{entry['db_id']}: {'; '.join(parts)}" + (f"; keys {', '.join(keys)}" if keys else "")
 
 
-def _quoted(name: str) -> str:
-    """A name as a query must write it: ``age``, but ``Free Meal Count`` in backticks."""
+def _quote_name(name: str) -> str:
+    """Put a name in backticks unless it is a plain identifier."""
     return name if _PLAIN_NAME.fullmatch(name) else f"`{name}`"
 
 

@@ -58,12 +58,12 @@ class Table:
 
 
 def parse_schema(text: str) -> tuple[Table, ...]:
-    """The tables of a one-line schema.
+    """Parse a one-line schema into tables.
 
     Raises
     ------
     SchemaError
-        It is no such schema, or exceeds 4 tables, 8 columns each or ``HEADER_CHARS``.
+        The schema is malformed, or exceeds 4 tables, 8 columns each or ``HEADER_CHARS``.
     """
     if len(text) > HEADER_CHARS:
         raise SchemaError(f"the schema has {len(text)} characters; the limit is {HEADER_CHARS}")
@@ -87,48 +87,52 @@ def parse_schema(text: str) -> tuple[Table, ...]:
 
 
 def schema_text(tables: Sequence[Table]) -> str:
-    """The one line that ``parse_schema`` reads."""
+    """Format tables as the one line that ``parse_schema`` reads."""
     return "; ".join(
         f"{table.name}({', '.join(f'{name} {kind}' for name, kind in table.columns)})" for table in tables
     )
 
 
 def scripts(tables: Sequence[Table], gold: str) -> list[str]:
-    """SQL scripts of the databases on which queries are compared with ``gold``, the same for the same arguments.
+    """Generate, deterministically, the SQL scripts of the databases on which queries are compared with ``gold``.
 
     Raises
     ------
     SqlError
         ``gold`` cannot be parsed.
     """
-    words, numbers = _constants(gold)
+    words, numbers = _extract_constants(gold)
     digest = hashlib.sha256(f"{schema_text(tables)}\n{gold}".encode()).digest()
     # sizes never meet, so that a count is no constant
     return [
-        _script(tables, words, numbers, _FEWEST_ROWS + 2 * place, np.random.default_rng([place, *digest[:8]]))
-        for place in range(DATABASES)
+        _generate_script(
+            tables, words, numbers, _FEWEST_ROWS + 2 * index, np.random.default_rng([index, *digest[:8]])
+        )
+        for index in range(DATABASES)
     ]
 
 
-def _constants(query: str) -> tuple[list[str], list[int]]:
-    """The strings of a query (LIKE's wildcards taken out), and its numbers with their neighbours."""
+def _extract_constants(query: str) -> tuple[list[str], list[int]]:
+    """Return a query's strings without LIKE wildcards, and its numbers with their neighbours."""
     from sqlglot import exp
 
-    found = [node for node in parse(query).find_all(exp.Literal)]
-    words = sorted({node.this.replace("%", "").replace("_", "") for node in found if node.is_string} - {""})
-    whole = sorted({int(float(n.this)) for n in found if not n.is_string and _NUMBER.fullmatch(n.this)})
-    return words, [number + step for number in whole for step in (-1, 0, 1)]
+    literals = [node for node in parse(query).find_all(exp.Literal)]
+    words = sorted(
+        {node.this.replace("%", "").replace("_", "") for node in literals if node.is_string} - {""}
+    )
+    integers = sorted({int(float(n.this)) for n in literals if not n.is_string and _NUMBER.fullmatch(n.this)})
+    return words, [value + step for value in integers for step in (-1, 0, 1)]
 
 
-def _script(
+def _generate_script(
     tables: Sequence[Table], words: list[str], numbers: list[int], rows: int, rng: np.random.Generator
 ) -> str:
-    """One database, of ``rows`` or one more rows in each table."""
+    """Generate one database with ``rows`` or ``rows + 1`` rows per table."""
     sizes = {table.name: rows + int(rng.integers(2)) for table in tables}
     lines = []
     for table in tables:
         columns = [
-            _values(name, kind, sizes, table.name, words, numbers, rng) for name, kind in table.columns
+            _draw_column(name, kind, sizes, table.name, words, numbers, rng) for name, kind in table.columns
         ]
         definition = ", ".join(f'"{name}" {_TYPES[kind]}' for name, kind in table.columns)
         lines.append(f'CREATE TABLE "{table.name}" ({definition});')
@@ -137,7 +141,7 @@ def _script(
     return "\n".join(lines)
 
 
-def _values(
+def _draw_column(
     name: str,
     kind: str,
     sizes: dict[str, int],
@@ -146,21 +150,21 @@ def _values(
     numbers: list[int],
     rng: np.random.Generator,
 ) -> list[str]:
-    """One column as SQL literals. Numbers of a column differ, so that orders by it have no ties; text repeats."""
+    """Draw a column of SQL literals. Numbers are distinct, so that sorting has no ties; text repeats."""
     rows = sizes[table]
     if name == "id":
-        return [str(place + 1) for place in range(rows)]
+        return [str(index + 1) for index in range(rows)]
     if name.removesuffix("_id") in sizes and name.endswith("_id"):
-        return [str(number) for number in rng.integers(1, sizes[name.removesuffix("_id")] + 1, size=rows)]
+        return [str(value) for value in rng.integers(1, sizes[name.removesuffix("_id")] + 1, size=rows)]
     if kind == "text":
         pool = [*WORDS[:6], *(words * 2)]
         return ["'" + str(word).replace("'", "''") + "'" for word in rng.choice(pool, size=rows)]
     low = 1990 if name == "year" else 1
-    own = [number for number in dict.fromkeys(numbers) if abs(number - low) < 10_000]
-    others = [int(number) for number in rng.permutation(np.arange(low, low + 60)) if number not in own]
+    near = [value for value in dict.fromkeys(numbers) if abs(value - low) < 10_000]
+    others = [int(value) for value in rng.permutation(np.arange(low, low + 60)) if value not in near]
     # about half of the rows near the query's constants, the rest anywhere
-    own = [own[place] for place in rng.permutation(len(own))][: rows // 2 + 1]
-    chosen = rng.permutation([*own, *others[: rows - len(own)]])
+    near = [near[index] for index in rng.permutation(len(near))][: rows // 2 + 1]
+    chosen = rng.permutation([*near, *others[: rows - len(near)]])
     return [
-        f"{number}.5" if kind == "real" and place % 2 else str(number) for place, number in enumerate(chosen)
+        f"{value}.5" if kind == "real" and index % 2 else str(value) for index, value in enumerate(chosen)
     ]

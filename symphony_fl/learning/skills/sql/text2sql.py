@@ -9,7 +9,7 @@ arXiv 1809.08887.
 
 Two worlds: small generated schemas (tables.py, questions.py) and Spider's databases (spider.py). A query is
 right if its result equals the gold query's on every database of the question (executors/sql.py: when results are
-equal). A proposal is one line, ``tables | question | query``. What the query answers is computed; that the question
+equal). A proposal is one line, ``tables | question | query``. The query's result is computed; that the question
 asks for it cannot be checked here.
 """
 
@@ -79,21 +79,21 @@ class World(Protocol):
     def draw(self, rng: np.random.Generator, difficulty: int) -> Question: ...
 
     def header(self, text: str) -> str:
-        """The canonical header that a proposal's first field stands for.
+        """Return the canonical header for a proposal's first field.
 
         Raises
         ------
         SchemaError
-            None.
+            The field names no valid schema.
         """
         ...
 
     def shots(self, difficulty: int) -> Sequence[Question]:
-        """What a proposer is shown, beside known tasks."""
+        """Return the proposer's few-shot examples, which precede known tasks."""
         ...
 
     def databases(self, header: str, gold: str) -> list[Database]:
-        """The databases a query is compared with ``gold`` on; the caller closes them.
+        """Open the databases on which a query is compared with ``gold``. The caller closes them.
 
         Raises
         ------
@@ -150,11 +150,12 @@ class Text2SQL:
         return Task(self.name, self.examples + asked, question.query, difficulty, origin)
 
     def verify(self, task: Task, completion: str) -> float:
-        """1 if the completion's first block is a query with the gold query's results, else 0. 0 as well where the gold
-        query itself gives none now, which is logged: a busy machine, or a database that changed, must not end a round.
+        """Return 1 if the query in the completion's first block has the gold query's results, else 0.
+
+        A failing gold query is logged and scores 0: a busy machine or a changed database must not end a round.
         """
-        header = _read(task)[0]
-        query = _query_of(completion)
+        header = _split_task(task)[0]
+        query = _extract_query(completion)
         with ExitStack() as stack:
             try:
                 databases = [stack.enter_context(each) for each in self.world.databases(header, task.answer)]
@@ -180,14 +181,14 @@ class Text2SQL:
         return [{"role": "user", "content": f"{instruction}{BLANK}{question_of(task.prompt)}"}]
 
     def propose_prompt(self, examples: Sequence[Task], difficulty: int) -> str:
-        """Shots and examples as proposals, one a line; the completion is one more."""
+        """Format the shots and examples as proposals, one per line, for the model to continue."""
         level = _LEVELS[self._level(difficulty)]
         lines = [f"Write tables, a question about them, and the SQL query that answers it: {level}."]
         shown = [(shot.header, shot.question, shot.query) for shot in self.world.shots(difficulty)]
         for task in examples:
             if task.skill != self.name:
                 raise SkillError(f"skill {self.name!r}: the example belongs to skill {task.skill!r}")
-            shown.append((*_read(task), task.answer))
+            shown.append((*_split_task(task), task.answer))
         lines += [f"Task: {' | '.join(fields)}" for fields in shown]
         return "\n".join([*lines, "Task:"])
 
@@ -208,9 +209,11 @@ class Text2SQL:
             )
         try:
             header = self.world.header(header)
-            found = difficulty_of(query)
-            if found != level:
-                raise ProposalError("out_of_bounds", f"the query has difficulty {found}, expected {level}")
+            query_level = difficulty_of(query)
+            if query_level != level:
+                raise ProposalError(
+                    "out_of_bounds", f"the query has difficulty {query_level}, expected {level}"
+                )
             self._check_results(header, query)
         except SchemaError as error:
             raise ProposalError("unparsable", str(error)) from None
@@ -219,7 +222,7 @@ class Text2SQL:
         return self.task(Question(header, question, query), level, "proposed")
 
     def _check_results(self, header: str, query: str) -> None:
-        """Raises ProposalError or SqlError unless the query's result is one, and depends on the data."""
+        """Raise ProposalError or SqlError unless the query's result is deterministic and depends on the data."""
         results: list[list[Row]] = []
         with ExitStack() as stack:
             for database in [stack.enter_context(each) for each in self.world.databases(header, query)]:
@@ -241,7 +244,7 @@ class Text2SQL:
 
 
 def gold_rows(database: Database, query: str) -> tuple[list[Row], SqlLimits]:
-    """The rows of a (trusted) gold query, and the limits that hold for completions compared with them.
+    """Run a trusted gold query and return its rows and the limits for completions compared with it.
 
     Raises
     ------
@@ -257,20 +260,20 @@ def gold_rows(database: Database, query: str) -> tuple[list[Row], SqlLimits]:
     return database.query(query, _GOLD_LIMITS), _LARGE_LIMITS
 
 
-def _query_of(completion: str) -> str:
-    """The query in a completion, without what introduces it (``SQL:``, ``The query is:``) and without its backticks."""
+def _extract_query(completion: str) -> str:
+    """Extract the query from a completion, without a lead-in (``SQL:``, ``The query is:``) or backticks."""
     block = answer_block(completion)
-    found = _QUERY.search(block)
-    if found is None:
+    match = _QUERY.search(block)
+    if match is None:
         return block
-    query = found[2]
-    if found[1] == "`" and query.count("`") % 2:  # names may have some, too
+    query = match[2]
+    if match[1] == "`" and query.count("`") % 2:  # names may have some, too
         query = query.rpartition("`")[0]
     return query.strip()
 
 
 def difficulty_of(query: str) -> int:
-    """1 to 3, by what the query uses (``_LEVELS``).
+    """Return a difficulty from 1 to 3, by the query's constructs (``_LEVELS``).
 
     Raises
     ------
@@ -288,8 +291,8 @@ def difficulty_of(query: str) -> int:
     return 2 if tree.find(exp.AggFunc, exp.Group, exp.Order, exp.Limit, exp.Distinct, exp.Window) else 1
 
 
-def _read(task: Task) -> tuple[str, str]:
-    """Header and question of a task."""
+def _split_task(task: Task) -> tuple[str, str]:
+    """Return a task's header and question."""
     tables, _, rest = question_of(task.prompt).partition("\nQuestion: ")
     return tables.removeprefix("Tables: "), rest.removesuffix("\nSQL:")
 

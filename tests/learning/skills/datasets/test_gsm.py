@@ -50,7 +50,7 @@ def test_generated_problems(seed: int) -> None:
         assert GENERATED.verify(task, f" so it is\n#### {task.answer}\n\nQ: more\n#### 1") == 1.0
 
 
-def test_without_reasoning_gym_the_skill_says_what_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_reasoning_gym_gives_an_install_hint(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "reasoning_gym", None)
     with pytest.raises(SkillError, match=r"pip install .*\[gsm\]'"):
         GENERATED.generate(np.random.default_rng(0), 1)
@@ -95,7 +95,7 @@ def test_examples_of_the_form_are_right() -> None:
     ]
 
 
-def test_levels_are_steps() -> None:
+def test_difficulty_follows_the_number_of_steps() -> None:
     assert [level_of(steps) for steps in range(1, 9)] == [1, 1, 2, 3, 3, 3, 3, 3]
 
 
@@ -134,12 +134,12 @@ def test_a_proposal_is_answered_by_its_expression(skill: QuestionSkill) -> None:
         ("", 1, "missing line"),
     ],
 )
-def test_bad_proposals_are_refused(text: str, difficulty: int, reason: str) -> None:
+def test_bad_proposals_are_rejected(text: str, difficulty: int, reason: str) -> None:
     with pytest.raises(ProposalError, match=reason):
         GENERATED.parse_proposal(text, difficulty)
 
 
-def test_any_proposal_is_read_or_refused() -> None:
+def test_any_proposal_is_read_or_rejected() -> None:
     outcomes: Counter[str] = Counter()
 
     @given(st.text() | st.text("QE:0123456789+*/ ?\n", max_size=60))

@@ -1,4 +1,4 @@
-"""Rows through the real `datasets` library: every format of file, every kind of damage, named."""
+"""Loading rows through the real `datasets` library, from every file format and from corrupt files."""
 
 from __future__ import annotations
 
@@ -103,7 +103,7 @@ def test_a_wrong_row_is_named(format: str, row: dict, message: str, tmp_path: Pa
         st.none() | st.integers() | st.text(max_size=5), lambda x: st.lists(x, max_size=3), max_leaves=6
     )
 )
-def test_any_value_is_accepted_or_refused_by_name(value: object) -> None:
+def test_any_value_is_accepted_or_rejected_by_name(value: object) -> None:
     for format in FORMATS:
         row = _rows(format)[0]
         for field in row:
@@ -119,7 +119,7 @@ def test_any_value_is_accepted_or_refused_by_name(value: object) -> None:
     | st.tuples(st.integers(0, 400), st.binary(max_size=4)).map(_damaged),
     st.sampled_from(["train.jsonl", "train.json"]),
 )
-def test_any_json_is_read_or_refused_by_name(content: bytes, name: str) -> None:
+def test_any_json_is_read_or_rejected_by_name(content: bytes, name: str) -> None:
     with tempfile.TemporaryDirectory() as folder:
         (Path(folder) / name).write_bytes(content)
         try:
@@ -137,7 +137,7 @@ def test_an_unreadable_parquet_is_named(content: bytes, tmp_path: Path) -> None:
         load_rows("gsm8k", str(tmp_path), "train")
 
 
-def test_a_damaged_line_is_named(tmp_path: Path) -> None:
+def test_a_corrupt_line_is_reported(tmp_path: Path) -> None:
     _write(tmp_path, [GSM8K])
     with (tmp_path / "train.jsonl").open("a") as file:
         file.write("\n{broken\n")
@@ -145,7 +145,7 @@ def test_a_damaged_line_is_named(tmp_path: Path) -> None:
         load_rows("gsm8k", str(tmp_path), "train")
 
 
-def test_what_is_not_there_is_named(tmp_path: Path) -> None:
+def test_missing_sources_are_reported(tmp_path: Path) -> None:
     with pytest.raises(SkillError, match="unknown dataset format 'squad'"):
         load_rows("squad", str(tmp_path), "train")
     with pytest.raises(SkillError, match=f"folder {tmp_path}: no train.jsonl"):

@@ -1,4 +1,4 @@
-"""Several facts per answer: worlds are resolvable and ambiguous in nothing, proposals are followed or refused."""
+"""Multi-hop questions: generated worlds are unambiguous, and proposals are resolved or rejected."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ def test_generated_questions_have_one_answer_that_takes_all_hops(seed: int, hops
 
 
 @given(seeds, st.sampled_from([1, 2, 3]))
-def test_what_is_asked_is_read_back(seed: int, hops: int) -> None:
+def test_questions_round_trip(seed: int, hops: int) -> None:
     chain = draw_chain(np.random.default_rng(seed), hops)
     assert read_question(ask(chain, "New Lyra")) == (chain, "New Lyra")
     assert all(one.object == next_.subject for one, next_ in itertools.pairwise(chain))
@@ -120,12 +120,12 @@ def test_a_proposal_is_answered_by_its_chain() -> None:
         (f"{FACTS}\nQ: What is {'the a of ' * 150}?", 2, "unreadable question"),  # and soon
     ],
 )
-def test_bad_proposals_are_refused(text: str, difficulty: int, reason: str) -> None:
+def test_bad_proposals_are_rejected(text: str, difficulty: int, reason: str) -> None:
     with pytest.raises(ProposalError, match=reason):
         WORLD.parse_proposal(text, difficulty)
 
 
-def test_any_proposal_is_read_or_refused() -> None:
+def test_any_proposal_is_read_or_rejected() -> None:
     outcomes: Counter[str] = Counter()
 
     @given(
@@ -155,7 +155,7 @@ def test_the_proposers_prompt_shows_questions_of_its_difficulty(hops: int) -> No
     assert WORLD.propose_prompt(tasks, hops).endswith("\n\nFacts:")
 
 
-def test_shipped_hotpotqa_rows_hold_together() -> None:
+def test_bundled_hotpotqa_rows_are_consistent() -> None:
     rows = [
         json.loads(line) for line in (SHIPPED / "hotpotqa" / "train.jsonl").read_text("utf-8").splitlines()
     ]

@@ -1,4 +1,4 @@
-"""Short answers: passages hold what is asked, accepted answers all count, proposals must be supported."""
+"""Short answers: passages contain the answer, all accepted answers count, and proposals must be supported."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ GOOD = f"{PASSAGE}\nQ: When did the mill burn down?\nA: 1850"
 
 
 @given(st.integers(0, 2**32 - 1), st.sampled_from([1, 2, 3]))
-def test_the_passage_tells_what_is_asked_and_nothing_else_does(seed: int, level: int) -> None:
+def test_only_the_passage_reveals_the_answer(seed: int, level: int) -> None:
     task = READING.generate(np.random.default_rng(seed), level)
     passage, question = READING_FORM.question(task.prompt).removeprefix("Passage: ").split("\nQ: ")
     facts = read_facts(passage)
@@ -86,7 +86,7 @@ def test_a_proposal_is_a_reading_task(skill) -> None:
         (PASSAGE, 1, "missing line: 1 lines, expected Passage, Q, A"),
     ],
 )
-def test_bad_proposals_are_refused(text: str, difficulty: int, reason: str) -> None:
+def test_bad_proposals_are_rejected(text: str, difficulty: int, reason: str) -> None:
     with pytest.raises(ProposalError, match=reason):
         READING.parse_proposal(text, difficulty)
 
@@ -97,7 +97,7 @@ def test_the_shots_are_themselves_proposals() -> None:
             assert OPENQA[1].parse_proposal(f"{question}\nA: {answer}", level).answer == answer
 
 
-def test_any_proposal_is_read_or_refused() -> None:
+def test_any_proposal_is_read_or_rejected() -> None:
     outcomes: Counter[str] = Counter()
 
     @given(

@@ -1,4 +1,4 @@
-"""Real data by name: entries are read or refused, and a skill's name means one set of rows in a process."""
+"""Dataset sources: entries are parsed or rejected, and a skill has one set of rows per process."""
 
 from __future__ import annotations
 
@@ -64,12 +64,12 @@ def test_entries(entry: str, place: str, split: str) -> None:
     "entry",
     ["", "gsm8k", "gsm8k=:train", "gsm8k=/a", "gsm8k=/a:", "=/a:b", "gsm8k=/a:../b", "a b=/a:b", "nq=a:b"],
 )
-def test_entries_of_another_form_are_refused(entry: str) -> None:
+def test_entries_of_another_form_are_rejected(entry: str) -> None:
     with pytest.raises(SkillError, match="must"):
         parse_source(entry)
 
 
-def test_any_entry_is_read_or_refused() -> None:
+def test_any_entry_is_read_or_rejected() -> None:
     outcomes: Counter[str] = Counter()
 
     @given(st.text() | st.from_regex(r"\w*=[\w/~.]*:[\w.-]*", fullmatch=True))
@@ -87,21 +87,21 @@ def test_any_entry_is_read_or_refused() -> None:
     assert outcomes["read"] and outcomes["refused"]
 
 
-def test_a_relative_folder_is_no_hub_name(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_relative_folder_is_not_a_hub_name(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (folder / "openai" / "gsm8k").mkdir(parents=True)
     monkeypatch.chdir(folder)
     with pytest.raises(SkillError, match="or a folder from / or ~ on"):
         parse_source("gsm8k=openai/gsm8k:train")
 
 
-def test_a_skill_asks_the_rows_it_was_given(folder: Path) -> None:
+def test_a_skill_draws_from_its_installed_rows(folder: Path) -> None:
     assert "plus one" not in _question("gsm8k")
     install_rows([f"gsm8k={folder}:train"], ["gsm8k", "nq"])
     assert "plus one" in _question("gsm8k").rpartition("Q: ")[2]
     assert get_skill("gsm8k").difficulties == range(1, 2)
 
 
-def test_installing_again_reads_nothing_and_other_rows_are_refused(folder: Path) -> None:
+def test_installing_again_reads_nothing_and_other_rows_are_rejected(folder: Path) -> None:
     entry = f"gsm8k={folder}:train"
     install_rows([entry], ["gsm8k"])
     (folder / "train.jsonl").unlink()

@@ -33,7 +33,7 @@ LINE = Example(
 every_skill = pytest.mark.parametrize("skill", CODE, ids=lambda skill: skill.name)
 
 
-def test_listed_and_a_proposing_skill() -> None:
+def test_skills_are_registered_and_can_propose() -> None:
     skills: tuple[ProposingSkill, ...] = CODE
     assert [SKILLS[skill.name].name for skill in skills] == [
         "code_deduction",
@@ -43,7 +43,7 @@ def test_listed_and_a_proposing_skill() -> None:
 
 
 @every_skill
-def test_tasks_are_right_by_their_own_answers(skill: CodeSkill) -> None:
+def test_gold_answers_score_one(skill: CodeSkill) -> None:
     rng = np.random.default_rng(0)
     for level in skill.difficulties:
         task = skill.generate(rng, level)
@@ -56,7 +56,7 @@ def test_tasks_are_right_by_their_own_answers(skill: CodeSkill) -> None:
         )
 
 
-def test_templates_say_what_the_executor_says() -> None:
+def test_template_outputs_match_the_executor() -> None:
     """Templates are evaluated in this process; here every one of 150 drawn runs in the confined one."""
     rng = np.random.default_rng(1)
     drawn = [(level, draw_template(rng, level, 2)) for level in (1, 2, 3) for _ in range(50)]
@@ -173,7 +173,7 @@ def test_a_proposal_of_several_lines_and_imports() -> None:
         (INDUCTION, "def f(x): return x * 2  # f(1), f(2), f(3), f(4), f(5), f(5)", "out_of_bounds"),
     ],
 )
-def test_proposals_that_are_no_tasks(skill: CodeSkill, text: str, reason: str) -> None:
+def test_invalid_proposals_are_rejected(skill: CodeSkill, text: str, reason: str) -> None:
     with pytest.raises(ProposalError) as refused:
         skill.parse_proposal(text, 1)
     assert refused.value.reason == reason
@@ -186,7 +186,7 @@ def test_proposals_that_are_no_tasks(skill: CodeSkill, text: str, reason: str) -
         " ".join
     )
 )
-def test_any_proposal_is_a_task_or_refused(text: str) -> None:
+def test_any_proposal_is_a_task_or_rejected(text: str) -> None:
     for skill in CODE:
         try:
             task = skill.parse_proposal(text, 1)
@@ -195,7 +195,7 @@ def test_any_proposal_is_a_task_or_refused(text: str) -> None:
         assert skill.verify(task, task.answer) == 1.0
 
 
-def test_difficulties_and_examples_of_others_are_refused() -> None:
+def test_invalid_difficulties_and_foreign_examples_are_rejected() -> None:
     with pytest.raises(SkillError, match="difficulty 4 is outside 1..3"):
         DEDUCTION.propose_prompt([], 4)
     with pytest.raises(SkillError, match="difficulty 0 is outside 1..3"):

@@ -1,4 +1,4 @@
-"""Questions in the format of Spider: what is read, refused, and judged without ending a round."""
+"""Questions in Spider's format: loading, validation, and scoring that never fails a round."""
 
 from __future__ import annotations
 
@@ -102,7 +102,9 @@ def folder_with(tmp_path: Path, rows: list[tuple[str, str]]) -> Path:
     return folder
 
 
-def test_gold_queries_that_end_no_round(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_problematic_gold_queries_do_not_fail_a_round(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     rows = [
         ("Who is there?", "SELECT name FROM guest"),
         ("Which visits?", "SELECT id FROM visit"),

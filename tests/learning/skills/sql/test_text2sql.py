@@ -1,4 +1,4 @@
-"""Text to SQL: generated and Spider questions, databases that tell near misses apart, proposals and their refusals."""
+"""Text to SQL: generated and Spider questions, databases that expose near misses, and proposal validation."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ def asked(query: str) -> Task:
     return TEXT2SQL.task(Question(HEADER, "What?", query), 1)
 
 
-def test_listed_and_a_proposing_skill() -> None:
+def test_skills_are_registered_and_can_propose() -> None:
     skills: tuple[ProposingSkill, ...] = (TEXT2SQL, SPIDER_SAMPLE)
     assert [SKILLS[skill.name].name for skill in skills] == ["text2sql", "spider_sample"]
 
 
 @every_skill
-def test_tasks_are_right_by_their_own_answers(skill: Text2SQL) -> None:
+def test_gold_answers_score_one(skill: Text2SQL) -> None:
     rng = np.random.default_rng(0)
     for level in [1, 2, 3] * 10:
         task = skill.generate(rng, level)
@@ -52,7 +52,7 @@ def test_the_shots_are_themselves_proposals(level: int) -> None:
 
 
 def test_templates_are_good_proposals() -> None:
-    """Each generated question passes what a model's has to pass: of its level, deterministic, not trivial."""
+    """Each generated question passes the checks for proposals: of its level, deterministic, not trivial."""
     rng = np.random.default_rng(2)
     for level in [1, 2, 3] * 25:
         question = draw_question(rng, level)
@@ -105,7 +105,7 @@ def test_prompt_chat_and_proposal_form() -> None:
     assert (line, last) == (f"Task: {HEADER} | What? | SELECT name FROM singer", "Task:")
 
 
-def test_a_task_that_cannot_be_judged_ends_no_round(caplog: pytest.LogCaptureFixture) -> None:
+def test_an_unscorable_task_does_not_fail_a_round(caplog: pytest.LogCaptureFixture) -> None:
     for broken in (
         asked("SELECT nothing FROM singer"),
         asked("SELECT ("),
@@ -151,7 +151,7 @@ def test_a_task_that_cannot_be_judged_ends_no_round(caplog: pytest.LogCaptureFix
         ),
     ],
 )
-def test_proposals_that_are_no_tasks(text: str, level: int, reason: str) -> None:
+def test_invalid_proposals_are_rejected(text: str, level: int, reason: str) -> None:
     with pytest.raises(ProposalError) as refused:
         TEXT2SQL.parse_proposal(text, level)
     assert refused.value.reason == reason
@@ -160,7 +160,7 @@ def test_proposals_that_are_no_tasks(text: str, level: int, reason: str) -> None
 words = "singer(id int, name text, age int)|;| | |What is it?|SELECT|name|FROM|singer|WHERE|age|>|3|'|(|)|Task:|```"
 
 
-def test_any_proposal_is_a_task_or_refused() -> None:
+def test_any_proposal_is_a_task_or_rejected() -> None:
     outcomes: Counter[tuple[str, str]] = Counter()
 
     @examples(200)
@@ -193,7 +193,7 @@ def test_any_completion_is_judged(text: str) -> None:
 pieces = st.lists(st.sampled_from(["a(", "x int", ", ", ")", "; ", "b(y text, z real)"])).map("".join)
 
 
-def test_any_schema_is_read_or_refused() -> None:
+def test_any_schema_is_read_or_rejected() -> None:
     outcomes: Counter[str] = Counter()
 
     @given(st.text(max_size=60) | pieces)
@@ -215,7 +215,7 @@ def test_any_schema_is_read_or_refused() -> None:
     assert outcomes["read"] and outcomes["refused"]
 
 
-def test_databases_are_the_same_every_time_and_not_each_other() -> None:
+def test_databases_are_deterministic_and_distinct() -> None:
     tables = parse_schema(HEADER)
     made = scripts(tables, "SELECT name FROM singer WHERE age > 77 AND name = 'O''Hara'")
     assert made == scripts(tables, "SELECT name FROM singer WHERE age > 77 AND name = 'O''Hara'")
@@ -259,11 +259,11 @@ def test_backticks_of_names_stay() -> None:
         assert TEXT2SQL.verify(asked("SELECT name FROM singer"), query) == 1.0
 
 
-def test_thoughts_that_did_not_end_are_no_answer() -> None:
+def test_unfinished_reasoning_is_not_an_answer() -> None:
     assert TEXT2SQL.verify(asked("SELECT name FROM singer"), "<think>\nSELECT name FROM singer") == 0.0
 
 
-def test_a_gold_query_that_is_late_ends_no_round(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_gold_query_timeout_does_not_fail_a_round(monkeypatch: pytest.MonkeyPatch) -> None:
     slow = "SELECT count(*) FROM " + ", ".join(f"singer s{n}" for n in range(9))
     monkeypatch.setattr("symphony_fl.learning.skills.sql.text2sql._GOLD_LIMITS", SqlLimits(seconds=0.2))
     assert TEXT2SQL.verify(asked(slow), "SELECT 1") == 0.0
