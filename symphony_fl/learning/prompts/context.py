@@ -1,7 +1,7 @@
-"""Prompts as tokens, and whether a model can read them: prompt and answer fit its context, or the task is skipped.
+"""Prompt tokenisation and context length filters: a task is skipped unless prompt and answer fit.
 
-Beyond its context a model with a table of positions fails, and one with rotary positions goes on with numbers that
-mean nothing.
+Beyond its context length, a model with learned position embeddings fails, and one with rotary embeddings silently
+produces meaningless logits.
 """
 
 from __future__ import annotations
@@ -16,32 +16,32 @@ from symphony_fl.learning.skills import Task
 
 
 def prompt_tokens(tokenizer: Tokenizer, texts: Sequence[tuple[str, bool]]) -> list[list[int]]:
-    """The ids of (text, whether it is whole). Special tokens are read in those that are, and added to the others."""
+    """Tokenise (text, whole) pairs. Special tokens are parsed in whole texts and added to the others."""
     rows: dict[tuple[str, bool], list[int]] = {}
     for whole in {whole for _, whole in texts}:
-        alike = [text for text in texts if text[1] is whole]
-        asked = [text for text, _ in alike]
-        ids = tokenizer(asked, add_special_tokens=not whole, split_special_tokens=not whole)["input_ids"]
-        rows |= dict(zip(alike, ids, strict=True))
+        group = [text for text in texts if text[1] is whole]
+        strings = [text for text, _ in group]
+        ids = tokenizer(strings, add_special_tokens=not whole, split_special_tokens=not whole)["input_ids"]
+        rows |= dict(zip(group, ids, strict=True))
     return [rows[text] for text in texts]
 
 
 def readable(
     prompts: Sequence[Prompt], tokenizer: Tokenizer, context: int | None, max_new_tokens: int
 ) -> list[int]:
-    """The places of the prompts that leave room for ``max_new_tokens`` in the context; all where it has no end."""
+    """Return the indices of the prompts that fit the context with ``max_new_tokens``; all if it is unlimited."""
     if context is None:
         return list(range(len(prompts)))
     rows = prompt_tokens(tokenizer, [(prompt.text, prompt.whole) for prompt in prompts])
-    return [place for place, row in enumerate(rows) if len(row) + max_new_tokens <= context]
+    return [index for index, row in enumerate(rows) if len(row) + max_new_tokens <= context]
 
 
 def readable_tasks(tasks: Sequence[Task], base: Base, form: TaskForm, max_new_tokens: int) -> list[Task]:
-    """Those that a model can read as they are put to it, with room for an answer."""
+    """Return the tasks whose rendered prompt and answer fit the model's context."""
     prompts = [form.prompt(base, task) for task in tasks]
-    return [tasks[place] for place in readable(prompts, base.tokenizer, base.context, max_new_tokens)]
+    return [tasks[index] for index in readable(prompts, base.tokenizer, base.context, max_new_tokens)]
 
 
 def repeated(tasks: Sequence[Task], count: int) -> list[Task]:
-    """``count`` tasks, these in turn: for learners that need so many."""
-    return [tasks[place % len(tasks)] for place in range(count)]
+    """Cycle through the tasks to return exactly ``count``, for learners with a fixed batch size."""
+    return [tasks[index % len(tasks)] for index in range(count)]

@@ -1,8 +1,8 @@
-"""A text to be continued, with what ends its continuation.
+"""A prompt and the stop strings of its completion.
 
-Pretrained models are asked in plain few-shot lines and go on with the next question once they have answered. A skill
-names the text by which that is seen (`Skill.stop`, `ProposingSkill.proposal_stop`): one line for a name, the next
-question for worked steps. The end of sequence and the token limit hold besides.
+After answering a few-shot prompt, a pretrained model continues with the next question. Each skill therefore defines
+stop strings (`Skill.stop`, `ProposingSkill.proposal_stop`): the line end for a name, the next question for worked
+steps. The end-of-sequence token and the token limit also apply.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from symphony_fl.learning.skills.base import ProposingSkill, Stop
 
 @dataclass(frozen=True)
 class Prompt:
-    """What a model is fed. Its completion ends before the first of the strings ``stop`` that it writes.
+    """A model input. Its completion ends before the first occurrence of a string in ``stop``.
 
     ``whole``: the text has all special tokens already, as a chat template writes them, and the tokenizer adds none.
     ``thinks``: the reply should start with a reasoning block. ``prefill``: the start of the reply, which ends ``text``.
@@ -30,21 +30,21 @@ class Prompt:
 
 
 def as_prompt(prompt: Prompt | str) -> Prompt:
-    """A text alone has no stop strings."""
+    """Wrap plain text in a `Prompt` without stop strings."""
     return prompt if isinstance(prompt, Prompt) else Prompt(prompt)
 
 
 def task_prompt(task: Task) -> Prompt:
-    """The task as its skill asks it."""
+    """Return a task's few-shot prompt with its skill's stop strings."""
     return Prompt(task.prompt, get_skill(task.skill).stop)
 
 
 def proposal_prompt(skill: ProposingSkill, examples: Sequence[Task], difficulty: int) -> Prompt:
-    """A request for a new task of this difficulty.
+    """Return the prompt that requests a new task of this difficulty.
 
     Raises
     ------
     SkillError
-        What `ProposingSkill.propose_prompt` raises.
+        Propagated from `ProposingSkill.propose_prompt`.
     """
     return Prompt(skill.propose_prompt(examples, difficulty), skill.proposal_stop)

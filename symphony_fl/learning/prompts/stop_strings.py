@@ -17,7 +17,7 @@ from symphony_fl.learning.model.tokenizer import Tokenizer
 from symphony_fl.learning.prompts.markers import decode_texts
 from symphony_fl.learning.skills.base import Stop
 
-_PART = "\ufffd"  # what a token decodes to that holds part of a character
+_PART = "\ufffd"  # the decoding of a token that holds an incomplete character
 
 
 class StopStrings:
@@ -26,26 +26,26 @@ class StopStrings:
     def __init__(self, tokenizer: Tokenizer, stops_B: Sequence[tuple[Stop, ...]]) -> None:
         self._tokenizer = tokenizer
         self._stops_B = stops_B
-        self._last = {_end(stop)[-1] for stops in set(stops_B) for stop in stops} | {_PART}
+        self._last = {_get_end_text(stop)[-1] for stops in set(stops_B) for stop in stops} | {_PART}
         self._closing: dict[int, bool] = {}  # token -> whether it may complete a stop string
 
     def completed(self, ids: torch.Tensor, rows: torch.Tensor) -> torch.Tensor:
-        """Which of ``rows`` [R] have completed a stop string with their last token in ``ids`` [B, T]: bool [R]."""
+        """Return bool [R]: whether the last token in ``ids`` [B, T] completed a stop string in each of ``rows``."""
         tokens = ids[rows, -1].tolist()
-        self._learn(set(tokens) - self._closing.keys())
+        self._classify_tokens(set(tokens) - self._closing.keys())
         ended = torch.zeros(len(tokens), dtype=torch.bool, device=ids.device)
-        asked = [place for place, token in enumerate(tokens) if self._closing[token]]
-        if asked:
-            written = rows[asked]
-            texts = decode_texts(self._tokenizer, ids[written].tolist())
-            found = [
+        candidates = [index for index, token in enumerate(tokens) if self._closing[token]]
+        if candidates:
+            candidate_rows = rows[candidates]
+            texts = decode_texts(self._tokenizer, ids[candidate_rows].tolist())
+            stopped = [
                 is_stopped(text, self._stops_B[row])
-                for row, text in zip(written.tolist(), texts, strict=True)
+                for row, text in zip(candidate_rows.tolist(), texts, strict=True)
             ]
-            ended[asked] = torch.tensor(found, device=ids.device)
+            ended[candidates] = torch.tensor(stopped, device=ids.device)
         return ended
 
-    def _learn(self, tokens: set[int]) -> None:
+    def _classify_tokens(self, tokens: set[int]) -> None:
         """Decode each token twice in a row: some decoders drop a space at the beginning of a text."""
         pairs = [[token, token] for token in tokens]
         texts = decode_texts(self._tokenizer, pairs) if pairs else []
@@ -56,25 +56,27 @@ class StopStrings:
 
 
 def before_stop(text: str, stop: Sequence[Stop]) -> str:
-    """The text up to the first stop string in it."""
-    found = [_place(text, one) for one in stop]
-    return text[: min((place for place in found if place >= 0), default=len(text))]
+    """Truncate the text at its first stop string."""
+    starts = [_find_stop(text, one) for one in stop]
+    return text[: min((start for start in starts if start >= 0), default=len(text))]
 
 
 def trim_unsettled(text: str, stop: Sequence[Stop]) -> str:
     """Return the part of an unfinished text that later tokens cannot change or turn into a stop string."""
     text = before_stop(text, stop).rstrip(_PART)
-    begun = (size for end in map(_end, stop) for size in range(1, len(end)) if text.endswith(end[:size]))
+    begun = (
+        size for end in map(_get_end_text, stop) for size in range(1, len(end)) if text.endswith(end[:size])
+    )
     return text[: len(text) - max(begun, default=0)]
 
 
 def is_stopped(text: str, stop: Sequence[Stop]) -> bool:
-    """Whether a stop string is in the text."""
-    return any(_place(text, one) >= 0 for one in stop)
+    """Return whether the text contains a stop string."""
+    return any(_find_stop(text, one) >= 0 for one in stop)
 
 
-def _place(text: str, stop: Stop) -> int:
-    """Where a stop string begins, -1 if it does not."""
+def _find_stop(text: str, stop: Stop) -> int:
+    """Return the index of a stop string, or -1."""
     if isinstance(stop, str):
         return text.find(stop)
     _, mark, behind = text.partition(stop.mark)
@@ -82,22 +84,24 @@ def _place(text: str, stop: Stop) -> int:
     return text.find(stop.end, len(text) - len(written)) if mark and written else -1
 
 
-def _end(stop: Stop) -> str:
+def _get_end_text(stop: Stop) -> str:
     return stop if isinstance(stop, str) else stop.end
 
 
 def completion_texts(
     tokenizer: Tokenizer, ids: Sequence[Sequence[int]], stops: Sequence[tuple[Stop, ...]]
 ) -> list[str]:
-    """What was written, without special tokens, stop strings and what follows them."""
+    """Decode completions without special tokens, truncated at their stop strings."""
     texts = decode_texts(tokenizer, ids)
     return [before_stop(text, stop) for text, stop in zip(texts, stops, strict=True)]
 
 
 def ending(tokenizer: Tokenizer, stop: Sequence[Stop]) -> str:
-    """The first stop string that a model with this tokenizer can write; "" where it can write none, and ends its texts
-    by the end of sequence alone."""
-    return next((one for one in map(_end, stop) if _can_write(tokenizer, one)), "")
+    """Return the first stop string that the tokenizer can encode.
+
+    If there is none, return "": completions then end only with the end-of-sequence token.
+    """
+    return next((one for one in map(_get_end_text, stop) if _can_write(tokenizer, one)), "")
 
 
 def _can_write(tokenizer: Tokenizer, text: str) -> bool:

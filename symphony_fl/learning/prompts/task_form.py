@@ -1,6 +1,6 @@
-"""How a task is put to a model: in plain few-shot lines, or as a message by the model's own chat template.
+"""Task rendering: as plain few-shot lines, or as messages in the model's chat template.
 
-Base models and small instruct models do better with lines that show the form of an answer; larger instruct models were
+Base models and small instruct models do better with lines that show the answer format; larger instruct models were
 trained on their template. A reply to a message ends by the model's end of turn, so only a user's stop strings count.
 Requests for proposals are lines to be continued in both forms.
 """
@@ -41,7 +41,7 @@ class TaskForm:
     Attributes
     ----------
     chat : by the chat template; else in few-shot lines, and the rest has no meaning.
-    system : a system prompt that stands before what the skill asks for.
+    system : a system prompt that precedes the skill's instruction.
     thinking : a model whose template can switch that off may think before it answers.
     """
 
@@ -71,7 +71,7 @@ class TaskForm:
         if isinstance(skill, PromptAnswer) and (written := self.read_rendered(base, task)):
             return Prompt(written, skill.chat_stop, whole=True)
         prompt = self.render_messages(
-            base, _insert_history(_with_system(skill.chat(task), self.system), history)
+            base, _insert_history(_prepend_system(skill.chat(task), self.system), history)
         )
         if not isinstance(skill, PromptAnswer):
             return prompt
@@ -103,7 +103,7 @@ class TaskForm:
         return start + body if body.startswith(tags) or (start and body != row.prompt) else ""
 
     def question(self, base: Base | TextModel, text: str) -> Prompt:
-        """What this model is fed for a person's own words: a message, or the text as it is.
+        """Render a user's free text: as a chat message, or unchanged in few-shot form.
 
         Raises
         ------
@@ -119,7 +119,7 @@ class TaskForm:
         if not self.chat:
             return Prompt("\n\n".join([*(f"{role.title()}: {text}" for role, text in turns), "Assistant:"]))
         *history, (role, text) = turns
-        last = _with_system([{"role": role, "content": text}], self.system)
+        last = _prepend_system([{"role": role, "content": text}], self.system)
         return self.render_messages(base, _insert_history(last, history))
 
     def render_messages(self, base: Base | TextModel, messages: Messages) -> Prompt:
@@ -129,8 +129,8 @@ class TaskForm:
         )
         special = _list_special(base)  # only the template may end a message and begin another
         messages = [one | {"content": with_plain_text(one["content"], special)} for one in messages]
-        if messages[0]["role"] == "system" and not self._knows_system(base, messages):
-            messages = _merged(messages)
+        if messages[0]["role"] == "system" and not self._supports_system(base, messages):
+            messages = _merge_system(messages)
         try:
             text = self._rendered(base, messages)
         except TemplateError as error:
@@ -138,8 +138,11 @@ class TaskForm:
         thinks = self.thinking and THINK_END in str(base.transformers_tokenizer().chat_template)
         return Prompt(text, whole=True, thinks=thinks)
 
-    def _knows_system(self, base: Base | TextModel, messages: Messages) -> bool:
-        """Some templates refuse a system prompt (Gemma's), some leave it out and say nothing (Phi-3's first)."""
+    def _supports_system(self, base: Base | TextModel, messages: Messages) -> bool:
+        """Return whether the template renders the system prompt.
+
+        Some templates reject it (Gemma's), and some silently drop it (Phi-3's first).
+        """
         try:
             return messages[0]["content"].strip() in self._rendered(base, messages)
         except TemplateError:
@@ -187,8 +190,8 @@ def _list_special(base: Base | TextModel) -> list[str]:
     ]
 
 
-def _with_system(messages: Messages, system: str) -> Messages:
-    """A run's system prompt, then the skill's, which says in what form an answer is judged."""
+def _prepend_system(messages: Messages, system: str) -> Messages:
+    """Prepend the run's system prompt to the skill's, which specifies the answer format."""
     if not system or messages[0] == {"role": "system", "content": system}:
         return messages
     if messages[0]["role"] != "system":
@@ -206,7 +209,7 @@ def _insert_history(messages: Messages, history: Sequence[tuple[str, str]]) -> M
     return system + [one for one in (*earlier, *messages) if one["role"] != "system"]
 
 
-def _merged(messages: Messages) -> Messages:
-    """The system prompt as the beginning of the first message."""
+def _merge_system(messages: Messages) -> Messages:
+    """Fold the system prompt into the first message."""
     system, first, *others = messages
     return [{"role": first["role"], "content": f"{system['content']}\n\n{first['content']}"}, *others]

@@ -1,6 +1,6 @@
 """Answers and proposals end where their skill says, with the real sampler and real tokenizers.
 
-The model is scripted: it writes the given text and goes on with the next question, as pretrained models do.
+The model is scripted: it writes the given text and continues with the next question, as pretrained models do.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ def _reward(tokenizer: PreTrainedTokenizerBase, task: Task, answer: str, followi
     return SKILLS[task.skill].verify(task, rollout.texts[0])
 
 
-def test_worked_steps_reach_their_number(tokenizer: PreTrainedTokenizerBase) -> None:
+def test_worked_solutions_stop_after_the_result(tokenizer: PreTrainedTokenizerBase) -> None:
     task = Task("gsm8k", FORM.prompt("Q: How many?"), "12")
     steps = " Each box holds 3 packs of 4 pencils.\nThat is 3 * 4 = 12 pencils.\n#### 12"
     assert _reward(tokenizer, task, steps, "\n\nQ: Next") == 1.0
@@ -121,7 +121,7 @@ def test_proposals_of_every_form_can_be_written(tokenizer: PreTrainedTokenizerBa
     assert len(tokenizer.tokenize(PROPOSALS[name])) <= skill.proposal_tokens or tokenizer is MERGING
 
 
-def test_rows_of_one_batch_end_each_in_their_own_way() -> None:
+def test_stop_strings_apply_per_row() -> None:
     text = " It is 7.\n#### 7\n\nQ: Where?\nA: In Marburg."
     prompts = [Prompt("Q: How many?\nA:", stop) for stop in ((), ("\n",), ("\nQ:",), ("\n\n", "7."))]
     model = Scripted(MERGING, {prompts[0].text: text})
@@ -131,7 +131,7 @@ def test_rows_of_one_batch_end_each_in_their_own_way() -> None:
     assert number <= line < question < whole == rollout.completion_ids.shape[1]
 
 
-def test_every_token_that_ends_texts_ends_a_completion() -> None:
+def test_every_end_token_ends_a_completion() -> None:
     prompt, text = "Q: Where?\nA:", " In Marburg."
     model = Scripted(MERGING, {prompt: text})
     (dot,) = MERGING(".", add_special_tokens=False)["input_ids"]
@@ -179,15 +179,15 @@ def test_a_stop_string_may_count_after_a_mark_only(text: str, before: str) -> No
     assert before_stop(text, stop) == before and is_stopped(text, stop) is (before != text)
 
 
-def test_what_a_model_cannot_write_ends_nothing() -> None:
-    """The embedded model has no line end: its texts end by the end of sequence, also where they are taught."""
+def test_unencodable_stop_strings_are_ignored() -> None:
+    """The toy model has no newline token, so its completions and targets end with the end-of-sequence token."""
     tiny = tiny_tokenizer()
     assert ending(tiny, ("\n",)) == "" and ending(MERGING, ()) == ""
     assert ending(MERGING, ("\n", "Q:")) == "\n"
     assert ending(tiny, ("\n", "=")) == "="
 
 
-def test_the_mask_covers_what_completed_the_stop_string() -> None:
+def test_mask_includes_the_last_token_of_the_stop_string() -> None:
     rollout = _written(MERGING, Prompt("Q:", ("\nQ:",)), " 7\nQ: Where?")
     assert torch.equal(rollout.completion_mask, torch.ones_like(rollout.completion_ids))
     assert MERGING.decode(rollout.completion_ids[0]).startswith(" 7\nQ:")
