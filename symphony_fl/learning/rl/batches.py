@@ -1,4 +1,4 @@
-"""What a step learns from: scored rollouts, and the rows of one pass forward and backward; texts that somebody wrote.
+"""Training batches: scored rollouts, the rows of a forward and backward pass, and tokenised reference texts.
 
 Shapes: B rows, P prompt tokens, T completion tokens, H hidden size.
 """
@@ -26,8 +26,10 @@ from symphony_fl.learning.rl.token_scores import gather_logprobs, score_states
 
 @dataclass(frozen=True)
 class Anchor:
-    """A KL term beside the policy gradient, with its ``weight``: towards the model with an earlier ``adapter``, float32
-    [P], or towards the base model where that is None."""
+    """A KL penalty with its ``weight``.
+
+    The reference is the model with an earlier ``adapter``, float32 [P], or the base model if that is None.
+    """
 
     weight: float
     adapter: np.ndarray | None = None
@@ -37,8 +39,8 @@ class Anchor:
 class Scored:
     """A rollout of B rows, ``samples`` to a group, with advantages float32 [B] and its weight in the step's loss.
 
-    ``policy`` is the digest of the adapter that sampled. ``anchor`` is what it is held to, by default what the settings
-    say.
+    ``policy`` is the digest of the adapter that sampled. ``anchor`` is its KL reference; the default comes from the
+    settings.
     """
 
     rollout: Rollout
@@ -80,21 +82,21 @@ class Batch:
 
 # Kept for programs written against 0.2.0; `split_rows` also applies the memory budget.
 def pieces(kinds: Sequence[int], most: int) -> Iterator[slice]:
-    """Consecutive pieces of rows of these kinds, as long as possible with at most ``most`` kinds in each."""
+    """Yield the longest consecutive slices of rows that contain at most ``most`` distinct kinds."""
     start = 0
-    held: set[int] = set()
+    seen: set[int] = set()
     for row, kind in enumerate(kinds):
-        if kind not in held and len(held) == most:
+        if kind not in seen and len(seen) == most:
             yield slice(start, row)
-            start, held = row, set()
-        held.add(kind)
+            start, seen = row, set()
+        seen.add(kind)
     if kinds:
         yield slice(start, len(kinds))
 
 
 @dataclass(frozen=True)
 class TextRows:
-    """B prompts with a completion each, int64: what `Rollout` is for texts that the model wrote.
+    """B prompts with a completion each, int64: the counterpart of `Rollout` for given texts.
 
     Attributes
     ----------
@@ -111,7 +113,7 @@ class TextRows:
         return len(self.prompt_ids)
 
     def __getitem__(self, rows: torch.Tensor | slice) -> TextRows:
-        """These rows, without columns that are padding in all of them."""
+        """Select rows and trim the columns that are padding in all of them."""
         return TextRows(*self.tokens.select(rows))
 
     @property
@@ -123,11 +125,11 @@ class TextRows:
         return (self[rows] for rows in split_rows(forward, self.tokens, mode, shares=shares))
 
     def logprobs(self, forward: Forward) -> torch.Tensor:
-        """Of every completion token, float32 [B, T], with gradient; 0 on padding."""
-        found = completion_logprobs(
+        """Return the log-probability of every completion token, float32 [B, T], with gradient; 0 on padding."""
+        logprobs_BT = completion_logprobs(
             forward, self.prompt_ids, self.prompt_mask, self.completion_ids, self.completion_mask
         )
-        return found.masked_fill(self.completion_mask == 0, 0.0)
+        return logprobs_BT.masked_fill(self.completion_mask == 0, 0.0)
 
     def logprobs_apart(self, forward: BudgetedForward) -> torch.Tensor:
         """Return the same from a single pass in which rows share no computation."""
@@ -140,7 +142,7 @@ class TextRows:
         return chosen.masked_fill(self.completion_mask == 0, 0.0)
 
     def states(self, forward: Forward) -> torch.Tensor:
-        """The model's states at the prompt's last token and at every completion token, float32 [B, 1 + T, H]."""
+        """Return the hidden states at the last prompt token and each completion token, float32 [B, 1 + T, H]."""
         return map_micro_batches(
             forward, self.tokens, lambda part, _: read_whole_rows(forward, part), shares=False
         )
@@ -153,19 +155,22 @@ def encoded(
     *,
     end_ids: Sequence[int] = (),
 ) -> TextRows:
-    """(prompt, completion) texts as tokens. A completion ends with a stop string of its prompt where the model can
-    write one, else with ``end_ids``, by default the end of sequence."""
+    """Tokenise (prompt, completion) pairs.
+
+    A completion ends with a stop string of its prompt if the tokenizer can encode one, else with ``end_ids``, by
+    default the end-of-sequence token.
+    """
     prompts = [as_prompt(prompt) for prompt, _ in texts]
-    asked = prompt_tokens(tokenizer, [(prompt.text, prompt.whole) for prompt in prompts])
+    prompt_ids = prompt_tokens(tokenizer, [(prompt.text, prompt.whole) for prompt in prompts])
     endings = {stop: ending(tokenizer, stop) for stop in {prompt.stop for prompt in prompts}}
-    last = [endings[prompt.stop] for prompt in prompts]
-    told = [text + end for (_, text), end in zip(texts, last, strict=True)]
-    ids = encode_completions(tokenizer, told)
+    suffixes = [endings[prompt.stop] for prompt in prompts]
+    completions = [text + end for (_, text), end in zip(texts, suffixes, strict=True)]
+    ids = encode_completions(tokenizer, completions)
     rows = [
         torch.tensor(row if end else [*row, *(end_ids or [tokenizer.eos_token_id])])
-        for row, end in zip(ids, last, strict=True)
+        for row, end in zip(ids, suffixes, strict=True)
     ]
     padded = torch.nn.utils.rnn.pad_sequence(rows, batch_first=True, padding_value=tokenizer.pad_token_id)
     mask = torch.nn.utils.rnn.pad_sequence([torch.ones_like(row) for row in rows], batch_first=True)
-    parts = (*left_padded(asked, tokenizer.pad_token_id), padded, mask)
+    parts = (*left_padded(prompt_ids, tokenizer.pad_token_id), padded, mask)
     return TextRows(*(part.to(device) for part in parts))

@@ -1,11 +1,11 @@
-"""Asking a causal LM: completions with the log-probabilities of the policy that sampled them; greedy accuracy.
+"""Sampling from a causal LM: completions with their log-probabilities, and greedy evaluation.
 
 A hand-written loop over a key-value cache. Prompts are padded on the left. Rows with the same prompt and the same
 tokens so far are in one state, and a state is read once: the samples of a GRPO group share their prompt, and while the
-model is sure of itself much of their answers. On the embedded model 60 rows are in 14 states on average. Rows that have
+model is sure of itself much of their answers. On the toy model 60 rows are in 14 states on average. Rows that have
 ended are in no state.
 
-Chance comes from one uniform number per row and position, drawn before the first token from an own generator: the
+Sampling uses one uniform number per row and position, drawn before the first token from a local generator: the
 same seed gives the same samples however rows share states, and no global generator is touched.
 
 Shapes: B rows, U distinct prompts, S states, P prompt tokens, T completion tokens, V vocabulary.
@@ -56,7 +56,7 @@ class Rollout:
     prompt_ids : int64 [B, P], padded on the left.
     prompt_mask : int64 [B, P], 1 on the prompt.
     completion_ids : int64 [B, T], padded on the right; T is the longest completion's length.
-    completion_mask : int64 [B, T], 1 up to and including the end of sequence or what completed a stop string.
+    completion_mask : int64 [B, T], 1 up to and including the end of sequence or the last token of a stop string.
     logprobs : float32 [B, T], of the sampled token under the sampling policy at its temperature (of a greedy token:
         at temperature 1); 0 where masked.
     texts : the completions without special tokens, up to their stop strings.
@@ -75,9 +75,9 @@ class Rollout:
         return [ids[:length] for ids, length in zip(self.completion_ids.tolist(), lengths, strict=True)]
 
     def confidences(self) -> list[float]:
-        """How sure the policy was of each completion: the geometric mean probability of its tokens."""
+        """Return each completion's confidence: the geometric mean probability of its tokens."""
         mean_B = self.logprobs.sum(1) / self.completion_mask.sum(1)
-        return [min(1.0, sure) for sure in mean_B.exp().tolist()]
+        return [min(1.0, confidence) for confidence in mean_B.exp().tolist()]
 
 
 def generate(
@@ -112,12 +112,12 @@ def generate(
         raise ValueError(
             f"cannot generate: {len(prompts)} prompts, max_new_tokens {max_new_tokens}, temperature {temperature}"
         )
-    asked = list(map(as_prompt, prompts))
-    stops_B = [prompt.stop for prompt in asked]
+    parsed_prompts = list(map(as_prompt, prompts))
+    stops_B = [prompt.stop for prompt in parsed_prompts]
     with torch.no_grad():
         forward = forward_of(model)
         uniforms_BT = uniforms(len(prompts), max_new_tokens, temperature, seed).numpy()
-        prompt_ids, prompt_mask, source_B = encode_prompts(tokenizer, asked, forward.device)
+        prompt_ids, prompt_mask, source_B = encode_prompts(tokenizer, parsed_prompts, forward.device)
         ends = torch.tensor([tokenizer.eos_token_id, *end_ids], device=forward.device)
         _check_length(prompt_ids.shape[1], max_new_tokens, forward.context)
         ids = prompt_ids.new_full(uniforms_BT.shape, tokenizer.pad_token_id)
@@ -141,7 +141,7 @@ def generate(
     ids, mask, logprobs = ids[:, :longest], mask[:, :longest], logprobs[:, :longest]
     if not logprobs.isfinite().all():
         raise LogitsNotFinite("the model's logits are not finite")
-    texts = decode_completions(tokenizer, asked, ids)
+    texts = decode_completions(tokenizer, parsed_prompts, ids)
     return Rollout(tokens.prompt_ids, tokens.prompt_mask, ids, mask, logprobs, texts)
 
 
@@ -161,11 +161,11 @@ def _check_length(prompt: int, new: int, context: int | None) -> None:
 def encode_prompts(
     tokenizer: Tokenizer, prompts: Sequence[Prompt | str], device: torch.device
 ) -> tuple[torch.Tensor, torch.Tensor, torch.Tensor]:
-    """(ids int64 [U, P], padded on the left, their mask, the distinct prompt of each row int64 [B])."""
+    """Return left-padded int64 ids [U, P] of the distinct prompts, their mask, and each row's prompt index [B]."""
     texts = [(prompt.text, prompt.whole) for prompt in map(as_prompt, prompts)]
     unique = list(dict.fromkeys(texts))
-    place = {text: row for row, text in enumerate(unique)}
-    source_B = torch.tensor([place[text] for text in texts], device=device)
+    row_by_text = {text: row for row, text in enumerate(unique)}
+    source_B = torch.tensor([row_by_text[text] for text in texts], device=device)
     ids, mask = left_padded(prompt_tokens(tokenizer, unique), tokenizer.pad_token_id)
     return ids.to(device), mask.to(device), source_B
 
@@ -246,10 +246,10 @@ def greedy_rewards(
     skips: Counter[str] | None = None,
     confidences: dict[int, float] | None = None,
 ) -> list[float]:
-    """The reward of the greedy answer to each task, in their order; ``asked`` is how a task is put.
+    """Return the reward of the greedy answer to each task, in order. ``asked`` renders a task's prompt.
 
     0 where there is no answer: the model cannot read the prompt, or its logits are not finite. ``skips`` counts these.
-    ``confidences`` is given how sure the model was of each answer, by the task's place; see `Rollout.confidences`.
+    ``confidences`` receives each answer's confidence, by task index; see `Rollout.confidences`.
     """
     skips = Counter() if skips is None else skips
     prompts = list(map(asked, tasks))
@@ -273,11 +273,11 @@ def greedy_rewards(
 
 
 def mean_by_skill(tasks: Sequence[Task], rewards: Sequence[float]) -> dict[str, float]:
-    """The mean reward per skill, in the order in which the skills first occur in ``tasks``."""
-    found: dict[str, list[float]] = {task.skill: [] for task in tasks}
+    """Return the mean reward per skill, in order of first occurrence in ``tasks``."""
+    by_skill: dict[str, list[float]] = {task.skill: [] for task in tasks}
     for task, reward in zip(tasks, rewards, strict=True):
-        found[task.skill].append(reward)
-    return {skill: sum(values) / len(values) for skill, values in found.items()}
+        by_skill[task.skill].append(reward)
+    return {skill: sum(values) / len(values) for skill, values in by_skill.items()}
 
 
 def _decode(
@@ -312,7 +312,7 @@ def _decode(
             break
         rows = rows[writing]
         if forks:
-            before, token, state = _states(state[writing], token[writing], logits.shape[1])
+            before, token, state = _advance_states(state[writing], token[writing], logits.shape[1])
             if not torch.equal(before, torch.arange(len(seen), device=ids.device)):
                 cache.batch_select_indices(before)
                 seen = seen[before]
@@ -320,7 +320,7 @@ def _decode(
             token, state = ids[:, t], rows
         position = seen.sum(1, keepdim=True)
         seen = torch.cat([seen, torch.ones_like(position)], dim=1)
-        logits = _next(forward, token.unsqueeze(1), seen, position, cache)
+        logits = _compute_next_logits(forward, token.unsqueeze(1), seen, position, cache)
     return ids, mask, logprobs
 
 
@@ -329,29 +329,29 @@ def _observe_rows(observe: Observer, batch: range, ids: torch.Tensor, rows: torc
     return torch.tensor([observe(batch[row], ids[row].tolist()) for row in rows.tolist()], device=ids.device)
 
 
-def _states(
+def _advance_states(
     state: torch.Tensor, token: torch.Tensor, vocabulary: int
 ) -> tuple[torch.Tensor, torch.Tensor, torch.Tensor]:
-    """Rows in these states [rows] go on by these tokens [rows]: (state before [S], token [S], state of each row)."""
-    found, state = torch.unique(state * vocabulary + token, return_inverse=True)
-    return found // vocabulary, found % vocabulary, state
+    """Advance each row's state by its token. Return the parent states [S], tokens [S] and each row's new state."""
+    keys, state = torch.unique(state * vocabulary + token, return_inverse=True)
+    return keys // vocabulary, keys % vocabulary, state
 
 
-def _next(
+def _compute_next_logits(
     forward: Forward,
     ids: torch.Tensor,
     mask: torch.Tensor,
     positions: torch.Tensor,
     cache: Cache,
 ) -> torch.Tensor:
-    """The next token's logits, float32 [rows, V]; the cache grows by ``ids`` [rows, n]."""
+    """Return the next-token logits, float32 [rows, V], and extend the cache by ``ids`` [rows, n]."""
     return forward.logits(ids, mask, positions, cache, last_only=True)[:, -1]
 
 
 def _choose(
     temperature: float, top_p: float, logits: torch.Tensor, uniform: np.ndarray
 ) -> tuple[torch.Tensor, torch.Tensor]:
-    """(token [rows], its log-probability [rows]). Sampling inverts the cumulative distribution at ``uniform``."""
+    """Return a token and its log-probability per row, by inverse transform sampling at ``uniform``."""
     logprobs = torch.log_softmax(logits / temperature if temperature > 0 else logits, dim=1)
     token = logits.argmax(dim=1) if temperature == 0 else draw_tokens(_keep_nucleus(logprobs, top_p), uniform)
     return token, logprobs.gather(1, token.unsqueeze(1)).squeeze(1)
@@ -368,7 +368,7 @@ def _keep_nucleus(logprobs: torch.Tensor, top_p: float) -> torch.Tensor:
 
 
 def uniforms(rows: int, length: int, temperature: float, seed: int | Sequence[int] | None) -> torch.Tensor:
-    """One number in [0, 1) per row and position, float64 [rows, length]; zeros when nothing is sampled."""
+    """Draw float64 [rows, length] uniformly from [0, 1); zeros for greedy decoding."""
     if temperature == 0:
         return torch.zeros(rows, length, dtype=torch.float64)
     if seed is None:

@@ -125,7 +125,7 @@ def test_samples_do_not_depend_on_shared_states(
         return state, token, torch.arange(len(state))
 
     shared = generate(model, tokenizer, PROMPTS * 8, max_new_tokens=12, temperature=1.5, seed=4)
-    monkeypatch.setattr(sampling, "_states", one_state_each)
+    monkeypatch.setattr(sampling, "_advance_states", one_state_each)
     apart = generate(model, tokenizer, PROMPTS * 8, max_new_tokens=12, temperature=1.5, seed=4)
     assert torch.equal(shared.completion_ids, apart.completion_ids)
     assert torch.equal(shared.completion_mask, apart.completion_mask)
@@ -133,7 +133,7 @@ def test_samples_do_not_depend_on_shared_states(
 
 
 @pytest.mark.parametrize("temperature", [0.0, 0.4])
-def test_equal_beginnings_are_read_once(
+def test_shared_prefixes_are_computed_once(
     model: LlamaForCausalLM, tokenizer: PreTrainedTokenizerFast, temperature: float
 ) -> None:
     class Counting:
@@ -163,7 +163,7 @@ def test_equal_beginnings_are_read_once(
     assert max(expected) < len(rows)
 
 
-def test_the_seed_decides_and_nothing_global_moves(
+def test_sampling_is_seeded_and_leaves_the_global_rng_unchanged(
     model: LlamaForCausalLM, tokenizer: PreTrainedTokenizerFast
 ) -> None:
     before = (torch.get_rng_state(), np.random.get_state()[1].copy(), random.getstate())
@@ -251,7 +251,7 @@ def test_accuracy_names_skills_in_the_tasks_order(
         (["<max>3="], 4, 1.0, None, "needs a seed"),
     ],
 )
-def test_impossible_requests_are_refused(
+def test_invalid_arguments_are_rejected(
     model: LlamaForCausalLM,
     tokenizer: PreTrainedTokenizerFast,
     prompts: list[str],
