@@ -1,4 +1,4 @@
-"""From a finished run, or from a device, to who answers requests."""
+"""Construction of the request orchestrator for a finished run or a device."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""An agent's confidence in its answers, corrected by what became of earlier ones (`society/calibration.py`).
+"""An agent's answer confidence, calibrated on earlier outcomes (`society/calibration.py`).
 
-After each evaluation the agent's home holds the curve that was fitted through its answers to held-out tasks.
+Each evaluation fits a curve to the agent's held-out answers and stores it in the agent's state directory.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ CURVE_FILE = "confidence.json"
 
 
 def write_curve(home: Path, curve: Sequence[float]) -> None:
-    """Keep (offset, slope) in an agent's home."""
+    """Write (offset, slope) to an agent's state directory."""
     write_json(home / CURVE_FILE, list(curve))
 
 
 def read_curve(home: Path) -> np.ndarray:
-    """float64 [2]; (0, 1), which changes nothing, in a home without an evaluation."""
+    """Return the curve as float64 [2], or the identity (0, 1) before the first evaluation."""
     file = home / CURVE_FILE
     return np.array(json.loads(file.read_text(encoding="utf-8")) if file.is_file() else (0.0, 1.0))
 
@@ -48,8 +48,10 @@ class CorrectedConfidence:
         seed: int = 0,
     ) -> list[Generated]:
         """See `Generate`."""
-        found = self._generate(prompts, choices=choices, max_new_tokens=max_new_tokens, stop=stop, seed=seed)
+        replies = self._generate(
+            prompts, choices=choices, max_new_tokens=max_new_tokens, stop=stop, seed=seed
+        )
         if choices:
-            return found
-        corrected = calibrated(np.array([reply.confidence for reply in found]), self._curve).tolist()
-        return [replace(reply, confidence=value) for reply, value in zip(found, corrected, strict=True)]
+            return replies
+        corrected = calibrated(np.array([reply.confidence for reply in replies]), self._curve).tolist()
+        return [replace(reply, confidence=value) for reply, value in zip(replies, corrected, strict=True)]

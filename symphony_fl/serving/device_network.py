@@ -17,7 +17,7 @@ from symphony_fl.storage.private import EdgeError
 
 
 class LiveRun(FinishedRun):
-    """The run that a device takes part in. An agent's `home` holds copies of the feedback that was sent to it.
+    """The run that a device takes part in. Each agent's directory holds copies of the feedback sent to it.
 
     Raises
     ------
@@ -55,8 +55,8 @@ class LiveRun(FinishedRun):
 
     def _read_status(self) -> None:
         self.agents = tuple(
-            RunAgent(number, did, self._home / "sent" / did.rpartition(":")[2], scores)
-            for number, did, scores in self._society.list_agents()
+            RunAgent(agent_id, did, self._home / "sent" / did.rpartition(":")[2], scores)
+            for agent_id, did, scores in self._society.list_agents()
         )
         done = (health(self._device) or {}).get("round")
         self.rounds = done if isinstance(done, int) and done < self.recipe.rounds else None

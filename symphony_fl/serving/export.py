@@ -1,4 +1,4 @@
-"""An agent's adapter as a folder for others: what peft loads, the base model if only this program has it, a card."""
+"""Export of an agent's adapter: PEFT files, a model card, and the base model if it is a local one."""
 
 from __future__ import annotations
 
@@ -22,16 +22,16 @@ from symphony_fl.storage.checkpoints import read_committed_adapter
 from symphony_fl.storage.folders import home_folder
 from symphony_fl.storage.versions import read_result
 
-BASE = "base"  # folder of the base model beside the adapter
+BASE = "base"  # subdirectory for a local base model
 
 
 def export(run: FinishedRun, agent: RunAgent, folder: Path) -> Path:
-    """Write the folder; it is returned.
+    """Write the export directory and return its path.
 
     Raises
     ------
     RecipeError
-        Something is there already.
+        The path already exists.
     """
     if isinstance(run, DeviceRun):
         title, origin = (
@@ -61,24 +61,24 @@ def _write_export(
 ) -> Path:
     if folder.exists():
         raise RecipeError(f"--to {folder}: already exists; choose a new directory")
-    aside = folder.with_name(f".{folder.name}.new")
-    shutil.rmtree(aside, ignore_errors=True)  # of an export that was killed
-    save(aside)
-    config = json.loads((aside / CONFIG).read_text(encoding="utf-8"))
+    staging = folder.with_name(f".{folder.name}.new")
+    shutil.rmtree(staging, ignore_errors=True)  # of an export that was killed
+    save(staging)
+    config = json.loads((staging / CONFIG).read_text(encoding="utf-8"))
     base = Path(config["base_model_name_or_path"])
     if base.is_dir():
-        shutil.copytree(base, aside / BASE)
+        shutil.copytree(base, staging / BASE)
         config["base_model_name_or_path"] = BASE
-        (aside / CONFIG).write_text(json.dumps(config, indent=2, sort_keys=True), encoding="utf-8")
-    (aside / "README.md").write_text(
-        _card(recipe, title, origin, config["base_model_name_or_path"]), encoding="utf-8"
+        (staging / CONFIG).write_text(json.dumps(config, indent=2, sort_keys=True), encoding="utf-8")
+    (staging / "README.md").write_text(
+        _build_card(recipe, title, origin, config["base_model_name_or_path"]), encoding="utf-8"
     )
-    aside.rename(folder)
+    staging.rename(folder)
     return folder
 
 
-def _card(recipe: Recipe, title: str, origin: str, base: str) -> str:
-    """A model card as the hub reads it: where the adapter is from, what it can do, how to load it."""
+def _build_card(recipe: Recipe, title: str, origin: str, base: str) -> str:
+    """Build a hub model card with the adapter's origin, scores and loading code."""
     code = build_card_code(recipe, base, "" if base == BASE else recipe.model.revision)
     templates = "".join(
         f"\nThe template of `{rows.name}` is `{rows.template!r}`: fill in the text from its first field to its last.\n"

@@ -1,6 +1,6 @@
-"""What a run's folder has of its agents: keys, adapters, and how well each does what.
+"""The agents stored in a run directory: their keys, adapters and scores.
 
-Agents of a run that is under way are taken as they were at its last evaluation, and taken anew after the next.
+For an ongoing run, agents reflect its last evaluation and are reloaded after the next.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from symphony_fl.serving.measured import HISTORY, Measured, measured
 from symphony_fl.serving.run_folder import ENDED, check_ended
 from symphony_fl.storage.folders import home_folder
 
-ADAPTER = "adapter"  # in an agent's home, as peft loads it
+ADAPTER = "adapter"  # PEFT directory within an agent's state directory
 
 
 @dataclass(frozen=True)
@@ -52,19 +52,19 @@ class FinishedRun:
     Parameters
     ----------
     folder : of the run.
-    under_way : take a run that has not ended, too, as far as it is.
+    under_way : also accept an ongoing run, at its last evaluation.
 
     Attributes
     ----------
     agents : by number.
-    rounds : after which they were as they are here; None where the run has ended.
+    rounds : the round of the agents' evaluation; None where the run has ended.
 
     Raises
     ------
     FolderError
         There is no run, it has not ended, or its agents have not been measured yet.
     RecipeError
-        It kept no adapters.
+        It saved no adapters.
     """
 
     resources = Resources(at_once=1)  # one model serves all agents
@@ -75,35 +75,35 @@ class FinishedRun:
         self.folder = folder
         self.recipe: Recipe = load_recipe(str(folder / "recipe.json"))
         install_sources(self.recipe)
-        self._seen = self._stamp()
-        self._take(measured(folder))
+        self._seen = self._read_stamp()
+        self._load_agents(measured(folder))
 
     def renew(self) -> None:
-        """Take the agents as they are by now, if the run is under way; `agents` is another tuple then."""
-        seen = self._stamp()
-        if self.rounds is None or seen == self._seen:
+        """Reload the agents of an ongoing run after a new evaluation, replacing the `agents` tuple."""
+        stamp = self._read_stamp()
+        if self.rounds is None or stamp == self._seen:
             return
-        found = measured(self.folder)
-        if found.rounds != self.rounds:
-            self._take(found)
-        self._seen = seen
+        evaluation = measured(self.folder)
+        if evaluation.rounds != self.rounds:
+            self._load_agents(evaluation)
+        self._seen = stamp
 
-    def _stamp(self) -> tuple[int, bool]:
-        """Changes with what `measured` reads."""
+    def _read_stamp(self) -> tuple[int, bool]:
+        """Return a value that changes whenever the inputs of `measured` do."""
         history = self.folder / HISTORY
         return history.stat().st_size if history.is_file() else 0, (self.folder / ENDED).is_file()
 
-    def _take(self, found: Measured) -> None:
-        known = json.loads((self.folder / "agents.json").read_text(encoding="utf-8"))
-        self.rounds = found.rounds
+    def _load_agents(self, evaluation: Measured) -> None:
+        roster = json.loads((self.folder / "agents.json").read_text(encoding="utf-8"))
+        self.rounds = evaluation.rounds
         self.agents = tuple(
             RunAgent(
-                int(number),
+                int(agent_id),
                 facts["did"],
-                home_folder(self.folder, int(number)),
-                dict(found.skills.get(facts["did"], {})),
+                home_folder(self.folder, int(agent_id)),
+                dict(evaluation.skills.get(facts["did"], {})),
             )
-            for number, facts in known.items()
+            for agent_id, facts in roster.items()
         )
         for agent in self.agents:
             if not (agent.home / ADAPTER).is_dir():
@@ -136,9 +136,9 @@ class FinishedRun:
         return tuple(recipe_topology(self.recipe).graph(self.recipe.rounds).edges)
 
     def policy(self, agent: RunAgent) -> Policy:
-        """The run's base model with this agent's adapter in it; one model per process, whose adapter is replaced.
+        """Load this agent's adapter into the run's base model, which is shared within the process.
 
-        Every kind of adapter is saved as an ordinary LoRA adapter, and that is what is loaded.
+        Every kind of adapter is saved as an ordinary LoRA adapter, and loaded as one.
         """
         model, folder = self.recipe.model, agent.home / ADAPTER
         rank, alpha, targets = saved_settings(folder)
@@ -159,7 +159,7 @@ class FinishedRun:
 
 
 def teaching_of(folder: Path) -> list[str]:
-    """Overrides of a run that goes on where the one in this folder ended, and learns from what was said there.
+    """Return the overrides for a run that continues from this one and trains on its feedback.
 
     A run on a user's rows takes fewer and smaller steps, at its own learning rate. Its task steps replace replay.
     """

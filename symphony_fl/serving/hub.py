@@ -1,4 +1,4 @@
-"""An exported folder goes to the Hugging Face hub, or to the server that HF_ENDPOINT names."""
+"""Upload of an export to the Hugging Face hub, or to the server that HF_ENDPOINT names."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from symphony_fl.config.recipe import RecipeError
 
 
 def check_hub(repository: str) -> None:
-    """Refuse a name that the hub does not admit, and an upload without a token, before anything is written.
+    """Validate the repository name and the presence of a token before anything is written.
 
     Raises
     ------
     RecipeError
-        It says what is missing.
+        The name is invalid, or there is no token.
     """
     from huggingface_hub import get_token
     from huggingface_hub.errors import HFValidationError
@@ -30,14 +30,14 @@ def check_hub(repository: str) -> None:
 
 
 def push(folder: Path, repository: str, *, public: bool) -> str:
-    """Upload a folder as one commit, to a repository that is made if it is not there; the commit's address.
+    """Upload a folder as one commit, creating the repository if needed, and return the commit's URL.
 
-    `public` is for a repository that is made: one that is there stays as it is.
+    `public` applies only to a new repository.
 
     Raises
     ------
     RecipeError
-        The hub refuses it, or does not answer.
+        The hub rejects the upload, or does not answer.
     """
     from huggingface_hub import HfApi
     from huggingface_hub.errors import HfHubHTTPError
@@ -45,18 +45,18 @@ def push(folder: Path, repository: str, *, public: bool) -> str:
 
     api = HfApi()
     try:
-        made = api.create_repo(repository, private=not public, exist_ok=True)
-        done = api.upload_folder(
-            repo_id=made.repo_id, folder_path=folder, commit_message="An agent's adapter, from Symphony-FL"
+        repo = api.create_repo(repository, private=not public, exist_ok=True)
+        commit = api.upload_folder(
+            repo_id=repo.repo_id, folder_path=folder, commit_message="An agent's adapter, from Symphony-FL"
         )
     except HfHubHTTPError as error:
-        why = error.server_message or f"status {error.response.status_code}"
+        reason = error.server_message or f"status {error.response.status_code}"
         raise RecipeError(
-            f"--push-to-hub {repository}: rejected by {api.endpoint} ({why}); the export remains in {folder}"
+            f"--push-to-hub {repository}: rejected by {api.endpoint} ({reason}); the export remains in {folder}"
         ) from None
     except (httpx.HTTPError, OSError) as error:
-        why = type(error).__name__
+        reason = type(error).__name__
         raise RecipeError(
-            f"--push-to-hub {repository}: {api.endpoint} is not responding ({why}); the export remains in {folder}"
+            f"--push-to-hub {repository}: {api.endpoint} is not responding ({reason}); the export remains in {folder}"
         ) from None
-    return str(done.commit_url)
+    return str(commit.commit_url)

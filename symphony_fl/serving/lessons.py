@@ -1,4 +1,4 @@
-"""What an agent learns from answers that others gave to its own requests."""
+"""Feedback records from other agents' answers to an agent's own requests."""
 
 from __future__ import annotations
 
@@ -11,28 +11,28 @@ from symphony_fl.requests.orchestrator import Response
 
 
 def lessons(response: Response, giver: str, now: int) -> list[Record]:
-    """The worth of each answer that could be verified, and the right answer where one was wrong.
+    """Return a reward for each verifiable answer, and a demonstration for each step with a wrong answer.
 
     Parameters
     ----------
-    giver : did:key of who asked. The records stay with it.
+    giver : did:key of the requester. The records stay with it.
     now : seconds since 1970.
     """
-    found = []
+    records = []
     for outcome in response.outcomes:
         if not isinstance(outcome, Solved):
             continue
         task = requested_task(get_skill(outcome.step.skill), outcome.question)
         if task is None or not task.answer:
             continue
-        worth = [response.rewards[answer.award] for answer in outcome.answers]
+        rewards = [response.rewards[answer.award] for answer in outcome.answers]
         contents: list[Content] = [
             Reward(task.prompt, answer.text, value)
-            for answer, value in zip(outcome.answers, worth, strict=True)
+            for answer, value in zip(outcome.answers, rewards, strict=True)
             if answer.text
         ]
-        if min(worth) < 1:
+        if min(rewards) < 1:
             contents.append(Demonstration(task.prompt, task.answer))
-        given = Provenance(giver, "requester", now, outcome.step.skill)
-        found += [Record(content, given) for content in contents]
-    return found
+        provenance = Provenance(giver, "requester", now, outcome.step.skill)
+        records += [Record(content, provenance) for content in contents]
+    return records

@@ -46,9 +46,9 @@ from symphony_fl.society.routing.lin_ucb import LinUCB
 from symphony_fl.storage.folders import closed_folder, write_json
 
 LATENCY = 0.001  # seconds that a message takes on the virtual clock
-SLOWEST = 20.0  # times the mean: what an agent promises, since a busy machine has held one up that long
+SLOWEST = 20.0  # promised latency as a multiple of the mean; a busy machine has caused such delays
 REQUESTER, ROUTER_FILE, SETTLEMENTS_FILE = "requester", "router.json", "settlements.json"
-"""The requester's home in the run's folder; what it has learnt about the agents, and what it owes whom."""
+"""The requester's directory within the run, and its files of routing statistics and debts."""
 
 
 @dataclass
@@ -68,7 +68,7 @@ class LocalNetwork:
 
     Parameters
     ----------
-    run : whose agents answer. What the requester learns about them is kept in its folder.
+    run : the run whose agents answer. The requester's routing statistics persist in its folder.
     quote_documents : whether agents answer from the documents of the run.
 
     Attributes
@@ -92,18 +92,18 @@ class LocalNetwork:
         key = open_key_file(self.home / KEY_FILE).private_key
         self.did = did_from_public_key(public_key_of(key))
         self._router = LinUCB()
-        kept = self.home / ROUTER_FILE
-        if kept.is_file():
-            self._router.load_state(json.loads(kept.read_text(encoding="utf-8")))
+        state_file = self.home / ROUTER_FILE
+        if state_file.is_file():
+            self._router.load_state(json.loads(state_file.read_text(encoding="utf-8")))
         self.settlements = Settlements(run.recipe.offers)
-        kept = self.home / SETTLEMENTS_FILE
-        if kept.is_file():
-            self.settlements.load_state(json.loads(kept.read_text(encoding="utf-8")))
+        state_file = self.home / SETTLEMENTS_FILE
+        if state_file.is_file():
+            self.settlements.load_state(json.loads(state_file.read_text(encoding="utf-8")))
         self._network = InMemoryNetwork(lambda sender, to: LATENCY, self._defer, now=time.time())
         admitted = {self.did, *self._agents}
         requester = Member(key, lambda wanted, left: None, self._router, admitted.__contains__)
         for agent in run.agents:
-            member = Member(agent.private_key, self._offer_of(agent.did), LinUCB(), admitted.__contains__)
+            member = Member(agent.private_key, self._build_offer(agent.did), LinUCB(), admitted.__contains__)
             requester.neighbours[agent.did] = Profile(frozenset(agent.skills))
             self._network.join(member)
         self._network.join(requester)
@@ -143,10 +143,10 @@ class LocalNetwork:
                 continue
             watch = partial(self._follow, call)
             try:
-                number = network.start(
+                request_id = network.start(
                     self.did, call.requirements, call.payload, seconds, call.answers, watch
                 )
-                started[self.did, number] = call
+                started[self.did, request_id] = call
             except ValueError as error:
                 call.results.set_exception(error)
         while not network.finished.keys() >= started.keys():
@@ -178,18 +178,18 @@ class LocalNetwork:
             self._settle()
 
     def worked(self, author: str, asked: float) -> None:
-        """The agents have answered a request of that person or agent."""
+        """Record the work done for a request of this person or agent."""
         with self._lock:
             self.settlements.worked(author, asked)
             self._settle()
 
     def account(self, did: str) -> Account:
-        """What someone gave this network and took from it, as the requester's ledger has it."""
-        found = accounts(self.settlements.evidence(self.did), self.did, self.settlements.done)
-        return found.get(did, NOTHING)
+        """Return a participant's contributions and consumption, according to the requester's ledger."""
+        by_did = accounts(self.settlements.evidence(self.did), self.did, self.settlements.done)
+        return by_did.get(did, NOTHING)
 
     def _settle(self) -> None:
-        """Keep the totals; what has grown enough is put on record."""
+        """Persist the totals, and append those that have grown enough to the ledger."""
         if self.settlements.unit == "none":
             return
         key = open_key_file(self.home / KEY_FILE)
@@ -200,15 +200,15 @@ class LocalNetwork:
         write_json(self.home / SETTLEMENTS_FILE, self.settlements.state())
 
     def _renew(self) -> None:
-        """Agents that still learn bid by what they can do now, and answer with the adapter that was measured."""
+        """Reload the agents of an ongoing run, so that bids and adapters match the latest evaluation."""
         self.run.renew()
         if self._taken is not self.run.agents:
             self._taken = self.run.agents
             self._agents = {agent.did: agent for agent in self._taken}
             self._adapters.clear()
 
-    def _offer_of(self, did: str) -> Callable[[Requirements, float], Terms | None]:
-        """An agent bids where it has the skill; its confidence is how well it did on held-out tasks."""
+    def _build_offer(self, did: str) -> Callable[[Requirements, float], Terms | None]:
+        """Build an agent's bidding function: it bids on its skills, with its held-out score as confidence."""
 
         def offer(wanted: Requirements, left: float) -> Terms | None:
             agent = self._agents[did]
@@ -228,7 +228,7 @@ class LocalNetwork:
         """Answer an agent's tasks in one batch, with its own adapter."""
         agent = self._agents[did]
         policy, digest = self._model(did)
-        began = time.perf_counter()  # what is loaded once is no part of what an answer takes
+        began = time.perf_counter()  # one-time loading does not count towards answer latency
         details = tuple(agent.skills), read_curve(agent.home), Experts(agent.home / FILE)
         responder = Responder(policy, self.run.recipe, agent.number, *details, self._quote_documents)
         answers = responder.answer(list(map(self._build_order, works)))
@@ -239,7 +239,7 @@ class LocalNetwork:
             self._network.complete(did, work, Solved(0.0, answer or b"", digest, done=answer is not None))
 
     def voice(self, did: str) -> Generate:
-        """That agent as one that is asked by prompts, such as a judge. It takes turns with those that answer."""
+        """Return a generation function for this agent, such as for a judge. It shares the model's lock."""
 
         def generate(
             prompts: Sequence[str],
@@ -256,7 +256,7 @@ class LocalNetwork:
         return generate
 
     def _model(self, did: str) -> tuple[Policy, bytes]:
-        """The model with that agent's adapter in it, and the digest of that."""
+        """Load this agent's adapter and return the policy and the adapter's digest."""
         if did not in self._adapters:
             loaded = self.run.policy(self._agents[did])
             vector = loaded.get()
@@ -267,5 +267,5 @@ class LocalNetwork:
 
 
 def requester_home(run: Path) -> Path:
-    """The home, in a run's folder, of the agent that asks the others."""
+    """Return the requester's state directory within a run."""
     return closed_folder(run / REQUESTER)

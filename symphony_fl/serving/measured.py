@@ -1,4 +1,4 @@
-"""What the agents of a run can do, as measured last: when it ended, or on the way."""
+"""The latest evaluation scores of a finished or ongoing run."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class Measured:
 
 
 def measured(folder: Path) -> Measured:
-    """The last evaluation of all agents.
+    """Return the last evaluation that covers all agents.
 
     Raises
     ------
@@ -43,41 +43,45 @@ def measured(folder: Path) -> Measured:
         return Measured(
             {
                 did: {skill: float(one["score"]) for skill, one in scores.items()}
-                for did, scores in _read(folder / ENDED).items()
+                for did, scores in _read_json(folder / ENDED).items()
             },
             None,
         )
-    found = _evaluations(folder)
-    if not found:
+    evaluations = _list_evaluations(folder)
+    if not evaluations:
         raise FolderError(f"{folder}: the agents have not been evaluated yet")
-    return found[-1]
+    return evaluations[-1]
 
 
 def before_and_now(folder: Path) -> dict[str, tuple[float, float]]:
-    """Skill -> share of held-out tasks solved at the first and at the last evaluation of a run, mean over its agents;
-    nothing where there was one evaluation only."""
-    found = _evaluations(folder)
-    if len(found) < 2:
+    """Return each skill's mean held-out accuracy at the first and the last evaluation.
+
+    The result is empty if there are fewer than two evaluations.
+    """
+    evaluations = _list_evaluations(folder)
+    if len(evaluations) < 2:
         return {}
-    first, last = ([*one.skills.values()] for one in (found[0], found[-1]))
+    first, last = ([*one.skills.values()] for one in (evaluations[0], evaluations[-1]))
     return {
         skill: (fmean(agent[skill] for agent in first), fmean(agent[skill] for agent in last))
         for skill in first[0]
     }
 
 
-def _evaluations(folder: Path) -> list[Measured]:
-    """Those in which all agents were measured, in the order of their rounds."""
+def _list_evaluations(folder: Path) -> list[Measured]:
+    """Return the evaluations that cover all agents, ordered by round."""
     if not (folder / HISTORY).is_file():  # a device keeps none
         return []
-    known = _read(folder / "agents.json")
-    skills = _read(folder / "recipe.json")["tasks"]["skills"]
+    roster = _read_json(folder / "agents.json")
+    skills = _read_json(folder / "recipe.json")["tasks"]["skills"]
     by_round: dict[int, dict[str, dict[str, float]]] = defaultdict(dict)
-    for event in _events(folder / HISTORY, "evaluate"):
+    for event in _read_events(folder / HISTORY, "evaluate"):
         scores = {skill: float(event["metrics"][f"accuracy/{skill}"]) for skill in skills}
-        by_round[event["round"]][known[str(event["agent"])]["did"]] = scores
+        by_round[event["round"]][roster[str(event["agent"])]["did"]] = scores
     return [
-        Measured(agents, number) for number, agents in sorted(by_round.items()) if len(agents) == len(known)
+        Measured(agents, round_number)
+        for round_number, agents in sorted(by_round.items())
+        if len(agents) == len(roster)
     ]
 
 
@@ -85,27 +89,27 @@ def read_held_out(folder: Path) -> dict[str, int]:
     """Return the number of evaluated rows that was last reported for each skill of a user's rows."""
     return {
         name.removeprefix("held_out/"): int(count)
-        for event in _events(folder / HISTORY, "evaluate")
+        for event in _read_events(folder / HISTORY, "evaluate")
         for name, count in event["metrics"].items()
         if name.startswith("held_out/")
     }
 
 
 def bytes_sent(folder: Path) -> dict[int, float]:
-    """Bytes of updates that each agent has sent over all edges, by number."""
+    """Return the update bytes that each agent has sent over all edges, by agent id."""
     sent: dict[int, float] = defaultdict(float)
-    for event in _events(folder / HISTORY, "bytes"):
+    for event in _read_events(folder / HISTORY, "bytes"):
         sent[event["agent"]] += event["metrics"].get("bytes/sent", 0.0)
     return dict(sent)
 
 
-def _read(file: Path) -> dict[str, Any]:
-    found: dict[str, Any] = json.loads(file.read_text(encoding="utf-8"))
-    return found
+def _read_json(file: Path) -> dict[str, Any]:
+    content: dict[str, Any] = json.loads(file.read_text(encoding="utf-8"))
+    return content
 
 
-def _events(file: Path, kind: str) -> Iterator[dict[str, Any]]:
-    """Whole lines only: the run may be writing one."""
+def _read_events(file: Path, kind: str) -> Iterator[dict[str, Any]]:
+    """Yield the events of one kind, skipping a last line that the run is still writing."""
     text = file.read_text(encoding="utf-8") if file.is_file() else ""
     for line in text[: text.rfind("\n") + 1].splitlines():
         event = json.loads(line)

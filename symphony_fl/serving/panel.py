@@ -1,5 +1,7 @@
-"""Agents compare answers that no program can check (section 5.2 (5b), CollabEval). None of them gave one, and each has
-shown on questions with known answers that it can."""
+"""Panels of agents that compare unverifiable answers (section 5.2 (5b), CollabEval).
+
+A judge wrote none of the answers, and has passed an exam on questions with known answers.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +19,7 @@ from symphony_fl.learning.tasks.task_sampler import held_out
 from symphony_fl.serving.local_network import LocalNetwork
 from symphony_fl.serving.measured import read_held_out
 
-JUDGES = 2  # and a third one, who decides where they do not agree
+JUDGES = 2  # plus a third that breaks ties
 LEAST = JUDGES + 3  # agents of a run: two have answered
 
 
@@ -41,20 +43,22 @@ class Panels:
         options = network.run.recipe.tasks
         reported = read_held_out(network.run.folder)
         self._counts = {name: reported.get(name, options.held_out) for name in network.run.skills}
-        for name, known in self._counts.items():
-            if known < FEWEST:
+        for name, num_tasks in self._counts.items():
+            if num_tasks < FEWEST:
                 count = (
-                    f"{known} held-out rows of {name!r}" if name in reported else f"tasks.held_out = {known}"
+                    f"{num_tasks} held-out rows of {name!r}"
+                    if name in reported
+                    else f"tasks.held_out = {num_tasks}"
                 )
                 raise RecipeError(
                     f"--panel: the run has {count}, but at least {FEWEST} are needed to assess its agents as judges"
                 )
         self._network = network
         self._passed: dict[tuple[str, str], bool] = {}  # agent, skill
-        self._judges: dict[str, SwappedJudge] = {}  # by agent; each knows which place it likes
+        self._judges: dict[str, SwappedJudge] = {}  # by agent; each tracks its position bias
 
     def __call__(self, skill: str, answered: Collection[str]) -> CollabEval | None:
-        """Of the agents that did not answer, the best at the skill of those that can judge; None where too few can.
+        """Return a panel of the best qualified agents that did not answer, or None if there are too few.
 
         An agent is examined when it is needed first, which takes as long as `QUESTIONS` comparisons.
         """

@@ -1,4 +1,4 @@
-"""Which run is meant, and how far it is: asked before anything heavy is loaded."""
+"""Run lookup and progress checks, which need no heavy imports."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ ENDED = "capabilities.json"
 
 
 def check_ended(folder: Path) -> Path:
-    """The folder itself, of a run that has ended.
+    """Check that a run has ended, and return its folder.
 
     Raises
     ------
@@ -25,7 +25,7 @@ def check_ended(folder: Path) -> Path:
 
 
 def check_begun(folder: Path) -> Path:
-    """The folder itself, of a run whose agents are known. Raises FolderError where there is none."""
+    """Check that a run has started, and return its folder. Raise FolderError otherwise."""
     for name, lacks in (
         ("recipe.json", "is not a run directory"),
         ("agents.json", "the run has not started"),
@@ -43,7 +43,7 @@ def is_completed(folder: Path) -> bool:
 
 
 def latest_run(runs: Path) -> Path:
-    """The folder of the run that ended last.
+    """Return the folder of the run that ended last.
 
     Raises
     ------

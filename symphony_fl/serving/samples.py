@@ -1,4 +1,4 @@
-"""What an agent writes: held-out tasks, as the base model answers them and as the agent does after the run."""
+"""Sample completions of held-out tasks, by the base model and by a trained agent."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from symphony_fl.serving.finished_run import FinishedRun, RunAgent
 
 @dataclass(frozen=True)
 class Completion:
-    """What was written, and its reward from 0 to 1."""
+    """A completion's text and its reward in [0, 1]."""
 
     text: str
     reward: float
@@ -34,22 +34,22 @@ class Sample:
 
 
 def sample(run: FinishedRun, agent: RunAgent, per_skill: int) -> dict[str, list[Sample]]:
-    """Skill -> its first `per_skill` held-out tasks that the model can read, and what came of them."""
+    """Return, by skill, completions of the first `per_skill` held-out tasks that fit the context."""
     policy, longest = run.policy(agent), run.recipe.learner.max_new_tokens
-    asked: dict[str, list[Task]] = defaultdict(list)
+    by_skill: dict[str, list[Task]] = defaultdict(list)
     for task in readable_tasks(held_out_tasks(run.recipe), policy.base, task_form(run.recipe), longest):
-        if len(asked[task.skill]) < per_skill:
-            asked[task.skill].append(task)
-    trained = {skill: _completions(policy, run.recipe, tasks) for skill, tasks in asked.items()}
+        if len(by_skill[task.skill]) < per_skill:
+            by_skill[task.skill].append(task)
+    trained = {skill: _generate_completions(policy, run.recipe, tasks) for skill, tasks in by_skill.items()}
     with policy.without_adapter():
-        base = {skill: _completions(policy, run.recipe, tasks) for skill, tasks in asked.items()}
+        base = {skill: _generate_completions(policy, run.recipe, tasks) for skill, tasks in by_skill.items()}
     return {
         skill: [Sample(*each) for each in zip(tasks, base[skill], trained[skill], strict=True)]
-        for skill, tasks in asked.items()
+        for skill, tasks in by_skill.items()
     }
 
 
-def _completions(policy: Policy, recipe: Recipe, tasks: list[Task]) -> list[Completion]:
+def _generate_completions(policy: Policy, recipe: Recipe, tasks: list[Task]) -> list[Completion]:
     form = task_form(recipe)
     rollout = generate(
         policy.forward(train=False),

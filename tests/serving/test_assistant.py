@@ -48,7 +48,7 @@ def test_each_step_goes_to_the_specialist_whose_own_adapter_answers(run: tuple[P
     assert response.text == second.elected.text
 
 
-def test_outcomes_are_kept_and_move_requests_to_others(run: tuple[Path, list[str]]) -> None:
+def test_outcomes_persist_and_change_routing(run: tuple[Path, list[str]]) -> None:
     folder, dids = run
     request = Request("sort dbca", answers=2)
     assistant, _ = assistant_of(FinishedRun(folder))
@@ -59,12 +59,12 @@ def test_outcomes_are_kept_and_move_requests_to_others(run: tuple[Path, list[str
     assert all(did in json.dumps(state) for did in dids[:2])
 
 
-def test_what_no_agent_offers_is_refused(run: tuple[Path, list[str]]) -> None:
+def test_requests_for_unavailable_skills_are_rejected(run: tuple[Path, list[str]]) -> None:
     with pytest.raises(RequestError, match="no agent in this network has a matching skill"):
         assistant_of(FinishedRun(run[0]))[0].understand(Request("book a table for two"))
 
 
-def test_folders_that_cannot_answer_are_refused(tmp_path: Path) -> None:
+def test_folders_that_cannot_answer_are_rejected(tmp_path: Path) -> None:
     with pytest.raises(FolderError, match="is not a run directory"):
         FinishedRun(tmp_path)
     (tmp_path / "recipe.json").write_text("{}")

@@ -1,4 +1,4 @@
-"""Confidence that is corrected by the curve in an agent's home."""
+"""Confidence calibration by the curve in an agent's state directory."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def _sure(prompts: Sequence[str], **settings: object) -> list[Generated]:
     return [Generated(prompt, 0.9, 1) for prompt in prompts]
 
 
-def test_the_curve_of_the_home_corrects_text_and_leaves_choices(tmp_path: Path) -> None:
+def test_stored_curve_calibrates_free_text_but_not_choices(tmp_path: Path) -> None:
     assert CorrectedConfidence(_sure, read_curve(tmp_path))(["a"])[0].confidence == pytest.approx(0.9)
     write_curve(tmp_path, (-np.log(9.0), 1.0))  # odds of 9 to 1 become 1 to 1
     corrected = CorrectedConfidence(_sure, read_curve(tmp_path))

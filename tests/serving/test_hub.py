@@ -1,4 +1,4 @@
-"""An export is uploaded by the hub's own client, to a server on loopback that takes what the hub takes."""
+"""The hub's own client uploads an export to a loopback server that mimics the hub."""
 
 from __future__ import annotations
 
@@ -125,7 +125,7 @@ def test_a_folder_arrives_whole_in_a_private_repository(hub: Hub, tmp_path: Path
 
 
 @pytest.mark.parametrize("hub", [True], indirect=True, ids=["refusing"])
-def test_a_refusal_is_told(hub: Hub, tmp_path: Path) -> None:
+def test_a_rejected_upload_is_reported(hub: Hub, tmp_path: Path) -> None:
     (tmp_path / "out").mkdir()
     (tmp_path / "out" / "README.md").write_text("x")
     said = _push(hub, tmp_path / "out").stderr.splitlines()[-1]
@@ -135,7 +135,7 @@ def test_a_refusal_is_told(hub: Hub, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("name", "says"), [("a/b/c", "--push-to-hub a/b/c"), ("ann/solver", "hf auth login")]
 )
-def test_what_cannot_be_uploaded_is_refused_first(
+def test_upload_settings_are_validated_before_the_export(
     name: str, says: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     for variable in ("HF_TOKEN", "HUGGING_FACE_HUB_TOKEN"):

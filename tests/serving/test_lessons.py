@@ -1,4 +1,4 @@
-"""Who asked learns from the answers, too: their worth, and what would have been right."""
+"""A requester derives rewards and demonstrations from the answers it receives."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from symphony_fl.serving.lessons import lessons
 ASKER = did_from_public_key(public_key_of(b"k" * 32))
 
 
-def test_worth_and_the_right_answer_are_kept_by_who_asked() -> None:
+def test_requester_stores_rewards_and_the_correct_answer() -> None:
     steps = Step("reverse", ("abc",)), Step("sort", ("ba",)), Step("sort", ("cb",))
     wrong, right, empty = (
         Answer("cab", "a", 0.5, award=b"1"),

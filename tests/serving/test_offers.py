@@ -1,4 +1,4 @@
-"""What answers ask is credited to who gave them, in the ledger, and decides who is answered first."""
+"""The ledger credits providers with the price of their answers, and credit determines request priority."""
 
 from __future__ import annotations
 
@@ -38,12 +38,12 @@ def test_right_answers_are_credited_in_the_ledger_and_after_a_restart(tmp_path: 
     assert told.outcomes.successes == pytest.approx(2) and told.outcomes.count == 3
 
 
-def test_without_ledgers_offers_are_refused() -> None:
+def test_without_ledgers_offers_are_rejected() -> None:
     with pytest.raises(RecipeError, match="offers = 'answers': requires ledger = true"):
         check_recipe(load_recipe("smoke", ["offers=answers"]))
 
 
-def test_who_gave_more_has_its_turn_first_and_who_gives_up_holds_none() -> None:
+def test_larger_contributors_go_first_and_abandoned_waits_hold_no_turn() -> None:
     async def crowd() -> list[str]:
         turns = Turns(1, 1, 10, 10, {"taker": 0.0, "giver": 3.0, "leaver": 9.0, "first": 0.0}.__getitem__)
         order: list[str] = []

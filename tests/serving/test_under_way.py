@@ -1,4 +1,4 @@
-"""Agents of a run that has not ended are taken as they were measured last."""
+"""Agents of an ongoing run are served as of their last evaluation."""
 
 from __future__ import annotations
 
