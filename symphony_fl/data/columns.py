@@ -95,9 +95,9 @@ def choose_columns(
     use_layout: bool,
 ) -> Columns:
     """Resolve the options that are set and infer the others. Raises `DataError` if the choice is ambiguous."""
-    known = list(dict.fromkeys([*names, *list_nested_names(sample)]))
-    prompt = prompt and find_column(known, prompt, "prompt")
-    answer = answer and find_column(known, answer, "answer")
+    all_names = list(dict.fromkeys([*names, *list_nested_names(sample)]))
+    prompt = prompt and find_column(all_names, prompt, "prompt")
+    answer = answer and find_column(all_names, answer, "answer")
     unpack = unpack_conversation if use_layout else lambda value: value
     chats = [
         name
@@ -111,14 +111,14 @@ def choose_columns(
             template = f"{{{prompt}}}\n\n{{{inputs[0]}}}"
     parsed = None
     if template:
-        parsed = _resolve_template(template, known, prompt, answer, chats)
+        parsed = _resolve_template(template, all_names, prompt, answer, chats)
         prompt = prompt or parsed.fields[0]
     others = [name for name in names if name not in (parsed.fields if parsed else (prompt,))]
     # As in TRL, a `prompt` column that ends with an assistant message asks for its continuation.
     may_prefill = use_layout and prompt in chats and normalize_name(prompt) == "prompt"
     if not answer:
         is_continued = may_prefill and (
-            not require_answer or select_names(others, *_REPLY_NAMES) or _VERL_ANSWER in known
+            not require_answer or select_names(others, *_REPLY_NAMES) or _VERL_ANSWER in all_names
         )
         if (
             prompt in chats
@@ -130,7 +130,7 @@ def choose_columns(
         else:
             candidates = _list_answer_candidates(others)
             if use_layout:
-                candidates = _refine_candidates(candidates, others, known, sample)
+                candidates = _refine_candidates(candidates, others, all_names, sample)
             answer = _require_one(candidates, "answer", names) if candidates or require_answer else ""
     columns = Columns(prompt, answer, template, parsed, prompt in chats)
     if not use_layout:
@@ -207,14 +207,14 @@ def _list_answer_candidates(others: list[str]) -> list[str]:
 
 
 def _refine_candidates(
-    candidates: list[str], others: list[str], known: list[str], sample: Sequence[Row]
+    candidates: list[str], others: list[str], all_names: list[str], sample: Sequence[Row]
 ) -> list[str]:
     """Apply the conventions of KTO, multiple-choice and verl datasets to the possible answer columns."""
     if select_names(candidates, "completion", "output", "response"):
         return [name for name in candidates if name not in find_flags(candidates, sample)]
     if not candidates and select_names(others, *CHOICE_NAMES):
         return select_names(others, *_CHOICE_ANSWER_NAMES)
-    return candidates or select_names(known, _VERL_ANSWER)
+    return candidates or select_names(all_names, _VERL_ANSWER)
 
 
 def _require_one(candidates: list[str], option: str, names: Sequence[str]) -> str:

@@ -146,8 +146,8 @@ def read_documents(
 
 def _read_column(corpus: Corpus, column: str, split: str, config: str, progress: Progress | None) -> None:
     table = flatten_squad(read_table(corpus.source, split=split, config=config, progress=progress))
-    for number, reason in table.skipped:
-        corpus.skip(table.locate(number), reason)
+    for row_number, reason in table.skipped:
+        corpus.skip(table.locate(row_number), reason)
     if not len(table):
         return
     names = table.column_names
@@ -159,11 +159,11 @@ def _read_column(corpus: Corpus, column: str, split: str, config: str, progress:
     unit = f"rows with the same {title!r} are one document" if title else "each row is one document"
     corpus.notes += [*table.notes, f"Read the text in column {column!r}; {unit}"]
     previous = None
-    for number, row in zip(table.numbers, table, strict=True):
+    for row_number, row in zip(table.numbers, table, strict=True):
         text = row.pop(column, None)
-        name = table.locate(number) if row.get(title) in (None, "") else str(row[title]).strip()
+        name = table.locate(row_number) if row.get(title) in (None, "") else str(row[title]).strip()
         if not (paragraphs := split_paragraphs(text) if isinstance(text, str) else []):
-            corpus.skip(table.locate(number), f"no text in {column!r}")
+            corpus.skip(table.locate(row_number), f"no text in {column!r}")
         elif (name, text) != previous:  # SQuAD repeats a paragraph for each question
             corpus.add(name, paragraphs, {key: cell for key, cell in row.items() if len(str(cell)) <= 200})
         previous = name, text

@@ -225,7 +225,7 @@ def load_examples(
         resolve_choices(columns, table), labels, multilabel=multilabel or columns.has_label_lists
     )
     intended = lru_cache(_LABELS)(partial(find_intended_label, labels=labels))
-    known = set(labels) if use_layout and deduplicate else set()
+    known_labels = set(labels) if use_layout and deduplicate else set()
 
     def read(row: dict[str, Any], turn: int) -> tuple[str, tuple[str, ...]]:
         text, messages, _ = reader.read_prompt(row, turn)
@@ -234,7 +234,7 @@ def load_examples(
             raise RowError(f"no answer in {columns.answer!r}")
         if check_answer and answers and all(map(check_answer, answers)):
             raise RowError(check_answer(answers[0]))
-        if known and answers and answers[0] not in known and (label := intended(answers[0])):
+        if known_labels and answers and answers[0] not in known_labels and (label := intended(answers[0])):
             raise RowError(
                 f"{answers[0][:60]!r} is probably a typo of {label!r}; correct it or add it to `labels`"
             )

@@ -121,12 +121,12 @@ def _read_json(file: Path, lines: bool, split: str, notes: list[str], is_row: Ro
         if not lines:
             text += stream.read(MAX_JSON + 1 - len(text))
     if lines:
-        for number, line in enumerate(read_lines(file, encoding), start=1):
+        for line_number, line in enumerate(read_lines(file, encoding), start=1):
             if line.strip():
                 try:
-                    yield number, json.loads(line)
+                    yield line_number, json.loads(line)
                 except (ValueError, RecursionError) as error:
-                    yield number, RowError(f"not readable as JSON: {getattr(error, 'msg', error)}")
+                    yield line_number, RowError(f"not readable as JSON: {getattr(error, 'msg', error)}")
         return
     if len(text) > MAX_JSON:
         raise DataError(f"{file}: larger than the JSON limit of {MAX_JSON // 2**20} MiB; save it as JSONL")
@@ -150,14 +150,14 @@ class _ArrayReader:
         self._decoder = json.JSONDecoder()
 
     def read_rows(self) -> Records:
-        number = 0
+        row_number = 0
         while self._peek() != "]":
-            if number:
+            if row_number:
                 if self._peek() != ",":
                     raise self._describe_error("Expecting ',' or ']'", self._position)
                 self._position += 1
-            number += 1
-            yield number, self._decode()
+            row_number += 1
+            yield row_number, self._decode()
         self._position += 1
         if self._peek():
             raise self._describe_error("Extra data", self._position)
@@ -247,11 +247,11 @@ def read_batches(batches: Iterable[Any], features: Mapping[str, Any]) -> Records
         inner = feature.get("feature", feature) if isinstance(feature, dict) else feature[0]
         if isinstance(inner, dict) and inner.get("_type") == "ClassLabel":
             labels[column] = dict(enumerate(inner["names"]))
-    for number, row in enumerate((row for batch in batches for row in batch.to_pylist()), start=1):
+    for row_number, row in enumerate((row for batch in batches for row in batch.to_pylist()), start=1):
         for column, names in labels.items():
             value = row.get(column)
             if isinstance(value, list):
                 row[column] = [names.get(item) for item in value]
             elif isinstance(value, int):
                 row[column] = names.get(value)  # -1 marks an unlabelled row
-        yield number, row
+        yield row_number, row

@@ -24,8 +24,8 @@ _MEDIA_NAME = re.compile(r"(?:image|audio|video)s?")
 def describe_skipped(table: Table, skipped: Sequence[tuple[int, str]]) -> list[str]:
     """List the skipped rows by reason, the most frequent first."""
     by_reason: dict[str, list[int]] = {}
-    for number, reason in dict.fromkeys(skipped):
-        by_reason.setdefault(reason, []).append(number)
+    for row_number, reason in dict.fromkeys(skipped):
+        by_reason.setdefault(reason, []).append(row_number)
     groups = sorted(by_reason.items(), key=lambda item: -len(item[1]))
     if len(groups) > _LISTED:
         groups[_LISTED:] = [("other reasons", sorted(n for _, numbers in groups[_LISTED:] for n in numbers))]
@@ -41,11 +41,11 @@ def describe_spellings(table: Table, first_rows: Mapping[str, int]) -> list[str]
     """Point out answers that are probably one class. Merging them unasked would corrupt case-sensitive answers."""
     first: dict[str, str] = {}
     lines = []
-    for label, number in first_rows.items():
+    for label, row_number in first_rows.items():
         other = first.setdefault(fold_label(label), label)
         if other != label:
             lines.append(
-                f"Answers {other!r} ({table.locate(first_rows[other])}) and {label!r} ({table.locate(number)}) "
+                f"Answers {other!r} ({table.locate(first_rows[other])}) and {label!r} ({table.locate(row_number)}) "
                 "are kept as written; use one spelling if they mean the same"
             )
     return lines[:_LISTED]

@@ -54,24 +54,24 @@ def flatten_squad(table: Table) -> Table:
         return table
     flat = Table(table.source)
     flat.notes = table.notes + [
-        f"Skipped the article in {table.locate(number)}: {reason}" for number, reason in table.skipped
+        f"Skipped the article in {table.locate(row_number)}: {reason}" for row_number, reason in table.skipped
     ]
     flat.extend(enumerate(_list_questions(table), start=1))
     return flat
 
 
 def _list_questions(articles: Table) -> Iterator[dict[str, Any]]:
-    for number, article in zip(articles.numbers, articles, strict=True):
+    for row_number, article in zip(articles.numbers, articles, strict=True):
         try:
             for paragraph in article["paragraphs"]:
                 passage = {
-                    "document": article.get("title") or f"article {number}",
+                    "document": article.get("title") or f"article {row_number}",
                     "context": paragraph["context"],
                 }
                 for entry in paragraph.get("qas") or [{}]:
                     yield passage | {"question": entry.get("question"), "answers": entry.get("answers")}
         except (KeyError, TypeError, AttributeError):
             raise DataError(
-                f"{articles.source}, article {number}: `paragraphs` must be a list of objects with `context` and "
+                f"{articles.source}, article {row_number}: `paragraphs` must be a list of objects with `context` and "
                 "`qas`, as in SQuAD"
             ) from None

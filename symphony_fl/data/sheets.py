@@ -137,10 +137,12 @@ def _name_cells(rows: Iterable[_Cells], file: Path, notes: list[str]) -> Records
     """Find the header and turn the rows below it into mappings."""
     stripped = (row if isinstance(row, RowError) else list(map(_clean_cell, row)) for row in rows)
     filled = (
-        (number, row) for number, row in enumerate(stripped, 1) if isinstance(row, RowError) or any(row)
+        (row_number, row)
+        for row_number, row in enumerate(stripped, 1)
+        if isinstance(row, RowError) or any(row)
     )
     sample = list(islice(filled, _SAMPLE))
-    readable = [(number, row) for number, row in sample if isinstance(row, list)]
+    readable = [(row_number, row) for row_number, row in sample if isinstance(row, list)]
     if not readable:
         yield from sample
         return
@@ -152,14 +154,14 @@ def _name_cells(rows: Iterable[_Cells], file: Path, notes: list[str]) -> Records
         raise DataError(f"{file}, row {start}: the header repeats {list_names(repeated)}; rename one column")
     unnamed = [name for name, cell in zip(names, header, strict=True) if not cell]
     width = len(names)
-    for number, cells in chain((entry for entry in sample if entry[0] > start), filled):
+    for row_number, cells in chain((entry for entry in sample if entry[0] > start), filled):
         if isinstance(cells, RowError):
-            yield number, cells
+            yield row_number, cells
         elif cells == header:
-            yield number, RowError("repeats the header")
+            yield row_number, RowError("repeats the header")
         elif any(cells[width:]):
             yield (
-                number,
+                row_number,
                 RowError(f"more cells than the header's {width}; quote text that holds the delimiter"),
             )
         else:
@@ -167,19 +169,19 @@ def _name_cells(rows: Iterable[_Cells], file: Path, notes: list[str]) -> Records
             for name in unnamed:
                 if not row[name]:
                     del row[name]
-            yield number, row
+            yield row_number, row
 
 
 def _find_header(rows: list[tuple[int, list[str]]]) -> tuple[int, list[str]]:
     """Return the header, skipping titles: rows with fewer cells than the data, and no usual column names."""
     counts = [sum(map(bool, cells)) for _, cells in rows]
     usual = max(Counter(counts).items(), key=lambda item: item[::-1])[0]
-    for (number, cells), count in zip(rows[:20], counts, strict=False):
-        if _count_known_names(cells) >= (1 if count >= max(usual, 2) and number == rows[0][0] else 2):
-            return number, cells
+    for (row_number, cells), count in zip(rows[:20], counts, strict=False):
+        if _count_known_names(cells) >= (1 if count >= max(usual, 2) and row_number == rows[0][0] else 2):
+            return row_number, cells
     return next(
-        (number, cells)
-        for (number, cells), count in zip(rows, counts, strict=True)
+        (row_number, cells)
+        for (row_number, cells), count in zip(rows, counts, strict=True)
         if count + (count > 1 and not cells[0]) >= usual  # pandas leaves its index column unnamed
         or any(normalize_name(cell) in PROMPT_NAMES for cell in cells)
     )

@@ -115,11 +115,11 @@ class Table:
         """Return a table of converted rows with the same numbers. A `RowError` skips its row."""
 
         def convert_all() -> Records:
-            for number, row in zip(self.numbers, self, strict=True):
+            for row_number, row in zip(self.numbers, self, strict=True):
                 try:
-                    yield number, convert(row)
+                    yield row_number, convert(row)
                 except RowError as error:
-                    yield number, error
+                    yield row_number, error
 
         table = Table(self.source)
         table.notes, table.skipped = list(self.notes), list(self.skipped)
@@ -131,19 +131,19 @@ class Table:
         """Append the rows of one file."""
         start, pack = self._last_number, msgpack.Packer(default=_pack_other).pack
         self._files.append((start, name))
-        for number, row in records:
-            self._last_number = start + number
+        for row_number, row in records:
+            self._last_number = start + row_number
             try:
                 if not isinstance(row, dict):
                     raise row if isinstance(row, RowError) else RowError("must be an object of fields")
                 self._buffer += pack(row)
             except UnicodeError:
-                self.skipped.append((start + number, "invalid characters; save the file as UTF-8"))
+                self.skipped.append((start + row_number, "invalid characters; save the file as UTF-8"))
             except ValueError as error:
-                self.skipped.append((start + number, str(error)))
+                self.skipped.append((start + row_number, str(error)))
             else:
                 self._offsets.append(len(self._buffer))
-                self.numbers.append(start + number)
+                self.numbers.append(start + row_number)
                 self._columns.update(row)
             count = len(self.numbers) + len(self.skipped)
             check_size(len(self._buffer), self.source)

@@ -58,9 +58,11 @@ def open_text(file: Path, encoding: str) -> IO[str]:
 def read_lines(file: Path, encoding: str) -> Generator[str, None, None]:
     """Yield a file's lines, each ending in a line feed whatever the platform wrote."""
     with open_text(file, encoding) as stream:
-        for number, line in enumerate(iter(lambda: stream.readline(MAX_LINE + 1), ""), start=1):
+        for line_number, line in enumerate(iter(lambda: stream.readline(MAX_LINE + 1), ""), start=1):
             if len(line) > MAX_LINE:
-                raise DataError(f"{file}, line {number}: longer than the limit of {MAX_LINE:,} characters")
+                raise DataError(
+                    f"{file}, line {line_number}: longer than the limit of {MAX_LINE:,} characters"
+                )
             yield line.lstrip("\ufeff\x1a")  # concatenated files repeat the BOM; DOS ends a file with ^Z
 
 
