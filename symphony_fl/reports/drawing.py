@@ -1,4 +1,4 @@
-"""How every plot looks, and how it is saved: PNG and SVG beside a run, SVG in pages for light and dark screens.
+"""Plot style and output: PNG and SVG files for a run, inline SVG for light and dark pages.
 
 In an SVG, text stays text and takes the page's colour, and the background is transparent. The same figure gives the
 same bytes. Plots of a run are in `plots.py`, those of the paper's experiment in `symphony_fl/experiment/`.
@@ -25,7 +25,7 @@ from matplotlib.patches import Rectangle
 from matplotlib.ticker import FuncFormatter, LogFormatter, MaxNLocator
 
 INK = "#010203"  # stands for the page's own text colour
-# Okabe and Ito's colours, which colour-blind people can tell apart, without those that are too pale on white; more
+# Okabe and Ito's colours, which are colour-blind safe, without those that are too pale on white; more
 # lines than colours differ by their dashes.
 COLORS = ("#0072B2", "#D55E00", "#009E73", "#CC79A7", "#E69F00", "#56B4E9")
 STYLE = {
@@ -54,12 +54,12 @@ STYLE = {
 }
 DPI = 120  # of a PNG
 DIVERGING: Colormap = LinearSegmentedColormap.from_list("red-white-blue", ["#b2182b", "#ffffff", "#2166ac"])
-"""For signed figures, affinity and cosines among them: red below 0, white at 0, blue above."""
+"""For signed values, affinity and cosines among them: red below 0, white at 0, blue above."""
 ACCURACY = "viridis"
-"""For figures from 0 to 1."""
+"""For values from 0 to 1."""
 GREY = "#808080"
 LETTERS = 17  # of a legend, to an inch
-READABLE = 250  # cells of a heat map that have room for their numbers
+READABLE = 250  # maximum cell count of an annotated heat map
 FONTS = "font-family: 'DejaVu Sans', Verdana, sans-serif"
 
 CLEANING = (
@@ -74,18 +74,18 @@ CLEANING = (
 
 
 def new_figure(width: float, height: float) -> Figure:
-    """Without pyplot: no global state, no display needed."""
+    """Create a figure without pyplot, so that it needs no global state or display."""
     return Figure(figsize=(width, height), layout="constrained")
 
 
 def styled(draw: Callable[[], Figure]) -> Figure:
-    """The figure that `draw` makes, in our style; other figures of the process keep theirs."""
+    """Call `draw` in the project's style, without affecting other plots in the process."""
     with matplotlib.rc_context(STYLE):
         return draw()
 
 
 def to_png(figure: Figure) -> bytes:
-    """The figure as a PNG file on white, drawn once: `Figure.savefig` draws it twice."""
+    """Render a PNG on white in one pass; `Figure.savefig` would draw twice."""
     with matplotlib.rc_context(STYLE):
         file = io.BytesIO()
         figure.dpi = DPI
@@ -94,29 +94,29 @@ def to_png(figure: Figure) -> bytes:
 
 
 def save(draw: Callable[[], Figure], path: Path) -> Path:
-    """Draw in our style and write `path`, a PNG, and the same as SVG beside it."""
+    """Draw in the project's style, and write a PNG to `path` and an SVG with the same stem."""
     figure = styled(draw)
     path.write_bytes(to_png(figure))
     figure.set_layout_engine("none")  # everything is in its place; finding that again takes half of the time
-    path.with_suffix(".svg").write_text(_svg(figure), encoding="utf-8")
+    path.with_suffix(".svg").write_text(_render_svg(figure), encoding="utf-8")
     return path
 
 
 def to_svg(figure: Figure, name: str, alternative: str) -> str:
-    """The figure as an <svg> element; `name` is unique in the page, `alternative` describes it for screen readers."""
+    """Render an <svg> element. `name` is unique in the page; `alternative` is the text for screen readers."""
     for patch in (figure.patch, *(axes.patch for axes in figure.axes)):
         patch.set(facecolor="none", edgecolor="none")
-    text = _svg(figure)
+    text = _render_svg(figure)
     text = text[text.index("<svg") :]
     for pattern, replacement in CLEANING:
         text = re.sub(pattern, replacement, text, flags=re.DOTALL)
     text = re.sub(r'\bid="', f'id="{name}-', text)
-    text = re.sub(r'href="#|url\(#', lambda found: f"{found.group()}{name}-", text)
+    text = re.sub(r'href="#|url\(#', lambda match: f"{match.group()}{name}-", text)
     label = alternative.replace("&", "&amp;").replace('"', "&quot;").replace("<", "&lt;")
     return text.replace("<svg", f'<svg role="img" aria-label="{label}"', 1).rstrip()
 
 
-def _svg(figure: Figure) -> str:
+def _render_svg(figure: Figure) -> str:
     with matplotlib.rc_context(STYLE):
         file = io.StringIO()
         FigureCanvasSVG(figure).print_svg(file, metadata={"Date": None, "Creator": None})
@@ -124,15 +124,15 @@ def _svg(figure: Figure) -> str:
 
 
 def zoom(axes: Axes, values: Iterable[float], low: float = 0.0, high: float = 1.0) -> None:
-    """Limits of the y axis that show the differences between the values, whose usual range is `low` to `high`.
+    """Fit the y limits to the values, whose usual range is `low` to `high`.
 
     At least a tenth of that range is shown, so that noise does not look like a result.
     """
-    found = list(values)
-    if not found:
+    samples = list(values)
+    if not samples:
         axes.set_ylim(low, high)
         return
-    bottom, top = min(found), max(found)
+    bottom, top = min(samples), max(samples)
     low, high = min(low, bottom), max(high, top)
     missing = max(0.0, (high - low) / 10 - (top - bottom))
     margin = 0.06 * (top - bottom + missing)
@@ -143,13 +143,13 @@ def zoom(axes: Axes, values: Iterable[float], low: float = 0.0, high: float = 1.
 
 
 def whole_rounds(axes: Axes, label: str = "round") -> None:
-    """The x axis counts rounds: ticks at whole numbers only."""
+    """Label the x axis and restrict its ticks to integers."""
     axes.set_xlabel(label)
     axes.xaxis.set_major_locator(MaxNLocator(integer=True))
 
 
 def thousands(axes: Axes, label: str) -> None:
-    """The x axis counts many things: 12k for 12000."""
+    """Label the x axis and abbreviate its ticks: 12k for 12000."""
     axes.set_xlabel(label)
     axes.xaxis.set_major_formatter(
         FuncFormatter(lambda value, _: f"{value / 1000:g}k" if value >= 1000 else f"{value:g}")
@@ -164,7 +164,7 @@ class _PlainLogFormatter(LogFormatter):
 
 
 def logarithmic(axes: Axes, label: str) -> None:
-    """The x axis is logarithmic, with plain numbers, between decades where there are few."""
+    """Make the x axis logarithmic with plain tick labels, also between decades if there are few."""
     axes.set_xscale("log")
     axes.set_xlabel(label)
     axes.xaxis.set_major_formatter(_PlainLogFormatter())
@@ -181,7 +181,7 @@ def mean_band(
     style: str = "-",
     band: str | None = None,
 ) -> None:
-    """A mean and a band around it.
+    """Plot a mean and a band around it.
 
     Parameters
     ----------
@@ -194,22 +194,23 @@ def mean_band(
 
 
 def band_entry(axes: Axes, label: str) -> None:
-    """An entry of the legend that says what all bands are."""
+    """Add one legend entry for all bands."""
     axes.fill_between([], [], [], color=GREY, alpha=0.3, linewidth=0, label=label)
 
 
 def legend(figure: Figure, columns: int) -> None:
-    """One legend below all axes, each label once, in the order in which they were drawn; in fewer columns where labels
-    are long."""
-    found: dict[str, Artist] = {}
+    """Add one legend below all axes, with unique labels in drawing order. Long labels get fewer columns."""
+    by_label: dict[str, Artist] = {}
     for axes in figure.axes:
         handles, labels = axes.get_legend_handles_labels()
         for label, handle in zip(labels, handles, strict=True):
-            found.setdefault(label, handle)
-    room = figure.get_figwidth() * LETTERS
-    fitting = max(1, int(room // (6 + max(map(len, found), default=0))))
+            by_label.setdefault(label, handle)
+    max_chars = figure.get_figwidth() * LETTERS
+    fitting = max(1, int(max_chars // (6 + max(map(len, by_label), default=0))))
     columns = min(columns, fitting)
-    figure.legend(list(found.values()), list(found), loc="outside lower center", ncols=columns, fontsize=9)
+    figure.legend(
+        list(by_label.values()), list(by_label), loc="outside lower center", ncols=columns, fontsize=9
+    )
 
 
 def heat_map(
@@ -220,13 +221,13 @@ def heat_map(
     form: str | None = None,
     size: float = 6.5,
 ) -> AxesImage:
-    """A matrix as coloured cells in a thin frame; with `form` each cell shows its number, unless they are too many.
+    """Draw a matrix as coloured cells in a thin frame. `form` annotates the cells, unless there are too many.
 
     `size` is that of the numbers, in points.
     """
     image = axes.imshow(matrix, vmin=limits[0], vmax=limits[1], cmap=colors, aspect="auto")
     if form is not None and matrix.size <= READABLE:
-        _numbers(axes, image, matrix, form, size)
+        _annotate_cells(axes, image, matrix, form, size)
     axes.grid(False)
     axes.tick_params(length=0)
     for side in axes.spines.values():  # a frame on all sides, since cells may be white
@@ -237,12 +238,12 @@ def heat_map(
 def signed_map(
     axes: Axes, matrix: np.ndarray, limit: float, form: str | None = None, size: float = 6.5
 ) -> AxesImage:
-    """`heat_map` of figures that may be negative: blue above 0, red below, limits the same both ways."""
+    """Draw a `heat_map` of signed values with symmetric limits: blue above 0, red below."""
     return heat_map(axes, matrix, (-limit, limit), DIVERGING, form, size)
 
 
 def cell_labels(axes: Axes, rows: Sequence[str], columns: Sequence[str], size: float = 9) -> None:
-    """Names of the rows and columns of a heat map."""
+    """Label the rows and columns of a heat map."""
     axes.set_xticks(
         range(len(columns)), columns, rotation=40, ha="right", rotation_mode="anchor", fontsize=size
     )
@@ -250,15 +251,15 @@ def cell_labels(axes: Axes, rows: Sequence[str], columns: Sequence[str], size: f
 
 
 def frame_cells(axes: Axes, cells: Iterable[tuple[int, int]]) -> None:
-    """A thick frame around (row, column) of a heat map, black on white so that it is seen on every colour."""
+    """Outline (row, column) cells of a heat map in black on white, which is visible on every colour."""
     for row, column in sorted(cells):
         for color, width in (("white", 3.0), ("black", 1.2)):
             corner = (column - 0.46, row - 0.46)
             axes.add_patch(Rectangle(corner, 0.92, 0.92, fill=False, edgecolor=color, linewidth=width))
 
 
-def _numbers(axes: Axes, image: AxesImage, matrix: np.ndarray, form: str, size: float) -> None:
-    """White on dark cells; without the 0 before the point, to fit. A signed 0 is left out: its cell is white."""
+def _annotate_cells(axes: Axes, image: AxesImage, matrix: np.ndarray, form: str, size: float) -> None:
+    """Annotate cells, in white on dark ones and without a leading 0. Skip zeros in a signed map."""
     for (line, column), value in np.ndenumerate(matrix):
         if abs(value) < 0.005 and image.get_clim()[0] < 0:
             continue
@@ -269,7 +270,7 @@ def _numbers(axes: Axes, image: AxesImage, matrix: np.ndarray, form: str, size: 
 
 
 def grid_of(count: int, columns: int) -> tuple[int, int]:
-    """(rows, columns) that hold `count` panels."""
+    """Return the (rows, columns) of a grid for `count` panels."""
     wide = min(count, columns)
     return -(-count // wide), wide
 
@@ -283,7 +284,7 @@ def hide_unused(axes: Sequence[Axes], used: int) -> None:
 def skill_panels(
     figure: Figure, skills: Sequence[str], columns: int, draw: Callable[[Axes, str], None], label: str
 ) -> None:
-    """A panel over rounds for every skill, on one scale; `draw` fills it, `label` says what is shown."""
+    """Create a panel over rounds for each skill, on a shared scale. `draw` fills it; `label` names the y axis."""
     tall, wide = grid_of(len(skills), columns)
     panels = list(figure.subplots(tall, wide, sharex=True, sharey=True, squeeze=False).flat)
     for axes, skill in zip(panels, skills, strict=False):

@@ -1,4 +1,4 @@
-"""Pictures of a run: what people would rather look at than read."""
+"""Plots of a run's history."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ from symphony_fl.reports.drawing import (
 )
 
 NAMED = 8
-"""The most agents whose lines are told apart; of more, the mean and the band show what matters."""
+"""The maximum number of agents drawn as individual lines; larger runs show only the mean and the band."""
 FEW = 12
 """Points of a line that are all marked."""
 
@@ -42,14 +42,14 @@ Draw = Callable[[History, Axes], None]
 
 
 def plot_run(history: History, folder: Path, recipe: Recipe) -> list[Path]:
-    """Write `run_figures` as PNG files, and an SVG file of the same name beside each; returns the former."""
-    figures = run_figures(history, recipe)
+    """Write `run_figures` as PNG and SVG files, and return the PNG paths."""
+    plotters = run_figures(history, recipe)
     folder.mkdir(parents=True, exist_ok=True)
-    return [save(draw, folder / f"{name}.png") for name, draw in figures.items()]
+    return [save(draw, folder / f"{name}.png") for name, draw in plotters.items()]
 
 
 def run_figures(history: History, recipe: Recipe) -> Mapping[str, Callable[[], Figure]]:
-    """Accuracy over rounds and over bytes, reward, drift, who can do what, and how different agents are.
+    """Return plotters for accuracy by round and by bytes, reward, drift, skills, expertise and diversity.
 
     Raises
     ------
@@ -59,23 +59,23 @@ def run_figures(history: History, recipe: Recipe) -> Mapping[str, Callable[[], F
     if not history.rounds("evaluate"):
         raise ValueError(f"{history.path}: contains no evaluations; at least one is required")
     plots: dict[str, tuple[str, Draw]] = {
-        "accuracy_by_round": ("Held-out accuracy", _accuracy_by_round),
-        "accuracy_by_bytes": ("Accuracy vs. communication", _accuracy_by_bytes),
-        "reward": ("Training reward", _reward),
-        "drift": ("Parameter drift between agents", _drift),
+        "accuracy_by_round": ("Held-out accuracy", _plot_accuracy_by_round),
+        "accuracy_by_bytes": ("Accuracy vs. communication", _plot_accuracy_by_bytes),
+        "reward": ("Training reward", _plot_reward),
+        "drift": ("Parameter drift between agents", _plot_drift),
         "skills": (
             "Final held-out accuracy (outlined: an agent's own skills)",
-            partial(_skills, recipe=recipe),
+            partial(_plot_skills, recipe=recipe),
         ),
         "expertise": (
             "Final accuracy relative to the mean over agents\n(outlined: an agent's own skills; *: "
             "significant at 95 %)",
-            partial(_expertise, recipe=recipe),
+            partial(_plot_expertise, recipe=recipe),
         ),
-        "diversity": ("Agent diversity", partial(_diversity, skills=recipe.tasks.skills)),
+        "diversity": ("Agent diversity", partial(_plot_diversity, skills=recipe.tasks.skills)),
     }
-    figures = {name: partial(_figure, history, *plot) for name, plot in plots.items()}
-    return {name: partial(label_scores, draw, recipe) for name, draw in figures.items()}
+    plotters = {name: partial(_build_figure, history, *plot) for name, plot in plots.items()}
+    return {name: partial(label_scores, draw, recipe) for name, draw in plotters.items()}
 
 
 def label_scores(draw: Callable[[], Figure], recipe: Recipe) -> Figure:
@@ -89,44 +89,44 @@ def label_scores(draw: Callable[[], Figure], recipe: Recipe) -> Figure:
 
 
 def overview(history: History) -> Figure:
-    """Accuracy by round and by bytes, side by side."""
+    """Plot accuracy by round and by bytes, side by side."""
     figure = new_figure(11, 4.4)
     left, right = figure.subplots(1, 2)
-    _accuracy_by_round(history, left)
+    _plot_accuracy_by_round(history, left)
     left.set_title("Held-out accuracy")
-    _accuracy_by_bytes(history, right)
+    _plot_accuracy_by_bytes(history, right)
     right.set_title("Accuracy vs. communication")
     return figure
 
 
-def _figure(history: History, title: str, draw: Draw) -> Figure:
+def _build_figure(history: History, title: str, draw: Draw) -> Figure:
     figure = new_figure(7.5, 4.8)
     axes = figure.add_subplot()
     axes.set_title(title)
     draw(history, axes)
-    entries = len(axes.get_legend_handles_labels()[1])
-    if entries:
-        legend(figure, entries if entries <= 5 else -(-entries // 2))
+    num_labels = len(axes.get_legend_handles_labels()[1])
+    if num_labels:
+        legend(figure, num_labels if num_labels <= 5 else -(-num_labels // 2))
     return figure
 
 
 def skills_by_round(history: History, skills: Sequence[str]) -> Figure:
-    """Held-out accuracy of every skill in a panel of its own, on one scale."""
+    """Plot each skill's held-out accuracy in its own panel, on a shared scale."""
     tall, wide = grid_of(len(skills), 5)
     figure = new_figure(max(4.0, 2.0 * wide), 1.9 * tall + 0.7)
     skill_panels(
         figure,
         skills,
         5,
-        lambda axes, skill: _band(history, axes, "evaluate", f"accuracy/{skill}"),
+        lambda axes, skill: _plot_band(history, axes, "evaluate", f"accuracy/{skill}"),
         "accuracy",
     )
     legend(figure, 2)
     return figure
 
 
-def _lines(history: History, axes: Axes, kind: str, metric: str) -> None:
-    """One thin line per agent, a thick one for their mean, and a band from the lowest to the highest agent."""
+def _plot_lines(history: History, axes: Axes, kind: str, metric: str) -> None:
+    """Plot a thin line per agent, their mean, and a band from the lowest to the highest agent."""
     per_agent: dict[int, dict[int, float]] = {}
     for event in history.events(kind):
         if metric in event.metrics:
@@ -134,41 +134,44 @@ def _lines(history: History, axes: Axes, kind: str, metric: str) -> None:
     if len(per_agent) <= NAMED:
         for agent, points in sorted(per_agent.items()):
             axes.plot(*zip(*points.items(), strict=True), linewidth=1.1, label=f"agent {agent}")
-    _band(history, axes, kind, metric)
+    _plot_band(history, axes, kind, metric)
     whole_rounds(axes)
 
 
-def _band(history: History, axes: Axes, kind: str, metric: str) -> None:
-    """The mean over the agents, and a band from the lowest to the highest."""
-    found: dict[int, list[float]] = defaultdict(list)
+def _plot_band(history: History, axes: Axes, kind: str, metric: str) -> None:
+    """Plot the mean over agents and a band from the lowest to the highest."""
+    by_round: dict[int, list[float]] = defaultdict(list)
     for event in history.events(kind):
         if metric in event.metrics:
-            found[event.round].append(event.metrics[metric])
-    points = [(float(number), min(of), sum(of) / len(of), max(of)) for number, of in sorted(found.items())]
+            by_round[event.round].append(event.metrics[metric])
+    points = [
+        (float(step), min(values), sum(values) / len(values), max(values))
+        for step, values in sorted(by_round.items())
+    ]
     if points:
         marker = "." if len(points) <= FEW else None
         mean_band(axes, points, "mean", INK, marker=marker, band="lowest to highest agent")
 
 
-def _say(axes: Axes, words: str) -> None:
-    """Why there is nothing to be seen."""
+def _show_notice(axes: Axes, words: str) -> None:
+    """Replace an empty plot with an explanation."""
     axes.set_axis_off()
     axes.text(0.5, 0.5, words, ha="center", transform=axes.transAxes)
 
 
-def _values(history: History, kind: str, metric: str) -> list[float]:
+def _list_values(history: History, kind: str, metric: str) -> list[float]:
     return [event.metrics[metric] for event in history.events(kind) if metric in event.metrics]
 
 
-def _accuracy_by_round(history: History, axes: Axes) -> None:
-    _lines(history, axes, "evaluate", "accuracy/mean")
+def _plot_accuracy_by_round(history: History, axes: Axes) -> None:
+    _plot_lines(history, axes, "evaluate", "accuracy/mean")
     axes.set(ylabel="held-out accuracy, all skills")
-    zoom(axes, _values(history, "evaluate", "accuracy/mean"))
+    zoom(axes, _list_values(history, "evaluate", "accuracy/mean"))
 
 
-def _accuracy_by_bytes(history: History, axes: Axes) -> None:
+def _plot_accuracy_by_bytes(history: History, axes: Axes) -> None:
     if not any(history.total("bytes/sent").values()):
-        _say(axes, "no agent sent anything")
+        _show_notice(axes, "no agent sent anything")
         return
     for event_agent in sorted({event.agent for event in history.events("evaluate")}):
         events = [event for event in history.events("evaluate") if event.agent == event_agent]
@@ -176,40 +179,40 @@ def _accuracy_by_bytes(history: History, axes: Axes) -> None:
         accuracy = [event.metrics["accuracy/mean"] for event in events]
         axes.plot(sent, accuracy, marker=".", label=f"agent {event_agent}")
     axes.set(xlabel="kB sent by the agent", ylabel="held-out accuracy, all skills")
-    zoom(axes, _values(history, "evaluate", "accuracy/mean"))
+    zoom(axes, _list_values(history, "evaluate", "accuracy/mean"))
 
 
-def _reward(history: History, axes: Axes) -> None:
-    _lines(history, axes, "train", "reward/local")
+def _plot_reward(history: History, axes: Axes) -> None:
+    _plot_lines(history, axes, "train", "reward/local")
     axes.set(ylabel="mean reward of the round's rollouts")
     held_out = history.mean("evaluate", "reward/held_out")
     if held_out:
         axes.plot(list(held_out), list(held_out.values()), "o--", color=INK, label="held-out, greedy")
         axes.set(ylabel="mean reward")
-    zoom(axes, [*_values(history, "train", "reward/local"), *held_out.values()])
+    zoom(axes, [*_list_values(history, "train", "reward/local"), *held_out.values()])
 
 
-def _drift(history: History, axes: Axes) -> None:
+def _plot_drift(history: History, axes: Axes) -> None:
     kind = "train" if history.mean("train", "drift") else "evaluate"
     if not history.mean(kind, "drift"):
-        _say(axes, "not measured: no agent received another's adapter")
+        _show_notice(axes, "not measured: no agent received another's adapter")
         return
-    _lines(history, axes, kind, "drift")
+    _plot_lines(history, axes, kind, "drift")
     axes.set(ylabel="distance to neighbours / distance moved")
 
 
-def _skills(history: History, axes: Axes, recipe: Recipe) -> None:
-    """Final accuracy, agents x skills."""
+def _plot_skills(history: History, axes: Axes, recipe: Recipe) -> None:
+    """Plot final accuracy, agents x skills."""
     skills = recipe.tasks.skills
     agents, scores_NS = skill_scores(history, history.rounds("evaluate")[-1], skills)
     image = heat_map(axes, scores_NS, (0, 1), ACCURACY, ".2f", size=9)
     axes.figure.colorbar(image, ax=axes, label="accuracy")
     cell_labels(axes, [f"agent {agent}" for agent in agents], skills)
-    frame_cells(axes, _own_cells(recipe, agents))
+    frame_cells(axes, _list_own_cells(recipe, agents))
 
 
-def _expertise(history: History, axes: Axes, recipe: Recipe) -> None:
-    """Final affinity, agents x skills: what each agent is better at than the others, and whether that is certain."""
+def _plot_expertise(history: History, axes: Axes, recipe: Recipe) -> None:
+    """Plot final affinity (accuracy minus the mean over agents), agents x skills, marking significant cells."""
     skills, held_out = recipe.tasks.skills, recipe.tasks.held_out
     last = history.rounds("evaluate")[-1]
     agents, scores_NS = skill_scores(history, last, skills)
@@ -221,39 +224,39 @@ def _expertise(history: History, axes: Axes, recipe: Recipe) -> None:
     image = signed_map(axes, affinity_NS, limit, "+.2f", size=9)
     axes.figure.colorbar(image, ax=axes, label="accuracy - mean over agents")
     cell_labels(axes, [f"agent {agent}" for agent in agents], skills)
-    frame_cells(axes, _own_cells(recipe, agents))
+    frame_cells(axes, _list_own_cells(recipe, agents))
     mean_S = scores_NS.mean(axis=0)
-    certain = {
+    significant = {
         (row, column)
         for row, agent in enumerate(agents)
         for column, skill in enumerate(skills)
         if not vectors[agent][skill].low <= mean_S[column] <= vectors[agent][skill].high
     }
-    for row, column in sorted(certain):
+    for row, column in sorted(significant):
         axes.text(column + 0.42, row - 0.2, "*", ha="right", va="center", fontsize=9, color="black")
     if not affinity_NS.any():
         words = "all agents have the same accuracy on every skill"
-        beside = {"facecolor": "white", "edgecolor": "none"}
-        axes.text(0.5, 0.5, words, ha="center", color="black", transform=axes.transAxes, bbox=beside)
+        box = {"facecolor": "white", "edgecolor": "none"}
+        axes.text(0.5, 0.5, words, ha="center", color="black", transform=axes.transAxes, bbox=box)
 
 
-def _diversity(history: History, axes: Axes, skills: Sequence[str]) -> None:
-    """How different the agents' profiles are, and how specialised they are on average."""
+def _plot_diversity(history: History, axes: Axes, skills: Sequence[str]) -> None:
+    """Plot the diversity of the agents' profiles and their mean specialisation."""
     rounds = history.rounds("evaluate")
-    figures = [network_figures(skill_scores(history, number, skills)[1]) for number in rounds]
+    metrics = [network_figures(skill_scores(history, step, skills)[1]) for step in rounds]
     labels = {
         "diversity": "diversity of profiles",
         "specialisation": "specialisation of an agent",
         "affinity/mean_abs": "mean distance from the agents' mean accuracy",
     }
     for name, label in labels.items():
-        axes.plot(rounds, [figure[name] for figure in figures], marker=".", label=label)
+        axes.plot(rounds, [row[name] for row in metrics], marker=".", label=label)
     whole_rounds(axes)
     axes.set(ylabel="0: identical; 1: maximum")
     axes.set_ylim(bottom=0)
 
 
-def _own_cells(recipe: Recipe, agents: Sequence[int]) -> set[tuple[int, int]]:
-    """(row, column) of the skills that an agent was dealt. It may practise others as well."""
+def _list_own_cells(recipe: Recipe, agents: Sequence[int]) -> set[tuple[int, int]]:
+    """Return the (row, column) cells of each agent's assigned skills. It may practise others as well."""
     column = recipe.tasks.skills.index
     return {(row, column(skill)) for row, agent in enumerate(agents) for skill in recipe.skills_of(agent)}

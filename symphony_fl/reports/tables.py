@@ -28,7 +28,7 @@ class Table:
     key : short name, unique in a page
     title : above the table; "" for none
     head, rows : cells
-    note : says what the columns are, below the table
+    note : explains the columns, below the table
     """
 
     key: str
@@ -38,10 +38,10 @@ class Table:
     note: str = ""
 
     def text(self) -> str:
-        """For a terminal: columns aligned, indented by two spaces, without title and note."""
-        given = (self.head, *self.rows) if any(self.head) else self.rows
+        """Render for a terminal: aligned columns, indented by two spaces, without title and note."""
+        rows = (self.head, *self.rows) if any(self.head) else self.rows
         lines = [
-            [printable(cell, len(cell)) for cell in line] for line in given
+            [printable(cell, len(cell)) for cell in line] for line in rows
         ]  # a cell may hold a stranger's text
         widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
         return "\n" + "\n".join(
@@ -50,14 +50,14 @@ class Table:
         )
 
     def markdown(self) -> str:
-        """As GitHub shows it: title, table, note."""
+        """Render the title, table and note as GitHub Markdown."""
         lines = [self.head, ("---",) * len(self.head), *self.rows]
         table = ("| " + " | ".join(cell.replace("|", "\\|") for cell in line) + " |" for line in lines)
         parts = (f"**{self.title}**" if self.title else "", "\n".join(table), self.note)
         return "\n\n".join(filter(None, parts))
 
     def html(self) -> str:
-        """As an element of a page; backticks become <code>."""
+        """Render as an HTML element; backticks become <code>."""
         return render("table.html", {"table": self})
 
 
@@ -74,7 +74,7 @@ _PARTS = {
     ),
     "expertise": "{own:.3f} on an agent's own skills, {others:.3f} on other skills; diversity {diversity:.4f}",
 }
-"""What came of a run's parts, one line each."""
+"""The one-line summary format of each component of a run."""
 
 
 def summary_table(result: Mapping[str, Any]) -> str:
@@ -90,7 +90,7 @@ def summary(result: Mapping[str, Any]) -> list[tuple[str, str]]:
         *_describe_held_out(result),
         ("bytes sent", f"{result['bytes_sent_per_agent']:,.0f} per agent"),
         ("bytes received", f"{result['bytes_received_per_agent']:,.0f} per agent"),
-        *((part, _PARTS[part].format(**figures)) for part, figures in result.get("parts", {}).items()),
+        *((part, _PARTS[part].format(**metrics)) for part, metrics in result.get("parts", {}).items()),
         ("rejected", ", ".join(f"{name} {count}" for name, count in result["refused"].items()) or "none"),
         ("rounds", f"{result['rounds']}{_STOPS.get(result.get('stopped_by', ''), '')}"),
         *_describe_best(result),
@@ -106,13 +106,13 @@ def summary(result: Mapping[str, Any]) -> list[tuple[str, str]]:
 def _describe_accuracy(result: Mapping[str, Any]) -> list[tuple[str, str]]:
     if not result.get("has_answers", True):
         return []
-    after = f"{_number(result['accuracy_after'], '.3f')}  (all skills, mean of {_evaluated(result)} agents)"
+    after = f"{_format_number(result['accuracy_after'], '.3f')}  (all skills, mean of {_count_agents(result)} agents)"
     fields = ", ".join(f"{name} {score:.3f}" for name, score in result.get("fields", {}).items())
     return [
-        ("accuracy before", _number(result["accuracy_before"], ".3f")),
+        ("accuracy before", _format_number(result["accuracy_before"], ".3f")),
         ("accuracy after", after),
         *([("by field", fields)] if fields else []),
-        ("lowest agent", _number(result["accuracy_min_agent"], ".3f")),
+        ("lowest agent", _format_number(result["accuracy_min_agent"], ".3f")),
     ]
 
 
@@ -146,7 +146,7 @@ def _describe_held_out(result: Mapping[str, Any]) -> list[tuple[str, str]]:
     if samples := result.get("sample_skills"):
         lines.append(("evaluated on", f"model-written samples, not the published data: {', '.join(samples)}"))
     if "reward_after" in result:
-        before, after = (_number(result[key], ".3f") for key in ("reward_before", "reward_after"))
+        before, after = (_format_number(result[key], ".3f") for key in ("reward_before", "reward_after"))
         lines.append(("held-out reward", f"{before} before, {after} after"))
     if "reward_after" in result and {"length", "distinct"} <= set(result.get("completions", ())):
         lines.append(
@@ -159,7 +159,7 @@ def _describe_held_out(result: Mapping[str, Any]) -> list[tuple[str, str]]:
 
 
 def tracked_at(result: Mapping[str, Any]) -> tuple[str, str]:
-    """(store, where the run is to be seen): at its tracking server, or by which command."""
+    """Return the tracking store's name, and the URL or command that shows the run."""
     uri, link = str(result["mlflow_uri"]), result.get("mlflow_link", "")
     kind, _, folder = uri.partition(":")
     if kind == "tensorboard":
@@ -173,14 +173,16 @@ def tracked_at(result: Mapping[str, Any]) -> tuple[str, str]:
 
 
 def comparison_table(runs: Sequence[Mapping[str, Any]]) -> str:
-    """`comparison` for a terminal."""
+    """Format `comparison` for a terminal."""
     table = comparison(runs)
     return "\n\n  ".join((table.text(), *filter(None, (table.note,))))
 
 
 def comparison(runs: Sequence[Mapping[str, Any]]) -> Table:
-    """One row per recipe: means over the seeds that were completed, with their intervals; differences in accuracy are
-    to the first recipe that has any."""
+    """Build a table with one row per recipe: means and intervals over its completed seeds.
+
+    Accuracy differences are relative to the first recipe with a completed run.
+    """
     names = list(dict.fromkeys(item["recipe"] for item in runs))
     done = {
         name: [run for run in runs if run["recipe"] == name and run["status"] == "completed"]
@@ -192,7 +194,7 @@ def comparison(runs: Sequence[Mapping[str, Any]]) -> Table:
     head = ("recipe", "runs", "before", "after", *([f"vs. {short}"] if several else []))
     lines = []
     for name in names:
-        cells = (name, _counted(run for run in runs if run["recipe"] == name))
+        cells = (name, _format_counts(run for run in runs if run["recipe"] == name))
         if not done[name]:
             lines.append((*cells, *["-"] * (len(head) + len(COSTS) - len(cells))))
             continue
@@ -201,22 +203,22 @@ def comparison(runs: Sequence[Mapping[str, Any]]) -> Table:
         lines.append(
             (
                 *cells,
-                worded(estimate(_known(done[name], "accuracy_before")), ".3f"),
+                worded(estimate(_list_values(done[name], "accuracy_before")), ".3f"),
                 worded(estimate(after.values()), ".3f"),
                 *([worded(difference, "+.3f")] if several else []),
-                _number(min(_known(done[name], "accuracy_min_agent"), default=None), ".3f"),
+                _format_number(min(_list_values(done[name], "accuracy_min_agent"), default=None), ".3f"),
                 f"{mean(item['bytes_sent_per_agent'] for item in done[name]) / 1000:,.1f}",
                 f"{mean(item['bytes_received_per_agent'] for item in done[name]) / 1000:,.1f}",
                 format_busiest(done[name]),
                 f"{mean(item['seconds'] for item in done[name]):.0f}",
             )
         )
-    note = " ".join([_what_is_meant(done, several), *describe_unequal_work(done)])
+    note = " ".join([_build_note(done, several), *describe_unequal_work(done)])
     return Table("comparison", "", (*head, *COSTS), tuple(lines), note)
 
 
-def _counted(runs: Iterable[Mapping[str, Any]]) -> str:
-    """How many runs were completed, and what became of the others: `3 (1 killed)`."""
+def _format_counts(runs: Iterable[Mapping[str, Any]]) -> str:
+    """Format the number of completed runs and the status of the others: `3 (1 killed)`."""
     counts = Counter(str(run["status"]) for run in runs)
     done = counts.pop("completed", 0)
     others = ", ".join(f"{count} {status}" for status, count in sorted(counts.items()))
@@ -227,13 +229,13 @@ def _by_seed(runs: Iterable[Mapping[str, Any]]) -> dict[int, float]:
     return {run["seed"]: run["accuracy_after"] for run in runs if run["accuracy_after"] is not None}
 
 
-def _known(runs: Iterable[Mapping[str, Any]], figure: str) -> list[float]:
-    """Of the runs that have it: who was never evaluated before the first round has no accuracy before."""
-    return [run[figure] for run in runs if run[figure] is not None]
+def _list_values(runs: Iterable[Mapping[str, Any]], metric: str) -> list[float]:
+    """Return a metric's non-null values. A run without an initial evaluation has no accuracy before."""
+    return [run[metric] for run in runs if run[metric] is not None]
 
 
-def _what_is_meant(done: Mapping[str, Sequence[object]], several: bool) -> str:
-    """The table's note: what is in it, and what stands behind ±."""
+def _build_note(done: Mapping[str, Sequence[object]], several: bool) -> str:
+    """Return the table's note, which explains the values and the ± interval."""
     if not any(done.values()):
         return ""
     note = "Accuracy on held-out tasks, mean over agents"
@@ -245,8 +247,10 @@ def _what_is_meant(done: Mapping[str, Sequence[object]], several: bool) -> str:
 
 
 def ways(results: Iterable[Mapping[str, Any]]) -> str:
-    """Which way runs went, for people; of several ways, how many each. Results of earlier versions do not say it: there
-    was one way."""
+    """Describe the runtimes of the results, with counts if they differ.
+
+    Results of earlier versions name no runtime, because Flower was the only one.
+    """
     counts = Counter(str(result.get("runtime", "flower")) for result in results)
     words = {"flower": "through Flower", "in-process": "in-process"}
     if len(counts) == 1:
@@ -254,10 +258,10 @@ def ways(results: Iterable[Mapping[str, Any]]) -> str:
     return ", ".join(f"{count} {words[name]}" for name, count in sorted(counts.items()))
 
 
-def _evaluated(result: Mapping[str, Any]) -> int:
-    """How many agents were evaluated: where one trains for all, one."""
+def _count_agents(result: Mapping[str, Any]) -> int:
+    """Count the evaluated agents, which is one in a centralized run."""
     return len(result.get("adapter_digests") or ()) or int(result["agents"])
 
 
-def _number(value: float | None, form: str) -> str:
+def _format_number(value: float | None, form: str) -> str:
     return "-" if value is None else format(value, form)

@@ -1,4 +1,4 @@
-"""Every plot is drawn from a real history file, and the heat maps show what the history says."""
+"""Every plot is drawn from a real history file, and the heat maps match its values."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import load_recipe
 from symphony_fl.metrics.history import Event, History
 from symphony_fl.reports.drawing import logarithmic
-from symphony_fl.reports.plots import _diversity, _expertise, plot_run
+from symphony_fl.reports.plots import _plot_diversity, _plot_expertise, plot_run
 
 SKILLS = ("sort", "add")
 PNG = b"\x89PNG\r\n\x1a\n"
@@ -47,7 +47,7 @@ def test_all_plots_are_written(history: History, tmp_path: Path) -> None:
     assert all("<svg" in path.with_suffix(".svg").read_text() for path in found)
 
 
-def test_a_run_without_an_evaluation_is_refused(tmp_path: Path) -> None:
+def test_a_run_without_an_evaluation_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(ValueError, match="history.jsonl: contains no evaluations"):
         plot_run(History(tmp_path / "history.jsonl"), tmp_path / "plots", recipe())
 
@@ -59,11 +59,11 @@ def test_a_run_without_an_evaluation_is_refused(tmp_path: Path) -> None:
         (500, {(0, 0), (0, 1), (1, 0), (1, 1)}),
     ],
 )
-def test_expertise_shows_affinity_and_marks_what_is_certain(
+def test_expertise_shows_affinity_and_marks_significant_cells(
     history: History, held_out: int, certain: set[tuple[int, int]]
 ) -> None:
     axes = Figure().add_subplot()
-    _expertise(history, axes, recipe(held_out))
+    _plot_expertise(history, axes, recipe(held_out))
     (image,) = axes.images
     shown = np.asarray(image.get_array())
     assert shown.tolist() == pytest.approx(np.array([[0.3, -0.3], [-0.3, 0.3]]))
@@ -76,11 +76,11 @@ def test_expertise_shows_affinity_and_marks_what_is_certain(
     assert {text.get_text() for text in axes.texts} - {"*"} == {"+.30", "-.30"}
 
 
-def test_alike_agents_are_painted_alike(history: History) -> None:
+def test_identical_agents_have_identical_colours(history: History) -> None:
     for agent in (0, 1):
         history.add(Event("evaluate", 9, agent, {"accuracy/sort": 0.1, "accuracy/add": 0.7}))
     axes = Figure().add_subplot()
-    _expertise(history, axes, recipe(held_out=20))
+    _plot_expertise(history, axes, recipe(held_out=20))
     (image,) = axes.images
     assert not np.asarray(image.get_array()).any()
     assert image.get_clim() == (-0.05, 0.05)
@@ -88,7 +88,7 @@ def test_alike_agents_are_painted_alike(history: History) -> None:
 
 def test_diversity_is_drawn_over_evaluated_rounds(history: History) -> None:
     axes = Figure().add_subplot()
-    _diversity(history, axes, SKILLS)
+    _plot_diversity(history, axes, SKILLS)
     lines = {line.get_label(): line for line in axes.lines}
     assert set(lines) == {
         "diversity of profiles",

@@ -1,4 +1,4 @@
-"""Results as text: means and spreads over seeds, failures beside them."""
+"""Result tables: means and intervals over seeds, and counts of failed runs."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def test_a_run_that_was_not_evaluated_at_the_beginning_is_compared() -> None:
     assert row[2:4] == ("-", "0.800")
 
 
-def test_a_summary_names_what_was_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_summary_lists_rejections(monkeypatch: pytest.MonkeyPatch) -> None:
     text = summary_table(_result("gossip", 0, 0.8))
     assert "replayed 2" in text and "1,500 per agent" in text and "0.800" in text
     assert "http://tracking.example:5000/#/experiments/1/runs/abc" in text
@@ -68,7 +68,7 @@ def test_a_summary_names_what_was_refused(monkeypatch: pytest.MonkeyPatch) -> No
         assert f"{command}, then http://127.0.0.1:5000/" in local
 
 
-def test_a_summary_says_what_came_of_each_part() -> None:
+def test_a_summary_has_a_line_per_component() -> None:
     parts = {
         "self-play": {"valid": 0.914, "duplicate": 0.03, "distinct": 1234.0, "difficulty": 4.44},
         "memory": {"episodes": 20000.0, "tasks": 2345.0},
@@ -95,7 +95,7 @@ def test_a_summary_says_what_came_of_each_part() -> None:
     assert "0.900 on an agent's own skills, 0.812 on other skills; diversity 0.0310" in text
 
 
-def test_tables_say_which_way_runs_went() -> None:
+def test_tables_name_the_runtime() -> None:
     flower, here = {"runtime": "flower"}, {"runtime": "in-process"}
     assert ways([here, here]) == "in-process" and ways([flower, {}]) == "through Flower"
     assert ways([flower, here, here]) == "1 through Flower, 2 in-process"
