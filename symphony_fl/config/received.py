@@ -1,7 +1,7 @@
-"""Received text is data: JSON into a recipe, complete and plain, and nothing in it is ever looked up.
+"""Strict parsing of recipes received as JSON: every field is explicit, and nothing is interpolated.
 
 A file may leave keys out, write a value in several ways and refer to the environment. Its author's machine resolves
-all that before the recipe travels. So a value from the network has exactly its field's type: true is no number, 1 is
+all that before the recipe travels. So a value from the network has exactly its field's type: true is not a number, 1 is
 not 1.0, "1" is not 1. Every field is there once, and text is short, printable, and contains no references.
 The exceptions are options newer than the sender (`versions.py`) and the prompt texts in `FREE_TEXTS`.
 """
@@ -40,22 +40,24 @@ T = TypeVar("T", bound=Options)
 
 
 class NotPlainError(ValueError):
-    """Text that is not what it must be; names the field and what is allowed, and shows only what was received."""
+    """Received text is invalid. The message names the field and its constraint, and quotes only the input."""
 
 
 def read_plain(text: str, schema: type[T]) -> T:
-    """An instance of `schema` out of JSON.
+    """Parse JSON into an instance of `schema`.
 
     Raises
     ------
     NotPlainError
-        The text is too long, is no JSON, misses a field, has one too many or one twice, or holds a value of another
+        The text is too long, is not JSON, misses a field, has one too many or one twice, or holds a value of another
         type, one that is not finite, or one out of bounds.
     """
     if len(text) > MAX_TEXT:
         raise NotPlainError(f"{len(text)} characters exceed the limit of {MAX_TEXT}")
     try:
-        values = json.loads(text, object_pairs_hook=_once, parse_int=_integer, parse_constant=float)
+        values = json.loads(
+            text, object_pairs_hook=_reject_duplicates, parse_int=_parse_integer, parse_constant=float
+        )
         _check_plain(values, "")
     except json.JSONDecodeError as error:
         raise NotPlainError(f"not JSON ({error})") from None
@@ -78,19 +80,19 @@ def read_plain(text: str, schema: type[T]) -> T:
 
 
 def plugins_of(text: str) -> list[str]:
-    """The plug-ins that a recipe names, before anything else of it is read; none where it is no recipe."""
+    """Return a recipe's plug-ins without validating the rest; none if the text is not a recipe."""
     if len(text) > MAX_TEXT:
         return []
     try:
-        values = json.loads(text, parse_int=_integer)
+        values = json.loads(text, parse_int=_parse_integer)
     except (ValueError, RecursionError):
-        return []  # refused when all is read
+        return []  # `read_plain` rejects it later
     entries = values.get("plugins") if isinstance(values, dict) else None
     return [entry for entry in entries if isinstance(entry, str)] if isinstance(entries, list) else []
 
 
 def check_text(value: str, where: str) -> str:
-    """A text as it may travel.
+    """Validate a string for transmission and return it.
 
     Raises
     ------
@@ -112,7 +114,7 @@ def check_text(value: str, where: str) -> str:
 
 
 def _check_plain(value: Any, where: str) -> None:
-    """Bounds that hold for every value, whatever its field wants."""
+    """Check the bounds that apply to every value, whatever its field."""
     if isinstance(value, dict):
         for name, inner in value.items():
             _check_plain(inner, f"{where}.{name}" if where else name)
@@ -130,9 +132,9 @@ def _check_plain(value: Any, where: str) -> None:
 
 
 def _check_complete(schema: type[Options], values: Any, prefix: str) -> None:
-    """Every field is there, and a number with a point has one."""
+    """Check that every field is present, and that floats are written as floats."""
     if not isinstance(values, dict):
-        return  # refused when all is validated
+        return  # schema validation rejects it later
     for name, field in schema.model_fields.items():
         where = f"{prefix}{name}"
         if name not in values:
@@ -147,20 +149,20 @@ def _check_complete(schema: type[Options], values: Any, prefix: str) -> None:
         elif is_section(field.annotation):
             _check_complete(field.annotation, value, f"{where}.")
         else:
-            _check_point(field.annotation, value, where)
+            _check_floats(field.annotation, value, where)
 
 
-def _check_point(kind: Any, value: Any, where: str) -> None:
+def _check_floats(kind: Any, value: Any, where: str) -> None:
     if get_origin(kind) is list and isinstance(value, list):
         for item in value:
-            _check_point(get_args(kind)[0], item, where)
+            _check_floats(get_args(kind)[0], item, where)
     elif is_section(kind):
         _check_complete(kind, value, f"{where}.")
     elif kind is float and type(value) is not float:
         raise NotPlainError(f"{where} = {shown(value)}: must be a floating-point number, such as 1.0")
 
 
-def _once(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def _reject_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     values: dict[str, Any] = {}
     for name, value in pairs:
         if name in values:
@@ -169,7 +171,7 @@ def _once(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     return values
 
 
-def _integer(digits: str) -> int:
+def _parse_integer(digits: str) -> int:
     if len(digits.lstrip("-")) > MAX_DIGITS:
         raise NotPlainError(f"a number has {len(digits)} digits; the limit is {MAX_DIGITS}")
     return int(digits)

@@ -1,4 +1,4 @@
-"""Received recipes: data and nothing else. What is refused says so without a word about the device."""
+"""Received recipes are plain data, and validation errors reveal nothing about the device."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ REFERENCES = [
     "path",
     ["strategy", "name", "description", "model.name", "tasks.skills", "tracking.uri", "rounds", "model"],
 )
-def test_nothing_received_is_looked_up(path: str, text: str) -> None:
+def test_received_recipes_are_not_interpolated(path: str, text: str) -> None:
     OmegaConf.register_new_resolver("planted", lambda: SECRET, replace=True)
     try:
         said = _refusal(_with(path, [text] if path == "tasks.skills" else text))
@@ -76,7 +76,7 @@ def test_nothing_received_is_looked_up(path: str, text: str) -> None:
 @pytest.mark.parametrize(
     "text", ['{"strategy":"${oc.env:PLANTED}"}', '{"${oc.env:PLANTED}": 1}', '"${oc.env:PLANTED}"']
 )
-def test_nor_in_a_recipe_that_says_nothing_else(text: str) -> None:
+def test_partial_recipes_are_not_interpolated(text: str) -> None:
     _refusal(text)
 
 
@@ -148,7 +148,7 @@ def test_a_text_is_bounded_and_every_field_there_once() -> None:
 
 
 @pytest.mark.parametrize("name", recipe_names())
-def test_every_shipped_recipe_travels(name: str) -> None:
+def test_every_bundled_recipe_round_trips(name: str) -> None:
     recipe = load_recipe(name)
     again = recipe_from_json(recipe.to_json())
     assert again == recipe and again.digest == recipe.digest
@@ -185,14 +185,14 @@ def _parsed_or_refused(text: str) -> None:
 
 @given(values=JSON)
 @settings(deadline=None, max_examples=200)
-def test_any_json_is_a_recipe_or_refused(values: Any) -> None:
+def test_any_json_is_a_recipe_or_rejected(values: Any) -> None:
     os.environ["PLANTED"] = SECRET
     _parsed_or_refused(json.dumps(values))
 
 
 @given(path=st.sampled_from(PATHS), value=JSON)
 @settings(deadline=None, max_examples=400)
-def test_any_value_in_a_whole_recipe_is_taken_or_refused(path: str, value: Any) -> None:
+def test_any_value_in_a_whole_recipe_is_taken_or_rejected(path: str, value: Any) -> None:
     os.environ["PLANTED"] = SECRET
     try:
         recipe = recipe_from_json(_with(path, value))
@@ -202,10 +202,10 @@ def test_any_value_in_a_whole_recipe_is_taken_or_refused(path: str, value: Any) 
     assert recipe_from_json(recipe.to_json()) == recipe
 
 
-def test_what_a_local_file_refers_to_is_worked_out_before_it_travels(
+def test_local_references_are_resolved_before_sending(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A feature of local files; what travels is the value, and the digest is of it."""
+    """Only local files are interpolated. The resolved value is sent, and the digest covers it."""
     file = tmp_path / "mine.yaml"
     file.write_text("extends: smoke\ndescription: of ${oc.env:WHO}\nname: mine\n")
     monkeypatch.setenv("WHO", "me")
@@ -216,7 +216,7 @@ def test_what_a_local_file_refers_to_is_worked_out_before_it_travels(
 
 
 @pytest.mark.parametrize("value", ["${oc.env:PLANTED}", "???", "a\x07b"])
-def test_what_the_environment_says_is_text_and_not_looked_up_again(
+def test_environment_values_are_not_interpolated_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, value: str
 ) -> None:
     file = tmp_path / "mine.yaml"
@@ -228,7 +228,7 @@ def test_what_the_environment_says_is_text_and_not_looked_up_again(
     assert refused.value.public == "", "of a local file the network is told nothing"
 
 
-def test_a_recipe_names_shipped_models_or_what_the_owner_listed(tmp_path: Path) -> None:
+def test_a_recipe_may_name_only_bundled_or_allowed_models(tmp_path: Path) -> None:
     there, gone = tmp_path / "there", tmp_path / "gone"
     there.mkdir()
     names = [str(there), str(gone), "~", "../x", "owner/model", "gpt2", "tiny/", "TINY", ""]
