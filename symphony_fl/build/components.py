@@ -1,7 +1,7 @@
-"""From a recipe's components to what they name.
+"""Construction of the components that a recipe names.
 
 Recipes stop here: the components below take explicit arguments. Nothing heavy is imported before it is built, so
-the server checks a recipe without loading torch. `checks.py` refuses what does not fit together.
+the server checks a recipe without loading torch. `checks.py` rejects incompatible options.
 """
 
 from __future__ import annotations
@@ -140,7 +140,7 @@ def count_partitions(recipe: Recipe) -> dict[str, list[dict[str, int]]]:
 
 
 def install_sources(recipe: Recipe, agent: int | None = None) -> None:
-    """See to it that this process asks the recipe's skills with the recipe's rows, before any task is drawn.
+    """Install the recipe's skills and rows in this process. Call this before drawing any task.
 
     Training tasks come from the partition of `agent`; None keeps the agent that the process is serving.
 
@@ -166,7 +166,7 @@ def install_sources(recipe: Recipe, agent: int | None = None) -> None:
 
 
 def recipe_topology(recipe: Recipe) -> Topology:
-    """The graph of the run, with places for its guests."""
+    """Return the run's topology, with slots for late joiners."""
     graph = _agents_topology(recipe)
     return with_guests(graph, recipe.guests.most) if recipe.guests.most else graph
 
@@ -196,24 +196,24 @@ def _topology(
     probability: float = 0.2,
     edges: tuple[tuple[int, ...], ...] | None = None,
 ) -> Topology:
-    """One graph per process: each of N agents would build the whole of it again with every message."""
+    """Build a topology once per process; otherwise each of N agents would rebuild it for every message."""
     return build_topology(name, agents, seed=seed, degree=degree, probability=probability, edges=edges)
 
 
 def agent_rank(recipe: Recipe, agent: int) -> int:
-    """The rank of this agent's adapter."""
+    """Return the rank of this agent's adapter."""
     ranks = recipe.adapter.ranks
     return ranks[agent % len(ranks)] if ranks else recipe.adapter.rank
 
 
 def same_rank(recipe: Recipe, agent: int) -> list[int]:
-    """The agents whose adapters can be averaged with this one's, itself among them."""
+    """Return the agents whose adapters can be averaged with this one's, including itself."""
     rank = agent_rank(recipe, agent)
     return [other for other in range(recipe.agents) if agent_rank(recipe, other) == rank]
 
 
 def held_out_tasks(recipe: Recipe) -> list[Task]:
-    """The tasks every agent is evaluated on; the same for all recipes that share skills, sources, number and seed."""
+    """Return the evaluation tasks, which depend only on the skills, sources, count and seed."""
     install_sources(recipe)
     return held_out(recipe.tasks.skills, recipe.tasks.held_out, recipe.tasks.held_out_seed)
 
@@ -228,7 +228,7 @@ def list_validation_tasks(recipe: Recipe) -> list[Task]:
 
 
 def recipe_density(recipe: Recipe, size: int) -> Density:
-    """How many of `size` entries travel, round by round."""
+    """Build the schedule of the fraction of `size` parameters sent per round."""
     options = recipe.exchange.selection
     if not isinstance(options, SparseOptions):
         return Constant(1.0)
@@ -247,7 +247,7 @@ def recipe_density(recipe: Recipe, size: int) -> Density:
 
 
 def recipe_selection(recipe: Recipe, layout: Layout, density: Density) -> Selection:
-    """S(.) of eq. 3."""
+    """Build the selection S(.) of eq. 3."""
     options = recipe.exchange.selection
     match options:
         case TopKOptions(per_layer=per_layer):
@@ -299,7 +299,7 @@ def _derive_eta(recipe: Recipe, options: EpidemicOptions | TreeOptions, size: in
 
 
 def recipe_codec(recipe: Recipe) -> Codec:
-    """How values travel."""
+    """Build the codec for update values."""
     options = recipe.exchange.codec
     if options.name not in CODECS:
         built: Codec = builder("codecs", options.name)(options=options)
@@ -310,8 +310,11 @@ def recipe_codec(recipe: Recipe) -> Codec:
 
 
 def largest_step(recipe: Recipe) -> float:
-    """How far a round of training moves one entry of an adapter, at most: AdamW moves it by about the learning rate a
-    step (Kingma and Ba, arXiv 1412.6980, section 2.1). Of a learner that is not ours 1 is taken."""
+    """Return an upper bound on the change of one adapter parameter in a round.
+
+    AdamW moves it by about the learning rate per step (Kingma and Ba, arXiv 1412.6980, section 2.1). The bound is 1
+    for a plug-in learner.
+    """
     options = recipe.learner
     if not isinstance(options, GRPOOptions | TRLOptions):
         return 1.0

@@ -1,4 +1,4 @@
-"""Refuses recipes whose tasks cannot be asked: rows that are not there, a model that cannot read them."""
+"""Validation of a recipe's tasks: their rows must exist, and the model must be able to read them."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 
 
 def check_rows(recipe: Recipe) -> None:
-    """Rows have a name that is asked for, and a place that is the same for all processes of the run."""
+    """Check that rows belong to a listed skill, and that their paths resolve alike in all processes."""
     for name in (*recipe.tasks.skills, *recipe.tasks.unseen):
         if not re.fullmatch(r"[A-Za-z0-9_.-]+", name):  # it becomes part of metric names
             raise RecipeError(
@@ -142,12 +142,12 @@ def _load_rows(recipe: Recipe, options: RowsOptions) -> None:
 
 
 def check_tasks(recipe: Recipe) -> None:
-    """There are tasks to be held out, and the model has tokens for what is asked.
+    """Check that held-out tasks exist and that the model can tokenise them.
 
     Raises
     ------
     RecipeError
-        Names the field and what is allowed.
+        Names the field and its constraint.
     SkillError
         A skill has no such tasks, or too few.
     """
@@ -173,7 +173,7 @@ def check_tasks(recipe: Recipe) -> None:
 
 
 def _check_form(recipe: Recipe) -> None:
-    """Messages have skills that can be asked so, and a model that may have a chat template."""
+    """Check that chat prompts have skills with a chat format and a model that can have a template."""
     tasks = recipe.tasks
     if tasks.prompt != "chat":
         for name, value in (("system", tasks.system), ("thinking", tasks.thinking)):
