@@ -38,21 +38,21 @@ def chat(
     run: RunFolder = None, agent: AgentNumber = 0, device: DeviceFolder = None, skill: SkillName = ""
 ) -> int:
     r"""Send lines to one agent's model, with the run's prompts (\n: a new line). An empty line ends it."""
-    known, chosen = _agent(run, agent, device)
+    loaded_run, chosen = _agent(run, agent, device)
     from symphony_fl.learning.policy_generation import PolicyGeneration
     from symphony_fl.learning.skipped import Unusable
     from symphony_fl.learning.tasks.task_sampler import held_out
     from symphony_fl.serving.replies import render_input, select_skill
 
-    recipe = known.recipe
+    recipe = loaded_run.recipe
     selected = select_skill(recipe, skill)
-    policy = known.policy(chosen)
+    policy = loaded_run.policy(chosen)
     if selected is not None or recipe.tasks.rows:
         example = render_input(policy, recipe, selected, "YOUR LINE").text
     else:
         example = held_out([skill or recipe.tasks.skills[0]], 1, recipe.tasks.held_out_seed)[0].prompt
     print(f"{'this device' if device else f'agent {agent}'}; example prompt: {example!r}")
-    while text := _line():
+    while text := _read_line():
         try:
             prompt = render_input(policy, recipe, selected, text)
             (answer,) = PolicyGeneration(policy).complete([prompt], recipe.learner.max_new_tokens)
@@ -63,8 +63,8 @@ def chat(
     return 0
 
 
-def _line() -> str:
-    """What is typed next; empty at the end of the input, too."""
+def _read_line() -> str:
+    """Read one input line; return "" at the end of the input."""
     try:
         return input("> ").replace("\\n", "\n")
     except EOFError:
@@ -141,7 +141,7 @@ def eval_(
         raise typer.BadParameter(
             f"{tasks}: must be a file, a folder or a hub dataset owner/name", param_hint="DATA"
         )
-    known, chosen = _agent(run, agent, device)
+    loaded_run, chosen = _agent(run, agent, device)
     from symphony_fl.serving.evaluation import evaluate_adapter
 
     options = {
@@ -157,8 +157,8 @@ def eval_(
         "stop": stop,
     }
     rows = evaluate_adapter(
-        known.policy(chosen),
-        known.recipe,
+        loaded_run.policy(chosen),
+        loaded_run.recipe,
         source,
         {key: value for key, value in options.items() if value},
         skill_name=skill,
@@ -273,17 +273,17 @@ def _check_agent(folder: Path, number: int) -> None:
         raise typer.BadParameter(f"{number}: must be 0 to {agents - 1}", param_hint="--agent")
 
 
-def _agent(run: Path | None, number: int, device: Path | None) -> tuple[FinishedRun, RunAgent]:
+def _agent(run: Path | None, agent_id: int, device: Path | None) -> tuple[FinishedRun, RunAgent]:
     if device is not None:
-        if number:
+        if agent_id:
             raise typer.BadParameter("a device holds only its own adapter", param_hint="--agent")
         from symphony_fl.serving.device_run import DeviceRun  # loads torch
 
         local = DeviceRun(device.expanduser().resolve(), "" if run is None else run.name)
         return local, local.agents[0]
     folder = run_of(run)
-    _check_agent(folder, number)
+    _check_agent(folder, agent_id)
     from symphony_fl.serving.finished_run import FinishedRun  # loads torch
 
-    known = FinishedRun(folder)
-    return known, known.agents[number]
+    loaded_run = FinishedRun(folder)
+    return loaded_run, loaded_run.agents[agent_id]
