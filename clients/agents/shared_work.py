@@ -20,7 +20,7 @@ from symphony_fl.storage.folders import EVALUATIONS, made
 
 
 def open_shared_folder(home: Path, round: int, *, drop_earlier: bool) -> Path | None:
-    """Return the folder of a round's shared results, or None unless `home` belongs to a simulation."""
+    """Return the folder of a round's shared results, or None outside a simulation."""
     run = home.parent.parent
     if home.parent.name != "agents" or not (run / "recipe.json").is_file():
         return None

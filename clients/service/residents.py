@@ -32,7 +32,7 @@ Resident = Agent | Trainer | Worker
 
 
 def open_resident(home: Home, number: int, recipe: Recipe, run: str) -> Resident:
-    """Open the agent stored in `home`, which the caller has locked."""
+    """Open the agent stored in a state directory that the caller has locked."""
     if not is_centralized(recipe):
         return Agent(home, number, recipe, run)
     return (Trainer if number == TRAINER else Worker)(home, number, recipe, run)

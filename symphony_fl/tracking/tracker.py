@@ -62,7 +62,7 @@ Metric names (the paper, section 6.4, in the field's words):
     version                                         centralized: step of the newest weights sent, or sampled with
     staleness                                       centralized: steps between the weights that sampled and the newest
     recomputed                                      largest difference of a recorded log-probability to the trainer's
-    rollouts/refused, rollouts/missing              share of the rollouts that came which were not used, of the step's
+    rollouts/refused, rollouts/missing              share of the received rollouts that were not used, of the step's
                                                     parts that are missing
     clip_fraction                                   share of tokens whose ratio was beyond the clip (or the cap)
     refused/<error>                                 envelopes rejected for that named reason

@@ -97,7 +97,7 @@ class StepCost:
 
 
 def _build_long_prompt(tokenizer: PreTrainedTokenizerBase, index: int) -> str:
-    """Return a word problem that starts with its number, so that prompts share no prefix worth caching."""
+    """Return a word problem that starts with its number, so that prompts share no cacheable prefix."""
     text = f"{index + 1}. " + 2 * _STORY.format(30 + 3 * index, 120 + 10 * index)
     return str(tokenizer.decode(tokenizer.encode(text, add_special_tokens=False)[:LONG_PROMPT_TOKENS]))
 
