@@ -157,7 +157,7 @@ class Command:
         return self.output.read_text(errors="replace")
 
     def left(self) -> tuple[str, ...]:
-        """What it has left behind once it had time."""
+        """Wait for the command to clean up, then list its leftover processes, files, locks and runs."""
         deadline = time.monotonic() + PATIENCE
         while (found := (*self._processes(), *self._files())) and time.monotonic() < deadline:
             time.sleep(0.5)
@@ -192,8 +192,7 @@ class Command:
                 yield f"lock {path.name}"
 
     def _running(self) -> Iterator[str]:
-        """Runs that MLflow still has for running once the store was next used: what had no time to say that it was
-        killed is closed then."""
+        """Yield the runs that MLflow still lists as running after a replay, which closes killed runs."""
         store = self.home / "mlflow.db"
         if not store.exists():
             return
@@ -235,7 +234,7 @@ def killed(kill: Kill, run: Path | None = None) -> Ending:
 
 
 def finished_run(folder: Path) -> Path:
-    """A small run that is over, in `folder`."""
+    """Complete a small run in `folder`."""
     command = [
         sys.executable,
         "-m",

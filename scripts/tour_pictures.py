@@ -69,7 +69,7 @@ def _tour(page: Page, url: str, out: Path) -> None:
 
 @contextmanager
 def _gateway(run: Path) -> Iterator[str]:
-    """The address at which one is signed in, once it answers."""
+    """Start a gateway and yield its sign-in URL."""
     command = [sys.executable, "-m", "symphony_fl.cli.main", "gateway", "--run", str(run), "--port", "0"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None

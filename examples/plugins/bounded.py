@@ -33,7 +33,7 @@ class Bounded(Average):
 
 
 def build(options: BoundedOptions, size: int, agent: int, agents: int) -> Bounded:
-    """What is registered: options of a recipe in, a rule out."""
+    """Build the rule from a recipe's options. This is the registered factory."""
     return Bounded(size, options.most)
 
 

@@ -83,7 +83,7 @@ SMOKE = Size("cpu", "float32", 900, 1, seeds=1, agents=4, rounds=1, steps=1, pro
 
 
 def machine(size: Size) -> dict[str, Any]:
-    """What the figures were measured on."""
+    """Describe the hardware and library versions."""
     card = (
         torch.cuda.get_device_name() if size.device == "cuda" else platform.processor() or platform.machine()
     )
@@ -100,7 +100,7 @@ def compare(rows: Sequence[dict[str, Any]]) -> None:
 
 
 def attempt(part: Callable[[], dict[str, Any]]) -> dict[str, Any]:
-    """A part's figures, or why there are none: what it needs is not on every machine."""
+    """Return a part's metrics, or the reason why it cannot run on this machine."""
     try:
         return part()
     except (ImportError, RuntimeError, ValueError) as error:
@@ -120,7 +120,7 @@ def fourbit(size: Size) -> dict[str, Any]:
 
 
 def throughput(size: Size) -> dict[str, Any]:
-    """A GRPO step of ours and of TRL's, on the same tasks."""
+    """Time the built-in GRPO step and TRL's on the same tasks."""
     from symphony_fl.benchmarks import learn  # loads TRL
 
     batch = {

@@ -61,7 +61,7 @@ def points(agents: int, overrides: Sequence[str], first: bool, flips_only: bool 
 
 
 def play(recipe: Recipe, folder: Path) -> dict[str, Any]:
-    """A whole run; its row, as `symphony frontier` would write it."""
+    """Run a recipe and return its row in the format of `symphony frontier`."""
     agents = [Agent(Home(folder / str(number)), number, recipe, "a-run") for number in range(recipe.agents)]
     roster, topology, mailbox = (
         {agent.number: agent.did for agent in agents},

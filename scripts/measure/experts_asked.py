@@ -37,7 +37,7 @@ class Asker:
         self._http = http
 
     def ask(self, text: str) -> tuple[dict[str, Any], float, float]:
-        """(the request as it ended, seconds until its answer was here, seconds of these that models worked)."""
+        """Send a request and return its final state, its latency and the models' share of it, in seconds."""
         worked, began = self._worked(), perf_counter()
         asked = {"messages": [{"role": "user", "content": text}]}
         answer = self._http.post("/v1/chat/completions", json=asked).raise_for_status().json()
@@ -90,12 +90,12 @@ def _elected(step: Mapping[str, Any]) -> Any:
 
 
 def _promised(step: Mapping[str, Any]) -> float:
-    """The agent's accuracy on held-out tasks of this skill."""
+    """Return the elected agent's held-out accuracy on this skill."""
     return next(bid["promises"] for bid in step["bids"] if bid["agent"] == _elected(step)["agent"])
 
 
 def measured(folder: Path, rows: Sequence[Row]) -> dict[str, Any]:
-    """Starts a gateway on the folder and asks it everything."""
+    """Start a gateway on the folder and send it all requests."""
     ((_, token),) = members(folder, 1).items()
     gateway = Gateway(folder)
     gateway.start()

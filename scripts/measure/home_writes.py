@@ -88,7 +88,7 @@ class Books:
 
 
 def rounds(folder: Path, number: int) -> dict[str, Any]:
-    """The figures of the last `EVERY` of so many rounds."""
+    """Run `number` rounds and return the metrics of the last `EVERY`."""
     recipe = load_recipe("given_tasks", SHORT)
     books = Books()
     for function in ("commit", "keep_mail"):
@@ -152,7 +152,7 @@ class _Network:
 
 
 def size(folder: Path, entries: int) -> dict[str, Any]:
-    """The figures of one commit of so many entries."""
+    """Measure one commit of an adapter with `entries` parameters."""
     recipe = load_recipe("given_tasks", ("agents=2",))
     rng = np.random.default_rng(0)
     initial = rng.standard_normal(entries, dtype=np.float32) * np.float32(0.02)

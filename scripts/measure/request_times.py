@@ -89,7 +89,7 @@ def _in_memory(folder: Path, recipe: Recipe, settings: Sequence[str]) -> Iterato
 
 
 def _society(device: Path) -> dict[str, Any]:
-    """What a device says of its part in the society."""
+    """Return the society section of a device's health report."""
     found: dict[str, Any] = (health(device) or {}).get("society") or {}
     return found
 

@@ -13,7 +13,7 @@ _MARKS = re.compile("[\x01-\x04]")
 
 
 def read_lists(path: Path) -> dict[str, list[str]]:
-    """The lines below each heading: one word or two, after an empty line or a list."""
+    """Return the lines under each heading. A heading is one or two words, after an empty line or a list."""
     found: dict[str, list[str]] = {}
     for line in path.read_text(encoding="utf-8").splitlines():
         if re.fullmatch(r"[A-Z]+|[a-z]+ (?:order|thing|how|state|next)", line):
@@ -37,7 +37,7 @@ class Company:
         self._told = told
 
     def around(self, text: str, asks: bool) -> str:
-        """The text with politeness and chatter; asks: it asks for something that skills do."""
+        """Add politeness and chatter to a text. `asks` marks a request that the skills can serve."""
         plain = _MARKS.sub("", text)
         if asks and self._phrases.chance(0.25) and plain.strip():
             order = plain.split()[0] in VERBS
@@ -63,7 +63,7 @@ class Company:
         return text if self._phrases.chance(0.5) else text[:1].upper() + text[1:]
 
     def _said(self, place: str) -> str:
-        """What people tell beside a request: BEFORE it, in one sentence with it (SO), or AFTER it."""
+        """Draw a remark that comes BEFORE a request, in the same sentence (SO), or AFTER it."""
         return self._phrases.chosen(self._phrases.pick(self._told[place]))
 
     def misspelt(self, text: str) -> str:

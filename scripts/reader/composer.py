@@ -98,7 +98,7 @@ class Composer:
         return [*pieces[:-1], (pieces[-1][0] + text, pieces[-1][1])]
 
     def _skills_of(self, structure: str) -> dict[str, str]:
-        """What the names of a structure stand for."""
+        """Draw a skill for each placeholder of a structure."""
         first = self._first_skill()
         second = self._phrases.skill_after(first)
         chain = (first, second, self._phrases.skill_after(second))

@@ -55,7 +55,7 @@ Batch = tuple[list[Seen], list[Example], Tensor | None]
 
 
 def drawn(seed: int) -> Programs:
-    """What draws the examples."""
+    """Build the generator of training examples."""
     examples = defaultdict(list)
     for line in EXAMPLES.read_text(encoding="utf-8").splitlines():
         row = json.loads(line)
@@ -107,7 +107,7 @@ class Learner(nn.Module):
             changed.weight.data.copy_(weight)
 
     def states(self, shown: list[Seen]) -> Tensor:
-        """What the encoder says of the words."""
+        """Return the encoder's hidden states for the words."""
         tokens = padded([one.tokens for one in shown], -1)
         hidden = self.encoder(
             input_ids=tokens.clamp(min=0), attention_mask=(tokens >= 0).long(), output_hidden_states=True
@@ -128,7 +128,7 @@ class Learner(nn.Module):
         )
 
     def weights(self) -> dict[str, Tensor]:
-        """What was trained, as the parser reads it."""
+        """Return the trained weights under the names that the parser loads."""
         found = {f"writer.{name}": weight for name, weight in self.writer.state_dict().items()}
         for name, weight in self.encoder.state_dict().items():
             layer, low, matrix = name.removeprefix("base_model.model.").partition(".lora_")
@@ -197,7 +197,7 @@ def fit(learner: Learner, drawn: Iterator[Batch], options: Any) -> None:
 
 
 def main() -> None:
-    """Reads the command line."""
+    """Parse the command line and train the parser."""
     options = argparse.ArgumentParser(description=__doc__)
     options.add_argument("--minutes", type=float, default=60)
     options.add_argument("--rate", type=float, default=1e-3)

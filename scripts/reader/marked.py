@@ -43,7 +43,7 @@ def _ordered(skills: Sequence[str], arguments: Sequence[Argument]) -> tuple[Argu
 
 
 def read_marked(marked: str, steps: Sequence[ParsedStep]) -> Example:
-    """The marks become places of words."""
+    """Convert the markers in a text to word positions."""
     text, opened, undone = "", [], []
     for piece in re.split(f"([{OPEN}{CLOSE}{UNDONE}{UNDONE_END}])", marked):
         if piece == OPEN:

@@ -55,7 +55,7 @@ _LETTERS_OF = re.compile(r"the (\w+ )?(letters|characters|letter|digit) (?:of|in
 
 
 def read_stories(path: Path) -> tuple[dict[str, list[str]], dict[str, list[str]]]:
-    """Lists of words by name, and stories by label."""
+    """Return word lists by name, and stories by label."""
     lists, stories = {}, defaultdict(list)
     for line in path.read_text(encoding="utf-8").splitlines():
         if found := re.match("([A-Z]+) = ", line):
@@ -125,14 +125,14 @@ class Phrases:
         return re.sub(r"\[(.*?)\]", lambda found: self.pick(found[1].split("|")), text)
 
     def story(self, label: str) -> str:
-        """A request that is told as a story."""
+        """Draw a request phrased as a story."""
         text = self.pick(self._stories[label])
         while name := re.search(r"\[([A-Z]{2,})\]|\b([A-Z]{2,})\b", text):
             text = text.replace(name[0], self.pick(self._lists[name[1] or name[2]]), 1)
         return re.sub(r"[ .]+$", "", self.chosen(text))
 
     def value(self, takes: str) -> str:
-        """A word, digits or a number, in one of the ways to write it."""
+        """Draw a word, digits or a number, in a random notation."""
         if takes == "word":
             value = self.pick(VALUES if self.chance(0.5) else self._rare)
             if self.chance(0.06):
@@ -159,7 +159,7 @@ class Phrases:
         return text
 
     def single(self, skill: str) -> str:
-        """A step with all that it needs; sometimes as short as can be, or with its value missing."""
+        """Draw a self-contained step; sometimes a minimal one, or one with its value missing."""
         kind, takes = self.rng.random(), TAKES[skill]
         if kind > (0.65 if takes == "numbers" else 0.9):
             return self.filled(self.story(skill), takes)
@@ -186,7 +186,7 @@ class Phrases:
         return self.filled(self.varied(self.pick(self.things[skill])), TAKES[skill])
 
     def of_result(self, text: str, results: Sequence[str] = RESULTS) -> str:
-        """The phrase applied to "it", to "its letters", or to nothing that is named."""
+        """Apply the phrase to "it", to "its letters", or to an implicit object."""
         kind = self.rng.random()
         if kind < 0.35:
             named = _LETTERS_OF.sub(
@@ -198,7 +198,7 @@ class Phrases:
         return re.sub(" +", " ", text.replace("{}", self.pick(results))).strip()
 
     def next(self, skill: str) -> str:
-        """An order that uses the result of the step before."""
+        """Draw an instruction that uses the previous step's result."""
         if TAKES[skill] == "word":
             return self.of_result(self.order(skill))
         if TAKES[skill] == "digits":
@@ -219,7 +219,7 @@ class Phrases:
         return self.pick(SUMS + DIGITS if skill in SUMS else SUMS)
 
     def context(self, name: str) -> str:
-        """A value, or what people write before they say what to do with one."""
+        """Draw a value, or a sentence that introduces one before the instruction."""
         kind, _, context = name.partition(" ")
         if not context and kind != "context":
             return self.value(kind)
@@ -232,7 +232,7 @@ class Phrases:
         return self.filled(self.pick([text for text in told if text not in numeric]), "word")
 
     def said(self, skill: str, form: str) -> str:
-        """A step in one of the forms that structures name; "!" adds the value to "doing" and "done"."""
+        """Phrase a step in a form that structures name; "!" adds the value to "doing" and "done"."""
         if skill not in TAKES:
             return self._said_otherwise(skill, form)
         takes = TAKES[skill]
@@ -277,7 +277,7 @@ class Phrases:
         ).strip()
 
     def _said_otherwise(self, label: str, form: str) -> str:
-        """What no skill does, what several may do, or the last step again."""
+        """Phrase an unsupported step, an ambiguous one, or a repetition of the last."""
         text = self.pick(
             [text for text in self.examples[label] if text.count("{}") == (0 if form == "question" else 1)]
         )
@@ -286,5 +286,5 @@ class Phrases:
         return self.of_result(text)
 
     def _applied(self, skill: str, value: str) -> str:
-        """An order, or a digit that is asked for, with this in the place of its value."""
+        """Draw an instruction, or a question for a digit, about this value."""
         return self.varied(self.pick(self.orders[skill] + self.things[skill])).replace("{}", value, 1)

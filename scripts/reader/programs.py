@@ -154,7 +154,7 @@ class Programs:
         return text + joint + other, [*steps, ParsedStep(more[0].skills, arguments)]
 
     def _alone(self) -> tuple[str, list[ParsedStep]]:
-        """A request of one step that names all it needs."""
+        """Draw a one-step request that names all its arguments."""
         text, steps = self._written(*self._pick(self._alones)) if self._chance(0.7) else self._single()
         if len(steps) != 1 or None in steps[0].arguments or UNDONE in text:
             raise Unfit(text)
@@ -180,7 +180,7 @@ class Programs:
         return text, [ParsedStep(skills if len(skills) < 3 else (), tuple(arguments))]
 
     def _written(self, text: str, program: str) -> tuple[str, list[ParsedStep]]:
-        """A line of a file with skills, phrases and values in it."""
+        """Fill a template line with skills, phrases and values."""
         phrases = self._phrases
         skills = self._skills()
         lacking = program.count(";") == 0 and "?" not in program and bool(program) and self._chance(0.14)
@@ -217,7 +217,7 @@ class Programs:
         ]
 
     def _step_said(self, skill: str, form: str) -> str:
-        """A step in one of the forms of `forms.txt`, or in one of `Phrases.said`."""
+        """Phrase a step in a form of `forms.txt` or of `Phrases.said`."""
         phrases = self._phrases
         kind, of_result = _FROM.get(form, (form, False))
         if skill in SUMS and of_result:
@@ -257,7 +257,7 @@ class Programs:
 def _step(
     said: Sequence[str], skills: Mapping[str, str], values: Mapping[str, Sequence[int]], place: int
 ) -> ParsedStep:
-    """A step such as `W $W`, `subtract 1 $n1`, `max|min $d1` or `? _`: see `chains.txt` and `unclear.txt`."""
+    """Parse a step such as `W $W`, `subtract 1 $n1`, `max|min $d1` or `? _`; see `chains.txt` and `unclear.txt`."""
     name, *parts = said
     named = () if name == "?" else tuple(skills.get(one, one) for one in name.split("|"))
     arguments: list[Argument] = []

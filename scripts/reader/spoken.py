@@ -217,12 +217,12 @@ QUESTIONS = (
 
 
 def doing(phrase: str) -> str:
-    """Turns "write it backwards" into "writing it backwards"."""
+    """Turn "write it backwards" into "writing it backwards"."""
     verb, _, rest = phrase.partition(" ")
     return f"{_FORMS[verb][0] if verb in _FORMS else verb.removesuffix('e') + 'ing'} {rest}"
 
 
 def done(phrase: str) -> str:
-    """Turns "write it backwards" into "written it backwards"."""
+    """Turn "write it backwards" into "written it backwards"."""
     verb, _, rest = phrase.partition(" ")
     return f"{_FORMS[verb][1] if verb in _FORMS else verb.removesuffix('e') + 'ed'} {rest}"

@@ -153,10 +153,10 @@ def _matrix(samples: list[Sample], length: int, rng: np.random.Generator | None)
 
 
 def _reaching(one: np.ndarray) -> np.ndarray:
-    """Sums of all words before each place, [B, T + 2, L]."""
+    """Return the prefix sums over words, [B, T + 2, L]."""
     return np.pad(one.cumsum(1), ((0, 0), (1, 1), (0, 0)))
 
 
 def _from_there_on(one: np.ndarray) -> np.ndarray:
-    """Sums of each word and all after it."""
+    """Return the suffix sums over words, each including its own word."""
     return one[:, ::-1].cumsum(1)[:, ::-1]

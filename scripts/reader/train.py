@@ -50,7 +50,7 @@ def read_examples(path: Path) -> dict[str, list[str]]:
 
 
 def sample_of(pieces: list[Piece], vocabulary: Vocabulary, rng: np.random.Generator) -> Sample:
-    """The words of a composed request, with some typing errors, and what is known about them."""
+    """Convert a composed request to labelled words, with some typing errors."""
     text, spans, ends = "", [], []
     for piece, label in pieces:
         for number, part in enumerate(re.split(f"{OPEN}(.*?){CLOSE}", piece)):
@@ -132,7 +132,7 @@ def fit_arguments(samples: list[Sample], vocabulary: Vocabulary, rng: np.random.
 
 
 def vocabulary_of(phrases: Phrases) -> Vocabulary:
-    """What its words are like, and which of them typing errors are corrected to."""
+    """Build the English letter groups, and the known words that typing errors are corrected to."""
     english = np.zeros(SIZE, bool)
     english[[group for word in phrases.english for group in letter_groups(word)]] = True
     known = np.array(sorted(zlib.crc32(word.encode()) for word in phrases.written), np.uint32)
@@ -140,7 +140,7 @@ def vocabulary_of(phrases: Phrases) -> Vocabulary:
 
 
 def trained(examples: dict[str, list[str]], requests: int, epochs: int) -> dict[str, np.ndarray]:
-    """What `reader.npz` holds, from phrases by label."""
+    """Train on phrases by label and return the arrays of `reader.npz`."""
     rng = np.random.default_rng(0)
     phrases = Phrases(examples, rng)
     structures = [

@@ -26,7 +26,7 @@ WORDS = [word for word in VALUES if set(word) <= set(LETTERS) and len(word) <= L
 
 
 def request_of(text: str, label: str, rng: np.random.Generator) -> dict[str, Any]:
-    """A phrase with values, as the benchmark's sets have them."""
+    """Fill a phrase with values, in the format of the benchmark's requests."""
     takes = TAKES.get(label.rstrip("01").split("|")[0], "word")
     values = [WORDS[int(rng.integers(len(WORDS)))]]
     if takes == "digits":
