@@ -1,6 +1,6 @@
 # symphony run gsm8k
 # As in the paper, agents write their own problems; the rows are used only for evaluation. To train on them, too: selfplay=none
-# Published data: symphony run gsm8k --data openai/gsm8k
+# The bundled rows are model-written. Published data: symphony run gsm8k --data openai/gsm8k
 description: Self-play on word problems, evaluated on 36 shipped rows of GSM8K's format; far too few to compare with published figures. Wants a GPU.
 extends: tinyllama
 learner:

@@ -2,6 +2,7 @@
 # Five different consumer devices, as in section 6 of the paper, on 10 Mbit/s links; two are intermittently offline.
 # Each synchronous round waits for the slowest device. `symphony timing DIR` reports the simulated duration, also for
 # other link speeds. With `strategy=async_gossip`, the virtual clock schedules the agents during the run.
+# "The default job" below is `given_tasks`, which has no self-play.
 description: The default job on five devices of different speed. Says with `symphony timing` when which accuracy is reached.
 extends: given_tasks
 agents: 5

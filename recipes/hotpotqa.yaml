@@ -1,5 +1,5 @@
 # symphony run hotpotqa
-# Published data: symphony run hotpotqa --data hotpotqa/hotpot_qa
+# The bundled rows are model-written. Published data: symphony run hotpotqa --data hotpotqa/hotpot_qa
 description: Self-play on passages, evaluated on 36 shipped rows of HotpotQA's format, paragraphs included; far too few to compare with published figures. Wants a GPU.
 extends: gsm8k
 learner:

@@ -1,4 +1,5 @@
 # symphony run nq
+# The bundled rows are model-written.
 # Proposals are passages with a question, because closed-book proposals cannot be verified. To train on the
 # dataset's own questions: symphony run nq selfplay=none --data google-research-datasets/nq_open
 description: Self-play on short passages, evaluated closed-book on 38 shipped rows of Natural Questions' format; far too few to compare with published figures. Wants a GPU.
