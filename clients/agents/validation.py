@@ -41,7 +41,10 @@ def validate_adapter(policy: Policy, recipe: Recipe, round: int, folder: Path) -
         metrics["loss"] = answers.loss
     criterion = -metrics.get("loss", math.inf) if is_supervised else metrics.get("reward", -math.inf)
     best, rows = read_best_adapter(folder), hash_tasks(tasks)
-    if best is None or best.rows != rows or criterion >= best.criterion:
+    has_feedback = (
+        recipe.feedback.name != "none"
+    )  # the rows do not measure its gain, so the last adapter is kept
+    if best is None or best.rows != rows or has_feedback or criterion >= best.criterion:
         best = BestAdapter(policy.get(), round, criterion, rows)
         best.save(folder)
     metrics["best_round"] = float(best.round)

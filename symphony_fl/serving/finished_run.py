@@ -167,6 +167,7 @@ def teaching_of(folder: Path) -> list[str]:
     sizes = ["feedback.steps=24"]
     if recipe.tasks.rows:
         sizes = ["feedback.steps=6", "feedback.batch=8", "feedback.replay=0"]
+        sizes += ["tasks.patience=0"] if recipe.tasks.patience else []
         sizes.append(f"feedback.learning_rate={recipe.learner.learning_rate:e}")
     return [
         f"adapter.start={folder}",

@@ -41,14 +41,13 @@ def choose_length(
 
     With neither rounds nor epochs, the aim is one epoch, and the time is capped even if `minutes` is None.
     """
-    per_epoch = max(_count_rows(recipe)) / max(1, _count_draws(recipe))
+    draws = _count_draws(recipe)
+    per_epoch = max(_count_rows(recipe)) / draws if draws else 1
     wanted, note = rounds or math.ceil((epochs or 1) * per_epoch), ""
     is_default = rounds is None and epochs is None
     if is_default and wanted < MIN_ROUNDS:
-        wanted, note = (
-            MIN_ROUNDS,
-            f"one epoch is too short, so the run has {MIN_ROUNDS} rounds; --epochs sets another length",
-        )
+        wanted = MIN_ROUNDS
+        note = f"one epoch is too short, so the run has {MIN_ROUNDS} rounds; --epochs sets another length"
     cap = minutes or (DEFAULT_MINUTES if is_default else 0.0)
 
     def estimate(count: int) -> float:

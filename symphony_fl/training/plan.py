@@ -48,6 +48,7 @@ MAX_EPIDEMIC_AGENTS = 8
 SHORT_ANSWER_TOKENS = 32
 THINKING_TOKENS = 512
 STRUCTURED_METRICS = ("json", "tool_calls", "set")
+_PROMPT_SELECTORS = {"curriculum", "selfplay", "reward", "memory"}  # recipe sections
 _ROW_KEY = "tasks.rows."
 
 
@@ -378,33 +379,29 @@ def _choose_learner(
     return learner
 
 
+def _choose_validation(draft: Recipe, keys: set[str]) -> dict[str, int]:
+    """Return the validation defaults. A run that serves requests or learns from feedback outlasts a plateau."""
+    rows = draft.tasks.validation if "tasks.validation" in keys else VALIDATION_ROWS
+    serves = draft.requests or draft.feedback.name != "none"
+    stops = rows and draft.strategy.name in STOPPABLE_STRATEGIES and not serves
+    return {"validation": rows, "patience": PATIENCE if stops else 0}
+
+
 def _adapt_defaults(values: dict[str, Any], draft: Recipe, keys: set[str]) -> None:
     """Set the defaults that depend on the user's choices, and drop those that the choices rule out."""
     rows = values["tasks"]["rows"][0]
     if not rows.get("test"):
         values["tasks"]["held_out"] = HELD_OUT
-    adapts = draft.memory.name != "none" and draft.curriculum.name == "learnability"
-    own_loop = adapts and isinstance(draft.learner, GRPOOptions)
     values["tracking"] = {"completions": STORED_COMPLETIONS}
     chosen = {key.partition(".")[0] for key in keys}
     is_supervised = bool(values["learner"].get("supervised") or getattr(draft.learner, "supervised", 0))
-    is_steered = chosen & {
-        "curriculum",
-        "selfplay",
-        "reward",
-        "memory",
-    }  # these choose the prompts themselves
     if not rows.get("documents") and draft.strategy.name != "centralized":
-        values["tasks"]["validation"] = VALIDATION_ROWS
-        is_validated = "tasks.validation" not in keys or draft.tasks.validation
-        if is_validated and draft.strategy.name in STOPPABLE_STRATEGIES:
-            values["tasks"]["patience"] = PATIENCE
-        if (is_supervised or not is_steered) and (
-            "tasks.order" not in keys or draft.tasks.order == "shuffled"
-        ):
-            values["tasks"]["order"] = "shuffled"
-            if not is_supervised:
-                adapts = own_loop = False
+        values["tasks"] |= _choose_validation(draft, keys)
+        if is_supervised or not chosen & _PROMPT_SELECTORS:
+            values["tasks"]["order"] = draft.tasks.order if "tasks.order" in keys else "shuffled"
+    draws_prompts = is_supervised or values["tasks"].get("order") != "shuffled"
+    adapts = draws_prompts and draft.memory.name != "none" and draft.curriculum.name == "learnability"
+    own_loop = adapts and isinstance(draft.learner, GRPOOptions)
     usable = dict.fromkeys(draft.strategy.unread, False) | {
         "curriculum": adapts,
         "selfplay": own_loop and bool(rows.get("labels") or rows.get("documents")) and _has_targets(rows),

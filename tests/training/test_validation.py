@@ -128,6 +128,11 @@ def test_the_best_adapter_is_exported_and_every_adapter_is_evaluated_once(plan_r
     assert tests[0] == tests[1] != []
 
 
+def test_a_run_with_feedback_keeps_its_last_adapter(plan_rewarded, tmp_path):
+    recipe = plan_rewarded("falling", "rounds=2", "feedback=lessons", "feedback.replay=0")
+    assert recipe.tasks.patience == 0 and play(recipe, tmp_path / "run")["best_rounds"] == [2]
+
+
 @pytest.mark.parametrize("override", ["seed=0", "exchange.rule=tree", "strategy=fedavg"])
 def test_a_plateau_ends_the_run(plan_rewarded, tmp_path, override, caplog):
     recipe = plan_rewarded("flat", "rounds=9", "tasks.patience=2", "tasks.validate_every=1", override)
