@@ -52,7 +52,9 @@ class LearningMonitor:
         parts = [f"{name} {value:.3f}" for name, value in shown.items() if value is not None]
         parts += [f"{point['length']:.1f} tokens"] if "length" in point else []
         log(INFO, "symphony: validation after round %d: %s", round, ", ".join(parts))
-        self._inspect_completions(round, "validation", point)
+        # While the loss on real answers falls, a constant or repetitive phase is part of learning them.
+        is_converging = "loss" in point and point.get("best_round") == round
+        self._inspect_completions(round, "validation", {} if is_converging else point)
 
     def check_round(self, round: int, metrics: Mapping[str, float]) -> None:
         """Check the network's metrics of a round."""

@@ -223,6 +223,10 @@ def _size_run(
     values["rounds"] = values["tasks"]["evaluate_every"] = length.rounds
     if draft.tasks.validation:
         values["tasks"]["validate_every"] = length.validate_every
+    if values["tasks"].get("patience") and getattr(draft.learner, "schedule", "") == "linear":
+        # Scores oscillate while the rate is high, and settle as it decays.
+        every = draft.tasks.validate_every if "tasks.validate_every" in keys else length.validate_every
+        values["tasks"]["patience"] = max(PATIENCE, length.rounds // every // 2)
     if can_stop and "limits.minutes" not in keys:
         values["limits"] = {"minutes": length.minutes}
     elif request.minutes and draft.autonomous:

@@ -64,15 +64,18 @@ def test_signs_count_only_beyond_the_gold_answers():
 
 
 @pytest.mark.parametrize(
-    ("texts", "warning"),
+    ("texts", "warning", "progress"),
     [
-        (ECHOES, "100% of the validation completions after round 2 copy the prompt"),
-        (["Thanks!"] * 4, "are one and the same text"),
-        ([f"{reply} " * 4 for reply in REPLIES], "repeat themselves"),
-        (REPLIES, ""),
+        (ECHOES, "100% of the validation completions after round 2 copy the prompt", {}),
+        (["Thanks!"] * 4, "are one and the same text", {"loss": 0.5, "best_round": 1.0}),
+        (["Thanks!"] * 4, "", {"loss": 0.5, "best_round": 2.0}),
+        ([f"{reply} " * 4 for reply in REPLIES], "repeat themselves", {}),
+        (REPLIES, "", {}),
     ],
 )
-def test_degenerate_completions_cause_a_warning_with_examples(tmp_path, monkeypatch, caplog, texts, warning):
+def test_degenerate_completions_cause_a_warning_with_examples(
+    tmp_path, monkeypatch, caplog, texts, warning, progress
+):
     from symphony_fl.config.recipe import load_recipe
     from symphony_fl.tracking.tracker import open_tracker
 
@@ -83,7 +86,9 @@ def test_degenerate_completions_cause_a_warning_with_examples(tmp_path, monkeypa
     )
     store_completions(made(home_folder(tmp_path, 0)), answers.sample_completions(2, "validation", 20))
     history = History(tmp_path / "history.jsonl", write=True)
-    metrics = {f"validation/{name}": value for name, value in answers.describe_completions().items()}
+    metrics = {
+        f"validation/{name}": value for name, value in (answers.describe_completions() | progress).items()
+    }
     history.add(Event("train", 3, 0, metrics))
     tracker = open_tracker(load_recipe("smoke", ["tracking.agents=false"]), "run", tmp_path)
     with caplog.at_level(logging.INFO, "flwr"):

@@ -33,6 +33,7 @@ def test_the_default_is_one_epoch(size):
         in text
     )
     assert "note:" not in text
+    assert (recipe.tasks.patience, size(120, "learner.schedule=constant")[0].tasks.patience) == (8, 3)
 
 
 def test_the_default_cap_is_stated(size):
