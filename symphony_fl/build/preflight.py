@@ -129,7 +129,9 @@ def _report_rows(recipe: Recipe, skill: PromptAnswer, report: Report) -> None:
     extremes = " to ".join(f"{size:,}" for size in sorted({min(sizes), max(sizes)}))
     spread = f" ({extremes} per agent)" if len(sizes) > 1 else ""
     report(f"{skill.name}: {sum(sizes):,} training rows{spread}, {evaluated:,} evaluation rows")
-    excluded = sum(len(rows.examples) for rows in sources.values()) - sum(sizes)
+    excluded = sum(
+        int(np.isin(rows.examples.hashes, test.examples.hashes).sum()) for rows in sources.values() if test
+    )
     if isinstance(skill, DocumentSkill):
         for agent, path in enumerate(skill.files or [skill.source]):
             for line in replace(skill, agent=agent).describe_split():

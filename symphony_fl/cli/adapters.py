@@ -118,7 +118,7 @@ def eval_(
     ] = "",
     reward: Annotated[
         list[str] | None,
-        typer.Option(metavar="FILE:FUNCTION", help="TRL reward function. Repeat for several."),
+        typer.Option(metavar="FILE:FUNCTION", help="TRL reward function, or model:NAME[:LABEL]. Repeatable."),
     ] = None,
     reward_weight: Annotated[
         list[float] | None, typer.Option(metavar="WEIGHT", help="Repeat for each reward function.")
@@ -174,11 +174,14 @@ def eval_(
         print(f"field {name[:60]!r}: {100 * score:.1f} %")
     if (hidden := len(result["fields"]) - MAX_PRINTED_FIELDS) > 0:
         print(f"{hidden:,} rarer fields are listed by --json")
-    if any(row.reward not in (None, row.score) for row in rows):
-        print(f"mean reward: {result['reward']:.3f}")
-    print(
-        f"{'this device' if device else f'agent {agent}'}: {100 * result['score']:.1f} % of {len(rows)} tasks"
-    )
+    subject = "this device" if device else f"agent {agent}"
+    is_reward = metric == "reward" if metric else not loaded_run.recipe.has_answers
+    if is_reward and result["reward"] is not None:
+        print(f"{subject}: mean reward {result['reward']:.3f} on {len(rows)} tasks")
+    else:
+        if any(row.reward not in (None, row.score) for row in rows):
+            print(f"mean reward: {result['reward']:.3f}")
+        print(f"{subject}: {100 * result['score']:.1f} % of {len(rows)} tasks")
     write_result(json_file, {"agent": None if device else agent, **result, "tasks": list(map(asdict, rows))})
     return 0
 
@@ -234,6 +237,9 @@ def export(
     ] = None,
     public: Annotated[bool, typer.Option("--public", help="Make a new repository public.")] = False,
     device: DeviceFolder = None,
+    last: Annotated[
+        bool, typer.Option("--last", help="Export the last adapter instead of the best in validation.")
+    ] = False,
 ) -> int:
     """Export one agent's adapter in PEFT format, with a model card."""
     folder = to.expanduser().resolve()
@@ -253,11 +259,17 @@ def export(
     if source is not None:
         _check_agent(source, agent)
     from symphony_fl.serving import export as exporter
+    from symphony_fl.storage.best_adapter import read_best_adapter
 
     if source is None or is_completed(source):
-        exporter.export(*_agent(source or run, agent, device), folder)
+        loaded_run, chosen = _agent(source or run, agent, device)
+        exporter.export(loaded_run, chosen, folder, last=last)
+        if not last and (best := read_best_adapter(chosen.home)) is not None:
+            _print_note(
+                f"exported the best adapter in validation, of round {best.round}; --last gives the last"
+            )
     else:
-        round = exporter.export_checkpoint(source, agent, folder)
+        round = exporter.export_checkpoint(source, agent, folder, last=last)
         _print_note(f"the run has not completed; exported its checkpoint after round {round}")
     print(folder)
     if hub is not None:

@@ -18,6 +18,7 @@ from symphony_fl.learning.saved_adapter import CONFIG
 from symphony_fl.serving.card_code import build_card_code
 from symphony_fl.serving.device_run import DeviceRun
 from symphony_fl.serving.finished_run import ADAPTER, FinishedRun, RunAgent
+from symphony_fl.storage.best_adapter import LAST_ADAPTER, read_best_adapter
 from symphony_fl.storage.checkpoints import read_committed_adapter
 from symphony_fl.storage.folders import home_folder
 from symphony_fl.storage.versions import read_result
@@ -25,8 +26,8 @@ from symphony_fl.storage.versions import read_result
 BASE = "base"  # subdirectory for a local base model
 
 
-def export(run: FinishedRun, agent: RunAgent, folder: Path) -> Path:
-    """Write the export directory and return its path.
+def export(run: FinishedRun, agent: RunAgent, folder: Path, *, last: bool = False) -> Path:
+    """Write the export directory and return its path. With validation, `last` replaces the best adapter.
 
     Raises
     ------
@@ -40,13 +41,21 @@ def export(run: FinishedRun, agent: RunAgent, folder: Path) -> Path:
         )
     else:
         title, origin = f"Agent {agent.number} of", _describe_results(run, agent)
-    return _write_export(folder, partial(shutil.copytree, agent.home / ADAPTER), run.recipe, title, origin)
+    source = agent.home / ADAPTER
+    if last and (agent.home / LAST_ADAPTER).is_dir():
+        source = agent.home / LAST_ADAPTER
+        origin = (
+            f"The last adapter of recipe `{run.recipe.digest}`. The run's scores describe its best adapter."
+        )
+    return _write_export(folder, partial(shutil.copytree, source), run.recipe, title, origin)
 
 
-def export_checkpoint(run: Path, agent: int, folder: Path) -> int:
-    """Export an agent's last committed adapter from a run that has not completed, and return its round."""
+def export_checkpoint(run: Path, agent: int, folder: Path, *, last: bool = False) -> int:
+    """Export an agent's best trained or last committed adapter of an incomplete run, and return its round."""
     recipe = load_recipe(str(run / "recipe.json"))
     adapter, round = read_committed_adapter(home_folder(run, agent))
+    if not last and (best := read_best_adapter(home_folder(run, agent))) is not None and best.round:
+        adapter, round = best.adapter, best.round
     install_sources(recipe)
     policy = recipe_policy(recipe, agent)
     policy.initial(recipe.seed)  # draws the frozen factors
@@ -113,10 +122,10 @@ def _describe_results(run: FinishedRun, agent: RunAgent) -> str:
     rows = "\n".join(f"| {skill} | {100 * score:.0f} % |" for skill, score in agent.skills.items())
     return f"""| agents | rounds | bytes sent per agent | seed | recipe's digest |
 |---|---|---|---|---|
-| {recipe.agents} | {recipe.rounds} | {result["bytes_sent_per_agent"]:,.0f} | {recipe.seed} | `{recipe.digest}` |
+| {recipe.agents} | {result["rounds"]} | {result["bytes_sent_per_agent"]:,.0f} | {recipe.seed} | `{recipe.digest}` |
 
 Made by Symphony-FL {__version__}, signed as `{agent.did}`.
 
-| skill | held-out tasks solved |
+| skill | {"held-out tasks solved" if recipe.has_answers else "held-out reward, scaled"} |
 |---|---|
 {rows}"""

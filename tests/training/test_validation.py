@@ -19,6 +19,7 @@ from symphony_fl.build.components import (
     list_validation_tasks,
 )
 from symphony_fl.build.samplers import recipe_sampler
+from symphony_fl.cli.main import main
 from symphony_fl.config.recipe import RecipeError, load_recipe
 from symphony_fl.launch.run_directory import load_resumed_recipe
 from symphony_fl.metrics.history import History
@@ -113,7 +114,7 @@ def test_a_supervised_run_logs_curves_and_a_table_of_completions(plan, write_tic
     assert not (tmp_path / "run/evaluations").exists()
 
 
-def test_the_best_adapter_is_exported_and_every_adapter_is_evaluated_once(plan_rewarded, tmp_path):
+def test_the_best_adapter_is_exported_and_every_adapter_is_evaluated_once(plan_rewarded, tmp_path, capsys):
     recipe = plan_rewarded("falling", "rounds=2", "tasks.patience=0")
     result, home = play(recipe, tmp_path / "run"), tmp_path / "run/agents/0001"
     assert result["best_rounds"] == [0] and read_best_adapter(home).round == 0
@@ -126,6 +127,18 @@ def test_the_best_adapter_is_exported_and_every_adapter_is_evaluated_once(plan_r
     assert {scored[task.prompt] for task in held_out_tasks(recipe)} == {2}
     tests = [[row.completion for row in read_completions(home) if row[:2] == (n, "test")] for n in (0, 2)]
     assert tests[0] == tests[1] != []
+    run = ["--run", str(tmp_path / "run"), "--agent", "1"]
+    for state in ("completed", "interrupted"):
+        for flags in ([], ["--last"]):
+            target = tmp_path / f"{state}{len(flags)}"
+            assert main(["export", *run, "--to", str(target), *flags]) == 0
+            # An interrupted run exports no untrained adapter, and its last commit holds the last adapter.
+            expected = "adapter" if state == "completed" and not flags else "last-adapter"
+            np.testing.assert_array_equal(read_adapter(target), read_adapter(home / expected))
+        if state == "completed":
+            assert main(["eval", *run]) == 0
+            assert "agent 1: mean reward" in capsys.readouterr().out
+            (tmp_path / "run/result.json").unlink()
 
 
 def test_a_run_with_feedback_keeps_its_last_adapter(plan_rewarded, tmp_path):
