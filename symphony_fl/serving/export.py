@@ -119,10 +119,11 @@ Run this code in the adapter's folder and call `answer("your input")`. It uses t
 def _describe_results(run: FinishedRun, agent: RunAgent) -> str:
     recipe = run.recipe
     result = read_result(run.folder)
+    rounds = result.get("rounds", recipe.rounds)  # fewer after an early stop
     rows = "\n".join(f"| {skill} | {100 * score:.0f} % |" for skill, score in agent.skills.items())
     return f"""| agents | rounds | bytes sent per agent | seed | recipe's digest |
 |---|---|---|---|---|
-| {recipe.agents} | {result["rounds"]} | {result["bytes_sent_per_agent"]:,.0f} | {recipe.seed} | `{recipe.digest}` |
+| {recipe.agents} | {rounds} | {result["bytes_sent_per_agent"]:,.0f} | {recipe.seed} | `{recipe.digest}` |
 
 Made by Symphony-FL {__version__}, signed as `{agent.did}`.
 
