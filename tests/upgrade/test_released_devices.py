@@ -34,8 +34,9 @@ def test_a_device_keeps_its_assignment_and_checkpoint(unpack):
 
 @pytest.mark.slow
 @pytest.mark.integration
-def test_an_autonomous_run_extends_on_its_devices(unpack):
-    run = unpack("b85a6fcd", "autonomous") / "run"
+def test_an_autonomous_run_extends_on_its_devices(unpack, tmp_path_factory):
+    short = tmp_path_factory.mktemp("a") / "n"  # a socket's path is limited to 100 bytes
+    run = unpack("b85a6fcd", "autonomous").rename(short) / "run"
     (run / "tracking.json").write_text('{"delivered": 0, "state": {}}')
     agents, recipe = (run / "agents.json").read_text(), load_resumed_recipe(run, ["rounds=10"])
     devices = Devices(run.parent, recipe.agents)
