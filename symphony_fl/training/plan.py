@@ -109,7 +109,7 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
     profile = None if rows.documents else _profile_rows(rows, report)
     report(f"loading {draft.model.name} ...")
     model = load_text_model(draft.model.name, draft.model.revision)
-    keys = {item.partition("=")[0] for item in overrides}
+    keys = _list_keys(overrides)
     chat = (
         draft.tasks.prompt == "chat" if "tasks.prompt" in keys else model.tokenizer.chat_template is not None
     )
@@ -182,11 +182,15 @@ def parse_partition(text: str) -> dict[str, str]:
     )
 
 
+def _list_keys(overrides: Sequence[str]) -> set[str]:
+    return {item.partition("=")[0] for item in overrides}
+
+
 def _check_length(request: TrainRequest) -> None:
     for name, value in (("epochs", request.epochs), ("minutes", request.minutes)):
         if value is not None and not 0 < value <= 1e6:
             raise LocalRecipeError(f"--{name} {value:g}: must be above 0 and at most 1,000,000")
-    keys = {item.partition("=")[0] for item in request.overrides}
+    keys = _list_keys(request.overrides)
     if request.epochs and (other := keys & {"rounds", "strategy.open_ended"}):
         raise LocalRecipeError(f"--epochs and {min(other)} both set the length of the run; give one of them")
     if request.epochs and request.on_devices:
@@ -203,7 +207,7 @@ def _size_run(
 
     draft = check_recipe(_load(values, overrides))
     durations = estimate_durations(draft, model, on_devices=request.on_devices)
-    keys = {item.partition("=")[0] for item in overrides}
+    keys = _list_keys(overrides)
     # A sample does not show the size of the devices' data, and documents do not gain from an epoch of cloze questions.
     is_fixed = "rounds" in keys or (
         not request.epochs and (request.on_devices or draft.tasks.rows[0].documents)

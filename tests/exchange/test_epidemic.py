@@ -201,7 +201,7 @@ def test_a_lone_sender_does_not_reach_the_quorum(robust: str) -> None:
 
 
 def test_a_round_without_a_quorum_is_closed_without_effect_and_stops_nothing() -> None:
-    """Of four agents three fall silent. Rounds of one update count once the three have been silent for eight rounds."""
+    """Three of four agents fall silent. Rounds of one update count once the three have been silent for eight rounds."""
     rule = build_rule("epidemic", 1, agents=4, robust="clip", window=4, hops=4)
     theta = rule.merge(np.zeros(1, dtype=F), [_one(n, 1, [4.0]) for n in range(4)], 1)
     assert theta.tolist() == [4.0]

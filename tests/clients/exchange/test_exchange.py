@@ -138,7 +138,7 @@ def out_of_step(rule: str, *overrides: str) -> tuple[Exchange, Exchange, State]:
 
 
 def test_progress_without_a_partner_is_retained() -> None:
-    """Of three agents in pairs, one sits out each round. It continues from its own progress and sends it later."""
+    """One of three agents is unpaired in each round. It continues from its own progress and sends it later."""
     chosen = ("exchange.selection=dense", "exchange.codec=float32", "topology=random_pairs", "agents=3")
     begun, told = {}, {}
     for rule in ("noloco", "delta"):

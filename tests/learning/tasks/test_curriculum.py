@@ -63,7 +63,7 @@ def test_unknown_cells_are_explored() -> None:
 
 
 def test_skills_are_drawn_evenly_and_levels_by_priority() -> None:
-    """Of "add", level 1: 9 of 10 groups mixed, half of them repeated; 2: 4 of 10; 3: none of 8, one task
+    """Skill "add", level 1: 9 of 10 groups mixed, half of them repeated; 2: 4 of 10; 3: none of 8, one task
     solved. Priorities: (10 / 12)^2 / 4, (5 / 12)^2, (1 / 10)^2; the floor adds 0.1 / 3 of the skill.
     """
     counts = {
