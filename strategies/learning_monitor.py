@@ -62,6 +62,10 @@ class LearningMonitor:
         self._check_accuracy(round, metrics)
         if metrics.get("proposals/accepted") == 0:
             self.warn_once("labels", f"note: no proposal passed the label check in round {round}")
+        if metrics.get("selfplay/share", 1.0) < 1:
+            self.warn_once(
+                "gate", f"note: the validation score fell, so self-play's share shrinks from round {round}"
+            )
         if metrics.get("sampled/truncated", 0.0) > MAX_TRUNCATED and "supervised/loss" not in metrics:
             self.warn_once(
                 "truncated",

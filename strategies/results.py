@@ -165,8 +165,10 @@ def parts(recipe: Recipe, history: History) -> dict[str, dict[str, float | str]]
     if isinstance(recipe.selfplay, SelfPlayOptions):
         proposal_metrics = ("valid", "duplicate", "distinct", "difficulty")
         summary["self-play"] = {name: last(f"proposals/{name}") for name in proposal_metrics}
-        if history.mean("train", "proposals/accepted"):
-            summary["label check"] = {"accepted": last("proposals/accepted")}
+    if history.mean("train", "proposals/accepted"):
+        summary["label check"] = {"accepted": last("proposals/accepted")}
+    if shares := list(history.mean("train", "selfplay/share").values()):
+        summary["self-play gate"] = {"last_share": shares[-1], "lowest_share": min(shares)}
     if isinstance(recipe.memory, EpisodicOptions):
         summary["memory"] = {name: last(f"memory/{name}") for name in ("episodes", "tasks")}
     if isinstance(recipe.reward, SharedRewardOptions):

@@ -16,7 +16,7 @@ from clients.agents.base_agent import BaseAgent
 from clients.agents.evaluation import evaluation
 from clients.agents.task_sharing import TaskSharing, compared, sort_mail, waiting
 from clients.agents.trace import Trace
-from clients.agents.validation import is_due_before, validate_adapter
+from clients.agents.validation import is_due_before, read_selfplay_share, validate_adapter
 from clients.exchange.edge_encryption import EdgeEncryption
 from clients.exchange.exchange import DENSITY, PREFIX, Exchange
 from clients.exchange.replicated import CHECKPOINT_ARRAY, ReplicatedExchange
@@ -285,9 +285,10 @@ class Agent(BaseAgent):
         values = {skill: self.reward.value(round, skill) for skill in self.reward.skills}
         shared = {skill: value for skill, value in values.items() if value is not None}
         self.metrics |= {f"reward_shared/{skill}": value for skill, value in shared.items()}
-        tasks = recipe_learner(
-            self.recipe, self.policy, self.number, self.memory, shared, waiting(self.state), self.initial
-        )
+        if share := read_selfplay_share(self.recipe, round, self.home.folder):
+            self.metrics["selfplay/share"] = share
+        inputs = self.memory, shared, waiting(self.state), self.initial
+        tasks = recipe_learner(self.recipe, self.policy, self.number, *inputs, share=share or 1.0)
         learner = with_lessons(
             tasks, self.recipe, self.policy, self.number, self.initial, self.feedback, self.key
         )

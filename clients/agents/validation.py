@@ -1,7 +1,8 @@
 """Validation of an agent's adapter on rows that are neither trained on nor reported as the result.
 
 The best adapter has the lowest loss if the run trains on answers, because a loss varies less than an accuracy.
-Otherwise it has the highest reward. Each agent selects its own, so devices need not reveal their rows.
+Otherwise it has the highest reward, also on a database, where many queries are right.
+Each agent selects its own, so devices need not reveal their rows.
 """
 
 from __future__ import annotations
@@ -16,8 +17,10 @@ from clients.agents.shared_work import open_shared_folder
 from symphony_fl.build.components import list_validation_tasks
 from symphony_fl.config.options import Recipe
 from symphony_fl.learning.model.adapters import Policy
+from symphony_fl.learning.selfplay.gate import compute_share
 from symphony_fl.storage.best_adapter import BestAdapter, read_best_adapter
 from symphony_fl.storage.completions import store_completions
+from symphony_fl.storage.validation_scores import read_validation_scores, store_validation_score
 
 
 def validate_adapter(policy: Policy, recipe: Recipe, round: int, folder: Path) -> dict[str, float]:
@@ -29,7 +32,10 @@ def validate_adapter(policy: Policy, recipe: Recipe, round: int, folder: Path) -
     """
     if not (tasks := list_validation_tasks(recipe)):
         return {}
-    start, is_supervised = time.perf_counter(), bool(getattr(recipe.learner, "supervised", 0))
+    start = time.perf_counter()
+    is_supervised = bool(getattr(recipe.learner, "supervised", 0)) and not any(
+        rows.is_database for rows in recipe.tasks.rows
+    )
     shared = open_shared_folder(folder, round, drop_earlier=not recipe.asynchronous)
     answers = answer_tasks(
         policy, recipe, tasks, recipe.learner.max_new_tokens, shared, with_loss=is_supervised
@@ -47,11 +53,21 @@ def validate_adapter(policy: Policy, recipe: Recipe, round: int, folder: Path) -
     if best is None or best.rows != rows or has_feedback or criterion >= best.criterion:
         best = BestAdapter(policy.get(), round, criterion, rows)
         best.save(folder)
+    if recipe.selfplay.name != "none":
+        store_validation_score(folder, round, metrics["score"], rows, len(tasks))
     metrics["best_round"] = float(best.round)
     if sample := answers.sample_completions(round, "validation", recipe.tracking.completions):
         store_completions(folder, sample)
     named = {f"validation/{name}": value for name, value in metrics.items()}
     return named | {"seconds/validate": time.perf_counter() - start}
+
+
+def read_selfplay_share(recipe: Recipe, round: int, folder: Path) -> float | None:
+    """Return the gate's factor on self-play in a round, or None if there is no self-play or no validation."""
+    if recipe.selfplay.name == "none" or not recipe.tasks.validation:
+        return None
+    stored = read_validation_scores(folder)
+    return compute_share(stored.list_before(round), stored.count) if stored.scores else None
 
 
 def is_due_before(recipe: Recipe, round: int) -> bool:

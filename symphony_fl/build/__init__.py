@@ -8,7 +8,7 @@ local_data.py       a device's own data and reward functions in place of the rec
 preflight.py        checks and warnings that need the data or the tokenizer
 resources.py        threads and memory budget of an agent
 tolerances.py       rounding differences allowed between sampled and recomputed log-probabilities
-samplers.py         the sampler of given training tasks
+samplers.py         the sampler of given training tasks; proposers.py: the proposer of a user's data
 feedback.py         learning from feedback; feedback_checks.py: validation of its options
 asynchrony.py       round limits of `async_gossip`; centralized.py: one trainer and its workers
 autonomy.py         validation of autonomous recipes; aggregation.py: of the `tree` rule;

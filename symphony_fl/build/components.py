@@ -7,6 +7,7 @@ the server checks a recipe without loading torch. `checks.py` rejects incompatib
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Callable
 from dataclasses import replace
 from functools import lru_cache, partial
 from typing import Any
@@ -62,6 +63,7 @@ from symphony_fl.learning.skills import (
     install_registered,
     install_rows,
 )
+from symphony_fl.learning.skills.databases.skill import DatabaseSkill, choose_template
 from symphony_fl.learning.skills.datasets.benchmark_tests import install_tests
 from symphony_fl.learning.skills.datasets.documents import DocumentSkill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer, stop_of
@@ -81,7 +83,13 @@ def build_row_skill(recipe: Recipe, options: RowsOptions, agent: int = 0) -> Pro
     owners = list_owners(recipe, rows.name)
     partition = Partition(rows.partition, rows.partition_by, rows.concentration, len(owners), recipe.seed)
     weights = tuple(rows.reward_weights) or (1.0,) * len(rows.rewards)
-    build = partial(DocumentSkill, passage_words=rows.passage_words) if rows.documents else PromptAnswer
+    build: Callable[..., PromptAnswer] = partial(PromptAnswer, unlabelled=rows.unlabelled)
+    template = ""
+    if rows.documents:
+        build, template = partial(DocumentSkill, passage_words=rows.passage_words), TEMPLATE
+    elif rows.is_database:
+        build = partial(DatabaseSkill, questions=rows.questions, shapes=tuple(rows.shapes))
+        template = choose_template(chat=recipe.tasks.prompt == "chat")
     return build(
         rows.name,
         rows.source,
@@ -96,7 +104,7 @@ def build_row_skill(recipe: Recipe, options: RowsOptions, agent: int = 0) -> Pro
         config=rows.config,
         test=rows.test,
         test_split=rows.test_split,
-        template=rows.template or (TEMPLATE if rows.documents else ""),
+        template=rows.template or template,
         labels=tuple(rows.labels),
         has_levels=rows.levels == "auto",
         partition=Partition() if rows.partition == "none" else partition,
@@ -129,7 +137,7 @@ def count_partitions(recipe: Recipe) -> dict[str, list[dict[str, int]]]:
     """Return, for each skill whose rows are divided, every agent's row count by answer or partition column."""
     counts: dict[str, list[dict[str, int]]] = {}
     for options in recipe.tasks.rows:
-        if options.files or options.partition != "none":
+        if (options.files or options.partition != "none") and not options.is_database:
             counts[options.name] = [{} for _ in range(recipe.places)]
             for agent in list_owners(recipe, options.name):
                 skill = build_row_skill(recipe, options, agent)

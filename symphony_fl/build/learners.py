@@ -9,11 +9,12 @@ import hashlib
 import json
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import numpy as np
 
 from symphony_fl.build.components import agent_rank, install_sources
+from symphony_fl.build.proposers import build_proposer, choose_places, get_proposer_shared_weight
 from symphony_fl.build.resources import apply_resources
 from symphony_fl.build.samplers import build_row_sampler, name_reward_cells, recipe_emphasis, recipe_sampler
 from symphony_fl.config.learning import (
@@ -35,14 +36,13 @@ from symphony_fl.learning.rl.shared_reward import SharedReward
 from symphony_fl.learning.saved_adapter import adapters_in, load_adapter
 from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.learning.skills.base import ProposingSkill, TeachableSkill
-from symphony_fl.learning.tasks.replay import ReplaySampler
 from symphony_fl.registry import builder
 
 if TYPE_CHECKING:
     from symphony_fl.learning.model.adapters import Policy
     from symphony_fl.learning.prompts.task_form import TaskForm
     from symphony_fl.learning.report import Learner
-    from symphony_fl.learning.rl.grpo import Baseline, TaskProposer
+    from symphony_fl.learning.rl.grpo import Baseline
     from symphony_fl.learning.rl.grpo_settings import GRPOSettings
     from symphony_fl.learning.rl.probes import Probes
     from symphony_fl.learning.rl.supervised import Supervision
@@ -173,12 +173,15 @@ def recipe_learner(
     shared: Mapping[str, float],
     received: Sequence[Task] = (),
     start: np.ndarray | None = None,
+    *,
+    share: float = 1.0,
 ) -> Learner:
     """Build the agent's learner for its own skills. Its seed derives from (run, agent), and each round adds
     its own.
 
     The memory is read here, as of the round's beginning, and `shared` holds the shared reward of each skill that has
     one: a learner is for one round. `received` are tasks of the neighbours, and `start` theta_0, for self-play.
+    `share` is the gate's factor on the places of proposals.
     """
     install_sources(recipe, agent)  # an agent's messages may each come to a fresh process
     seed, settings = agent_seed(recipe, agent), grpo_settings(recipe)
@@ -197,6 +200,7 @@ def recipe_learner(
     from symphony_fl.learning.rl.grpo import GRPO
     from symphony_fl.learning.selfplay.grounded.learner import GroundedSelfPlay
 
+    places = choose_places(recipe, agent, share)
     return (GroundedSelfPlay if isinstance(recipe.selfplay, GroundedOptions) else GRPO)(
         policy,
         sampler,
@@ -205,7 +209,8 @@ def recipe_learner(
         _build_baseline(recipe, shared),
         _build_probes(recipe, seed),
         _build_supervision(recipe, agent, seed + 1, shared),
-        _build_row_proposer(recipe, agent, memory, seed + 2, shared, start),
+        build_proposer(recipe, agent, memory, seed + 2, shared, start, places),
+        places,
     )
 
 
@@ -221,48 +226,6 @@ def _build_supervision(
         None
         if sampler is None
         else Supervision(sampler, options.supervised, options.supervised_weight, options.adjust_logits)
-    )
-
-
-def _build_row_proposer(
-    recipe: Recipe,
-    agent: int,
-    memory: Memory | None,
-    seed: int,
-    shared: Mapping[str, float],
-    start: np.ndarray | None,
-) -> TaskProposer | None:
-    options = recipe.selfplay
-    if not isinstance(options, CellsOptions | GroundedOptions):
-        return None
-    from symphony_fl.learning.rl.batches import Anchor
-    from symphony_fl.learning.selfplay.grounded.learner import GroundedProposer
-    from symphony_fl.learning.selfplay.row_selfplay import DEFAULT_EXAMPLES, RowProposer
-
-    common: dict[str, Any] = {
-        "sampler": recipe_sampler(recipe, agent, memory, seed, shared),
-        "group": options.group,
-        "agreement": options.agreement,
-        "weight": options.weight,
-        "anchor": Anchor(options.kl, start) if options.kl else None,
-        "shared": shared,
-        "shared_weight": _get_proposer_shared_weight(recipe),
-        "seed": seed,
-    }
-    if isinstance(options, GroundedOptions):
-        if isinstance(common["sampler"], ReplaySampler):  # stored questions have no passage column
-            common["sampler"] = common["sampler"].fresh
-        return GroundedProposer(passages=options.passages, checks=options.checks, **common)
-    seeds = max(1, round(options.most * recipe.learner.prompts / options.group))
-    return RowProposer(seeds=seeds, examples=options.examples or DEFAULT_EXAMPLES, **common)
-
-
-def _get_proposer_shared_weight(recipe: Recipe) -> float:
-    reward = recipe.reward
-    return (
-        reward.weight
-        if isinstance(reward, SharedRewardOptions) and reward.use in ("proposer", "both")
-        else 0.0
     )
 
 
@@ -315,7 +278,7 @@ def _build_selfplay(
         by=curriculum.by,
         most=options.most,
         examples=options.examples,
-        shared_weight=_get_proposer_shared_weight(recipe),
+        shared_weight=get_proposer_shared_weight(recipe),
         share=options.share if isinstance(options, CellsOptions) else 0,
         free=isinstance(options, FreeOptions),
         kl=options.kl,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from symphony_fl.build.local_data import localize_rows
 from symphony_fl.config.learning import (
     CellsOptions,
     EpisodicOptions,
@@ -10,8 +11,11 @@ from symphony_fl.config.learning import (
     GRPOOptions,
     LearnabilityOptions,
     NoMemoryOptions,
+    PromptsOptions,
+    QueriesOptions,
     SelfPlayOptions,
     SharedRewardOptions,
+    VotesOptions,
 )
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
@@ -40,9 +44,12 @@ def check_memory(recipe: Recipe) -> None:
 def check_selfplay(recipe: Recipe) -> None:
     """Check that self-play has proposable skills, a curriculum, and a learner that can train on its own tasks."""
     options = recipe.selfplay
+    named = f"selfplay = {options.name!r}"
+    _check_proposer_inputs(recipe)
+    if isinstance(options, QueriesOptions | VotesOptions | PromptsOptions):
+        _check_untrained_proposer(recipe, named)
     if not isinstance(options, SelfPlayOptions):
         return
-    named = f"selfplay = {options.name!r}"
     if recipe.tasks.turns:
         raise RecipeError(
             f"tasks.turns = {recipe.tasks.turns}: must be 0 for {named}, because the curriculum selects the skills"
@@ -79,6 +86,55 @@ def check_selfplay(recipe: Recipe) -> None:
         _check_sharing(recipe, options.share)
 
 
+def _check_proposer_inputs(recipe: Recipe) -> None:
+    """Reject unlabelled rows and writers that no proposer would read, whether the recipe or a device names them."""
+    for rows in map(localize_rows, recipe.tasks.rows):
+        for key, proposer in (("unlabelled", "votes"), ("writer", "queries")):
+            if getattr(rows, key) and recipe.selfplay.name != proposer:
+                raise RecipeError(f"tasks.rows.{key} (--{key}): needs selfplay={proposer}")
+
+
+def _check_untrained_proposer(recipe: Recipe, named: str) -> None:
+    options, rows, learner = recipe.selfplay, recipe.tasks.rows, recipe.learner
+    kinds = {
+        "queries"
+        if entry.is_database
+        else "grounded"
+        if entry.documents
+        else "prompts"
+        if entry.metric == "reward"
+        else "votes"
+        for entry in rows
+    }
+    if kinds != {options.name} or len(rows) != len(recipe.tasks.skills):
+        data = {
+            "queries": "an SQLite file (metric sql)",
+            "votes": "rows with answers",
+            "prompts": "metric reward",
+        }
+        raise RecipeError(f"{named}: every skill must be in tasks.rows, with {data[options.name]}")
+    if not isinstance(learner, GRPOOptions):
+        raise RecipeError(f"learner = {learner.name!r}: must be 'grpo' for {named}")
+    if recipe.tasks.turns:
+        raise RecipeError(f"tasks.turns = {recipe.tasks.turns}: must be 0 for {named}")
+    if isinstance(options, QueriesOptions):
+        if any(entry.levels != "auto" for entry in rows):
+            raise RecipeError(f"tasks.rows.levels: must be 'auto' for {named}, whose levels are the shapes")
+        if not learner.supervised and any(localize_rows(entry).writer for entry in rows):
+            raise RecipeError("tasks.rows.writer (--writer): needs learner.supervised above 0")
+        if options.written != QueriesOptions().written and all(r.source and not r.writer for r in rows):
+            raise RecipeError("selfplay.written: has no effect without tasks.rows.writer")
+    elif isinstance(options, VotesOptions | PromptsOptions):
+        if options.fraction * max(learner.prompts, learner.supervised) < 1:
+            raise RecipeError(
+                f"selfplay.fraction = {options.fraction}: is less than one row of a step; raise learner.prompts"
+            )
+        if any(entry.metric == "python" for entry in rows):
+            raise RecipeError(f"{named}: cannot compare programs by votes; set selfplay=none")
+    if isinstance(options, VotesOptions) and options.warmup >= recipe.rounds and not recipe.open_ended:
+        raise RecipeError(f"selfplay.warmup = {options.warmup}: must be less than the {recipe.rounds} rounds")
+
+
 def _check_skill_proposer(recipe: Recipe, options: SelfPlayOptions, named: str) -> None:
     for name in recipe.tasks.skills:
         if not isinstance(SKILLS[name], ProposingSkill):
@@ -102,8 +158,6 @@ def _check_grounded_proposer(recipe: Recipe, options: GroundedOptions, named: st
     rows = recipe.tasks.rows
     if len(rows) != len(recipe.tasks.skills) or not all(entry.documents for entry in rows):
         raise RecipeError(f"{named}: every skill must be in tasks.rows, with documents: true")
-    if any(entry.rewards for entry in rows):
-        raise RecipeError(f"{named}: proposals have no columns for reward functions; set selfplay=none")
     for field in ("most", "examples", "bootstrap_round", *(() if options.checks else ("agreement",))):
         if getattr(options, field) != getattr(GroundedOptions(), field):
             raise RecipeError(f"selfplay.{field}: has no effect with these settings of {named}; remove it")
@@ -111,14 +165,18 @@ def _check_grounded_proposer(recipe: Recipe, options: GroundedOptions, named: st
 
 def _check_row_proposer(recipe: Recipe, named: str) -> None:
     options, rows = recipe.selfplay, recipe.tasks.rows
+    if any(entry.is_database for entry in rows):
+        raise RecipeError(f"{named}: must be 'queries' or 'none' for a database")
     if not isinstance(options, CellsOptions):
-        raise RecipeError(f"{named}: must be 'cells' or 'none' with tasks.rows")
+        raise RecipeError(f"{named}: must be 'cells', 'votes', 'prompts' or 'none' with tasks.rows")
     if len(rows) != len(recipe.tasks.skills):
         raise RecipeError(
             f"{named}: cannot mix tasks.rows with other skills; remove those, or set selfplay=none"
         )
-    if any(entry.rewards or entry.metric == "reward" for entry in rows):
-        raise RecipeError(f"{named}: proposals have no columns for reward functions; set selfplay=none")
+    if any(entry.metric == "reward" for entry in rows):
+        raise RecipeError(
+            f"{named}: needs answers to check its proposals; for rewards alone, set selfplay=prompts"
+        )
     if recipe.learner.prompts < 2:
         raise RecipeError(
             f"learner.prompts = 1: must be at least 2 for {named}, to mix proposals with real rows"
@@ -159,7 +217,8 @@ def check_reward(recipe: Recipe) -> None:
     plays = isinstance(recipe.selfplay, SelfPlayOptions)
     if options.use in ("proposer", "both") and not plays:
         raise RecipeError(
-            f"reward.use = {options.use!r}: must be 'baseline' or 'curriculum' when selfplay is 'none'"
+            f"reward.use = {options.use!r}: must be 'baseline' or 'curriculum' when selfplay is "
+            f"{recipe.selfplay.name!r}"
         )
     if options.use != "proposer" and not isinstance(recipe.learner, GRPOOptions):
         raise RecipeError(f"learner = {recipe.learner.name!r}: must be 'grpo' for {named}")

@@ -36,7 +36,7 @@ def name_reward_cells(recipe: Recipe) -> dict[Cell, str]:
     }
 
 
-def _compute_needs(recipe: Recipe, shared: Mapping[str, float]) -> dict[Cell, float]:
+def compute_needs(recipe: Recipe, shared: Mapping[str, float]) -> dict[Cell, float]:
     """Return a factor for each level of rows: above 1 where the network scores less than on the others."""
     names = name_reward_cells(recipe)
     if not names:
@@ -62,7 +62,7 @@ def build_row_sampler(recipe: Recipe, agent: int, seed: int, shared: Mapping[str
         return _build_epoch_sampler(recipe, agent, seed)
     if not isinstance(recipe.curriculum, LearnabilityOptions):
         return TaskSampler(list(parts), seed)
-    needs = _compute_needs(recipe, shared)
+    needs = compute_needs(recipe, shared)
     return Curriculum(list(parts), {}, seed, floor=recipe.curriculum.floor, emphasis=parts, needs=needs)
 
 
@@ -108,7 +108,7 @@ def _build_fresh_sampler(
         by=curriculum.by,
         samples=recipe.learner.samples,
         emphasis=parts,
-        needs=_compute_needs(recipe, shared),
+        needs=compute_needs(recipe, shared),
     )
 
 

@@ -9,15 +9,20 @@ from functools import partial
 from symphony_fl import registry
 from symphony_fl.build.components import build_row_skill, held_out_tasks, list_owners
 from symphony_fl.build.local_data import localize_rows
-from symphony_fl.config.learning import GRPOOptions, SelfPlayOptions
+from symphony_fl.config.learning import GRPOOptions, PromptsOptions, SelfPlayOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import LocalRecipeError, RecipeError
 from symphony_fl.config.rows import MAX_DESCRIPTION, MAX_EXAMPLE_LENGTH, MAX_EXAMPLES, MAX_LABELS, RowsOptions
 from symphony_fl.data.tables import DataError
 from symphony_fl.data.templates import parse_template
+from symphony_fl.learning.chat_endpoint import ChatEndpoint, EndpointError
 from symphony_fl.learning.skills import get_skill
 from symphony_fl.learning.skills.base import ChatSkill, SkillError
+from symphony_fl.learning.skills.databases.shapes import SHAPES
+from symphony_fl.learning.skills.databases.skill import API_KEY_VARIABLE
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
+
+_DATABASE_PARTITIONS = (("iid", ""), ("column", "table"), ("column", "shape"))
 
 
 def check_rows(recipe: Recipe) -> None:
@@ -38,7 +43,8 @@ def check_rows(recipe: Recipe) -> None:
             )
         if "" in rows.stop:
             raise RecipeError(f"tasks.rows.stop = {rows.stop}: must not contain empty strings")
-        paths = [("source", rows.source), ("test", rows.test), *(("files", file) for file in rows.files)]
+        paths = [(key, getattr(rows, key)) for key in ("source", "test", "unlabelled", "questions")]
+        paths += [("files", file) for file in rows.files]
         for key, path in paths:
             on_hub = path.count("/") == 1 and not path.startswith(".")
             if path and not on_hub and not path.startswith(("/", "~")):
@@ -91,14 +97,37 @@ def _check_row_options(recipe: Recipe, rows: RowsOptions) -> None:
         ("labels", rows.levels == "auto", "needs levels auto"),
         ("reward_range", len(bounds) == 2 and bounds[0] < bounds[1], "must be [low, high] with low < high"),
         ("reward_range", rows.metric == "reward", "needs metric reward"),
+        *(
+            (key, rows.is_database, "needs a database (metric sql)")
+            for key in ("questions", "shapes", "writer")
+        ),
+        *(
+            (key, not rows.is_database, "does not apply to a database")
+            for key in ("documents", "labels", "layout")
+        ),
+        (
+            "shapes",
+            len(set(rows.shapes) & set(SHAPES)) == len(rows.shapes),
+            f"must be distinct names among {', '.join(SHAPES)}",
+        ),
+        (
+            "partition",
+            not rows.is_database or (rows.partition, rows.partition_by) in _DATABASE_PARTITIONS,
+            "a database can be divided only by column:table or column:shape; with iid, agents share its tables",
+        ),
     ):
         if not valid and getattr(rows, key) != getattr(default, key):
             raise RecipeError(f"tasks.rows.{key} = {getattr(rows, key)!r:.200}: {fix}")
     try:
         if rows.template:
             template = parse_template(rows.template)
-            if rows.documents and (template.fields != ("context", "question") or not template.literals[1]):
-                raise DataError("the template of documents must have {context}, a separator, then {question}")
+            kind, first = ("documents", "context") if rows.documents else ("a database", "tables")
+            if (rows.documents or rows.is_database) and (
+                template.fields != (first, "question") or not template.literals[1]
+            ):
+                raise DataError(
+                    f"the template of {kind} must have {{{first}}}, a separator, then {{question}}"
+                )
     except DataError as error:
         raise RecipeError(f"tasks.rows: {error}") from None
 
@@ -131,12 +160,30 @@ def _load_rows(recipe: Recipe, options: RowsOptions) -> None:
         raise SkillError(f"rows of {rows.name!r}: metric reward needs reward functions in rewards")
     if len(rows.reward_weights) not in (0, len(rows.rewards)):
         raise SkillError(f"rows of {rows.name!r}: reward_weights must have one weight per reward function")
+    if rows.questions and not rows.is_database:
+        raise SkillError(f"rows of {rows.name!r}: --questions needs a database (metric sql)")
+    if (
+        rows.is_database
+        and recipe.tasks.validation
+        and not rows.questions
+        and (options.source or options.files)
+    ):
+        raise SkillError(
+            f"rows of {rows.name!r}: tasks.validation needs real questions; name them with --questions"
+        )
+    if "://" in rows.writer:
+        try:
+            ChatEndpoint(rows.writer, API_KEY_VARIABLE)
+        except EndpointError as error:
+            raise SkillError(f"tasks.rows.writer: {error}") from None
     for agent in list_owners(recipe, rows.name)[: len(rows.files) or 1]:
         skill = build_row_skill(recipe, options, agent)
         for data in (skill.load_rows(progress), skill.load_test(progress)):
             if data is not None and data.examples.conversational and recipe.tasks.prompt != "chat":
                 raise SkillError(f"rows of {rows.name!r} are lists of messages; set tasks.prompt=chat")
         _ = skill.rows_by_level
+        if recipe.selfplay.name == "votes":
+            skill.count_unlabelled()
         if skill.rewards is not None:
             skill.rewards.load()
 
@@ -168,7 +215,7 @@ def check_tasks(recipe: Recipe) -> None:
                     f"{problem}, such as {task.prompt[-40:]!r}; use a pretrained model, such as smollm2",
                     problem,
                 )
-    if rows and not model.pretrained and isinstance(recipe.selfplay, SelfPlayOptions):
+    if rows and not model.pretrained and isinstance(recipe.selfplay, SelfPlayOptions | PromptsOptions):
         raise RecipeError(f"{field}: cannot propose rows; name a pretrained model, or set selfplay=none")
 
 

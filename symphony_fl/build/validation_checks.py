@@ -30,11 +30,20 @@ def check_validation(recipe: Recipe) -> None:
         has_free_prompts,
         "without supervised rows, needs curriculum=uniform, selfplay=none, no replay and tasks.turns=0",
     )
+    needs_tables = (
+        not any(rows.is_database for rows in tasks.rows),
+        "a database's questions are drawn at random",
+    )
     for key, value, is_set, requirements in (
         ("tasks.validation", tasks.validation, tasks.validation, [needs_rows]),
         ("tasks.validate_every", tasks.validate_every, tasks.validate_every > 1, [needs_validation]),
         ("tasks.patience", tasks.patience, tasks.patience, [needs_validation, needs_barrier]),
-        ("tasks.order", tasks.order, tasks.order == "shuffled", [needs_rows, needs_free_prompts]),
+        (
+            "tasks.order",
+            tasks.order,
+            tasks.order == "shuffled",
+            [needs_rows, needs_free_prompts, needs_tables],
+        ),
         ("limits.minutes", recipe.limits.minutes, recipe.limits.minutes, [needs_barrier]),
         (
             "tracking.completions",

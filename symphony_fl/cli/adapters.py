@@ -6,7 +6,7 @@ import json
 import sys
 import time
 from collections import Counter
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from statistics import fmean
 from typing import TYPE_CHECKING, Annotated, Any, Literal
@@ -40,12 +40,16 @@ def chat(
     r"""Send lines to one agent's model, with the run's prompts (\n: a new line). An empty line ends it."""
     loaded_run, chosen = _agent(run, agent, device)
     from symphony_fl.learning.policy_generation import PolicyGeneration
+    from symphony_fl.learning.skills.databases.skill import DatabaseSkill
     from symphony_fl.learning.skipped import Unusable
     from symphony_fl.learning.tasks.task_sampler import held_out
+    from symphony_fl.serving.query_results import describe_result
     from symphony_fl.serving.replies import render_input, select_skill
 
     recipe = loaded_run.recipe
     selected = select_skill(recipe, skill)
+    if isinstance(selected, DatabaseSkill):
+        selected = replace(selected, agent=agent)
     policy = loaded_run.policy(chosen)
     if selected is not None or recipe.tasks.rows:
         example = render_input(policy, recipe, selected, "YOUR LINE").text
@@ -60,6 +64,8 @@ def chat(
             print(f"not answered: {error}")
             continue
         print(f"{answer.text}  ({100 * answer.confidence:.0f} % sure)")
+        if isinstance(selected, DatabaseSkill):
+            print(describe_result(selected.schema, answer.text))
     return 0
 
 

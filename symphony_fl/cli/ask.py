@@ -76,7 +76,7 @@ def ask(
     from symphony_fl.serving.local_network import LocalNetwork
 
     network = (
-        LocalNetwork(FinishedRun(folder), quote_documents=quote_documents)
+        LocalNetwork(FinishedRun(folder), quote_documents=quote_documents, query_databases=True)
         if device is None
         else DeviceNetwork(folder)
     )
@@ -129,8 +129,10 @@ def _show(response: Response) -> None:
         if isinstance(outcome, Solved):
             right = response.rewards.get(outcome.elected.award)
             verdict = "" if right is None else ", correct" if right == 1 else ", wrong"
+            first, _, rest = outcome.elected.text.partition("\n")
+            shown = f"{first} ..." if rest and outcome.elected.text == response.text else outcome.elected.text
             print(
-                f"  {step_number}. {outcome.step.skill} {outcome.question!r} -> {outcome.elected.text!r}  "
+                f"  {step_number}. {outcome.step.skill} {outcome.question!r} -> {shown!r}  "
                 f"({outcome.elected.agent[-8:]}{verdict})"
             )
             if outcome.elected.source:

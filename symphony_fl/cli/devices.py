@@ -111,7 +111,7 @@ def up(
         typer.Option(
             "--data",
             metavar="NAME=PATH",
-            help="Private dataset or folder of documents for the skill NAME. Repeatable.",
+            help="Private dataset, SQLite file or folder of documents for the skill NAME. Repeatable.",
         ),
     ] = None,
     test: Annotated[
@@ -138,6 +138,24 @@ def up(
     ] = "auto",
     cpu_share: CpuShare = None,
     self_play: SelfPlay = None,
+    unlabelled: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="NAME=PATH", help="Private rows without answers for the skill NAME. Repeatable."
+        ),
+    ] = None,
+    questions: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="NAME=PATH", help="Private questions about the database of the skill NAME. Repeatable."
+        ),
+    ] = None,
+    writer: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="NAME=MODEL", help="Model or URL#MODEL that writes questions about that database."
+        ),
+    ] = None,
 ) -> int:
     """Connect this device to a network and run its agent until stopped."""
     from symphony_fl.config.resources import parse_memory
@@ -150,7 +168,9 @@ def up(
         budget = parse_memory(memory_limit)
     except ValueError as error:
         raise typer.BadParameter(str(error), param_hint="--memory-limit") from None
-    bindings = parse_bindings(data or [], test or [], reward or [])
+    bindings = parse_bindings(
+        data or [], test or [], reward or [], unlabelled or [], questions or [], writer or []
+    )
     folder = Path(device) if device else symphony_folder() / "device"
     root = Path(root_certificates).expanduser().resolve() if root_certificates else None
     if join:

@@ -19,7 +19,7 @@ def train(
         list[str],
         typer.Argument(
             metavar="DATA... [key=value]...",
-            help="A dataset or a folder of documents, or one per agent; then recipe changes, such as rounds=10.",
+            help="A dataset, SQLite file or folder of documents, or one per agent; then changes such as rounds=10.",
         ),
     ],
     model: Annotated[
@@ -88,6 +88,23 @@ def train(
         typer.Option(metavar="N", help="Passes over the rows. Default: 1, capped at 25 minutes."),
     ] = None,
     minutes: Annotated[float | None, typer.Option(metavar="N", help="Time limit of the run.")] = None,
+    unlabelled: Annotated[
+        str,
+        typer.Option(metavar="FILE", help="Rows without answers, which the model's confident votes label."),
+    ] = "",
+    questions: Annotated[
+        str,
+        typer.Option(
+            metavar="FILE", help="Questions about the database to train on, with their SQL or results."
+        ),
+    ] = "",
+    writer: Annotated[
+        str,
+        typer.Option(
+            metavar="MODEL",
+            help="Writer of a database's questions: self, a chat model or URL#MODEL. Default: templates.",
+        ),
+    ] = "",
 ) -> int:
     """Train a model on your data with gossiping agents."""
     if dry_run and json_file:
@@ -112,6 +129,9 @@ def train(
         "split": split,
         "config": config,
         "documents": documents,
+        "unlabelled": unlabelled,
+        "questions": questions,
+        "writer": writer,
     }
     report = partial(print, flush=True)
     recipe = plan_training(

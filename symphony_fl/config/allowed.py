@@ -63,6 +63,14 @@ class Allowed:
         for rows in recipe.tasks.rows:
             self._check_data(rows)
             self._check_rewards(rows)
+            for key in ("unlabelled", "questions", "writer"):
+                value = getattr(rows, key)
+                if value not in ("", "self" * (key == "writer")) and rows.name not in getattr(
+                    self.bindings, key
+                ):
+                    raise RecipeError(
+                        f"tasks.rows.{key}: only a device's owner can name it (symphony up --{key} {rows.name}=...)"
+                    )
         # A skill of an earlier run is still installed in the agent's process, so its name alone would select it.
         tasks = recipe.tasks
         used = {*tasks.skills, *tasks.unseen, *(level.rpartition(":")[0] for level in tasks.harder)}

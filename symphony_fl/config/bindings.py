@@ -11,16 +11,19 @@ from symphony_fl.config.rows import RowsOptions
 
 @dataclass(frozen=True)
 class Bindings:
-    """Values of `symphony up --data`, `--test` and `--reward`, by skill name."""
+    """Values of `symphony up --data`, `--test`, `--reward` and the options named like the other fields, by skill."""
 
     data: Mapping[str, str] = field(default_factory=dict)
     test: Mapping[str, str] = field(default_factory=dict)
     rewards: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    unlabelled: Mapping[str, str] = field(default_factory=dict)
+    questions: Mapping[str, str] = field(default_factory=dict)
+    writer: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def names(self) -> set[str]:
         """Skills that have a binding."""
-        return {*self.data, *self.test, *self.rewards}
+        return {*self.data, *self.test, *self.rewards, *self.unlabelled, *self.questions, *self.writer}
 
     def apply(self, rows: RowsOptions) -> RowsOptions:
         """Return `rows` with the owner's files in place of the recipe's."""
@@ -29,8 +32,9 @@ class Bindings:
             update = RowsOptions(source=self.data[rows.name]).model_dump(
                 include={"source", "files", "partition", "partition_by", "concentration"}
             )
-        if rows.name in self.test:
-            update["test"] = self.test[rows.name]
+        for key in ("test", "unlabelled", "questions", "writer"):
+            if rows.name in (bound := getattr(self, key)):
+                update[key] = bound[rows.name]
         if rows.name in self.rewards:
             update["rewards"] = list(self.rewards[rows.name])
         return rows.model_copy(update=update) if update else rows

@@ -283,7 +283,56 @@ class GroundedOptions(SelfPlayOptions):
     )
 
 
-registry.add("proposers", (NoSelfPlayOptions, CellsOptions, FreeOptions, GroundedOptions))
+class QueriesOptions(ComponentOptions):
+    """Queries are sampled from the database of `tasks.rows`, in the shapes that the solver needs."""
+
+    name: Literal["queries"] = "queries"
+    written: float = option(
+        0.5, "share of the supervised targets whose question `tasks.rows.writer` writes", above=0, high=1
+    )
+
+
+class VotesOptions(ComponentOptions):
+    """The solver's confident votes label the rows of `tasks.rows` that have no answer."""
+
+    name: Literal["votes"] = "votes"
+    pool: int = option(48, "unlabelled rows that an agent votes on per round", low=1, high=4096)
+    fraction: float = option(0.75, "largest share of a step that voted rows fill", above=0, high=1)
+    confidence: float = option(
+        0.6,
+        "least probability of an accepted label, or share of the samples that agree on an answer",
+        low=0,
+        high=1,
+    )
+    balance: float = option(
+        1.0,
+        "largest shift of a label's log-probability towards equal use of the labels; 0: none",
+        low=0,
+        high=100,
+    )
+    warmup: int = option(4, "rounds on the labelled rows alone, before the first vote", low=0)
+
+
+class PromptsOptions(ComponentOptions):
+    """The base model writes prompts like those of `tasks.rows`, and the rewards judge their answers."""
+
+    name: Literal["prompts"] = "prompts"
+    examples: int = option(4, "rows shown to the proposer", low=1, high=16)
+    fraction: float = option(0.5, "largest share of a step's prompts that are written", above=0, high=1)
+
+
+registry.add(
+    "proposers",
+    (
+        NoSelfPlayOptions,
+        CellsOptions,
+        FreeOptions,
+        GroundedOptions,
+        QueriesOptions,
+        VotesOptions,
+        PromptsOptions,
+    ),
+)
 
 
 class LocalRewardOptions(ComponentOptions):

@@ -14,7 +14,8 @@ import yaml
 _REWARD_MODEL = "model:"
 _HUB_NAME = re.compile(r"\w[\w.-]*/\w[\w.-]*")
 _DATA_FILE = re.compile(
-    r"\.(csv|tsv|txt|xls[xm]?|jsonl?|ndjson|parquet|arrow|gz|bz2|xz|zst|zip|md|html?|pdf)$", re.I
+    r"\.(csv|tsv|txt|xls[xm]?|jsonl?|ndjson|parquet|arrow|gz|bz2|xz|zst|zip|md|html?|pdf|sqlite3?|db3?)$",
+    re.I,
 )
 
 
@@ -50,6 +51,12 @@ def resolve_reward_path(entry: str, folder: Path) -> str:
     return f"{os.path.abspath(folder / file)}:{function}"
 
 
+def resolve_writer(name: str, folder: Path) -> str:
+    """Return the name of a writer, with an absolute path if it is a model's folder."""
+    is_folder = name not in ("", "self") and "://" not in name and os.path.isdir(folder / name)
+    return os.path.abspath(folder / name) if is_folder else name
+
+
 def resolve_row_paths(values: Mapping[str, Any], folder: Path) -> None:
     """Resolve the paths of one recipe layer in place. Malformed values are left to validation."""
     tasks = values.get("tasks")
@@ -61,9 +68,11 @@ def resolve_row_paths(values: Mapping[str, Any], folder: Path) -> None:
     for rows in tasks["rows"] if isinstance(tasks.get("rows"), list) else []:
         if not isinstance(rows, dict):
             continue
-        for key in ("source", "test"):
+        for key in ("source", "test", "unlabelled", "questions"):
             if isinstance(rows.get(key), str):
                 rows[key] = resolve_data_path(rows[key], folder)
+        if isinstance(rows.get("writer"), str):
+            rows["writer"] = resolve_writer(rows["writer"], folder)
         for key, resolve in (("files", resolve_data_path), ("rewards", resolve_reward_path)):
             if isinstance(rows.get(key), list):
                 rows[key] = [resolve(item, folder) if isinstance(item, str) else item for item in rows[key]]

@@ -36,11 +36,22 @@ class RowsOptions(Options):
     )
     test_split: str = option("test", "split of `test`, if it is a folder or hub dataset")
     metric: Literal[
-        "exact", "match", "numeric", "f1", "contains", "math", "python", "json", "tool_calls", "set", "reward"
+        "exact",
+        "match",
+        "numeric",
+        "f1",
+        "contains",
+        "math",
+        "python",
+        "json",
+        "tool_calls",
+        "set",
+        "reward",
+        "sql",
     ] = option(
         "exact",
         "comparison of a completion with the answer; match ignores case, emphasis and articles; reward uses "
-        "`rewards` and needs no answers",
+        "`rewards` and needs no answers; sql: the training data is an SQLite file, and queries are run on it",
     )
     prompt: str = option("", "column with the prompt; empty: inferred")
     answer: str = option("", "column with the answer; empty: inferred")
@@ -87,3 +98,22 @@ class RowsOptions(Options):
         low=1,
         high=300,
     )
+    unlabelled: str = option("", "further rows without answers, for selfplay=votes")
+    questions: str = option(
+        "", "questions about the database to train on, with their SQL or results (metric=sql)"
+    )
+    shapes: list[str] = option(
+        [],
+        "shapes of generated queries (metric=sql): lookup, filters, comparison, count, aggregate, order, group, join; "
+        "empty: all",
+    )
+    writer: str = option(
+        "",
+        "writer of the generated queries' questions (selfplay=queries): self, a chat model, or an OpenAI-compatible "
+        "endpoint as URL#MODEL, which receives names and values of the database; empty: templates",
+    )
+
+    @property
+    def is_database(self) -> bool:
+        """Whether the training data is an SQLite file."""
+        return self.metric == "sql"

@@ -86,6 +86,10 @@ ADDED: dict[type[Options], dict[str, Any]] = {
         "description": "",
         "examples": [],
         "layout": "plain",
+        "unlabelled": "",
+        "questions": "",
+        "shapes": [],
+        "writer": "",
     },
 }
 

@@ -32,6 +32,7 @@ from symphony_fl.errors import printable
 RoleCheck = Callable[[tuple[str, ...]], str | None]
 """Returns the problem with a conversation of these roles, or None."""
 
+NO_ANSWER = "no answer in"  # the start of the reason for skipping such a row
 _SAMPLE = 200  # rows that decide whether a column holds messages
 _LABELS = 1000  # distinct short answers up to which they are compared as labels
 
@@ -129,9 +130,10 @@ class Examples(Sequence[Example]):
         """Name the row of an example for a message."""
         return self._table.locate(self._table.numbers[self._indices[index]])
 
-    def report(self) -> list[str]:
+    def report(self, *, uses_unanswered: bool = False) -> list[str]:
         """Describe the reader's guesses, the skipped rows and the unused columns in a few lines."""
-        lines = [*self._notes, *describe_skipped(self._table, self.skipped)]
+        skipped = [pair for pair in self.skipped if not (uses_unanswered and pair[1].startswith(NO_ANSWER))]
+        lines = [*self._notes, *describe_skipped(self._table, skipped)]
         if earlier := int((self._turns != WHOLE_ROW).sum()):
             lines.append(f"Every reply is an example, including {earlier:,} before the end of a conversation")
         deciding = find_deciding_columns(self._table, self.unused_columns, self._conflicts)
@@ -231,7 +233,7 @@ def load_examples(
         text, messages, _ = reader.read_prompt(row, turn)
         answers = reader.read_answers(row, turn)
         if require_answer and not answers:
-            raise RowError(f"no answer in {columns.answer!r}")
+            raise RowError(f"{NO_ANSWER} {columns.answer!r}")
         if check_answer and answers and all(map(check_answer, answers)):
             raise RowError(check_answer(answers[0]))
         if known_labels and answers and answers[0] not in known_labels and (label := intended(answers[0])):

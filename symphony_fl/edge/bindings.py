@@ -11,15 +11,27 @@ from pathlib import Path
 from pydantic import TypeAdapter
 
 from symphony_fl.config.bindings import Bindings
-from symphony_fl.config.paths import parse_reward_model, resolve_data_path, resolve_reward_path
+from symphony_fl.config.paths import (
+    parse_reward_model,
+    resolve_data_path,
+    resolve_reward_path,
+    resolve_writer,
+)
 from symphony_fl.storage.folders import read_file, write_atomically
 from symphony_fl.storage.private import EdgeError
 
 BINDINGS_FILE = "bindings.json"
 
 
-def parse_bindings(data: Sequence[str], test: Sequence[str], rewards: Sequence[str]) -> Bindings:
-    """Parse the values of `--data`, `--test` and `--reward`. Paths are relative to the working directory.
+def parse_bindings(
+    data: Sequence[str],
+    test: Sequence[str],
+    rewards: Sequence[str],
+    unlabelled: Sequence[str] = (),
+    questions: Sequence[str] = (),
+    writer: Sequence[str] = (),
+) -> Bindings:
+    """Parse the values of the options of `symphony up` with these names. Paths are relative to the working directory.
 
     Raises
     ------
@@ -40,7 +52,13 @@ def parse_bindings(data: Sequence[str], test: Sequence[str], rewards: Sequence[s
         elif not os.path.isfile(file):
             raise EdgeError(f"--reward {name}={entry}: no such file")
         functions.setdefault(name, []).append(resolved)
-    return Bindings(_parse_paths("--data", data), _parse_paths("--test", test), functions)
+    writers = {
+        name: resolve_writer(value, Path.cwd()) for name, value in _split_entries("--writer", writer, "MODEL")
+    }
+    if len(writers) < len(writer):
+        raise EdgeError("--writer: given twice for one name")
+    files = _parse_paths("--unlabelled", unlabelled), _parse_paths("--questions", questions)
+    return Bindings(_parse_paths("--data", data), _parse_paths("--test", test), functions, *files, writers)
 
 
 def write_bindings(device: Path, bindings: Bindings) -> None:

@@ -11,6 +11,7 @@ selfplay/    the agent's own model writes its tasks
 feedback/    feedback from people and judges, and learning from it
 judges/      scores for answers that have no verifier (no torch)
 generation.py  the interface for text generation (no torch); policy_generation.py: an agent's policy
+chat_endpoint.py  a model behind an OpenAI-compatible endpoint (no torch)
 report.py    a local learner's report of a round
 degeneration.py  signs of reward hacking in completions (no torch)
 saved_adapter.py  adapters on disk, as peft saves them (no torch)

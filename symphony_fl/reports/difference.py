@@ -132,6 +132,8 @@ def _identify_held_out(recipe: Recipe) -> tuple[object, ...]:
             rows.prompt,
             rows.template,
             rows.documents and rows.passage_words,
+            rows.questions,
+            rows.shapes,
         )
         for rows in tasks.rows
     ]

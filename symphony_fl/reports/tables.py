@@ -66,6 +66,8 @@ _PARTS = {
     "self-play": "{valid:.0%} of the proposals valid, {duplicate:.0%} of these duplicates; {distinct:,.0f} distinct "
     "tasks, mean difficulty {difficulty:.1f}  (last round)",
     "label check": "{accepted:.0%} of the proposals accepted  (last round)",
+    "self-play gate": "self-play had {lowest_share:.0%} to 100% of its places, and {last_share:.0%} in the last round; "
+    "the share halves when the validation score falls",
     "memory": "{episodes:,.0f} attempts at {tasks:,.0f} tasks per agent",
     "shared reward": "{mean:.2f}, mean over skills in the last round; weight {weight:g} ({use})",
     "exchange": (

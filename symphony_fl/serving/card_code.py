@@ -12,8 +12,9 @@ from symphony_fl.config.options import Recipe
 from symphony_fl.data.turns import THINK_START
 from symphony_fl.learning.model.text_model import load_text_model
 from symphony_fl.learning.prompts.markers import find_special_markers
-from symphony_fl.learning.skills import get_skill
+from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.learning.skills.base import After, ChatSkill, ComputingSkill
+from symphony_fl.learning.skills.databases.skill import DatabaseSkill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.skills.requested import requested_task
 from symphony_fl.serving.replies import TextSkill
@@ -117,7 +118,10 @@ def build_card_code(recipe: Recipe, base: str, revision: str = "") -> str:
 def _describe_skill(recipe: Recipe, name: str) -> dict[str, Any]:
     """Return a skill's fixed text and stop strings. A skill without free input takes complete prompts."""
     skill = get_skill(name)
-    task = requested_task(skill, _PLACEHOLDER) if isinstance(skill, TextSkill) else None
+    if isinstance(skill, DatabaseSkill):  # its tables are private
+        task: Task | None = Task(name, _PLACEHOLDER, "")
+    else:
+        task = requested_task(skill, _PLACEHOLDER) if isinstance(skill, TextSkill) else None
     task = task or skill.generate(np.random.default_rng(0))
     form: dict[str, Any] = {}
     text, stops = task.prompt, skill.stop

@@ -18,6 +18,7 @@ from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.rl.sampling import answer_greedily
 from symphony_fl.learning.skills import SkillError, Task, get_skill, install_prompts
+from symphony_fl.learning.skills.databases.skill import DatabaseSkill
 from symphony_fl.learning.skills.datasets.documents import DocumentSkill
 from symphony_fl.learning.skills.datasets.prompt_answer import Progress, PromptAnswer, stop_of
 from symphony_fl.learning.skills.questions import QuestionSkill
@@ -186,6 +187,9 @@ def _apply_changes(skill: PromptAnswer, changes: Mapping[str, Any]) -> PromptAns
     values: dict[str, Any] = {
         key: tuple(value) if isinstance(value, list) else value for key, value in changes.items()
     }
+    if isinstance(skill, DatabaseSkill):
+        if unusable := sorted(values.keys() & {"metric", "template"}):
+            raise SkillError(f"--{unusable[0]}: does not apply to a run on a database; remove it")
     weights = values.pop("reward_weights", ())
     if "rewards" in values or weights:
         entries = values.get("rewards", skill.rewards.entries if skill.rewards else ())
@@ -204,7 +208,7 @@ def _apply_changes(skill: PromptAnswer, changes: Mapping[str, Any]) -> PromptAns
         if "prompt" in values:
             raise SkillError("give either --prompt or --template, not both")
         values["prompt"] = ""
-    elif "prompt" in values and skill.template:
+    elif "prompt" in values and skill.template and not isinstance(skill, DatabaseSkill):
         before, after = map(escape, skill.frame)
         values |= {"prompt": "", "template": f"{before}{{{values['prompt']}}}{after}"}
     changed = replace(skill, **values)
@@ -223,6 +227,8 @@ def _load_dataset(skill: PromptAnswer, changes: Mapping[str, Any], report: Progr
     try:
         data = skill.load_test(report)
     except SkillError as error:
+        if isinstance(skill, DatabaseSkill):  # it infers its columns
+            raise
         try:
             table = read_table(skill.test, split=skill.test_split, config=skill.config)
             fields = parse_template(skill.template).fields if skill.template else (skill.prompt,)

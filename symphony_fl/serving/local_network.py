@@ -69,16 +69,19 @@ class LocalNetwork:
     Parameters
     ----------
     run : the run whose agents answer. The requester's routing statistics persist in its folder.
-    quote_documents : whether agents answer from the documents of the run.
+    quote_documents : whether agents answer from the documents and databases of the run.
+    query_databases : whether they answer from the databases anyway, because the owner is asking.
 
     Attributes
     ----------
     seconds_worked : that the agents' models have taken for their answers so far.
     """
 
-    def __init__(self, run: FinishedRun, *, quote_documents: bool = False) -> None:
+    def __init__(
+        self, run: FinishedRun, *, quote_documents: bool = False, query_databases: bool = False
+    ) -> None:
         self.run = run
-        self._quote_documents = quote_documents
+        self._consents = quote_documents, query_databases
         self._calls: deque[_Call] = deque()
         self._awarded: dict[str, list[Work]] = defaultdict(list)  # by agent, until the next batch
         self._beacons: dict[bytes, tuple[int, _Call]] = {}  # request number and call, during a batch
@@ -230,7 +233,7 @@ class LocalNetwork:
         policy, digest = self._model(did)
         began = time.perf_counter()  # one-time loading does not count towards answer latency
         details = tuple(agent.skills), read_curve(agent.home), Experts(agent.home / FILE)
-        responder = Responder(policy, self.run.recipe, agent.number, *details, self._quote_documents)
+        responder = Responder(policy, self.run.recipe, agent.number, *details, *self._consents)
         answers = responder.answer(list(map(self._build_order, works)))
         took = time.perf_counter() - began
         self._seconds = 0.9 * self._seconds + 0.1 * took / len(works)

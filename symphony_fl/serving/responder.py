@@ -12,14 +12,17 @@ import numpy as np
 from symphony_fl.build.learners import task_form
 from symphony_fl.config.options import Recipe
 from symphony_fl.data.templates import parse_template
+from symphony_fl.learning.feedback.records import Record
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.prompts.guidance import Experts
 from symphony_fl.learning.prompts.task_form import ConversationError
-from symphony_fl.learning.skills import SkillError, get_skill
+from symphony_fl.learning.skills import SkillError, Task, get_skill
+from symphony_fl.learning.skills.databases.skill import DatabaseSkill
 from symphony_fl.learning.skills.datasets.documents import DocumentSkill
-from symphony_fl.requests.payload import Question, prepare_task
+from symphony_fl.requests.payload import Question, Reply, prepare_task
 from symphony_fl.requests.request import Chat
 from symphony_fl.serving.completions import Job, complete_jobs
+from symphony_fl.serving.query_results import describe_result
 from symphony_fl.serving.retrieval import retrieve_passage
 from symphony_fl.society.calibration import calibrated
 
@@ -45,7 +48,8 @@ class Responder:
     ----------
     skills : the skills that it answers.
     curve : the calibration of its confidence.
-    quotes_documents : whether its owner allows answers from its documents.
+    quotes_documents : whether its owner allows answers from its documents and databases.
+    queries_databases : whether it answers from its databases anyway, because the owner is asking.
     """
 
     policy: Policy
@@ -55,13 +59,14 @@ class Responder:
     curve: np.ndarray
     experts: Experts
     quotes_documents: bool = False
+    queries_databases: bool = False
 
     def answer(self, orders: Sequence[Order]) -> list[bytes | None]:
         """Return the payload of each answer, or None where the agent declines."""
         jobs, details = [], []
         for index, order in enumerate(orders):
             asked, source = self._add_passage(order.question)
-            task, guides = (None, ()) if asked is None else prepare_task(asked, self.skills, self.experts)
+            task, guides = (None, ()) if asked is None else self._prepare_task(asked)
             if task is None:
                 continue
             chat = order.question.chat or Chat()
@@ -87,9 +92,37 @@ class Responder:
             if guides and reply.completions:
                 self.experts.check(guides, reply.completions[0].text)
             confidence = float(calibrated(np.array([reply.confidence]), self.curve)[0])
-            reply = replace(reply, confidence=confidence, source=source)
+            reply = replace(
+                self._add_rows(orders[index].question, reply), confidence=confidence, source=source
+            )
             payloads[index] = reply.to_bytes(orders[index].question)
         return payloads
+
+    def _get_database_skill(self, asked: Question) -> DatabaseSkill | None:
+        skill = get_skill(asked.skill) if asked.skill in self.skills else None
+        return replace(skill, agent=self.agent) if isinstance(skill, DatabaseSkill) else None
+
+    def _prepare_task(self, asked: Question) -> tuple[Task | None, Sequence[Record]]:
+        """Return the task and its guides. Even a query reveals names and values, so it needs the owner's consent."""
+        if (skill := self._get_database_skill(asked)) is None:
+            return prepare_task(asked, self.skills, self.experts)
+        try:
+            if self.quotes_documents or self.queries_databases:
+                return skill.request(asked.words()), ()
+            logger.warning(
+                "declined a request about a database; its owner can allow them with --quote-documents"
+            )
+        except SkillError as error:
+            logger.warning("declined a request: %s", error)
+        return None, ()
+
+    def _add_rows(self, asked: Question, reply: Reply) -> Reply:
+        """Append the result to each query of a reply about a database."""
+        if (skill := self._get_database_skill(asked)) is None:
+            return reply
+        texts = [f"{one.text}\n{describe_result(skill.schema, one.text)}" for one in reply.completions]
+        completions = (replace(one, text=text) for one, text in zip(reply.completions, texts, strict=True))
+        return replace(reply, completions=tuple(completions))
 
     def _add_passage(self, asked: Question) -> tuple[Question | None, str]:
         """Put a passage before a bare question about documents. Return it, or None to decline, and the source."""

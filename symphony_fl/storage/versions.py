@@ -24,6 +24,7 @@ VERSIONS = {
     "autonomous.json": 1,
     "proposals.json": 1,
     "completions.json": 1,
+    "validation.json": 1,
     "peers.json": 1,
     "identity.json": 1,
     "founding.json": 1,

@@ -1,7 +1,7 @@
 """`symphony train` and `symphony_fl.train`: from a dataset and a model name to a recipe.
 
 api.py          the Python entry point
-plan.py         the recipe for a dataset, with defaults for pretrained models
+plan.py         the recipe for a dataset; defaults.py: its defaults; description.py: its report
 length.py       the number of rounds; duration.py: their estimated time
 inference.py    settings inferred from the rows and the tokenizer; label_counts.py: class labels
 benchmark_data.py   published benchmarks for `symphony data` and `symphony run --data`

@@ -35,6 +35,9 @@ def train(
     template: str = "",
     metric: str = "",
     documents: bool = False,
+    unlabelled: str | Path | Dataset | None = None,
+    questions: str | Path | Dataset | None = None,
+    writer: str | Path = "",
     reward: Reward | Sequence[Reward] = (),
     reward_weights: Sequence[float] = (),
     rounds: int | None = None,
@@ -52,7 +55,7 @@ def train(
 
     Parameters
     ----------
-    data : a file, folder, hub dataset name, `datasets.Dataset` or `pandas.DataFrame`; or a list of one per agent.
+    data : a table, SQLite file, folder, hub dataset, `datasets.Dataset` or `pandas.DataFrame`; or one per agent.
     model : a hub name or a folder.
     overrides : recipe changes, as for `load_recipe`. `tasks.rows.OPTION` sets an option of the data.
     test : data that is evaluated whole and never trained on. By default a tenth of `data` is held out.
@@ -60,6 +63,8 @@ def train(
     partition : "iid" (default), "dirichlet[:ALPHA[:COLUMN]]", "column:NAME" or "none".
     prompt, answer, template, metric : options of `tasks.rows`; inferred by default.
     documents : read `data` as unlabelled text even if it holds a table; `prompt` names the text column.
+    unlabelled : rows without answers, which the model's confident votes label.
+    questions, writer : for a database, questions with their SQL or results, and the model that writes further ones.
     reward, reward_weights : TRL reward functions, as callables, "file.py:function" or "model:NAME[:LABEL]", and their
         weights.
     epochs, minutes : passes over the rows, and a time limit. By default one pass, capped at 25 minutes.
@@ -86,6 +91,9 @@ def train(
         "template": template,
         "metric": metric,
         "documents": documents,
+        "unlabelled": "" if unlabelled is None else _save_data(unlabelled),
+        "questions": "" if questions is None else _save_data(questions),
+        "writer": str(writer),
         "rewards": [
             one if isinstance(one, str) else save_reward(one, _make_inputs_folder()) for one in rewards
         ],

@@ -6,7 +6,7 @@ of SmolLM2-135M on an AMD EPYC; the accelerators' values are not measured.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from os.path import commonprefix
 from statistics import fmean
 from typing import NamedTuple
@@ -16,12 +16,19 @@ import numpy as np
 from symphony_fl.build.components import build_row_skill, held_out_tasks
 from symphony_fl.build.learners import task_form
 from symphony_fl.build.resources import choose_threads, count_concurrent_agents
-from symphony_fl.config.learning import GroundedOptions, SelfPlayOptions
+from symphony_fl.config.learning import (
+    GroundedOptions,
+    PromptsOptions,
+    QueriesOptions,
+    SelfPlayOptions,
+    VotesOptions,
+)
 from symphony_fl.config.options import Recipe
 from symphony_fl.learning.model.free_memory import count_cores
 from symphony_fl.learning.model.model_check import chosen_device
 from symphony_fl.learning.model.model_metadata import read_model_metadata
 from symphony_fl.learning.model.text_model import TextModel
+from symphony_fl.learning.skills.databases.skill import DatabaseSkill
 
 
 class Speed(NamedTuple):
@@ -90,6 +97,13 @@ def estimate_durations(recipe: Recipe, model: TextModel, *, on_devices: bool = F
     if isinstance(play := recipe.selfplay, GroundedOptions):
         agent += 3 * sample(play.passages * play.group)
         fixed += play.bootstrap * train(play.bootstrap_batch)
+    elif isinstance(play, VotesOptions):
+        labels = len(recipe.tasks.rows[0].labels)
+        agent += token * play.pool * (prompt + labels) if labels else sample(play.pool, learner.samples)
+    elif isinstance(play, QueriesOptions) and recipe.tasks.rows[0].writer:  # as if it had the solver's size
+        agent += 2 * sample(play.written * learner.steps * supervised, learner.samples)
+    elif isinstance(play, PromptsOptions):
+        agent += prompt * (step + token * learner.steps * learner.prompts * play.examples)
     elif isinstance(play, SelfPlayOptions):
         proposals = play.most * learner.prompts
         agent += sample(proposals, learner.samples) + prompt * (
@@ -110,6 +124,8 @@ def _measure_lengths(recipe: Recipe, model: TextModel) -> tuple[float, float, fl
         task_form(recipe),
         recipe.learner.max_new_tokens,
     )
+    if isinstance(skill, DatabaseSkill):  # the owner's questions may have no SQL to measure
+        skill = replace(skill, questions="")
     rows = skill.own_rows[:: -(-len(skill.own_rows) // SAMPLED_ROWS)]
     tasks = [skill.get_task(int(row)) for row in rows]
     prompts = model.tokenizer([form.prompt(model, task).text for task in tasks], split_special_tokens=False)

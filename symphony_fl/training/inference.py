@@ -12,7 +12,7 @@ from symphony_fl.build.preflight import sample_indices
 from symphony_fl.config.paths import parse_reward_model
 from symphony_fl.config.rows import RowsOptions
 from symphony_fl.data.conversations import has_chat_markup
-from symphony_fl.data.examples import Example, Examples, load_examples
+from symphony_fl.data.examples import NO_ANSWER, Example, Examples, load_examples
 from symphony_fl.data.labels import split_labels
 from symphony_fl.data.names import list_names
 from symphony_fl.data.templates import escape
@@ -43,12 +43,15 @@ class DataProfile:
     sample : evenly spaced rows of all files.
     labels : the distinct answers if they look like class labels, else empty.
     counts : the frequencies and spellings of `labels`.
+    answered, unanswered : the usable rows of all files, and those that lack only an answer.
     """
 
     first: Examples
     sample: list[Example]
     labels: list[str]
     counts: LabelCounts = field(default_factory=LabelCounts)
+    answered: int = 0
+    unanswered: int = 0
 
     @property
     def has_reasoning(self) -> bool:
@@ -90,7 +93,8 @@ def profile_data(rows: RowsOptions, progress: Callable[[str], None]) -> DataProf
     if any(len(example.answers) != 1 for example in sample):
         return DataProfile(sources[0], sample, [])
     counts = count_labels(answer for source in sources for answer in source.first_answers() if answer)
-    return DataProfile(sources[0], sample, sorted(counts.rows), counts)
+    unanswered = sum(reason.startswith(NO_ANSWER) for source in sources for _, reason in source.skipped)
+    return DataProfile(sources[0], sample, sorted(counts.rows), counts, sum(map(len, sources)), unanswered)
 
 
 def describe_data(profile: DataProfile, rows: RowsOptions) -> list[str]:

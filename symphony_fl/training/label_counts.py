@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from symphony_fl.config.rows import MAX_LABELS
 from symphony_fl.data.labels import find_intended_label, fold_label
 
-ROWS_PER_LABEL = 4  # on average, at least
+ROWS_PER_LABEL = 4  # on average, at least, unless every label recurs
 MAX_LABEL_LENGTH = 64
 RARITY = 10  # a rare label has this many times fewer rows than the average
 MAX_TYPO_ROWS = 2
@@ -70,7 +70,9 @@ def count_labels(answers: Iterable[str]) -> LabelCounts:
         if intended := find_intended_label(label, frequent):
             typos[label] = intended
     rows = {label: count for label, count in rows.items() if label not in typos}
-    if not 2 <= len(rows) <= min(MAX_LABELS, sum(rows.values()) / ROWS_PER_LABEL):
+    if not 2 <= len(rows) <= MAX_LABELS or (
+        sum(rows.values()) < ROWS_PER_LABEL * len(rows) and min(rows.values()) < 2
+    ):
         return LabelCounts()
     spellings = {other: label for label in rows for other in variants[label] if other != label}
     return LabelCounts(rows, spellings, typos)

@@ -19,6 +19,7 @@ PLANNED_SHARE = (
     0.8  # of a time limit; the rest absorbs errors of the estimate, so that a rate schedule completes
 )
 MIN_ROUNDS = 14  # of a default run; one epoch of a small file is too few steps
+DATABASE_ROUNDS = 100  # if the time allows; generated questions have no epoch
 VALIDATION_SHARE = 0.15  # of the training time, at most
 MIN_VALIDATIONS = 4  # after the start, if there are that many rounds
 MAX_VALIDATIONS = 50
@@ -45,6 +46,8 @@ def choose_length(
     per_epoch = max(_count_rows(recipe)) / draws if draws else 1
     wanted, note = rounds or math.ceil((epochs or 1) * per_epoch), ""
     is_default = rounds is None and epochs is None
+    if is_default and recipe.tasks.rows[0].is_database:
+        wanted = DATABASE_ROUNDS
     if is_default and wanted < MIN_ROUNDS:
         wanted = MIN_ROUNDS
         note = f"one epoch is too short, so the run has {MIN_ROUNDS} rounds; --epochs sets another length"
@@ -69,6 +72,8 @@ def describe_length(recipe: Recipe, durations: Durations, *, is_sample: bool = F
     sizes, draws = _count_rows(recipe), recipe.rounds * _count_draws(recipe)
     total = duration(durations.estimate_total(recipe.rounds, recipe.tasks.validate_every))
     total += f", at most {recipe.limits.minutes:g} min" if recipe.limits.minutes else ""
+    if recipe.tasks.rows[0].is_database:
+        return f"{counted(recipe.rounds, 'round')} on {draws:,} questions per agent, an estimated {total}"
     if is_sample:
         return f"{counted(recipe.rounds, 'round')} on {draws:,} rows per device, on this hardware an estimated {total}"
     if recipe.tasks.order == "shuffled":
@@ -84,9 +89,10 @@ def describe_length(recipe: Recipe, durations: Durations, *, is_sample: bool = F
 
 
 def _count_rows(recipe: Recipe) -> list[int]:
-    """Return the number of training rows of each agent."""
-    rows = recipe.tasks.rows[0]
-    return [len(build_row_skill(recipe, rows, agent).own_rows) for agent in range(recipe.agents)]
+    """Return the number of training rows of each agent, with those that votes label."""
+    skills = [build_row_skill(recipe, recipe.tasks.rows[0], agent) for agent in range(recipe.agents)]
+    votes = recipe.selfplay.name == "votes"
+    return [len(skill.own_rows) + (skill.count_unlabelled() if votes else 0) for skill in skills]
 
 
 def _count_draws(recipe: Recipe) -> int:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 import re
 import tempfile
-import textwrap
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -14,9 +13,8 @@ from typing import TYPE_CHECKING, Any
 
 from symphony_fl.build.checks import check_recipe
 from symphony_fl.build.components import build_row_skill, list_validation_tasks
-from symphony_fl.build.learners import task_form
 from symphony_fl.build.validation_checks import STOPPABLE_STRATEGIES
-from symphony_fl.config.learning import GRPOOptions
+from symphony_fl.config.learning import VotesOptions
 from symphony_fl.config.option import ComponentOptions, Options
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.paths import resolve_row_paths
@@ -25,11 +23,13 @@ from symphony_fl.config.rows import RowsOptions
 from symphony_fl.data.documents import has_prose_files, holds_documents
 from symphony_fl.data.tables import DataError
 from symphony_fl.launch.feasible import check_needs_no_devices
-from symphony_fl.launch.progress import counted
-from symphony_fl.learning.skills import SKILLS, Task
+from symphony_fl.learning.skills import SKILLS
+from symphony_fl.learning.skills.databases.files import is_database
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.storage.folders import closed_run_folder, write_atomically
-from symphony_fl.training.length import MIN_ROUNDS, choose_length, describe_length
+from symphony_fl.training.defaults import PATIENCE, adapt_defaults, build_defaults, choose_learner
+from symphony_fl.training.description import describe_plan
+from symphony_fl.training.length import choose_length, describe_length
 
 if TYPE_CHECKING:
     from symphony_fl.learning.model.text_model import TextModel
@@ -37,18 +37,9 @@ if TYPE_CHECKING:
 
 Report = Callable[[str], None]
 RECIPE_FILE = "recipe.yaml"
-AGENTS = 4
-ROUNDS = MIN_ROUNDS
-DOCUMENT_ROUNDS = 5
-HELD_OUT = 200
-VALIDATION_ROWS = 64
-PATIENCE = 3
-STORED_COMPLETIONS = 20
 MAX_EPIDEMIC_AGENTS = 8
-SHORT_ANSWER_TOKENS = 32
-THINKING_TOKENS = 512
-STRUCTURED_METRICS = ("json", "tool_calls", "set")
-_PROMPT_SELECTORS = {"curriculum", "selfplay", "reward", "memory"}  # recipe sections
+QUERY_TOKENS = 96
+MIN_VALIDATION_ROWS = 3  # fewer would select an adapter at random
 _ROW_KEY = "tasks.rows."
 
 
@@ -86,7 +77,8 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
     _check_length(request)
     given = _collect_row_options(request)
     overrides = [item for item in request.overrides if not item.startswith(_ROW_KEY)]
-    values = _build_defaults(request, given)
+    values = build_defaults(request.model, request.agents, given)
+    overrides = _name_selfplay(overrides, given)
     draft = _load(values, overrides)
     if _needs_tree(draft, overrides):
         del values["topology"]
@@ -106,7 +98,7 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
     from symphony_fl.learning.model.text_model import load_text_model  # loads torch
     from symphony_fl.training.inference import infer_document_options, infer_row_options
 
-    profile = None if rows.documents else _profile_rows(rows, report)
+    profile = None if rows.documents or rows.is_database else _profile_rows(rows, report)
     report(f"loading {draft.model.name} ...")
     model = load_text_model(draft.model.name, draft.model.revision)
     keys = _list_keys(overrides)
@@ -116,7 +108,9 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
     if profile and profile.first.conversational and not chat:
         raise LocalRecipeError("the rows are lists of messages, which need a model with a chat template")
     chosen = rows.model_dump(include=set(given))
-    if profile is None:
+    if rows.is_database:
+        system, options = "", {"max_new_tokens": QUERY_TOKENS} | chosen
+    elif profile is None:
         system, options = "", infer_document_options(chosen, chat=chat)
     else:
         options = infer_row_options(profile, chosen, model.tokenizer, chat=chat)
@@ -130,13 +124,12 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
     if has_reasoning and chat:
         values["tasks"]["thinking"] = True
     uneven = request.on_devices or bool(rows.files) or rows.partition in ("dirichlet", "column")
-    values["learner"] = _choose_learner(draft, options, uneven, keys, has_reasoning)
-    _adapt_defaults(values, draft, keys)
-    if rows.documents:
-        _adapt_document_defaults(values, draft)
+    values["learner"] = choose_learner(draft, options, uneven, keys, has_reasoning)
+    votes = profile is not None and bool(options.get("labels")) and profile.unanswered >= profile.answered
+    adapt_defaults(values, draft, keys, on_devices=request.on_devices, votes=votes)
     recipe, length = _size_run(request, values, overrides, model)
     example = build_row_skill(recipe, recipe.tasks.rows[0]).get_task(0)
-    for line in _describe(recipe, profile, model, example, length):
+    for line in describe_plan(recipe, profile, model, example, length):
         report(line)
     if request.on_devices:
         report(
@@ -206,6 +199,11 @@ def _size_run(
     from symphony_fl.training.duration import estimate_durations
 
     draft = check_recipe(_load(values, overrides))
+    if 0 < len(list_validation_tasks(draft)) < MIN_VALIDATION_ROWS and not (
+        request.on_devices or _sets_validation(overrides)
+    ):
+        values["tasks"] |= {"validation": 0, "patience": 0}
+        draft = check_recipe(_load(values, overrides))
     durations = estimate_durations(draft, model, on_devices=request.on_devices)
     keys = _list_keys(overrides)
     # A sample does not show the size of the devices' data, and documents do not gain from an epoch of cloze questions.
@@ -213,6 +211,10 @@ def _size_run(
         not request.epochs and (request.on_devices or draft.tasks.rows[0].documents)
     )
     can_stop = draft.strategy.name in STOPPABLE_STRATEGIES
+    if request.epochs and draft.tasks.rows[0].is_database:
+        raise LocalRecipeError(
+            "--epochs: a database's questions are generated without end; give --minutes or rounds=N"
+        )
     if request.minutes and is_fixed and not (can_stop or draft.autonomous):
         raise LocalRecipeError(
             f"--minutes: strategy {draft.strategy.name!r} cannot stop early; give only rounds=N"
@@ -225,6 +227,8 @@ def _size_run(
         minutes=request.minutes or (draft.limits.minutes or math.inf if "limits.minutes" in keys else None),
     )
     values["rounds"] = values["tasks"]["evaluate_every"] = length.rounds
+    if draft.selfplay.name == "votes":
+        values["selfplay"] = {"name": "votes", "warmup": length.rounds // 3}
     if draft.tasks.validation:
         values["tasks"]["validate_every"] = length.validate_every
     if values["tasks"].get("patience") and getattr(draft.learner, "schedule", "") == "linear":
@@ -240,6 +244,10 @@ def _size_run(
     return recipe, [*lines, length.note] if length.note and not recipe.open_ended else lines
 
 
+def _sets_validation(overrides: Sequence[str]) -> bool:
+    return bool(_list_keys(overrides) & {"tasks.validation", "tasks.validate_every", "tasks.patience"})
+
+
 def _collect_row_options(request: TrainRequest) -> dict[str, Any]:
     if not request.data:
         raise LocalRecipeError("train: name a data file, a folder or a hub dataset")
@@ -248,6 +256,9 @@ def _collect_row_options(request: TrainRequest) -> dict[str, Any]:
         raise LocalRecipeError(
             "--network takes one sample file, and no --partition or --test: devices name their own"
         )
+    for key in ("unlabelled", "questions", "writer") if request.on_devices else ():
+        if request.rows.get(key) and (key, request.rows[key]) != ("writer", "self"):
+            raise LocalRecipeError(f"--{key}: with --network, each device names its own: symphony up --{key}")
     options: dict[str, Any] = {"name": _name_skill(request.data[0])}
     options |= {"files": list(request.data)} if several else {"source": request.data[0]}
     options |= parse_partition(request.partition or ("none" if several or request.on_devices else "iid"))
@@ -259,6 +270,8 @@ def _collect_row_options(request: TrainRequest) -> dict[str, Any]:
         if key.startswith(_ROW_KEY):
             options[key.removeprefix(_ROW_KEY)] = value
     resolve_row_paths({"tasks": {"rows": [options]}}, Path.cwd())
+    if _detect_database(request.data, options.get("metric", "sql")) or options.get("metric") == "sql":
+        return options | {"metric": "sql"}
     if "documents" not in options and _detect_documents(request.data, options.get("test", "")):
         options["documents"] = True
     if str(options.get("documents")).lower() != "true":  # an override is still text
@@ -266,6 +279,35 @@ def _collect_row_options(request: TrainRequest) -> dict[str, Any]:
     if options.get("prompt") and options.get("template") and not options.get("documents"):
         raise LocalRecipeError("give either a prompt column or a template, not both")
     return options
+
+
+def _detect_database(sources: Sequence[str], metric: str) -> bool:
+    databases = list(filter(is_database, sources))
+    if 0 < len(databases) < len(sources):
+        other = next(source for source in sources if source not in databases)
+        raise LocalRecipeError(
+            f"{databases[0]} is a database, but {other} is not; give questions about a database with --questions"
+        )
+    if databases and metric != "sql":
+        raise LocalRecipeError(
+            f"--metric {metric}: queries on a database are judged by running them; remove it"
+        )
+    return bool(databases)
+
+
+def _name_selfplay(overrides: list[str], rows: Mapping[str, Any]) -> list[str]:
+    """Select the data's kind of self-play for overrides such as `selfplay.group=8`, which name only its options."""
+    keys = _list_keys(overrides)
+    if keys & {"selfplay", "selfplay.name"} or not any(key.startswith("selfplay.") for key in keys):
+        return overrides
+    options = {key.removeprefix("selfplay.") for key in keys if key.startswith("selfplay.")}
+    if rows.get("metric") == "sql":
+        name = "queries"
+    elif str(rows.get("documents")).lower() == "true":
+        name = "grounded"
+    else:
+        name = "votes" if options <= VotesOptions.model_fields.keys() else "cells"
+    return [f"selfplay={name}", *overrides]
 
 
 def _detect_documents(sources: Sequence[str], test: str) -> bool:
@@ -305,29 +347,6 @@ def _name_skill(source: str) -> str:
     return name if name.isidentifier() and not taken else f"data_{name}".rstrip("_")
 
 
-def _build_defaults(request: TrainRequest, rows: dict[str, Any]) -> dict[str, Any]:
-    folder = Path(request.model).expanduser()
-    agents = len(request.data) if len(request.data) > 1 else AGENTS
-    documents = str(rows.get("documents")).lower() == "true"  # an override is still text
-    return {
-        "name": rows["name"],
-        "agents": agents if request.agents is None else request.agents,
-        "rounds": DOCUMENT_ROUNDS if documents else ROUNDS,
-        "model": {"name": str(folder.resolve()) if folder.is_dir() else request.model, "device": "auto"},
-        "tasks": {"skills": [rows["name"]], "rows": [rows]},
-        "memory": {"name": "episodic"},
-        "curriculum": {"name": "learnability"},
-        "selfplay": {"name": "grounded"} if documents else {"name": "cells", "bootstrap": 0, "most": 2.0},
-        "reward": {"name": "shared", "use": "curriculum", "weight": 0.3},
-        "topology": "full",
-        "exchange": {
-            "rule": {"name": "epidemic", "decay": 0.5, "eta": 0.0},
-            "selection": {"name": "topk", "density": 0.05},
-            "codec": "sign",
-        },
-    }
-
-
 def _needs_tree(draft: Recipe, overrides: Sequence[str]) -> bool:
     """Return whether to sum updates in the network: if asked to, or if it is large and no override rules that out."""
     if draft.aggregates:
@@ -337,95 +356,6 @@ def _needs_tree(draft: Recipe, overrides: Sequence[str]) -> bool:
         keys & {"exchange", "topology", "ledger", "requests", "guests", "adversary"} or draft.adapter.ranks
     )
     return draft.agents > MAX_EPIDEMIC_AGENTS and draft.gossips and not draft.asynchronous and not ruled_out
-
-
-def _describe_exchange(recipe: Recipe) -> str:
-    if not recipe.gossips:
-        return recipe.strategy.name
-    name = recipe.exchange.rule.name
-    effects = {
-        "tree": f"{name}: relays sum the updates of {recipe.agents} agents, and are trusted",
-        "epidemic": f"{name}: each of {recipe.agents} agents receives every update",
-    }
-    return effects.get(name, name)
-
-
-def _has_targets(rows: Mapping[str, Any]) -> bool:
-    return not rows.get("rewards") and rows["metric"] not in ("python", "reward")
-
-
-def _choose_learner(
-    draft: Recipe, rows: Mapping[str, Any], uneven: bool, keys: set[str], has_reasoning: bool
-) -> dict[str, Any]:
-    """Size a step by the length of the answers. `uneven`: the agents' label frequencies may differ."""
-    explores = draft.tasks.thinking and not has_reasoning  # no target shows how to reason
-    tokens = rows["max_new_tokens"] + THINKING_TOKENS * explores
-    short = tokens <= SHORT_ANSWER_TOKENS
-    learner = {
-        "name": draft.learner.name,
-        "steps": 3,
-        "prompts": 8 if short else 2,
-        "samples": 4,
-        "learning_rate": 2e-4,
-        "beta1": 0.5,  # with more, an agent's momentum outlives the shared state it was computed at
-        "max_new_tokens": tokens,
-    }
-    if not isinstance(draft.learner, GRPOOptions) or explores or not _has_targets(rows):
-        return learner
-    if "learner.supervised" in keys and not draft.learner.supervised:
-        return learner
-    learner |= {
-        "prompts": 2,
-        "supervised": 8 if short else 4,
-        "schedule": "constant" if draft.open_ended else "linear",
-    }
-    rate = 4e-3 if draft.aggregates else 1e-3  # a sum moves about as far as FedAvg, whose tuned rate is 5e-3
-    if rows.get("labels"):
-        return learner | {"learning_rate": rate, "adjust_logits": uneven}
-    if rows["metric"] in STRUCTURED_METRICS and not has_reasoning:  # a schema is learned from its targets
-        return learner | {"learning_rate": rate, "prompts": 1, "supervised": 8}
-    return learner
-
-
-def _choose_validation(draft: Recipe, keys: set[str]) -> dict[str, int]:
-    """Return the validation defaults. A run that serves requests or learns from feedback outlasts a plateau."""
-    rows = draft.tasks.validation if "tasks.validation" in keys else VALIDATION_ROWS
-    serves = draft.requests or draft.feedback.name != "none"
-    stops = rows and draft.strategy.name in STOPPABLE_STRATEGIES and not serves
-    return {"validation": rows, "patience": PATIENCE if stops else 0}
-
-
-def _adapt_defaults(values: dict[str, Any], draft: Recipe, keys: set[str]) -> None:
-    """Set the defaults that depend on the user's choices, and drop those that the choices rule out."""
-    rows = values["tasks"]["rows"][0]
-    if not rows.get("test"):
-        values["tasks"]["held_out"] = HELD_OUT
-    values["tracking"] = {"completions": STORED_COMPLETIONS}
-    chosen = {key.partition(".")[0] for key in keys}
-    is_supervised = bool(values["learner"].get("supervised") or getattr(draft.learner, "supervised", 0))
-    if not rows.get("documents") and draft.strategy.name != "centralized":
-        values["tasks"] |= _choose_validation(draft, keys)
-        if is_supervised or not chosen & _PROMPT_SELECTORS:
-            values["tasks"]["order"] = draft.tasks.order if "tasks.order" in keys else "shuffled"
-    draws_prompts = is_supervised or values["tasks"].get("order") != "shuffled"
-    adapts = draws_prompts and draft.memory.name != "none" and draft.curriculum.name == "learnability"
-    own_loop = adapts and isinstance(draft.learner, GRPOOptions)
-    usable = dict.fromkeys(draft.strategy.unread, False) | {
-        "curriculum": adapts,
-        "selfplay": own_loop and bool(rows.get("labels") or rows.get("documents")) and _has_targets(rows),
-        "reward": own_loop and draft.gossips,
-    }
-    for section, is_usable in usable.items():
-        if not is_usable and section not in chosen:
-            values.pop(section, None)
-
-
-def _adapt_document_defaults(values: dict[str, Any], draft: Recipe) -> None:
-    """Set the learner's defaults for documents, whose prompts are long and whose proposer needs a low temperature."""
-    is_warm = draft.selfplay.name == "grounded"  # large steps would undo the warm start
-    values["learner"] |= {"temperature": 0.7, "learning_rate": 1.5e-4 if is_warm else 4e-4}
-    if values["learner"].get("supervised"):
-        values["learner"] |= {"prompts": 1, "supervised": 4}
 
 
 def _load(values: Mapping[str, Any], overrides: Sequence[str]) -> Recipe:
@@ -448,48 +378,3 @@ def _dump_changes(value: Any) -> Any:
         if getattr(value, name) != option.get_default(call_default_factory=True):
             changes[name] = _dump_changes(getattr(value, name))
     return changes
-
-
-def _describe(
-    recipe: Recipe, profile: DataProfile | None, model: TextModel, example: Task, length: Sequence[str]
-) -> list[str]:
-    from symphony_fl.learning.prompts.targets import format_target  # loads torch
-    from symphony_fl.training.inference import describe_data
-
-    rows, learner = recipe.tasks.rows[0], recipe.learner
-    if profile is None:
-        lines = [f"{'documents':<10} passages of up to {rows.passage_words} words, or one sentence"]
-    else:
-        lines = describe_data(profile, rows)
-    settings = {
-        "metric": rows.metric + (f", {len(rows.labels)} labels" if rows.labels else ""),
-        "reward": ", ".join(rows.rewards) or "the metric",
-        "format": "chat template" if recipe.tasks.prompt == "chat" else "plain text",
-        "limit": f"{learner.max_new_tokens} new tokens",
-        "partition": "one file per agent" if rows.files else rows.partition,
-        "step": f"{learner.prompts} prompts x {learner.samples} samples, {getattr(learner, 'supervised', 0)} "
-        f"supervised rows, learning rate {learner.learning_rate:g}",
-        "exchange": _describe_exchange(recipe),
-        "self-play": "off" if recipe.selfplay.name == "none" else "on",
-    }
-    if validation := len(list_validation_tasks(recipe)):
-        stop = f"; stop after {recipe.tasks.patience} without improvement" if recipe.tasks.patience else ""
-        every = counted(recipe.tasks.validate_every, "round").removeprefix("1 ")
-        settings["validation"] = f"{counted(validation, 'row')} every {every}{stop}"
-    settings["length"] = length[0]
-    lines += [f"{name:<10} {value}" for name, value in settings.items()]
-    lines += [f"note: {note}" for note in length[1:]]
-    prompt = task_form(recipe).prompt(model, example)
-    lines += ["example prompt:", _quote(prompt.text)]
-    is_target = bool(getattr(learner, "supervised", 0))
-    answer = (
-        format_target(model.tokenizer, prompt, example.answer).lstrip(" ") if is_target else example.answer
-    )
-    return [*lines, "example answer:", _quote(answer)] if example.answer else lines
-
-
-def _quote(text: str) -> str:
-    """Indent a user's text for the terminal, shortened and without control characters."""
-    short = text if len(text) <= 1200 else f"{text[:600]} [...] {text[-600:]}"
-    plain = "".join(char if char.isprintable() or char in "\n\t" else "?" for char in short.rstrip("\n"))
-    return textwrap.indent(plain, "  | ", lambda line: True)

@@ -53,6 +53,14 @@ class Baseline:
     weight: float
 
 
+@dataclass(frozen=True)
+class Places:
+    """The GRPO prompts and the supervised targets of a step that proposals may fill."""
+
+    prompts: int
+    targets: int = 0
+
+
 class TaskProposer(Protocol):
     """A source of model-written tasks that are mixed with the given ones."""
 
@@ -74,7 +82,9 @@ class GRPO:
         probes: Probes | None = None,
         supervision: Supervision | None = None,
         proposer: TaskProposer | None = None,
+        places: Places | None = None,
     ) -> None:
+        self.places = places or Places(settings.prompts // 2)
         self.supervision = supervision
         self.proposer = proposer
         self.probes = probes
@@ -104,12 +114,14 @@ class GRPO:
         return meter.report(steps, probed=probed)
 
     def compose_step(self, proposals: Sequence[Task], round: int, step: int) -> tuple[list[Task], list[Task]]:
-        """Return a step's GRPO prompts, of which up to half are `proposals`, and its supervised targets."""
-        mixed_in = list(proposals[: self.settings.prompts // 2])
+        """Return a step's GRPO prompts and supervised targets. Prompts take the first `proposals`, targets the last."""
+        mixed_in = list(proposals[: self.places.prompts])
         tasks = self.sampler.sample(self.settings.prompts - len(mixed_in), round, step) + mixed_in
         if self.supervision is None:
             return tasks, []
-        return tasks, self.supervision.sampler.sample(self.supervision.rows, round, step)
+        taught = list(proposals[::-1][: self.places.targets])
+        given = self.supervision.sampler.sample(self.supervision.rows - len(taught), round, step)
+        return tasks, [task for task in given if task.answer] + taught
 
     def state(self) -> dict[str, np.ndarray]:
         """Return the optimizer's state; see `PolicyGradient.state`."""

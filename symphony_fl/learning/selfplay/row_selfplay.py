@@ -27,6 +27,7 @@ from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl.batches import Anchor, Scored
 from symphony_fl.learning.rl.grpo_loss import group_advantages
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
+from symphony_fl.learning.rl.sampling import Rollout
 from symphony_fl.learning.selfplay.label_check import ROUND_TRIP, confirm_labels
 from symphony_fl.learning.selfplay.proposal_stats import ProposalStats
 from symphony_fl.learning.selfplay.proposers import proposal_rewards
@@ -69,22 +70,10 @@ class RowProposer:
         """Return the accepted proposals, and the proposer's rollout if it is trained."""
         sequence = np.random.SeedSequence([self.seed, _STREAM, round])
         rng, (write_seed, solve_seed) = np.random.default_rng(sequence), sequence.generate_state(2).tolist()
-        base = gradient.policy.base
-        shots = [self._draw_examples(seed, rng) for seed in self.sampler.sample(self.seeds, round, 0)]
-        inputs = base.tokenizer([extract_input(task) for shown in shots for task in shown])["input_ids"]
-        limit = min(MAX_PROPOSAL_TOKENS, max(map(len, inputs)) + 4)
-        prompts = list(map(build_proposal_prompt, shots))
-        fitting = readable(prompts, base.tokenizer, base.context, limit)
-        if not fitting:
-            raise TooLong("the proposer's examples exceed the model's context; lower selfplay.examples")
-        with meter.clock("generate"):
-            rollout = gradient.sample([prompts[index] for index in fitting], self.group, write_seed, limit)
-        seeds = [shots[index][-1] for index in fitting for _ in range(self.group)]
-        lengths = rollout.completion_mask.sum(dim=1).tolist()
-        written = [
-            parse_proposal(seed, text) if length < limit else None
-            for seed, text, length in zip(seeds, rollout.texts, lengths, strict=True)
+        shots = [
+            draw_examples(seed, self.examples, rng) for seed in self.sampler.sample(self.seeds, round, 0)
         ]
+        rollout, seeds, written = write_inputs(gradient, shots, self.group, write_seed, meter)
         candidates = list(dict.fromkeys(task for task in written if task))
         rates = self.check_labels(gradient, candidates, solve_seed, meter)
         stats = ProposalStats(len({seed.skill for seed in seeds}))
@@ -94,7 +83,6 @@ class RowProposer:
             meter.record_verdict(
                 text, seed.answer, "" if task in rates else ROUND_TRIP if task else "invalid"
             )
-        meter.tokens += sum(lengths)
         if not self.weight:
             return list(rates), []
         times = Counter(task.prompt for task in written if task)
@@ -114,13 +102,41 @@ class RowProposer:
         """Return the tasks whose label the solver agrees with, and its success rate on each."""
         return confirm_labels(gradient, tasks, self.agreement, seed, meter)
 
-    def _draw_examples(self, seed: Task, rng: np.random.Generator) -> list[Task]:
-        """Return distinct rows of the seed's level, with the seed last."""
-        skill = get_skill(seed.skill)
-        others = [
-            draw_training_task(skill, rng, difficulty=seed.difficulty) for _ in range(self.examples - 1)
-        ]
-        return list(dict.fromkeys([seed, *others]))[::-1]
+
+def draw_examples(seed: Task, count: int, rng: np.random.Generator) -> list[Task]:
+    """Return up to `count` distinct rows of the seed's level, with the seed last."""
+    skill = get_skill(seed.skill)
+    others = [draw_training_task(skill, rng, difficulty=seed.difficulty) for _ in range(count - 1)]
+    return list(dict.fromkeys([seed, *others]))[::-1]
+
+
+def write_inputs(
+    gradient: PolicyGradient, shots: Sequence[Sequence[Task]], group: int, seed: int, meter: Meter
+) -> tuple[Rollout, list[Task], list[Task | None]]:
+    """Continue each list of examples `group` times. Return the rollout, and each row's seed and valid proposal.
+
+    Raises
+    ------
+    TooLong
+        No list fits the model's context.
+    """
+    base = gradient.policy.base
+    inputs = base.tokenizer([extract_input(task) for shown in shots for task in shown])["input_ids"]
+    limit = min(MAX_PROPOSAL_TOKENS, max(map(len, inputs)) + 4)
+    prompts = list(map(build_proposal_prompt, shots))
+    fitting = readable(prompts, base.tokenizer, base.context, limit)
+    if not fitting:
+        raise TooLong("the proposer's examples exceed the model's context; lower selfplay.examples")
+    with meter.clock("generate"):
+        rollout = gradient.sample([prompts[index] for index in fitting], group, seed, limit)
+    seeds = [shots[index][-1] for index in fitting for _ in range(group)]
+    lengths = rollout.completion_mask.sum(dim=1).tolist()
+    meter.tokens += sum(lengths)
+    written = [
+        parse_proposal(shown, text) if length < limit else None
+        for shown, text, length in zip(seeds, rollout.texts, lengths, strict=True)
+    ]
+    return rollout, seeds, written
 
 
 def extract_input(task: Task) -> str:
@@ -131,7 +147,7 @@ def extract_input(task: Task) -> str:
 
 def build_proposal_prompt(examples: Sequence[Task]) -> Prompt:
     """Return a list of inputs under their answers that ends where one more input of the last answer belongs."""
-    inputs, text, answer = list(map(extract_input, examples)), "", None
+    inputs, text, answer = list(map(extract_input, examples)), "", ""
     for task, shown in zip(examples, inputs, strict=True):
         if task.answer != answer:
             answer = task.answer
@@ -151,6 +167,8 @@ def parse_proposal(seed: Task, text: str) -> Task | None:
         messages = (*example.messages[:-1], {"role": "user", "content": prompt})
         prompt = prompt if len(messages) == 1 else json.dumps(messages, ensure_ascii=False)
         example = replace(example, messages=messages)
+    if example is not None and skill.rewards is not None:
+        example = replace(example, columns=skill.derive_columns(example, text))
     task = replace(seed, prompt=prompt, origin="proposed", example=example)
     is_row = skill.restore_example(task).example is not None
     return None if is_row or skill.is_held_out(prompt) else task

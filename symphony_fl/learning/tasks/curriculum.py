@@ -180,16 +180,8 @@ class Curriculum:
 
 
 def weigh_rows(skill: PromptAnswer) -> dict[int, float]:
-    """Return the prior probability of each level of an agent's rows.
-
-    A label counts with the square root of its row count, which lessens label skew without repeating a few rows all the
-    time. A length class counts with its row count.
-    """
-    sizes = {
-        level: len(rows) ** (0.5 if skill.labels else 1.0) for level, rows in skill.rows_by_level.items()
-    }
-    total = sum(sizes.values())
-    return {level: size / total for level, size in sizes.items()}
+    """Return the prior probability of each level of an agent's rows."""
+    return skill.weigh_levels()
 
 
 def emphasis(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from typing import NamedTuple, cast
 
+from symphony_fl.data.examples import Example
 from symphony_fl.data.templates import parse_template
 from symphony_fl.learning.model.base_model import Base
 from symphony_fl.learning.prompts.prompt import Prompt
@@ -38,10 +39,11 @@ class Question(NamedTuple):
 
 def build_task(skill: str, question: Question, level: int = 1) -> Task:
     """Return a question as a task, rendered by the template of a document skill."""
-    template = parse_template(cast(DocumentSkill, get_skill(skill)).template)
-    return Task(
-        skill, template.render([question.context, question.question]), question.answer, level, "proposed"
-    )
+    owner = cast(DocumentSkill, get_skill(skill))
+    template = parse_template(owner.template)
+    prompt = template.render([question.context, question.question])
+    row = Example(0, prompt, (), (question.answer,), question._asdict()) if owner.rewards else None
+    return Task(skill, prompt, question.answer, level, "proposed", row)
 
 
 def build_proposer_prompt(base: Base, form: TaskForm, context: str) -> Prompt:

@@ -22,7 +22,7 @@ import numpy as np
 
 from symphony_fl.data.examples import Example, RoleCheck
 from symphony_fl.data.tables import DataError
-from symphony_fl.data.templates import split_template
+from symphony_fl.data.templates import parse_template, split_template
 from symphony_fl.learning.skills.answers import score_answer, score_fields
 from symphony_fl.learning.skills.base import SkillError, Task, check_difficulty, is_reserved
 from symphony_fl.learning.skills.datasets.row_sets import (
@@ -36,6 +36,7 @@ from symphony_fl.learning.skills.datasets.row_sets import (
     select_validation_rows,
     split_rows,
 )
+from symphony_fl.learning.skills.datasets.unlabelled import Unlabelled, load_unlabelled, split_unlabelled
 from symphony_fl.learning.skills.questions import ONE_LINE
 from symphony_fl.learning.skills.reward_functions import RewardFunctions
 
@@ -56,6 +57,7 @@ class PromptAnswer:
     validation : number of rows that are set aside for validation, over all `files`.
     check_roles : finds the conversations that the model's chat template rejects, which are skipped.
     skips_reasoning : close a reasoning block that the chat template opens, because the targets have no reasoning.
+    unlabelled : a file of further rows, whose answers are unknown.
     """
 
     name: str
@@ -86,6 +88,7 @@ class PromptAnswer:
     layout: str = "plain"
     check_roles: RoleCheck | None = None
     skips_reasoning: bool = False
+    unlabelled: str = ""
 
     @property
     def difficulties(self) -> range:
@@ -104,11 +107,7 @@ class PromptAnswer:
 
     def load_rows(self, progress: Progress | None = None) -> RowSet:
         """Read the training source. Raises SkillError."""
-        if not self.path:
-            raise SkillError(
-                f"rows of {self.name!r}: no data; set tasks.rows.source, or start the device with "
-                f"symphony up --data {self.name}=PATH"
-            )
+        self._require_path()
         return self._load(self.path, self.split, progress, deduplicate=True)
 
     def load_test(self, progress: Progress | None = None) -> RowSet | None:
@@ -139,9 +138,11 @@ class PromptAnswer:
             share = -(-self.validation // len(self.files))
             parts = [replace(self, files=(), source=file, validation=share) for file in self.files]
             return tuple(_interleave([part.validation_tasks for part in parts])[: self.validation])
-        return tuple(
-            map(self.get_task, select_validation_rows(self._rows, self._test, self.validation).tolist())
-        )
+        return self._select_validation_tasks()
+
+    def _select_validation_tasks(self) -> tuple[Task, ...]:
+        indices = select_validation_rows(self._rows, self._test, self.validation)
+        return tuple(map(self.get_task, indices.tolist()))
 
     @cached_property
     def _validation_hashes(self) -> frozenset[int]:
@@ -163,6 +164,18 @@ class PromptAnswer:
         """Indices of this agent's training rows, for each level that has any."""
         levels = self._levels[self.own_rows]
         return {int(level): self.own_rows[levels == level] for level in np.unique(levels)}
+
+    def weigh_levels(self) -> dict[int, float]:
+        """Return the prior probability of each level of this agent's rows.
+
+        A label counts with the square root of its row count, which lessens label skew without repeating a few rows all
+        the time. A length class counts with its row count.
+        """
+        sizes = {
+            level: len(rows) ** (0.5 if self.labels else 1.0) for level, rows in self.rows_by_level.items()
+        }
+        total = sum(sizes.values())
+        return {level: size / total for level, size in sizes.items()}
 
     @cached_property
     def tasks(self) -> tuple[Task, ...]:
@@ -218,6 +231,54 @@ class PromptAnswer:
             return self.get_task(int(rng.integers(len(self._rows.examples))))
         rows = self.rows_by_level.get(difficulty or 0, self.own_rows)
         return self.get_task(int(rows[rng.integers(len(rows))]))
+
+    @cached_property
+    def own_unlabelled(self) -> list[tuple[Unlabelled, np.ndarray]]:
+        """The training source and the `unlabelled` file, with the indices of this agent's rows without answers."""
+        parts = [(self.path, True, self.partition)]
+        if self.unlabelled:
+            parts.append(
+                (
+                    self.unlabelled,
+                    False,
+                    Partition("iid", agents=len(self.files)) if self.files else self.partition,
+                )
+            )
+        own = []
+        for path, only_blank, partition in parts:
+            with self._naming_errors():
+                rows = load_unlabelled(self._describe_source(path, self.split, True), only_blank=only_blank)
+                shares = split_unlabelled(rows, partition)
+            own.append((rows, shares[self.agent % len(shares)]))
+        return own
+
+    def count_unlabelled(self) -> int:
+        """Return the number of this agent's rows without answers."""
+        return sum(len(indices) for _, indices in self.own_unlabelled)
+
+    def draw_unlabelled(self, rng: np.random.Generator, count: int) -> list[Task]:
+        """Draw up to `count` of this agent's rows without answers. None is held out or has an answer elsewhere."""
+        (blank, blank_rows), (other, other_rows) = self.own_unlabelled[0], self.own_unlabelled[-1]
+        total = self.count_unlabelled()
+        examples = [
+            blank.examples[blank_rows[at]]
+            if at < len(blank_rows)
+            else other.examples[other_rows[at - len(blank_rows)]]
+            for at in rng.choice(total, min(count, total), replace=False)
+        ]
+        return [
+            self._make_task(replace(example, answers=()))
+            for example in examples
+            if not self.is_held_out(example.prompt) and self._rows.find(example.prompt) is None
+        ]
+
+    def derive_columns(self, seed: Example, text: str) -> dict[str, Any]:
+        """Return the columns of a new input for a seed row's answer. Others would describe the seed, and are None."""
+        examples = self._rows.examples
+        fields = parse_template(self.template).fields if self.template else (examples.prompt_column,)
+        answer = examples.answer_column.partition(".")[0] if self.metric != "reward" else ""
+        columns = {name: value if name == answer else None for name, value in seed.columns.items()}
+        return columns | ({fields[0]: text} if len(fields) == 1 and not examples.conversational else {})
 
     def request(self, text: str) -> Task:
         """Return the task of a user's input, rendered by the template like a row."""
@@ -278,15 +339,26 @@ class PromptAnswer:
         scaled = [0.0 if math.isnan(reward) else (reward - low) / (high - low) for reward in rewards]
         return rewards, np.clip(scaled, 0.0, 1.0).tolist()
 
+    def _require_path(self) -> None:
+        if not self.path:
+            raise SkillError(
+                f"rows of {self.name!r}: no data; set tasks.rows.source, or start the device with "
+                f"symphony up --data {self.name}=PATH"
+            )
+
     def _make_task(self, example: Example, level: int = 1) -> Task:
         return Task(self.name, example.prompt, next(iter(example.answers), ""), level, example=example)
 
     def _load(self, path: str, split: str, progress: Progress | None, *, deduplicate: bool) -> RowSet:
+        with self._naming_errors():
+            return self._read(self._describe_source(path, split, deduplicate), progress)
+
+    def _describe_source(self, path: str, split: str, deduplicate: bool) -> RowSource:
         # A sheet or hub configuration does not apply to test data of another file type.
         config = self.config if not self.path or Path(path).suffix == Path(self.path).suffix else ""
         mapping = self.prompt, self.answer, self.template
         every_reply = self.rewards is None  # the columns that a reward function reads describe the last reply
-        source = RowSource(
+        return RowSource(
             path,
             split,
             config,
@@ -298,8 +370,6 @@ class PromptAnswer:
             every_reply,
             self.check_roles,
         )
-        with self._naming_errors():
-            return self._read(source, progress)
 
     def _read(self, source: RowSource, progress: Progress | None) -> RowSet:
         return load_row_set(source, progress)

@@ -22,8 +22,10 @@ from symphony_fl.learning.skills.base import RESERVED_ONE_IN
 LENGTH_LEVELS = (32, 64, 128, 256, 512, 1024, 2048)
 """Input lengths, in characters, that separate the levels of rows without labels."""
 
+Stamp = tuple[tuple[int, int], ...]
+
 _CACHED = 16
-_loaded: dict[tuple[RowSource, tuple[tuple[int, int], ...]], RowSet] = {}
+_loaded: dict[tuple[RowSource, Stamp], RowSet] = {}
 
 
 @dataclass(frozen=True)
@@ -97,11 +99,16 @@ def hash_prompt(prompt: str) -> int:
     return int.from_bytes(hashlib.sha256(prompt.encode()).digest()[:8], "big")
 
 
+def read_stamp(source: str) -> Stamp:
+    """Return the time and size of a file, or of a folder's files, which change with their content."""
+    path = Path(source).expanduser()
+    files = sorted(path.iterdir()) if path.is_dir() else [path]
+    return tuple((file.stat().st_mtime_ns, file.stat().st_size) for file in files if file.exists())
+
+
 def load_row_set(source: RowSource, progress: Callable[[str], None] | None = None) -> RowSet:
     """Read a source, unless this process has read it since its last change. Raises DataError."""
-    path = Path(source.path).expanduser()
-    files = sorted(path.iterdir()) if path.is_dir() else [path]
-    key = source, tuple((file.stat().st_mtime_ns, file.stat().st_size) for file in files if file.exists())
+    key = source, read_stamp(source.path)
     if key not in _loaded:
         needs_answers = source.metric != "reward"
         examples = load_examples(

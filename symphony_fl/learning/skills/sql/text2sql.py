@@ -155,7 +155,7 @@ class Text2SQL:
         A failing gold query is logged and scores 0: a busy machine or a changed database must not end a round.
         """
         header = _split_task(task)[0]
-        query = _extract_query(completion)
+        query = extract_query(completion)
         with ExitStack() as stack:
             try:
                 databases = [stack.enter_context(each) for each in self.world.databases(header, task.answer)]
@@ -260,7 +260,7 @@ def gold_rows(database: Database, query: str) -> tuple[list[Row], SqlLimits]:
     return database.query(query, _GOLD_LIMITS), _LARGE_LIMITS
 
 
-def _extract_query(completion: str) -> str:
+def extract_query(completion: str) -> str:
     """Extract the query from a completion, without a lead-in (``SQL:``, ``The query is:``) or backticks."""
     block = answer_block(completion)
     match = _QUERY.search(block)

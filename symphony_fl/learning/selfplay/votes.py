@@ -1,0 +1,146 @@
+"""Unlabelled rows as tasks, labelled by the solver's confident votes.
+
+The inputs are real, so they bring information that the model lacks. Each round the solver votes on a fresh pool.
+
+With `labels`, a vote is the solver's distribution over them. A solver that has seen few rows favours some labels, and
+training on its votes would deepen that. So each label's log-probability is shifted towards equal use, by Sinkhorn
+steps as in Asano et al., "Self-labelling via simultaneous clustering and representation learning", arXiv 1911.05371.
+Departure: the shift is bounded, because an agent's true shares may be far from equal. It then decides close votes, and
+cannot create a label that the agent's rows lack. The labels take turns to contribute their most confident rows.
+
+Without `labels`, a vote is the most frequent of several sampled answers.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from itertools import chain, zip_longest
+from os.path import commonprefix
+
+import numpy as np
+import torch
+
+from symphony_fl.learning.prompts.targets import format_target
+from symphony_fl.learning.report import Meter
+from symphony_fl.learning.rl.batches import Scored, encoded
+from symphony_fl.learning.rl.policy_gradient import PolicyGradient
+from symphony_fl.learning.skills import Task
+from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
+
+UNSURE = "unsure"  # the reason recorded for a rejected vote
+_SINKHORN_STEPS = 20
+_VOTE_TEMPERATURE = 2.0  # a solver that has memorized a few rows is overconfident
+_PAIRS_PER_PASS = 256  # of a prompt and a label
+_STREAM = 0x564F5445  # separates this random stream from others of the same seed
+
+
+@dataclass(frozen=True)
+class VoteProposer:
+    """Labels a pool of an agent's unlabelled rows.
+
+    Attributes
+    ----------
+    pool : rows per skill that are voted on in a round.
+    wanted : tasks per round, at most.
+    confidence : the least probability, or share of the samples, of an accepted answer.
+    balance : the largest shift of a label's log-probability.
+    warmup : rounds without votes, in which the solver learns the labelled rows.
+    """
+
+    skills: Sequence[PromptAnswer]
+    pool: int
+    wanted: int
+    confidence: float
+    balance: float
+    warmup: int
+    seed: int
+
+    def propose(self, gradient: PolicyGradient, round: int, meter: Meter) -> tuple[list[Task], list[Scored]]:
+        """Return the accepted rows with their voted answers, in random order."""
+        rng = np.random.default_rng([self.seed, _STREAM, round])
+        queues: dict[tuple[str, int], list[Task]] = {}
+        for skill in self.skills if round > self.warmup else ():
+            tasks = gradient.readable(skill.draw_unlabelled(rng, self.pool), meter)
+            if not tasks:
+                continue
+            with meter.clock("generate"):
+                if skill.labels:
+                    votes = choose_labels(
+                        score_labels(gradient, tasks, skill.labels), skill.labels, self.balance
+                    )
+                else:
+                    votes = _vote_by_samples(gradient, skill, tasks, int(rng.integers(2**31)))
+            for task, (answer, confidence) in sorted(
+                zip(tasks, votes, strict=True), key=lambda pair: -pair[1][1]
+            ):
+                is_sure = bool(answer) and confidence >= self.confidence
+                meter.record_verdict(task.prompt, answer, "" if is_sure else UNSURE)
+                if is_sure:
+                    labelled = _add_answer(skill, task, answer)
+                    queues.setdefault((skill.name, labelled.difficulty), []).append(labelled)
+        chosen = [task for task in chain(*zip_longest(*queues.values())) if task][: self.wanted]
+        return [chosen[index] for index in rng.permutation(len(chosen))], []
+
+
+def score_labels(gradient: PolicyGradient, tasks: Sequence[Task], labels: Sequence[str]) -> torch.Tensor:
+    """Return each label's log-probability [N, L], up to the token that tells it from the other labels."""
+    base, forward = gradient.policy.base, gradient.policy.forward(train=False)
+    prompts = [gradient.settings.form.prompt(base, task) for task in tasks]
+    targets = [format_target(base.tokenizer, prompts[0], label) for label in labels]
+    ids = encoded(
+        base.tokenizer, [(prompts[0], target) for target in targets], base.device
+    ).completion_ids.tolist()
+    lengths = [
+        1 + max((len(commonprefix([own, other])) for other in ids if other is not own), default=0)
+        for own in ids
+    ]
+    mask_LT = torch.arange(len(ids[0]), device=base.device) < torch.tensor(
+        lengths, device=base.device
+    ).unsqueeze(1)
+    size, scores = max(1, _PAIRS_PER_PASS // len(labels)), []
+    for start in range(0, len(prompts), size):
+        batch = prompts[start : start + size]
+        rows = encoded(
+            base.tokenizer, [(prompt, target) for prompt in batch for target in targets], base.device
+        )
+        rows.completion_mask.mul_(mask_LT.repeat(len(batch), 1))
+        with torch.no_grad():
+            scores += [part.logprobs(forward).sum(dim=1) for part in rows[:].split(forward, "score")]
+    return torch.cat(scores).view(len(tasks), len(labels)).cpu()
+
+
+def choose_labels(scores_NL: torch.Tensor, labels: Sequence[str], balance: float) -> list[tuple[str, float]]:
+    """Return each row's label and its probability, after shifts of at most `balance` towards equal use."""
+    logits_NL, shift_L = scores_NL.log_softmax(dim=1) / _VOTE_TEMPERATURE, torch.zeros(len(labels))
+    for _ in range(_SINKHORN_STEPS):
+        shares_L = (logits_NL + shift_L).softmax(dim=1).mean(dim=0)
+        shift_L = (shift_L - (len(labels) * shares_L).log()).clamp(-balance, balance)
+    confidence_N, label_N = (logits_NL + shift_L).softmax(dim=1).max(dim=1)
+    return [
+        (labels[label], value) for label, value in zip(label_N.tolist(), confidence_N.tolist(), strict=True)
+    ]
+
+
+def _vote_by_samples(
+    gradient: PolicyGradient, skill: PromptAnswer, tasks: Sequence[Task], seed: int
+) -> list[tuple[str, float]]:
+    """Return each row's most frequent finished answer, and the share of the samples that the metric equates with it."""
+    samples, limit = gradient.settings.samples, gradient.settings.max_new_tokens
+    rollout = gradient.answers(tasks, samples, seed)
+    lengths = rollout.completion_mask.sum(dim=1).tolist()
+    votes = []
+    for index, task in enumerate(tasks):
+        group = range(index * samples, (index + 1) * samples)
+        texts = [rollout.texts[row].strip() for row in group if lengths[row] < limit]
+        answer = Counter(texts).most_common(1)[0][0] if texts else ""
+        voted = _add_answer(skill, task, answer)
+        votes.append((answer, sum(skill.verify(voted, text) for text in texts) / samples if answer else 0.0))
+    return votes
+
+
+def _add_answer(skill: PromptAnswer, task: Task, answer: str) -> Task:
+    assert task.example is not None
+    level = skill.labels.index(answer) + 1 if skill.labels else 1
+    return Task(skill.name, task.prompt, answer, level, "proposed", replace(task.example, answers=(answer,)))

@@ -1,0 +1,88 @@
+"""Recognition of SQLite files, and a consistent copy of one whose latest changes are in a journal."""
+
+from __future__ import annotations
+
+import atexit
+import os
+import shutil
+import sqlite3
+import tempfile
+from contextlib import closing
+from pathlib import Path
+
+from symphony_fl.data.errors import DataError
+from symphony_fl.learning.skills.datasets.row_sets import Stamp, read_stamp
+
+MAX_COPY_BYTES = 2 * 2**30
+SUFFIXES = (".sqlite", ".sqlite3", ".db", ".db3")
+_MAGIC = b"SQLite format 3\0"
+_JOURNALS = ("-wal", "-journal")
+
+
+def is_database(source: str) -> bool:
+    """Return whether a path names an SQLite file, by its suffix or its first bytes."""
+    path = Path(source).expanduser()
+    return not os.path.isdir(path) and (path.suffix.lower() in SUFFIXES or _read_magic(path) == _MAGIC)
+
+
+def stamp_database(path: Path) -> Stamp:
+    """Return the time and size of a database and of its journals."""
+    return tuple(pair for file in (path, *_list_journals(path)) for pair in read_stamp(str(file)))
+
+
+def prepare_file(path: Path) -> Path:
+    """Return a file with all committed rows of a database: the file itself, or else a temporary copy.
+
+    The sandbox cannot take locks, so it would miss the rows that are still in a write-ahead log.
+
+    Raises
+    ------
+    DataError
+        The file is missing, is not an SQLite database, or needs a copy and is too large for one.
+    """
+    if not path.is_file():
+        raise DataError(f"{path}: no such file; name an SQLite database")
+    if _read_magic(path) != _MAGIC:
+        raise DataError(
+            f"{path}: not an SQLite database, or empty, encrypted or unreadable; "
+            "load an SQL dump with: sqlite3 new.sqlite < dump.sql"
+        )
+    if not _list_journals(path):
+        return path
+    fix = f"close the program that uses it, or copy it with: sqlite3 {path.name} '.backup copy.sqlite'"
+    if path.stat().st_size > MAX_COPY_BYTES:
+        raise DataError(f"{path}: is in use, and larger than {MAX_COPY_BYTES >> 30} GB; {fix}")
+    copy = Path(tempfile.mkdtemp(prefix="symphony-database-")) / path.name
+    atexit.register(remove_copy, copy, os.getpid())
+    try:
+        with (
+            closing(sqlite3.connect(f"{path.resolve().as_uri()}?mode=ro", uri=True)) as source,
+            closing(sqlite3.connect(copy)) as target,
+        ):
+            source.execute("BEGIN")  # fails at a writer's lock, for which `backup` would wait forever
+            source.execute("SELECT count(*) FROM sqlite_master")
+            source.backup(target)
+    except sqlite3.Error as error:
+        raise DataError(f"{path}: {error}; {fix}") from None
+    return copy
+
+
+def remove_copy(copy: Path, owner: int | None = None) -> None:
+    """Delete a copy that `prepare_file` made, unless this process is a fork of `owner`."""
+    if owner in (None, os.getpid()):
+        shutil.rmtree(copy.parent, ignore_errors=True)
+
+
+def _list_journals(path: Path) -> list[Path]:
+    journals = [Path(f"{path.resolve()}{suffix}") for suffix in _JOURNALS]
+    return [journal for journal in journals if _read_magic(journal).strip(b"\0")]
+
+
+def _read_magic(path: Path) -> bytes:
+    if not os.path.isfile(path):  # reading a pipe would consume it
+        return b""
+    try:
+        with path.open("rb") as file:
+            return file.read(len(_MAGIC))
+    except OSError:
+        return b""

@@ -1,0 +1,135 @@
+"""Generation of checked queries and their questions from an agent's tables. SQLite decides if a query is usable."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import lru_cache
+
+import numpy as np
+
+from symphony_fl.data.errors import DataError
+from symphony_fl.data.partitions import partition_rows
+from symphony_fl.learning.executors.sql import same_result
+from symphony_fl.learning.executors.sql_guard import SqlError, SqlLimits
+from symphony_fl.learning.skills.base import is_reserved
+from symphony_fl.learning.skills.databases.linking import describe_tables
+from symphony_fl.learning.skills.databases.phrases import Phraser
+from symphony_fl.learning.skills.databases.queries import Query
+from symphony_fl.learning.skills.databases.schema import MAX_ROWS, Schema
+from symphony_fl.learning.skills.databases.shapes import SHAPES, NoQuery, QueryBuilder, choose
+from symphony_fl.learning.skills.datasets.row_sets import Partition
+
+MAX_QUERY_CHARS = 240
+_DRAWS = 2000  # of a query before its shape counts as impossible; most fail before they are run
+_RUNS = 60  # of the drawn queries
+_PROBE_DRAWS = 200  # within which an agent's tables must give a query of a shape
+_LIMITS = SqlLimits(seconds=5.0)
+
+
+@dataclass(frozen=True)
+class Draft:
+    """A checked query and a question that asks for it."""
+
+    schema: Schema
+    shape: str
+    query: Query
+    question: str
+
+    def to_row(self) -> dict[str, str]:
+        """Return the draft in the form of an owner's question."""
+        scope = self.schema.groups[self.query.table]
+        if len(self.schema.tables) <= 8:  # a question about a small database is asked without naming tables
+            scope = ()
+        anchor = self.schema.tables[self.query.table].columns[:1]
+        return {
+            "tables": describe_tables(self.schema, self.question, scope, [*anchor, *self.query.columns]),
+            "question": self.question,
+            "sql": self.query.to_sql(),
+            "result": "[]",
+            "database": str(self.schema.source),
+            "shape": self.shape,
+        }
+
+
+@dataclass(frozen=True)
+class Generator:
+    """Queries of some shapes about some tables of a database."""
+
+    schema: Schema
+    tables: tuple[str, ...]
+    shapes: tuple[str, ...]
+
+    def draw(self, rng: np.random.Generator, shape: str) -> Draft:
+        """Return a query that is not reserved for evaluation. Raises DataError if there is none."""
+        if (draft := self.find(rng, shape, _is_trainable)) is None:
+            raise DataError(
+                f"found no query of the shape {shape!r}; list the other shapes in tasks.rows.shapes"
+            )
+        return draft
+
+    def find(
+        self, rng: np.random.Generator, shape: str, accepts: Callable[[str], bool], draws: int = _DRAWS
+    ) -> Draft | None:
+        """Return a query whose SQL is accepted and whose result is informative, or None."""
+        runs = 0
+        for _ in range(draws):
+            try:
+                query = SHAPES[shape](
+                    QueryBuilder(self.schema, self.schema.tables[choose(rng, self.tables)], rng)
+                )
+            except NoQuery:
+                continue
+            if len(sql := query.to_sql()) > MAX_QUERY_CHARS or not accepts(sql):
+                continue
+            if self._is_informative(query):
+                return Draft(self.schema, shape, query, Phraser(self.schema, query, rng).write())
+            if (runs := runs + 1) == _RUNS:
+                break
+        return None
+
+    def _is_informative(self, query: Query) -> bool:
+        """Return whether the result is small, not empty, and independent of the order in which rows are stored."""
+        sql = query.to_sql()
+        try:
+            with self.schema.open() as database:
+                rows = database.query(sql, _LIMITS)
+                if query.direction and not same_result(
+                    rows, database.query_reversed(sql, _LIMITS), ordered=True
+                ):
+                    return False
+        except SqlError:
+            return False
+        return any(cell is not None for row in rows for cell in row) and rows != [(0,)]
+
+
+@lru_cache(maxsize=256)
+def divide_database(schema: Schema, shapes: tuple[str, ...], partition: Partition) -> list[Generator]:
+    """Return a generator per agent, or a single one for all, with the shapes that its tables allow.
+
+    A partition by `table` keeps linked tables together. Raises DataError.
+    """
+    tables = tuple(name for name, table in schema.tables.items() if 0 < table.size <= MAX_ROWS)
+    if partition.method != "column":
+        return [_build_generator(schema, tables, shapes)]
+    if partition.column == "table":
+        groups = partition_rows([schema.groups[name][0] for name in tables], partition.agents, "column")
+        return [_build_generator(schema, tuple(tables[index] for index in group), shapes) for group in groups]
+    shapes = _build_generator(schema, tables, shapes).shapes
+    if len(shapes) < partition.agents:
+        raise DataError(f"has queries of {len(shapes)} shapes, too few for {partition.agents} agents")
+    return [Generator(schema, tables, shapes[agent :: partition.agents]) for agent in range(partition.agents)]
+
+
+def _build_generator(schema: Schema, tables: tuple[str, ...], shapes: tuple[str, ...]) -> Generator:
+    probe = Generator(schema, tables, shapes)
+    possible = [
+        shape for shape in shapes if probe.find(np.random.default_rng(0), shape, _is_trainable, _PROBE_DRAWS)
+    ]
+    if not possible:
+        raise DataError(f"has no table with rows that allow queries of the shapes {', '.join(shapes)}")
+    return Generator(schema, tables, tuple(possible))
+
+
+def _is_trainable(sql: str) -> bool:
+    return not is_reserved(sql)

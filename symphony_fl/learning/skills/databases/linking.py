@@ -1,0 +1,189 @@
+"""Schema linking: the tables, columns and cell values that a question's prompt shows. No model takes part.
+
+    customers(id, name, city = 'São Paulo'); orders(id, customer_id, total); orders.customer_id = customers.id
+
+A cell whose words occur in the question follows its column in the database's own spelling, as in Lin et al., "Bridging
+Textual and Tabular Data for Cross-Domain Text-to-SQL Semantic Parsing", arXiv 2012.12627. A schema beyond
+`MAX_COLUMNS` is cut to the tables and columns that the question names, and to the keys that join them.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Sequence
+from contextlib import suppress
+from functools import lru_cache
+from itertools import pairwise
+
+import networkx as nx
+
+from symphony_fl.learning.executors.sql_functions import Cell
+from symphony_fl.learning.executors.sql_guard import SqlError
+from symphony_fl.learning.skills.databases.names import (
+    make_singular,
+    quote_cell,
+    quote_name,
+    spell_cell,
+    spell_name,
+    split_words,
+)
+from symphony_fl.learning.skills.databases.schema import (
+    MAX_VALUE_CHARS,
+    READ_LIMITS,
+    Column,
+    Schema,
+    Table,
+    is_nameable,
+)
+
+MAX_COLUMNS = 24  # in a prompt
+MAX_VALUES = 8  # in a prompt
+MAX_TABLES = 3  # that are chosen for a prompt by the question's words
+INDEXED_ROWS = 200_000  # leading rows of a table whose values are recognized in a question
+INDEXED_VALUES = 20_000  # per column
+MAX_QUESTION_WORDS = 200  # that are searched for values
+_MAX_VALUE_WORDS = 16
+_MAX_COLUMNS_PER_VALUE = 3  # beyond that, only the columns that the question names show the value
+_FUNCTION_WORDS = frozenset(
+    "a all an and any are as at by did do does for from had has have how i in is it list many me name no not of on "
+    "or s show than that the there to total was were what when where which who with".split()
+)
+
+Words = tuple[str, ...]
+
+
+def find_values(schema: Schema, tables: Iterable[Table], question: str) -> dict[Column, list[Cell]]:
+    """Return the cells that a question names, by column. A match inside a longer one does not count."""
+    words = split_words(question)[:MAX_QUESTION_WORDS]
+    stems, indexes = _stem_words(words), [_index_values(schema, table.name) for table in tables]
+    spans = {
+        (start, end): matches
+        for start in range(len(words))
+        for end in range(start + 1, min(len(words), start + _MAX_VALUE_WORDS) + 1)
+        if (matches := [match for index in indexes for match in index.get(words[start:end], ())])
+    }
+    values: dict[Column, list[Cell]] = defaultdict(list)
+    for (start, end), matches in spans.items():
+        if any(first <= start and end <= last and last - first > end - start for first, last in spans):
+            continue
+        is_common = end - start == 1 and words[start] in _FUNCTION_WORDS
+        needs_name = is_common or len(matches) > _MAX_COLUMNS_PER_VALUE
+        for column, cell in matches:
+            is_named = _score_name(column.name, stems) >= 1
+            if cell not in values.get(column, ()) and (is_named or not (needs_name or column.kind == "key")):
+                values[column].append(cell)
+    return dict(values)
+
+
+def describe_tables(
+    schema: Schema, question: str, scope: Sequence[str] = (), required: Collection[Column] = ()
+) -> str:
+    """Return the schema of a question's prompt.
+
+    Parameters
+    ----------
+    scope : the tables to choose from; by default all.
+    required : columns that must be shown, because a target query uses them.
+    """
+    tables = [schema.tables[name] for name in scope or schema.tables]
+    stems = _stem_words(split_words(question))
+    if sum(len(table.columns) for table in tables) > MAX_COLUMNS:
+        tables = _choose_tables(schema, tables, question, stems, required)
+    values = find_values(schema, tables, question)
+    names = {table.name for table in tables}
+    links = [link for link in schema.links if {link.child, link.parent} <= names]
+    keys = {(link.child, name) for link in links for name in link.columns}
+    keys |= {(link.parent, name) for link in links for name in link.targets}
+
+    def rank(column: Column) -> tuple[bool, float, int]:
+        is_needed = column in required or (column.table, column.name) in keys
+        score = _score_name(column.name, stems) + (column in values)
+        return not is_needed, -score, schema.tables[column.table].columns.index(column)
+
+    shown = set(sorted((column for table in tables for column in table.columns), key=rank)[:MAX_COLUMNS])
+
+    parts = [
+        f"{quote_name(table.name)}({', '.join(quote_name(column.name) for column in table.columns if column in shown)})"
+        for table in tables
+    ]
+    matches = [
+        f"{f'{quote_name(column.table)}.' * (len(tables) > 1)}{quote_name(column.name)} = {quote_cell(cell)}"
+        for column, cells in values.items()
+        if column in shown
+        for cell in cells[:2]
+    ]
+    listed = "; ".join([*parts, *(link.to_sql() for link in links)])
+    return f"{listed}\nValues: {', '.join(matches[:MAX_VALUES])}" if matches else listed
+
+
+def _choose_tables(
+    schema: Schema,
+    tables: Sequence[Table],
+    question: str,
+    stems: frozenset[str],
+    required: Collection[Column],
+) -> list[Table]:
+    """Choose tables until none explains further words of the question, and add those that join them."""
+    evidence = {table.name: _weigh_words(schema, table, question, stems) for table in tables}
+    chosen = list(dict.fromkeys(column.table for column in required))
+    while len(chosen) < MAX_TABLES:
+        gains = {
+            name: sum(
+                max(0.0, weight - max((evidence[other].get(word, 0.0) for other in chosen), default=0.0))
+                for word, weight in weights.items()
+            )
+            for name, weights in evidence.items()
+            if name not in chosen and (not chosen or name in schema.groups[chosen[0]])
+        }
+        best = max(gains, key=gains.__getitem__, default="")
+        if not best or (chosen and gains[best] < 0.5):
+            break
+        chosen.append(best)
+    joined = {name for pair in pairwise(chosen) for name in nx.shortest_path(schema.graph, *pair)}
+    return [table for table in schema.tables.values() if table.name in {*chosen, *joined}]
+
+
+def _weigh_words(schema: Schema, table: Table, question: str, stems: frozenset[str]) -> dict[str, float]:
+    """Return how strongly each word of the question points to a table: by its name, a column's name, or a cell."""
+    weights: dict[str, float] = defaultdict(float)
+    texts = [(spell_name(table.name), 2 * _score_name(table.name, stems))]
+    texts += [(spell_name(column.name), _score_name(column.name, stems)) for column in table.columns]
+    for cells in find_values(schema, [table], question).values():
+        texts += [(cell, 1.0) for cell in cells if isinstance(cell, str)]
+    for text, weight in texts:
+        for word in sorted(_stem_words(split_words(text)) & stems - _FUNCTION_WORDS):
+            weights[word] = max(weights[word], weight)
+    return weights
+
+
+def _stem_words(words: Words) -> frozenset[str]:
+    return frozenset(map(make_singular, words))
+
+
+def _score_name(name: str, stems: frozenset[str]) -> float:
+    """Return the share of a name's words that the question has."""
+    words = _stem_words(split_words(spell_name(name)))
+    return len(words & stems) / len(words) if words else 0.0
+
+
+@lru_cache(maxsize=8192)
+def _index_values(schema: Schema, name: str) -> dict[Words, list[tuple[Column, Cell]]]:
+    """Return a table's cells by their words, with one spelling per column."""
+    index: dict[Words, list[tuple[Column, Cell]]] = defaultdict(list)
+    table = schema.tables[name]
+    for column in table.columns:
+        cells = list(column.cells)
+        if table.size > len(cells) and column.kind == "text":
+            cells += _read_distinct(schema, column)
+        spellings = {split_words(spell_cell(cell)): cell for cell in reversed(cells) if is_nameable(cell)}
+        for words, cell in spellings.items():
+            index[words].append((column, cell))
+    return dict(index)
+
+
+def _read_distinct(schema: Schema, column: Column) -> list[Cell]:
+    leading = f"SELECT {quote_name(column.name)} AS cell FROM {quote_name(column.table)} LIMIT {INDEXED_ROWS}"
+    query = f"SELECT DISTINCT cell FROM ({leading}) WHERE length(cell) <= {MAX_VALUE_CHARS} LIMIT {INDEXED_VALUES}"
+    with schema.open() as database, suppress(SqlError):  # a cell beyond the sandbox's limit
+        return [cell for (cell,) in database.query(query, READ_LIMITS)]
+    return []

@@ -1,0 +1,188 @@
+"""An owner's questions about databases, each with its SQL or its result.
+
+{"question": "How many orders came from Lyon?", "sql": "SELECT count(*) FROM orders WHERE city = 'Lyon'"}
+{"question": "Who lives in Lyon?", "result": [["Ada"], ["Ben"]], "table": "customers", "database": "shop.sqlite"}
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import lru_cache
+from pathlib import Path
+from typing import Any
+
+from symphony_fl.data.errors import DataError, RowError
+from symphony_fl.data.examples import load_examples
+from symphony_fl.data.names import find_column, list_names, select_names
+from symphony_fl.data.tables import Table, read_table
+from symphony_fl.data.values import to_text
+from symphony_fl.learning.executors.sql import parse
+from symphony_fl.learning.executors.sql_guard import SqlError
+from symphony_fl.learning.skills.databases.files import is_database
+from symphony_fl.learning.skills.databases.linking import describe_tables
+from symphony_fl.learning.skills.databases.schema import Schema, load_schema
+from symphony_fl.learning.skills.databases.scoring import run_expected
+from symphony_fl.learning.skills.datasets.row_sets import RowSet, RowSource, Stamp, read_stamp
+
+MAX_QUESTION_CHARS = 2000
+_NAMES = {
+    "question": ("question", "prompt", "text", "input", "instruction", "utterance"),
+    "sql": ("sql", "query", "sql_query", "gold_sql"),
+    "result": ("result", "results", "rows", "answer", "answers"),
+    "table": ("table", "tables", "table_name"),
+    "database": ("database", "db", "db_path"),
+}
+_IS_QUERY = re.compile(r"\s*(SELECT\s.+\bFROM\s|WITH\s.+\bSELECT\s)", re.IGNORECASE | re.DOTALL)
+
+
+def build_row_set(rows: Table, template: str, *, deduplicate: bool) -> RowSet:
+    """Return rows with the columns `tables`, `question`, `sql`, `result` and `database` as examples."""
+    examples = load_examples(
+        rows,
+        answer="sql",
+        template=template,
+        require_answer=False,
+        deduplicate=deduplicate,
+        compare_labels=False,
+        use_layout=False,
+    )
+    examples.unused_columns = []
+    return RowSet(examples)
+
+
+def load_questions(source: RowSource, databases: Sequence[str]) -> RowSet:
+    """Read questions about one of `databases`, or about the database that a row names. Raises DataError."""
+    if is_database(source.path):
+        raise DataError(
+            f"{source.path}: is a database; name a table of questions with their SQL or their results"
+        )
+    schemas = tuple(map(load_schema, databases))
+    return _read_questions(source, read_stamp(source.path), schemas)
+
+
+@lru_cache(maxsize=16)
+def _read_questions(source: RowSource, _: Stamp, schemas: tuple[Schema, ...]) -> RowSet:
+    table = read_table(source.path, split=source.split, config=source.config)
+    columns = _choose_columns(table, source)
+    folder = Path(source.path).expanduser().parent
+
+    def convert(row: dict[str, Any]) -> dict[str, Any]:
+        return _convert_row({part: row.get(name) for part, name in columns.items()}, schemas, folder)
+
+    converted = table.map_rows(convert)
+    if unused := [name for name in table.column_names if name not in columns.values()]:
+        converted.notes.append(f"Unused columns: {list_names(unused)}")
+    return build_row_set(converted, source.template, deduplicate=source.deduplicate)
+
+
+def _choose_columns(table: Table, source: RowSource) -> dict[str, str]:
+    names = table.column_names
+    if not names:
+        raise DataError(f"{table.source}: no usable rows; it is empty or has only a header")
+    columns = {
+        part: matches[0]
+        for part, wanted in _NAMES.items()
+        if (matches := [name for one in wanted for name in select_names(names, one)])
+    }
+    try:
+        if source.prompt:
+            columns["question"] = find_column(names, source.prompt, "prompt")
+        if source.answer:
+            columns.pop("sql", None)
+            columns["result"] = find_column(names, source.answer, "answer")
+    except DataError as error:
+        raise DataError(f"{table.source}: {error}") from None
+    if "question" not in columns or not columns.keys() & {"sql", "result"}:
+        raise DataError(
+            f"{table.source}: needs a column 'question', and a column 'sql' or 'result'; the columns are "
+            f"{list_names(names)}. Rename them, or name them with --prompt and --answer"
+        )
+    return columns
+
+
+def _convert_row(row: dict[str, Any], schemas: Sequence[Schema], folder: Path) -> dict[str, Any]:
+    question, sql, result = (
+        " ".join(_read_text(row, "question").split()),
+        _read_text(row, "sql"),
+        row.get("result"),
+    )
+    if not 0 < len(question) <= MAX_QUESTION_CHARS:
+        raise RowError(f"the question must have 1 to {MAX_QUESTION_CHARS:,} characters")
+    if not sql and isinstance(result, str) and _IS_QUERY.match(result):
+        sql = result.strip()
+    sql, rows = sql.rstrip("; \t\r\n"), [] if sql else _read_result(result)
+    if name := _read_text(row, "database"):
+        try:
+            schemas = [load_schema(folder / Path(name).expanduser())]
+        except DataError as error:
+            raise RowError(str(error)) from None
+    schema, scope = _choose_database(schemas, _read_tables(row.get("table"), schemas), sql)
+    return {
+        "tables": describe_tables(schema, question, scope),
+        "question": question,
+        "sql": _join_lines(sql),
+        "result": json.dumps(rows),
+        "database": str(schema.source),
+    }
+
+
+def _read_text(row: dict[str, Any], part: str) -> str:
+    return "" if row.get(part) is None else to_text(row[part]).strip()
+
+
+def _join_lines(sql: str) -> str:
+    """Return a query on one line, as the solver writes it."""
+    return str(parse(sql).sql("sqlite", comments=False)) if "\n" in sql else sql
+
+
+def _read_tables(value: Any, schemas: Sequence[Schema]) -> list[str]:
+    text = "" if value is None or isinstance(value, list) else to_text(value).strip()
+    if text and any(schema.find_table(text) for schema in schemas):
+        return [text]
+    names = value if isinstance(value, list) else text.split(",")
+    return [name for one in names if (name := to_text(one).strip())]
+
+
+def _read_result(value: Any) -> list[list[Any]]:
+    """Return the rows of a list of rows, a list of cells or one cell; each may be written as JSON."""
+    if isinstance(value, str) and value.lstrip().startswith("["):
+        with suppress(ValueError, RecursionError):
+            value = json.loads(value)
+    if value in (None, "", []):
+        raise RowError(
+            "no SQL and no result; for an empty result give the SQL, since many queries return no rows"
+        )
+    rows = value if isinstance(value, list) else [value.strip() if isinstance(value, str) else value]
+    rows = [
+        list(row.values()) if isinstance(row, dict) else row if isinstance(row, list) else [row]
+        for row in rows
+    ]
+    if any(isinstance(cell, list | dict) for row in rows for cell in row):
+        raise RowError("the result must be a value, a list of values or a list of rows")
+    return [[cell if isinstance(cell, int | float | None) else to_text(cell) for cell in row] for row in rows]
+
+
+def _choose_database(schemas: Sequence[Schema], names: Sequence[str], sql: str) -> tuple[Schema, list[str]]:
+    """Return the first database that has the named tables and runs the query, and its spelling of the names."""
+    having = [schema for schema in schemas if all(map(schema.find_table, names))]
+    if not having:
+        raise RowError(
+            f"no database has the table {list_names(names)}; correct it, or add a column 'database'"
+        )
+    if len(having) > 1 and not sql:
+        raise RowError("could be about several databases; add a column 'database' with the file's path")
+    problem = ""
+    for schema in having:
+        try:
+            if sql:
+                parse(sql)
+                run_expected(schema, sql)
+        except SqlError as error:
+            problem = problem or error.detail
+            if error.reason != "time":  # a busy machine must load the same questions
+                continue
+        return schema, [table.name for table in map(schema.find_table, names) if table]
+    raise RowError(f"its SQL fails: {problem}")

@@ -1,0 +1,35 @@
+"""A model's query with the rows that it returns, as text for a person."""
+
+from __future__ import annotations
+
+from symphony_fl.errors import printable
+from symphony_fl.learning.executors.sql_functions import Cell
+from symphony_fl.learning.executors.sql_guard import SqlError
+from symphony_fl.learning.skills.databases.schema import Schema
+from symphony_fl.learning.skills.databases.scoring import LIMITS
+from symphony_fl.learning.skills.sql.text2sql import extract_query
+
+SHOWN_ROWS = 20
+MAX_CELL_CHARS, MAX_ROW_CHARS = 60, 150
+
+
+def describe_result(schema: Schema, completion: str) -> str:
+    """Run a completion's query in the sandbox, and return its first rows, or the reason why it failed."""
+    try:
+        with schema.open() as database:
+            rows = database.query(extract_query(completion), LIMITS)
+    except SqlError as error:
+        return f"(the query failed: {printable(error.detail)})"
+    lines = [printable(" | ".join(map(_format_cell, row)), MAX_ROW_CHARS) for row in rows[:SHOWN_ROWS]]
+    shown = f"first {SHOWN_ROWS} of " if len(rows) > SHOWN_ROWS else ""
+    return "\n".join([*lines, f"({shown}{len(rows):,} row{'' if len(rows) == 1 else 's'})"])
+
+
+def _format_cell(cell: Cell) -> str:
+    if isinstance(cell, bytes):
+        return f"<{len(cell):,} bytes>"
+    return (
+        "NULL"
+        if cell is None
+        else printable(f"{cell:.10g}" if isinstance(cell, float) else str(cell), MAX_CELL_CHARS)
+    )

@@ -1,0 +1,142 @@
+"""The defaults of `symphony train`, by the kind of data and the user's other choices."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from symphony_fl.build.validation_checks import STOPPABLE_STRATEGIES
+from symphony_fl.config.learning import GRPOOptions
+from symphony_fl.config.options import Recipe
+from symphony_fl.training.length import MIN_ROUNDS
+
+AGENTS = 4
+ROUNDS = MIN_ROUNDS
+DOCUMENT_ROUNDS = 5
+HELD_OUT = 200
+VALIDATION_ROWS = 64
+PATIENCE = 3
+STORED_COMPLETIONS = 20
+SHORT_ANSWER_TOKENS = 32
+THINKING_TOKENS = 512
+STRUCTURED_METRICS = ("json", "tool_calls", "set")
+_PROMPT_SELECTORS = {"curriculum", "selfplay", "reward", "memory"}  # recipe sections
+
+
+def build_defaults(model: str, agents: int | None, rows: dict[str, Any]) -> dict[str, Any]:
+    """Return the recipe's values before the data is read. `rows` are the user's options of `tasks.rows`."""
+    folder = Path(model).expanduser()
+    documents = str(rows.get("documents")).lower() == "true"  # an override is still text
+    return {
+        "name": rows["name"],
+        "agents": (len(rows.get("files", ())) or AGENTS) if agents is None else agents,
+        "rounds": DOCUMENT_ROUNDS if documents else ROUNDS,
+        "model": {"name": str(folder.resolve()) if folder.is_dir() else model, "device": "auto"},
+        "tasks": {"skills": [rows["name"]], "rows": [rows]},
+        "memory": {"name": "episodic"},
+        "curriculum": {"name": "learnability"},
+        "reward": {"name": "shared", "use": "curriculum", "weight": 0.3},
+        "topology": "full",
+        "exchange": {
+            "rule": {"name": "epidemic", "decay": 0.5, "eta": 0.0},
+            "selection": {"name": "topk", "density": 0.05},
+            "codec": "sign",
+        },
+    }
+
+
+def _has_targets(rows: Mapping[str, Any]) -> bool:
+    return rows["metric"] == "sql" or (not rows.get("rewards") and rows["metric"] not in ("python", "reward"))
+
+
+def choose_learner(
+    draft: Recipe, rows: Mapping[str, Any], uneven: bool, keys: set[str], has_reasoning: bool
+) -> dict[str, Any]:
+    """Size a step by the length of the answers. `uneven`: the agents' label frequencies may differ."""
+    explores = draft.tasks.thinking and not has_reasoning  # no target shows how to reason
+    tokens = rows["max_new_tokens"] + THINKING_TOKENS * explores
+    short = tokens <= SHORT_ANSWER_TOKENS
+    learner = {
+        "name": draft.learner.name,
+        "steps": 3,
+        "prompts": 8 if short else 2,
+        "samples": 4,
+        "learning_rate": 2e-4,
+        "beta1": 0.5,  # with more, an agent's momentum outlives the shared state it was computed at
+        "max_new_tokens": tokens,
+    }
+    if not isinstance(draft.learner, GRPOOptions) or explores or not _has_targets(rows):
+        return learner
+    if "learner.supervised" in keys and not draft.learner.supervised:
+        return learner
+    learner |= {
+        "prompts": 2,
+        "supervised": 8 if short else 4,
+        "schedule": "constant" if draft.open_ended else "linear",
+    }
+    rate = 4e-3 if draft.aggregates else 1e-3  # a sum moves about as far as FedAvg, whose tuned rate is 5e-3
+    if rows["metric"] == "sql":
+        return learner | {"learning_rate": rate, "steps": 2, "supervised": 6}
+    if rows.get("labels"):
+        return learner | {"learning_rate": rate, "adjust_logits": uneven}
+    if rows["metric"] in STRUCTURED_METRICS and not has_reasoning:  # a schema is learned from its targets
+        return learner | {"learning_rate": rate, "prompts": 1, "supervised": 8}
+    return learner
+
+
+def _choose_validation(draft: Recipe, keys: set[str]) -> dict[str, int]:
+    """Return the validation defaults. A run that serves requests or learns from feedback outlasts a plateau."""
+    rows = draft.tasks.validation if "tasks.validation" in keys else VALIDATION_ROWS
+    serves = draft.requests or draft.feedback.name != "none"
+    stops = rows and draft.strategy.name in STOPPABLE_STRATEGIES and not serves
+    return {"validation": rows, "patience": PATIENCE if stops else 0}
+
+
+def adapt_defaults(
+    values: dict[str, Any], draft: Recipe, keys: set[str], *, on_devices: bool, votes: bool
+) -> None:
+    """Set the defaults that depend on the user's choices, and drop those that the choices rule out.
+
+    `votes`: the data has enough rows without answers to gain from them.
+    """
+    rows = values["tasks"]["rows"][0]
+    if not rows.get("test"):
+        values["tasks"]["held_out"] = HELD_OUT
+    values["tracking"] = {"completions": STORED_COMPLETIONS}
+    chosen = {key.partition(".")[0] for key in keys}
+    is_supervised = bool(values["learner"].get("supervised") or getattr(draft.learner, "supervised", 0))
+    if not rows.get("documents") and draft.strategy.name != "centralized":
+        if rows["metric"] != "sql" or rows.get("questions") or on_devices:
+            values["tasks"] |= _choose_validation(draft, keys)
+        if rows["metric"] != "sql" and (is_supervised or not chosen & _PROMPT_SELECTORS):
+            values["tasks"]["order"] = draft.tasks.order if "tasks.order" in keys else "shuffled"
+    draws_prompts = is_supervised or values["tasks"].get("order") != "shuffled"
+    adapts = draws_prompts and draft.memory.name != "none" and draft.curriculum.name == "learnability"
+    own_loop = adapts and isinstance(draft.learner, GRPOOptions)
+    usable = dict.fromkeys(draft.strategy.unread, False) | {
+        "curriculum": adapts,
+        "reward": own_loop and draft.gossips,
+    }
+    for section, is_usable in usable.items():
+        if not is_usable and section not in chosen:
+            values.pop(section, None)
+    if "selfplay" not in draft.strategy.unread and isinstance(draft.learner, GRPOOptions):
+        values["selfplay"] = _choose_selfplay(draft, rows, keys, votes)
+    if rows.get("documents"):
+        _adapt_document_defaults(values, draft)
+
+
+def _choose_selfplay(draft: Recipe, rows: Mapping[str, Any], keys: set[str], votes: bool) -> dict[str, Any]:
+    """Return the user's self-play, or else the kind with a measured gain on such data (docs/self-play.md)."""
+    name = "queries" if rows["metric"] == "sql" else "votes" if votes or rows.get("unlabelled") else "none"
+    name = draft.selfplay.name if keys & {"selfplay", "selfplay.name"} else name
+    return {"name": name} | {"cells": {"bootstrap": 0}, "votes": {"warmup": 0}}.get(name, {})
+
+
+def _adapt_document_defaults(values: dict[str, Any], draft: Recipe) -> None:
+    """Set the learner's defaults for documents, whose prompts are long and whose proposer needs a low temperature."""
+    is_warm = draft.selfplay.name == "grounded"  # large steps would undo the warm start
+    values["learner"] |= {"temperature": 0.7, "learning_rate": 1.5e-4 if is_warm else 4e-4}
+    if values["learner"].get("supervised"):
+        values["learner"] |= {"prompts": 1, "supervised": 4}

@@ -1,0 +1,83 @@
+"""The lines in which `symphony train` reports its plan."""
+
+from __future__ import annotations
+
+import textwrap
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from symphony_fl.build.components import list_validation_tasks
+from symphony_fl.build.learners import task_form
+from symphony_fl.config.options import Recipe
+from symphony_fl.launch.progress import counted
+from symphony_fl.learning.skills import Task
+
+if TYPE_CHECKING:
+    from symphony_fl.learning.model.text_model import TextModel
+    from symphony_fl.training.inference import DataProfile
+
+_SELFPLAY = {
+    "none": "off",
+    "queries": "on: queries are sampled from the tables",
+    "votes": "on: confident votes label the rows without answers",
+    "prompts": "on: the base model writes further prompts",
+}
+
+
+def describe_plan(
+    recipe: Recipe, profile: DataProfile | None, model: TextModel, example: Task, length: Sequence[str]
+) -> list[str]:
+    """Describe the data and the settings, and show one rendered example."""
+    from symphony_fl.learning.prompts.targets import format_target  # loads torch
+    from symphony_fl.training.inference import describe_data
+
+    rows, learner = recipe.tasks.rows[0], recipe.learner
+    if rows.is_database:
+        lines = []  # the checks before training describe it
+    elif profile is None:
+        lines = [f"{'documents':<10} passages of up to {rows.passage_words} words, or one sentence"]
+    else:
+        lines = describe_data(profile, rows)
+    settings = {
+        "metric": rows.metric + (f", {len(rows.labels)} labels" if rows.labels else ""),
+        "reward": ", ".join(rows.rewards) or "the metric",
+        "format": "chat template" if recipe.tasks.prompt == "chat" else "plain text",
+        "limit": f"{learner.max_new_tokens} new tokens",
+        "partition": "one file per agent" if rows.files else rows.partition,
+        "step": f"{learner.prompts} prompts x {learner.samples} samples, {getattr(learner, 'supervised', 0)} "
+        f"supervised rows, learning rate {learner.learning_rate:g}",
+        "exchange": _describe_exchange(recipe),
+        "self-play": _SELFPLAY.get(recipe.selfplay.name, "on"),
+    }
+    if validation := len(list_validation_tasks(recipe)):
+        stop = f"; stop after {recipe.tasks.patience} without improvement" if recipe.tasks.patience else ""
+        every = counted(recipe.tasks.validate_every, "round").removeprefix("1 ")
+        settings["validation"] = f"{counted(validation, 'row')} every {every}{stop}"
+    settings["length"] = length[0]
+    lines += [f"{name:<10} {value}" for name, value in settings.items()]
+    lines += [f"note: {note}" for note in length[1:]]
+    prompt = task_form(recipe).prompt(model, example)
+    lines += ["example prompt:", _quote(prompt.text)]
+    is_target = bool(getattr(learner, "supervised", 0))
+    answer = (
+        format_target(model.tokenizer, prompt, example.answer).lstrip(" ") if is_target else example.answer
+    )
+    return [*lines, "example answer:", _quote(answer)] if example.answer else lines
+
+
+def _quote(text: str) -> str:
+    """Indent a user's text for the terminal, shortened and without control characters."""
+    short = text if len(text) <= 1200 else f"{text[:600]} [...] {text[-600:]}"
+    plain = "".join(char if char.isprintable() or char in "\n\t" else "?" for char in short.rstrip("\n"))
+    return textwrap.indent(plain, "  | ", lambda line: True)
+
+
+def _describe_exchange(recipe: Recipe) -> str:
+    if not recipe.gossips:
+        return recipe.strategy.name
+    name = recipe.exchange.rule.name
+    effects = {
+        "tree": f"{name}: relays sum the updates of {recipe.agents} agents, and are trusted",
+        "epidemic": f"{name}: each of {recipe.agents} agents receives every update",
+    }
+    return effects.get(name, name)
