@@ -34,7 +34,10 @@ SHOWN = {"reward": "reward/local", "accuracy": "accuracy/mean", "sent": "bytes/s
 DIRECT, FALLBACK = "direct/", "fallback/"  # `clients/transport/peer_to_peer.py`
 MAX_DIRECT = 1 << 40  # most bytes that an agent may report from one sender at once
 MAX_HELD_OUT = 10**9  # rows of one skill
-_AVERAGED_GROUPS = {"train": (*REWARD_PREFIXES, "sampled/"), "evaluate": ("accuracy_field/", "completions/")}
+_AVERAGED_GROUPS = {
+    "train": (*REWARD_PREFIXES, "sampled/", "shapes/"),
+    "evaluate": ("accuracy_field/", "completions/"),
+}
 
 
 @dataclass(frozen=True)
@@ -289,7 +292,7 @@ class Recorder:
                 "train",
                 ("reward/local", "drift", "similarity", "staleness", "zero_advantage", "supervised/loss"),
             ),
-            ("train", ("loss", "proposals/accepted", "proposals/effective")),
+            ("train", ("loss", "proposals/accepted", "proposals/effective", "selfplay/share")),
             ("evaluate", ("accuracy/mean", "drift", "reward/held_out", "reward/clipped")),
         ):
             for name in names:

@@ -29,10 +29,11 @@ MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
 AGENTS = 4
 ARMS = {
     "base": ["selfplay=none"],
-    "warm_start": [],
-    "selfplay": [],
-    "unchecked": ["selfplay.checks=false"],
-    "isolated": ["strategy=isolated"],
+    "warm_start": ["selfplay=grounded"],
+    "default": [],
+    "selfplay": ["selfplay=grounded"],
+    "unchecked": ["selfplay=grounded", "selfplay.checks=false"],
+    "isolated": ["selfplay=grounded", "strategy=isolated"],
     "cloze": ["selfplay=none"],
     "format": ["selfplay=none", "learner.supervised=0", "learner.prompts=4"],
     "gold": ["selfplay=none"],

@@ -87,8 +87,8 @@ def check_selfplay(recipe: Recipe) -> None:
 
 
 def _check_proposer_inputs(recipe: Recipe) -> None:
-    """Reject unlabelled rows and writers that no proposer would read, whether the recipe or a device names them."""
-    for rows in map(localize_rows, recipe.tasks.rows):
+    """Reject unlabelled rows and writers that no proposer would read."""
+    for rows in recipe.tasks.rows:
         for key, proposer in (("unlabelled", "votes"), ("writer", "queries")):
             if getattr(rows, key) and recipe.selfplay.name != proposer:
                 raise RecipeError(f"tasks.rows.{key} (--{key}): needs selfplay={proposer}")

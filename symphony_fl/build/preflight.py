@@ -122,6 +122,12 @@ def _warn_about_settings(recipe: Recipe, report: Report) -> None:
             f"warning: learner.learning_rate = {rate} suits the bundled toy model and can ruin {recipe.model.name}; "
             "try learner.learning_rate=5e-4"
         )
+    for rows in map(localize_rows, recipe.tasks.rows):  # a device's bindings serve every run
+        for key, proposer in (("unlabelled", "votes"), ("writer", "queries")):
+            if getattr(rows, key) and recipe.selfplay.name != proposer:
+                report(
+                    f"warning: --{key} {rows.name} is not used, because the run does not set selfplay={proposer}"
+                )
     if recipe.tasks.rows and isinstance(recipe.selfplay, CellsOptions) and recipe.selfplay.bootstrap:
         report(
             "warning: selfplay.bootstrap is skipped for tasks.rows, whose proposer is prompted with examples"
@@ -195,6 +201,8 @@ def _report_database(recipe: Recipe, skill: DatabaseSkill, report: Report) -> No
         report(
             f"{skill.name}: {sum(len(part.own_rows) for part in parts):,} training questions besides generated ones"
         )
+    elif recipe.tasks.validation:
+        report(f"{skill.name}: there is no validation without real questions; name them with --questions")
     tasks = held_out([skill.name], recipe.tasks.held_out, recipe.tasks.held_out_seed)
     if tasks[0].difficulty != OWNER_LEVEL:
         report(f"{skill.name}: evaluation uses {len(tasks):,} generated questions; add --test for real ones")

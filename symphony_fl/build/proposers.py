@@ -64,7 +64,7 @@ def build_proposer(
 ) -> TaskProposer | None:
     """Return the proposer of the agent's skills in `tasks.rows`; None without self-play, or without places."""
     options, steps = recipe.selfplay, recipe.learner.steps
-    if not (places.prompts or places.targets or isinstance(options, GroundedOptions)):
+    if not (options.passages if isinstance(options, GroundedOptions) else places.prompts or places.targets):
         return None
     if isinstance(options, QueriesOptions):
         return _build_query_proposer(recipe, options, agent, memory, seed, shared, places)

@@ -162,15 +162,6 @@ def _load_rows(recipe: Recipe, options: RowsOptions) -> None:
         raise SkillError(f"rows of {rows.name!r}: reward_weights must have one weight per reward function")
     if rows.questions and not rows.is_database:
         raise SkillError(f"rows of {rows.name!r}: --questions needs a database (metric sql)")
-    if (
-        rows.is_database
-        and recipe.tasks.validation
-        and not rows.questions
-        and (options.source or options.files)
-    ):
-        raise SkillError(
-            f"rows of {rows.name!r}: tasks.validation needs real questions; name them with --questions"
-        )
     if "://" in rows.writer:
         try:
             ChatEndpoint(rows.writer, API_KEY_VARIABLE)

@@ -27,7 +27,7 @@ Device = Annotated[
 ]
 QuoteDocuments = Annotated[
     bool,
-    typer.Option("--quote-documents", help="Answer from the run's documents, and name the source file."),
+    typer.Option("--quote-documents", help="Answer from the run's documents and databases."),
 ]
 Port = Annotated[int, typer.Option("--port", min=0, max=65535, help="Listen port; 0 picks a free one.")]
 

@@ -273,7 +273,9 @@ class GroundedOptions(SelfPlayOptions):
     bootstrap: int = option(52, "supervised steps on the bundled seed questions, before round 1", low=0)
     bootstrap_batch: int = option(6, "seed questions per bootstrap step", low=1, high=4096)
     bootstrap_rate: float = option(1e-3, "initial bootstrap learning rate; decays to 0", above=0, high=1)
-    passages: int = option(8, "passages per round", low=1, high=4096)
+    passages: int = option(
+        8, "passages per round; 0: only the warm start, then cloze questions", low=0, high=4096
+    )
     group: int = option(4, "proposals per passage", low=2, high=256)
     checks: bool = option(
         True, "reject questions that leak their answer, fail the round trip or need no passage"

@@ -77,7 +77,9 @@ def choose_learner(
     }
     rate = 4e-3 if draft.aggregates else 1e-3  # a sum moves about as far as FedAvg, whose tuned rate is 5e-3
     if rows["metric"] == "sql":
-        return learner | {"learning_rate": rate, "steps": 2, "supervised": 6}
+        # Scaled like the supervised loss, which would otherwise outweigh the policy gradient tenfold.
+        scaling = {"normalization": "token", "scale_rewards": "group"}
+        return learner | scaling | {"learning_rate": rate, "steps": 2, "supervised": 6}
     if rows.get("labels"):
         return learner | {"learning_rate": rate, "adjust_logits": uneven}
     if rows["metric"] in STRUCTURED_METRICS and not has_reasoning:  # a schema is learned from its targets
@@ -129,6 +131,8 @@ def adapt_defaults(
 
 def _choose_selfplay(draft: Recipe, rows: Mapping[str, Any], keys: set[str], votes: bool) -> dict[str, Any]:
     """Return the user's self-play, or else the kind with a measured gain on such data (docs/self-play.md)."""
+    if rows.get("documents") and not any(key.partition(".")[0] == "selfplay" for key in keys):
+        return {"name": "grounded", "passages": 0}  # the gain comes from its warm start
     name = "queries" if rows["metric"] == "sql" else "votes" if votes or rows.get("unlabelled") else "none"
     name = draft.selfplay.name if keys & {"selfplay", "selfplay.name"} else name
     return {"name": name} | {"cells": {"bootstrap": 0}, "votes": {"warmup": 0}}.get(name, {})
@@ -136,7 +140,7 @@ def _choose_selfplay(draft: Recipe, rows: Mapping[str, Any], keys: set[str], vot
 
 def _adapt_document_defaults(values: dict[str, Any], draft: Recipe) -> None:
     """Set the learner's defaults for documents, whose prompts are long and whose proposer needs a low temperature."""
-    is_warm = draft.selfplay.name == "grounded"  # large steps would undo the warm start
+    is_warm = values.get("selfplay", {}).get("name") == "grounded"  # large steps would undo the warm start
     values["learner"] |= {"temperature": 0.7, "learning_rate": 1.5e-4 if is_warm else 4e-4}
     if values["learner"].get("supervised"):
         values["learner"] |= {"prompts": 1, "supervised": 4}

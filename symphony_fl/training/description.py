@@ -49,6 +49,8 @@ def describe_plan(
         "exchange": _describe_exchange(recipe),
         "self-play": _SELFPLAY.get(recipe.selfplay.name, "on"),
     }
+    if getattr(recipe.selfplay, "passages", None) == 0:
+        settings["self-play"] = "off, after a warm start on bundled questions"
     if validation := len(list_validation_tasks(recipe)):
         stop = f"; stop after {recipe.tasks.patience} without improvement" if recipe.tasks.patience else ""
         every = counted(recipe.tasks.validate_every, "round").removeprefix("1 ")

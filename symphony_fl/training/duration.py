@@ -95,7 +95,7 @@ def estimate_durations(recipe: Recipe, model: TextModel, *, on_devices: bool = F
     agent = learner.steps * (sample(*group) + learner.inner_epochs * (train(*group) + train(supervised)))
     fixed = START_SECONDS + 2 * evaluate(len(held_out_tasks(recipe)))
     if isinstance(play := recipe.selfplay, GroundedOptions):
-        agent += 3 * sample(play.passages * play.group)
+        agent += 3 * sample(play.passages * play.group) if play.passages else 0.0
         fixed += play.bootstrap * train(play.bootstrap_batch)
     elif isinstance(play, VotesOptions):
         labels = len(recipe.tasks.rows[0].labels)

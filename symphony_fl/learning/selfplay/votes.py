@@ -26,13 +26,14 @@ from symphony_fl.learning.prompts.targets import format_target
 from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl.batches import Scored, encoded
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
+from symphony_fl.learning.rl.shared_prompts import capture_logits
 from symphony_fl.learning.skills import Task
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 
 UNSURE = "unsure"  # the reason recorded for a rejected vote
 _SINKHORN_STEPS = 20
 _VOTE_TEMPERATURE = 2.0  # a solver that has memorized a few rows is overconfident
-_PAIRS_PER_PASS = 256  # of a prompt and a label
+_ROWS_PER_PASS = 64
 _STREAM = 0x564F5445  # separates this random stream from others of the same seed
 
 
@@ -85,30 +86,37 @@ class VoteProposer:
 
 
 def score_labels(gradient: PolicyGradient, tasks: Sequence[Task], labels: Sequence[str]) -> torch.Tensor:
-    """Return each label's log-probability [N, L], up to the token that tells it from the other labels."""
+    """Return each label's log-probability [N, L], up to the token that tells it from the other labels.
+
+    Only the tokens that labels share are read after a prompt, so labels with distinct first tokens cost one pass.
+    """
     base, forward = gradient.policy.base, gradient.policy.forward(train=False)
     prompts = [gradient.settings.form.prompt(base, task) for task in tasks]
     targets = [format_target(base.tokenizer, prompts[0], label) for label in labels]
-    ids = encoded(
-        base.tokenizer, [(prompts[0], target) for target in targets], base.device
-    ).completion_ids.tolist()
-    lengths = [
-        1 + max((len(commonprefix([own, other])) for other in ids if other is not own), default=0)
-        for own in ids
-    ]
-    mask_LT = torch.arange(len(ids[0]), device=base.device) < torch.tensor(
-        lengths, device=base.device
-    ).unsqueeze(1)
-    size, scores = max(1, _PAIRS_PER_PASS // len(labels)), []
-    for start in range(0, len(prompts), size):
-        batch = prompts[start : start + size]
-        rows = encoded(
-            base.tokenizer, [(prompt, target) for prompt in batch for target in targets], base.device
+    ids = encoded(base.tokenizer, [(prompts[0], one) for one in targets], base.device).completion_ids.tolist()
+    shared = [max(len(commonprefix([own, other])) for other in [[], *ids] if other is not own) for own in ids]
+    readers: list[int] = []  # the labels that are read; each covers those whose shared tokens it starts with
+    slots = {}
+    for label in sorted(range(len(ids)), key=lambda label: -shared[label]):
+        prefix = ids[label][: shared[label]]
+        slots[label] = next(
+            (n for n, one in enumerate(readers) if ids[one][: len(prefix)] == prefix), len(readers)
         )
-        rows.completion_mask.mul_(mask_LT.repeat(len(batch), 1))
-        with torch.no_grad():
-            scores += [part.logprobs(forward).sum(dim=1) for part in rows[:].split(forward, "score")]
-    return torch.cat(scores).view(len(tasks), len(labels)).cpu()
+        readers += [label] * (slots[label] == len(readers))
+    size, width = max(1, _ROWS_PER_PASS // len(readers)), max(shared) + 1
+    scores_NL = torch.zeros(len(tasks), len(labels))
+    for start in range(0, len(prompts), size):
+        pairs = [(prompt, targets[one]) for prompt in prompts[start : start + size] for one in readers]
+        rows = encoded(base.tokenizer, pairs, base.device)
+        rows.completion_mask[:, width:] = 0
+        tokens = rows[:].tokens
+        read_logits, firsts_N = capture_logits(forward, tokens), torch.arange(0, len(pairs), len(readers))
+        for slot, position in dict.fromkeys((slots[one], n) for one in slots for n in range(shared[one] + 1)):
+            indices_N = (firsts_N + slot) * tokens.widths[1] + position
+            logprobs_NV = read_logits(indices_N.to(base.device)).float().log_softmax(dim=1).cpu()
+            own = [label for label in slots if slots[label] == slot and position <= shared[label]]
+            scores_NL[start : start + size, own] += logprobs_NV[:, [ids[label][position] for label in own]]
+    return scores_NL
 
 
 def choose_labels(scores_NL: torch.Tensor, labels: Sequence[str], balance: float) -> list[tuple[str, float]]:

@@ -11,7 +11,7 @@ import numpy as np
 
 from symphony_fl.learning.chat_endpoint import ChatEndpoint, EndpointError
 from symphony_fl.learning.model.base_model import load_base
-from symphony_fl.learning.model.llama_forward import LlamaForward
+from symphony_fl.learning.model.forward import LlamaForward
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.prompts.task_form import Messages, TaskForm
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient

@@ -16,7 +16,7 @@ from symphony_fl.learning.skills.base import is_reserved
 from symphony_fl.learning.skills.databases.linking import describe_tables
 from symphony_fl.learning.skills.databases.phrases import Phraser
 from symphony_fl.learning.skills.databases.queries import Query
-from symphony_fl.learning.skills.databases.schema import MAX_ROWS, Schema
+from symphony_fl.learning.skills.databases.schema import Schema
 from symphony_fl.learning.skills.databases.shapes import SHAPES, NoQuery, QueryBuilder, choose
 from symphony_fl.learning.skills.datasets.row_sets import Partition
 
@@ -38,12 +38,9 @@ class Draft:
 
     def to_row(self) -> dict[str, str]:
         """Return the draft in the form of an owner's question."""
-        scope = self.schema.groups[self.query.table]
-        if len(self.schema.tables) <= 8:  # a question about a small database is asked without naming tables
-            scope = ()
         anchor = self.schema.tables[self.query.table].columns[:1]
         return {
-            "tables": describe_tables(self.schema, self.question, scope, [*anchor, *self.query.columns]),
+            "tables": describe_tables(self.schema, self.question, required=[*anchor, *self.query.columns]),
             "question": self.question,
             "sql": self.query.to_sql(),
             "result": "[]",
@@ -109,7 +106,7 @@ def divide_database(schema: Schema, shapes: tuple[str, ...], partition: Partitio
 
     A partition by `table` keeps linked tables together. Raises DataError.
     """
-    tables = tuple(name for name, table in schema.tables.items() if 0 < table.size <= MAX_ROWS)
+    tables = tuple(name for name, table in schema.tables.items() if table.allows_questions)
     if partition.method != "column":
         return [_build_generator(schema, tables, shapes)]
     if partition.column == "table":

@@ -1,8 +1,9 @@
 """Schema linking: the tables, columns and cell values that a question's prompt shows. No model takes part.
 
-    customers(id, name, city = 'São Paulo'); orders(id, customer_id, total); orders.customer_id = customers.id
+    customers(id, name, city); orders(id, customer_id, total); orders.customer_id = customers.id
+    Values: customers.city = 'São Paulo'
 
-A cell whose words occur in the question follows its column in the database's own spelling, as in Lin et al., "Bridging
+A cell whose words occur in the question is listed in the database's own spelling, as in Lin et al., "Bridging
 Textual and Tabular Data for Cross-Domain Text-to-SQL Semantic Parsing", arXiv 2012.12627. A schema beyond
 `MAX_COLUMNS` is cut to the tables and columns that the question names, and to the keys that join them.
 """
@@ -124,8 +125,9 @@ def _choose_tables(
     required: Collection[Column],
 ) -> list[Table]:
     """Choose tables until none explains further words of the question, and add those that join them."""
-    evidence = {table.name: _weigh_words(schema, table, question, stems) for table in tables}
     chosen = list(dict.fromkeys(column.table for column in required))
+    tables = [schema.tables[name] for name in schema.groups[chosen[0]]] if chosen else tables
+    evidence = {table.name: _weigh_words(schema, table, question, stems) for table in tables}
     while len(chosen) < MAX_TABLES:
         gains = {
             name: sum(

@@ -73,6 +73,17 @@ _FUNCTIONS = {
     "AVG": "average|average|mean",
 }
 _TIME_FUNCTIONS = {"MAX": "latest|most recent|last|highest", "MIN": "earliest|first|lowest"}
+_ADJECTIVES = {  # by a word of a column's name: the adjective, and the superlatives of its largest and smallest value
+    "length duration distance runtime": ("long", "longest", "shortest"),
+    "height altitude elevation": ("high", "highest|tallest", "lowest"),
+    "area size capacity": ("big|large", "largest|biggest", "smallest"),
+    "population": ("populous", "most populous|biggest", "least populous"),
+    "price cost fee": ("expensive", "most expensive", "cheapest"),
+    "age": ("old", "oldest", "youngest"),
+    "weight": ("heavy", "heaviest", "lightest"),
+    "rating score": ("good", "best", "worst"),
+}
+_REWRITES = 8
 
 
 class Phraser:
@@ -89,7 +100,20 @@ class Phraser:
         self.noun = make_singular(spell_name(choose(rng, nouns)))
 
     def write(self) -> str:
-        """Return the question."""
+        """Return the question. It names the table if another one has the same columns."""
+        names = {column.name for column in self.query.columns if column.table == self.table.name}
+        is_ambiguous = self.is_named and any(
+            names <= {column.name for column in table.columns}
+            for table in self.schema.tables.values()
+            if table is not self.table
+        )
+        for _ in range(_REWRITES):
+            text = self._write_once()
+            if not is_ambiguous or self.noun[:-1] in text.lower():
+                break
+        return text
+
+    def _write_once(self) -> str:
         query = self.query
         if query.aggregate and query.selected:
             text = self._ask_groups()
@@ -134,6 +158,8 @@ class Phraser:
             templates += _split(
                 "how many {s} {f}|how many {s} did the {noun} {f} have|how much is the {s} {f}"
             )
+        if "v" in parts and column.kind == "number" and (adjectives := _find_adjectives(column)):
+            templates += [f"how {self._fill(adjectives[0])} is {{v}}"] * 6
         if self._is_label(column):
             templates += _split("which {noun} {has}|which {nouns} are there {f}|{ask} {nouns} {f}") * 4
         if (verb := spell_name(column.name)).endswith(" by"):
@@ -184,7 +210,10 @@ class Phraser:
         assert query.order is not None
         name = self.noun if self._is_label(column) else self._name_column(column)
         extreme = self._name_function(query.order, "MAX" if query.direction == "DESC" else "MIN")
-        if query.limit == 1:
+        if query.limit == 1 and (adjectives := _find_adjectives(query.order)) and self.rng.random() < 0.5:
+            extreme = self._fill(adjectives[1 if query.direction == "DESC" else 2])
+            templates = "{ask} {a} {s} {f}|which {s} {f} is the {a}"
+        elif query.limit == 1:
             templates = (
                 "which {s} {f} has the {a} {o}|{ask} {s} with the {a} {o} {f}|what {s} had the {a} {o} {f}"
             )
@@ -301,3 +330,8 @@ class Phraser:
             if fitting == [column]:
                 return word
         return ""
+
+
+def _find_adjectives(column: Column) -> tuple[str, ...]:
+    words = set(spell_name(column.name).split())
+    return next((forms for hints, forms in _ADJECTIVES.items() if words & set(hints.split())), ())

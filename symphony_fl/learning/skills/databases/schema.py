@@ -61,6 +61,11 @@ class Table:
     columns: tuple[Column, ...]
     size: int
 
+    @property
+    def allows_questions(self) -> bool:
+        """Whether questions can be generated about it."""
+        return 0 < self.size <= MAX_ROWS
+
 
 @dataclass(frozen=True)
 class Link:

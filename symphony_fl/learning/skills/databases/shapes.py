@@ -33,7 +33,7 @@ class QueryBuilder:
 
     def __init__(self, schema: Schema, table: Table, rng: np.random.Generator) -> None:
         self.schema, self.table, self.rng = schema, table, rng
-        self.row = choose(rng, range(len(table.columns[0].cells)))
+        self.row = choose(rng, range(len(table.columns[0].cells) if table.allows_questions else 0))
         keys = {name for link in schema.links if link.child == table.name for name in link.columns}
         self.free = [column for column in table.columns if not (column.name in keys and column.kind == "key")]
 
@@ -81,7 +81,7 @@ class QueryBuilder:
     def draw_aggregate(self) -> Query:
         """Return MIN, MAX, SUM or AVG of a column, without filters."""
         column = self.take(lambda column: column.kind in _ORDERED)
-        functions = ("MIN", "MAX") if column.kind == "date" else ("MIN", "MAX", "SUM", "AVG")
+        functions = ("MIN", "MAX", "AVG", "SUM")[: {"date": 2, "year": 3}.get(column.kind, 4)]
         return Query(self.table.name, aggregate=choose(self.rng, functions), argument=column)
 
     def draw_path(self) -> tuple[tuple[Link, ...], QueryBuilder]:

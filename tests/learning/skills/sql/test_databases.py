@@ -1,0 +1,267 @@
+"""A user's SQLite file as a skill: its schema, prompts, generated queries, scores and questions."""
+
+import hashlib
+import sqlite3
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+
+import numpy as np
+import pytest
+from shop_database import list_age_questions, run_script, write_questions, write_shop
+
+from symphony_fl.learning.skills import SkillError
+from symphony_fl.learning.skills.databases import linking, schema
+from symphony_fl.learning.skills.databases.names import contains_words, quote_name, spell_cell, split_words
+from symphony_fl.learning.skills.databases.shapes import SHAPES
+from symphony_fl.learning.skills.databases.skill import LEVELS, OWNER_LEVEL, DatabaseSkill
+from symphony_fl.learning.skills.datasets.row_sets import Partition
+from symphony_fl.serving.query_results import describe_result
+
+
+def build_skill(path, **options):
+    return DatabaseSkill("shop", str(path), "train", "sql", "", "", 96, **options)
+
+
+@pytest.fixture(scope="module")
+def shop(tmp_path_factory):
+    return build_skill(write_shop(tmp_path_factory.mktemp("shop #1?") / "shop.sqlite"))
+
+
+def score(shop, tmp_path, row, completion):
+    skill = replace(shop, test=write_questions(tmp_path / "test.jsonl", [row]))
+    return skill.verify(skill.test_tasks()[0], completion)
+
+
+def test_the_schema_has_kinds_views_and_foreign_keys(shop):
+    kinds = {
+        column.name: column.kind
+        for name in ("customers", "order")
+        for column in shop.schema.tables[name].columns
+    }
+    assert kinds == {
+        **dict.fromkeys(["id", "customer_id"], "key"),
+        **dict.fromkeys(["name", "Home City", "group"], "text"),
+        **{"age": "number", "total": "number", "placed": "date", "photo": "other"},
+    }
+    assert shop.schema.tables["big_orders"].size == 29
+    assert [link.to_sql() for link in shop.schema.links] == ['"order".customer_id = customers.id']
+
+
+@pytest.mark.parametrize(
+    ("name", "quoted"),
+    [
+        ("price", False),
+        ("größe", False),
+        ("order", True),
+        ("null", True),
+        ("current_date", True),
+        ("2020", True),
+    ],
+)
+def test_names_are_quoted_only_where_sqlite_needs_it(name, quoted):
+    assert quote_name(name) == (f'"{name}"' if quoted else name)
+
+
+@pytest.mark.parametrize("shape", SHAPES)
+def test_generated_questions_hold_their_values_and_their_queries_return_rows(shop, shape):
+    rng = np.random.default_rng(0)
+    with closing(sqlite3.connect(shop.path)) as database:
+        for _ in range(25):
+            draft = shop.draw_draft(rng, LEVELS[shape])
+            task, words = shop.build_task(draft), split_words(draft.question)
+            assert database.execute(task.answer).fetchall()
+            assert task.difficulty == LEVELS[shape] and ("JOIN" in task.answer) == (shape == "join")
+            assert all(quote_name(column.name) in task.prompt for column in draft.query.columns)
+            for value in (value for one in draft.query.filters for value in one.values):
+                assert contains_words(words, split_words(spell_cell(value)))
+            assert shop.verify(task, f"```sql\n{task.answer.replace('SELECT', 'select')};\n```") == 1
+
+
+def test_generation_covers_nulls_and_dates_and_is_seeded(shop):
+    runs = [[shop.generate(rng).answer for _ in range(400)] for rng in map(np.random.default_rng, (1, 1))]
+    assert runs[0] == runs[1]
+    for part in ("IS NULL", "strftime", "BETWEEN", "GROUP BY", "LIMIT 1", "big_orders", "John''s"):
+        assert part in "\n".join(runs[0])
+
+
+def test_held_out_queries_are_never_trained_on(shop):
+    held_out = {task.answer for task in shop.draw_held_out(np.random.default_rng(0), 40)}
+    rng = np.random.default_rng(0)
+    assert len(held_out) > 20 and not held_out & {shop.generate(rng).answer for _ in range(400)}
+
+
+def test_names_and_cells_that_look_like_code_stay_text(tmp_path):
+    path = run_script(
+        tmp_path / "odd.db",
+        """CREATE TABLE "a{0}""; DROP" ("{x} by" TEXT, "b'c" TEXT, n INT);
+        INSERT INTO "a{0}""; DROP" VALUES ('{y}', 'x''; --', 1), ('{0!r}', 'z', 2), ('w', 'z', 3), ('v', 'u', 4);""",
+    )
+    before, skill, rng = Path(path).read_bytes(), build_skill(path), np.random.default_rng(0)
+    tasks = [skill.generate(rng) for _ in range(100)]
+    assert all(skill.verify(task, task.answer.replace("SELECT", "select")) for task in tasks)
+    assert Path(path).read_bytes() == before
+
+
+def test_a_prompt_shows_named_cells_in_the_databases_spelling(shop):
+    prompt = shop.request("how old is ada3 quill from SAO PAULO?").prompt
+    assert """Values: customers.name = 'Ada3 Quill', customers."Home City" = 'São Paulo'\n""" in prompt
+    assert shop.request(prompt).prompt == prompt
+
+
+def test_a_wide_and_long_schema_is_cut_to_the_question(tmp_path):
+    columns = ", ".join(f"measure_{index} INT DEFAULT {index}" for index in range(300))
+    script = f"""CREATE TABLE readings ({columns}, station_id INT, humidity INT DEFAULT 3);
+        CREATE TABLE stations (id INT, name TEXT); INSERT INTO readings (station_id) VALUES (1), (2);
+        WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 5000)
+        INSERT INTO stations SELECT i, 'peak' || i FROM n;"""
+    script += "".join(f"CREATE TABLE other{index} (x, y);" for index in range(30))
+    skill = build_skill(run_script(tmp_path / "wide.db", script))
+    tables, values = skill.request("What is the humidity at Peak4999?").prompt.splitlines()[1:3]
+    assert tables.count(",") == linking.MAX_COLUMNS - 2 and "humidity" in tables and "other" not in tables
+    assert (
+        tables.endswith("readings.station_id = stations.id")
+        and values == "Values: stations.name = 'peak4999'"
+    )
+    assert "inferred from names" in skill.schema.notes[0]
+
+
+ONE = {"question": "How many customers are 23?", "sql": "SELECT count(*) FROM customers WHERE age = 23"}
+
+
+@pytest.mark.parametrize("row", [ONE, {"question": ONE["question"], "result": 1}])
+@pytest.mark.parametrize(
+    ("completion", "expected"),
+    [
+        ("SELECT COUNT(name) FROM customers WHERE age = 23", 1),
+        ("SELECT count(*) FROM customers c WHERE c.age = '23'", 1),
+        ("SELECT 1", 0),
+        ("SELECT 1 FROM customers WHERE age = 23", 0),
+        ("SELECT count(*)", 0),
+        ("SELECT count(*) FROM customers WHERE age = 26", 0),
+        ("SELECT min(id) + 1 FROM customers", 0),
+        ("DELETE FROM customers", 0),
+        ("", 0),
+    ],
+)
+def test_luck_earns_nothing(shop, tmp_path, row, completion, expected):
+    assert score(shop, tmp_path, row, completion) == expected
+
+
+def test_a_quoted_text_is_not_mistaken_for_a_column(shop, tmp_path):
+    row = list_age_questions(1)[0]
+    assert score(shop, tmp_path, row, 'SELECT "Ada0 Quill" FROM customers WHERE age = 20') == 0
+    assert score(shop, tmp_path, row, 'SELECT "name" FROM customers WHERE age = 20') == 1
+
+
+@pytest.mark.parametrize(
+    "result", [[["Ada1 Quill", 23]], ["Ada1 Quill", "23"], '[{"n": "Ada1 Quill", "a": 23.0}]']
+)
+def test_a_result_may_be_rows_cells_or_json(shop, tmp_path, result):
+    row = {"Question": "Name and age of the 23 year old?", "Answer": result}
+    assert score(shop, tmp_path, row, "SELECT name, age FROM customers WHERE age = 23") == 1
+
+
+def test_unusable_questions_are_reported_by_row(shop, tmp_path):
+    rows = [
+        ONE | {"note": "x"},
+        {"question": "a?", "sql": "SELECT nope FROM customers"},
+        {"question": "b?", "result": []},
+        {"question": "c?", "result": 1, "table": "nope"},
+        {"question": "d?", "result": 1, "database": "nope.db"},
+        {"question": "e?", "sql": "DROP TABLE customers"},
+    ]
+    examples = replace(shop, test=write_questions(tmp_path / "test.jsonl", rows)).load_test().examples
+    assert len(examples) == 1 and "'note'" in str(examples.report())
+    for (number, reason), part in zip(
+        examples.skipped,
+        ["no such column", "empty result", "'nope'", "no such file", "not a SELECT"],
+        strict=True,
+    ):
+        assert part in reason and number > 1
+
+
+def test_questions_go_to_the_agent_that_has_their_tables(shop, tmp_path):
+    pets = run_script(
+        tmp_path / "pets.db", "CREATE TABLE pets (name, legs); INSERT INTO pets VALUES ('Rex', 4);"
+    )
+    rows = [*list_age_questions(3), {"question": "Legs of Rex?", "result": 4, "table": "PETS"}]
+    test = write_questions(tmp_path / "test.jsonl", [ONE])
+    skill = replace(
+        shop, source="", files=(pets, shop.path), questions=write_questions(tmp_path / "q.jsonl", rows)
+    )
+    agents = [replace(skill, agent=agent, test=test) for agent in range(2)]
+    assert [(len(one.own_rows), one.share_with_sql) for one in agents] == [(1, 0), (3, 1)]
+    task = agents[0].generate(np.random.default_rng(0))
+    assert (
+        task.difficulty == OWNER_LEVEL
+        and agents[1].verify(task, "SELECT legs FROM pets WHERE name = 'Rex'") == 1
+    )
+
+
+def test_agents_may_get_disjoint_tables_or_shapes(shop):
+    def divide(column):
+        return [
+            replace(shop, partition=Partition("column", column, agents=2), agent=n).generator
+            for n in range(2)
+        ]
+
+    assert sorted(one.tables for one in divide("table")) == [("big_orders",), ("customers", "order")]
+    assert sorted(shape for one in divide("shape") for shape in one.shapes) == sorted(SHAPES)
+
+
+def test_rows_in_a_write_ahead_log_are_seen(tmp_path):
+    skill = build_skill(write_shop(tmp_path / "live.db"))
+    with closing(sqlite3.connect(skill.path, isolation_level=None)) as application:
+        application.execute("PRAGMA journal_mode = WAL")
+        digest = hashlib.sha256(Path(skill.path).read_bytes()).digest()
+        for count in (13, 14):
+            application.execute("INSERT INTO customers (name) VALUES ('New')")
+            assert describe_result(skill.schema, "SELECT count(*) FROM customers") == f"{count}\n(1 row)"
+        assert hashlib.sha256(Path(skill.path).read_bytes()).digest() == digest
+
+
+def test_unreadable_tables_are_left_out_with_a_reason(tmp_path, monkeypatch):
+    monkeypatch.setattr(schema, "MAX_ROWS", 50)
+    path = write_shop(tmp_path / "shop.db")
+    run_script(
+        path,
+        """CREATE VIEW dice AS SELECT random() AS roll FROM customers; CREATE TABLE gone (x); CREATE TABLE bare (x);
+        CREATE VIEW broken AS SELECT x FROM gone; DROP TABLE gone; CREATE VIRTUAL TABLE search USING fts5(body);""",
+    )
+    skill = build_skill(path)
+    assert skill.generator.tables == ("customers", "big_orders") and "join" not in skill.generator.shapes
+    assert all(
+        f"'{name}'" in str(skill.schema.notes) for name in ("dice", "broken", "search", "bare", "order")
+    )
+
+
+@pytest.mark.parametrize(
+    ("content", "message"),
+    [
+        (None, "no such file"),
+        (b"", "not an SQLite"),
+        (b"CREATE TABLE t (x);", "dump"),
+        ("cut", "malformed"),
+        ("bare", "no table"),
+    ],
+)
+def test_a_bad_file_is_named(tmp_path, content, message):
+    path = tmp_path / "bad.sqlite"
+    if content == "cut":
+        path.write_bytes(Path(write_shop(tmp_path / "whole.db")).read_bytes()[:3000])
+    elif content == "bare":
+        run_script(path, "CREATE TABLE t (x)")
+    elif content is not None:
+        path.write_bytes(content)
+    with pytest.raises(SkillError, match=f"bad.sqlite.*{message}"):
+        build_skill(path).load_rows()
+
+
+def test_results_are_shown_bounded_and_printable(shop):
+    lines = describe_result(shop.schema, 'SELECT id, NULL, char(27) || "group" FROM "order"').splitlines()
+    assert len(lines) == 21 and lines[0].startswith("0 | NULL | ?") and lines[-1] == "(first 20 of 60 rows)"
+    assert (
+        describe_result(shop.schema, "SELECT nope FROM customers")
+        == "(the query failed: no such column: nope)"
+    )

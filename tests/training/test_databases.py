@@ -1,0 +1,268 @@
+"""Self-play on a database: the plan, the proposer, writers, whole runs and devices."""
+
+import json
+import shutil
+import threading
+from dataclasses import replace
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import centre
+import pytest
+from device import fork_agent
+from empty_store import empty_store
+from flwr.app import Message
+from in_this_process import play
+from killing import Killing
+from random_models import random_model
+from shop_database import list_age_questions, run_script, write_questions, write_shop
+
+from clients.protocol.content import to_bytes
+from clients.transport.agent_client import call_agent
+from symphony_fl.build.learners import recipe_learner, recipe_memory, recipe_policy
+from symphony_fl.build.preflight import preflight
+from symphony_fl.build.proposers import choose_places
+from symphony_fl.cli.main import main
+from symphony_fl.config.allowed import Allowed
+from symphony_fl.config.recipe import RecipeError
+from symphony_fl.edge.bindings import parse_bindings, write_bindings
+from symphony_fl.learning.memory.episodes import Counts
+from symphony_fl.learning.report import Meter
+from symphony_fl.learning.rl.grpo import Places
+from symphony_fl.learning.selfplay.queries import proposer as proposer_module
+from symphony_fl.learning.selfplay.queries.proposer import estimate_failure_rate
+from symphony_fl.learning.skills.databases.skill import LEVELS, OWNER_LEVEL
+from symphony_fl.learning.tasks.curriculum import learnability
+from symphony_fl.metrics.history import History
+from symphony_fl.training.plan import TrainRequest, plan_training
+
+QUICK = "rounds=2 learner.steps=1 learner.supervised=2 learner.samples=2 tasks.held_out=2 tracking.plots=false".split()
+
+
+@pytest.fixture
+def shop(tmp_path):
+    return write_shop(tmp_path / "shop.sqlite")
+
+
+def build_learner(recipe, tmp_path):
+    policy = recipe_policy(recipe)
+    policy.set(policy.initial(0))
+    return recipe_learner(recipe, policy, 0, recipe_memory(recipe, tmp_path / "memory.sqlite"), {})
+
+
+def test_a_database_is_recognized_by_its_content(plan, tmp_path):
+    lines = []
+    recipe = plan(write_shop(tmp_path / "shop.bak"), report=lines.append)
+    preflight(recipe, lines.append, local=True)
+    assert (recipe.selfplay.name, recipe.reward.name, recipe.tasks.validation) == ("queries", "shared", 0)
+    assert "3 tables and views, 1 foreign keys" in str(lines) and "generated questions" in str(lines)
+    assert choose_places(recipe, 0) == Places(recipe.learner.prompts, recipe.learner.supervised)
+
+
+@pytest.mark.parametrize(("sql", "targets"), [(True, 3), (False, 6)])
+def test_the_owners_questions_keep_their_places(plan, shop, tmp_path, sql, targets):
+    recipe = plan(shop, questions=write_questions(tmp_path / "q.jsonl", list_age_questions(60, sql=sql)))
+    learner = build_learner(recipe, tmp_path)
+    assert learner.places == Places(1, targets) and recipe.tasks.validation
+    proposals, _ = learner.proposer.propose(learner.gradient, 1, Meter())
+    prompts, taught = learner.compose_step(proposals[:: recipe.learner.steps], 1, 0)
+    assert [task.difficulty == OWNER_LEVEL for task in prompts] == [True, False]
+    assert len(taught) == 6 and sum(task.difficulty != OWNER_LEVEL for task in taught) == targets
+
+
+def test_the_solvers_record_and_the_shared_reward_steer_the_shapes(plan, shop, tmp_path):
+    fresh = build_learner(plan(shop), tmp_path).proposer
+    solved, unsolved, mixed = (("shop", LEVELS[shape]) for shape in ("lookup", "join", "count"))
+    counts = {solved: Counts(40, 40, 10, 0), unsolved: Counts(40, 0, 10, 0), mixed: Counts(40, 20, 10, 10)}
+    targets, prompts = map(replace(fresh, counts=counts).weigh_shapes, (estimate_failure_rate, learnability))
+    priors = fresh.weigh_shapes(learnability)
+    assert targets[solved] < priors[solved] / 3 and targets[unsolved] > 2 * priors[unsolved]
+    assert prompts[unsolved] < priors[unsolved] / 2 and prompts[mixed] > 2 * priors[mixed]
+    assert replace(fresh, needs={mixed: 2.0}).weigh_shapes(learnability)[mixed] > 1.5 * priors[mixed]
+
+
+class Paraphraser(BaseHTTPRequestHandler):
+    def do_POST(self):
+        body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        reply = self.server.rewrite(body["messages"][-1]["content"].removeprefix("Draft: "))
+        self.send_response(200 if reply else 500)
+        self.end_headers()
+        self.wfile.write(json.dumps({"choices": [{"message": {"content": reply}}]}).encode())
+
+    def log_message(self, *arguments):
+        """Keep the test output clean."""
+
+
+@pytest.mark.parametrize(
+    ("rewrite", "is_solved", "fault"),
+    [
+        ("Please, {}".format, True, ""),
+        ("Please, {}".format, False, "round_trip"),
+        (lambda text: "Please?", True, "missing_value"),
+        (lambda text: "", True, "invalid"),
+    ],
+)
+def test_a_written_question_needs_its_values_and_a_round_trip(
+    plan, shop, tmp_path, monkeypatch, rewrite, is_solved, fault
+):
+    if is_solved:  # the random model solves nothing
+        monkeypatch.setattr(
+            proposer_module, "confirm_labels", lambda gradient, tasks, *_: dict.fromkeys(tasks, 1.0)
+        )
+    with ThreadingHTTPServer(("127.0.0.1", 0), Paraphraser) as server:
+        server.rewrite = rewrite
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        writer = f"http://127.0.0.1:{server.server_port}/v1#big"
+        learner, meter = (
+            build_learner(plan(shop, *QUICK, writer=writer, shapes=["lookup"]), tmp_path),
+            Meter(),
+        )
+        tasks, _ = learner.proposer.propose(learner.gradient, 1, meter)
+        server.shutdown()
+    assert [verdict.fault for verdict in meter.verdicts] == [fault]
+    assert len(tasks) == 4 and sum("Please" in task.prompt for task in tasks) == (not fault)
+
+
+def test_the_backward_writer_trains_the_adapter_and_a_local_one_does_not(plan, shop, tmp_path, chat_model):
+    shutil.copytree(chat_model, tmp_path / "writer")
+    random_model("llama", max_position_embeddings=1024).save_pretrained(tmp_path / "writer")
+    for writer, is_trained in (("self", True), (str(tmp_path / "writer"), False)):
+        learner, meter = build_learner(plan(shop, *QUICK, writer=writer), tmp_path), Meter()
+        before = learner.gradient.digest()
+        learner.proposer.propose(learner.gradient, 1, meter)
+        assert len(meter.verdicts) == 1 and (learner.gradient.digest() != before) == is_trained
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ("shop.sqlite tickets.csv", "--questions"),
+        ("shop.sqlite --metric f1", "judged by running"),
+        ("shop.sqlite --documents", "does not apply to a database"),
+        ("shop.sqlite --epochs 2", "--minutes"),
+        ("shop.sqlite --partition dirichlet:0.1", "column:table"),
+        ("shop.sqlite --test shop.sqlite", "name a table of questions"),
+        ("shop.sqlite --test tickets.csv", "a column 'sql' or 'result'"),
+        ("shop.sqlite --unlabelled tickets.csv", "selfplay=votes"),
+        ("shop.sqlite --writer http://127.0.0.1/v1", "URL#MODEL"),
+        ("shop.sqlite --writer self selfplay=none", "selfplay=queries"),
+        ("shop.sqlite selfplay=cells", "'queries' or 'none'"),
+        ("shop.sqlite selfplay.written=0.2", "no effect"),
+        ("shop.sqlite tasks.rows.shapes=[joins]", "among lookup"),
+        ("shop.sqlite --template {question}", "{tables}"),
+        ("tickets.csv --questions tickets.csv", "needs a database"),
+        ("tickets.csv selfplay=queries", "SQLite file"),
+        ("missing.db", "no such file"),
+    ],
+)
+def test_unusable_arguments_are_rejected(
+    chat_model, shop, write_tickets, tmp_path, monkeypatch, capsys, arguments, message
+):
+    write_tickets()
+    monkeypatch.chdir(tmp_path)
+    assert main(["train", *arguments.split(), "--model", chat_model, "--dry-run", "--run-dir", "run"]) == 2
+    assert message in capsys.readouterr().err
+
+
+def test_only_a_devices_owner_names_questions_and_writers(chat_model, shop):
+    recipe = plan_training(TrainRequest([shop], chat_model, on_devices=True), print)
+    allowed = Allowed(models=(chat_model,), bindings=parse_bindings([f"shop={shop}"], [], []))
+    allowed.check(recipe)
+    for key, value in (("writer", "http://127.0.0.1:9/v1#x"), ("questions", shop), ("unlabelled", shop)):
+        rows = recipe.tasks.rows[0].model_copy(update={key: value})
+        with pytest.raises(RecipeError, match=f"symphony up --{key}"):
+            allowed.check(
+                recipe.model_copy(update={"tasks": recipe.tasks.model_copy(update={"rows": [rows]})})
+            )
+
+
+def read_adapters(folder):
+    return {
+        (event.round, event.agent): event.adapter
+        for event in History(folder / "history.jsonl").events("train")
+    }
+
+
+def test_a_run_shares_rewards_by_shape_and_is_reproducible(plan, shop, tmp_path):
+    recipe = plan(shop, *QUICK, "agents=2", "tasks.rows.shapes=[join]")
+    assert [play(recipe, tmp_path / name)["status"] for name in "ab"] == ["completed"] * 2
+    assert read_adapters(tmp_path / "a") == read_adapters(tmp_path / "b")
+    metrics = History(tmp_path / "a/history.jsonl").metrics("train", 2, 0)
+    assert metrics["shapes/join"] == 1 and f"reward_shared/0.{LEVELS['join']}" in metrics
+
+
+@pytest.mark.slow
+@pytest.mark.integration
+def test_an_agent_that_is_killed_at_any_write_resumes_to_the_same_adapter(plan, shop, tmp_path):
+    questions = write_questions(tmp_path / "q.jsonl", list_age_questions(48))
+    recipe = plan(shop, *QUICK, "agents=2", "tasks.patience=0", questions=questions)
+    network = Killing(recipe, tmp_path / "run", 1)
+    network.folder.mkdir()
+    centre.play(network)
+    network.close()
+    assert network.kills["train"] >= 10 and network.different == []
+
+
+@pytest.mark.slow
+@pytest.mark.integration
+def test_train_eval_chat_ask_and_export(chat_model, shop, tmp_path, capsys, monkeypatch):
+    pets = run_script(
+        tmp_path / "pets.db", "CREATE TABLE pets (name, legs); INSERT INTO pets VALUES ('Rex', 4), ('Al', 2);"
+    )
+    run = str(tmp_path / "run")
+    options = [
+        "--model",
+        chat_model,
+        "--in-process",
+        "--run-dir",
+        run,
+        f"tracking.uri={empty_store(tmp_path)}",
+    ]
+    assert main(["train", shop, pets, *options, *QUICK]) == 0
+    test = write_questions(tmp_path / "test.jsonl", list_age_questions(2))
+    assert main(["eval", test, "--run", run, "--json", str(tmp_path / "eval.json")]) == 0
+    assert "Values: customers.age = 23" in (tmp_path / "eval.json").read_text()
+    assert main(["eval", test, "--run", run, "--metric", "f1"]) == 2
+    lines = iter(["How many legs has Rex?", ""])
+    monkeypatch.setattr("builtins.input", lambda prompt: next(lines))
+    capsys.readouterr()
+    assert main(["chat", "--run", run, "--agent", "1"]) == 0
+    output = capsys.readouterr().out
+    assert "pets(name, legs)" in output and "(the query failed" in output
+    assert main(["ask", "How many legs has Rex?", "--run", run, "--agent", "1"]) == 0
+    assert "(the query failed" in capsys.readouterr().out
+    assert main(["export", "--run", run, "--to", str(tmp_path / "out")]) == 0
+    assert "customers" not in (tmp_path / "out/README.md").read_text()
+
+
+@pytest.mark.slow
+@pytest.mark.integration
+def test_no_name_or_cell_leaves_a_device(chat_model, shop, tmp_path):
+    overrides = [*QUICK, f"tracking.uri={empty_store(tmp_path)}"]
+    recipe = plan_training(TrainRequest([shop], chat_model, 2, overrides=overrides, on_devices=True), print)
+    devices, processes, sent = [tmp_path / "a", tmp_path / "b"], [], [recipe.to_json().encode()]
+
+    def relay(agent, message):
+        kind = message.metadata.message_type.rpartition(".")[2]
+        content = call_agent(devices[agent] / "agent.sock", kind, message.content)
+        sent.append(to_bytes(content))
+        return Message(content, reply_to=message)
+
+    try:
+        for number, device in enumerate(devices):
+            device.mkdir(mode=0o700)
+            data = [f"shop={write_shop(tmp_path / f'zorvath{number}.db')}"]
+            questions = [f"shop={write_questions(tmp_path / 'zorvath.jsonl', list_age_questions(60))}"]
+            write_bindings(device, parse_bindings(data, [], [], [], questions * number, ["shop=self"]))
+            processes.append(fork_agent(device, number, "--model", chat_model))
+        assert play(recipe, tmp_path / "run", relay)["status"] == "completed"
+    finally:
+        for process in processes:
+            process.kill()
+            process.wait()
+    sent += [file.read_bytes() for file in (tmp_path / "run").rglob("*") if file.is_file()]
+    assert len(read_adapters(tmp_path / "run")) == 4
+    for text in (b"zorvath", b"quill", b"customers", b"home city", b"years old", b"select "):
+        assert text not in b"".join(sent).lower()
+        assert text == b"years old" or any(
+            text in file.read_bytes().lower() for file in devices[0].rglob("*.*") if file.is_file()
+        )
