@@ -19,7 +19,9 @@ nav:
   - Guides:
       - Quickstart: quickstart.md
       - Train on your data: train.md
+      - Train on a database: databases.md
       - Train on documents: documents.md
+      - Self-play: self-play.md
       - Use in your Flower app: flower.md
       - Run on devices: devices.md
       - Run without the server: autonomous.md

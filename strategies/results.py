@@ -162,7 +162,7 @@ def parts(recipe: Recipe, history: History) -> dict[str, dict[str, float | str]]
         return next(reversed(history.mean("train", metric).values()), 0.0)
 
     summary: dict[str, dict[str, float | str]] = {}
-    if isinstance(recipe.selfplay, SelfPlayOptions) and getattr(recipe.selfplay, "passages", 1):
+    if isinstance(recipe.selfplay, SelfPlayOptions) and getattr(recipe.selfplay, "passages", None) != 0:
         proposal_metrics = ("valid", "duplicate", "distinct", "difficulty")
         summary["self-play"] = {name: last(f"proposals/{name}") for name in proposal_metrics}
     if history.mean("train", "proposals/accepted"):

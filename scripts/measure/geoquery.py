@@ -3,6 +3,7 @@
     python -m scripts.measure.geoquery geography.json DATABASE.sqlite FOLDER
 
 Both files are in the `data` folder of github.com/jkkummerfeld/text2sql-data. The test questions become `dev.json`.
+`train.jsonl` and `test.jsonl` hold the same questions for `symphony train DATABASE.sqlite --test`.
 """
 
 import json
@@ -53,6 +54,10 @@ def main() -> None:
     (folder / "tables.json").write_text(json.dumps([describe_tables(database)]))
     for split, file in (("train", "train_spider.json"), ("test", "dev.json")):
         (folder / file).write_text(json.dumps(list_rows(json.loads(questions.read_bytes()), split)))
+    for split in ("train", "test"):
+        rows = list_rows(json.loads(questions.read_bytes()), split)
+        lines = [json.dumps({"question": row["question"], "sql": row["query"]}) + "\n" for row in rows]
+        (folder / f"{split}.jsonl").write_text("".join(lines))
 
 
 if __name__ == "__main__":

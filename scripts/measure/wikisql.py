@@ -84,7 +84,7 @@ def main() -> None:
         parser.add_argument(name, type=lambda text: Path(text).resolve())
     parser.add_argument("words", nargs="*", metavar="ARM", help="; ".join(ARMS))
     parser.add_argument("--seed", type=int, default=0)
-    parser.add_argument("--rounds", type=int, default=15)
+    parser.add_argument("--rounds", type=int, default=10)
     parser.add_argument("--split", choices=["dev", "test"], default="test")
     parser.add_argument("--rows", type=int, default=1000)
     options = parser.parse_args()

@@ -5,7 +5,7 @@ checks.py           rejects incompatible or ineffective options before a run sta
                     learning_checks.py (memory, self-play, shared reward) and validation_checks.py
 learners.py         policy, memory, sampler, learner, shared reward of an agent
 local_data.py       a device's own data and reward functions in place of the recipe's
-preflight.py        checks and warnings that need the data or the tokenizer
+preflight.py        checks and warnings that need the data or the tokenizer; selfplay_preflight.py: for self-play
 resources.py        threads and memory budget of an agent
 tolerances.py       rounding differences allowed between sampled and recomputed log-probabilities
 samplers.py         the sampler of given training tasks; proposers.py: the proposer of a user's data

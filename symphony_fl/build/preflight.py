@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -16,19 +15,21 @@ from symphony_fl.build.components import build_row_skill, install_sources
 from symphony_fl.build.feedback_checks import check_feedback_file
 from symphony_fl.build.local_data import localize_rows
 from symphony_fl.build.resources import check_local_memory
+from symphony_fl.build.selfplay_preflight import (
+    check_proposal_rewards,
+    check_writer,
+    report_database,
+    report_unlabelled,
+)
 from symphony_fl.config.learning import CellsOptions, LearnerOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import LocalRecipeError
 from symphony_fl.data.conversations import has_chat_markup
-from symphony_fl.data.names import list_names
 from symphony_fl.data.turns import THINK_END
-from symphony_fl.errors import printable
 from symphony_fl.learning.memory.episodes import SOLVED
-from symphony_fl.learning.model.model_check import ModelError
 from symphony_fl.learning.skills import SkillError, Task
 from symphony_fl.learning.skills.corruptions import corrupt_answer
-from symphony_fl.learning.skills.databases.shapes import SHAPES
-from symphony_fl.learning.skills.databases.skill import OWN_WRITER, OWNER_LEVEL, DatabaseSkill
+from symphony_fl.learning.skills.databases.skill import DatabaseSkill
 from symphony_fl.learning.skills.datasets.documents import DocumentSkill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.skills.datasets.sources import describe_test_splits
@@ -95,8 +96,8 @@ def _check_all_rows(recipe: Recipe, report: Report) -> None:
         for options in recipe.tasks.rows:
             skill = build_row_skill(recipe, options)
             if isinstance(skill, DatabaseSkill):
-                _report_database(recipe, skill, report)
-                _check_writer(recipe, localize_rows(options).writer, report)
+                report_database(recipe, skill, report)
+                check_writer(recipe, localize_rows(options).writer, report)
             else:
                 _report_rows(recipe, skill, report)
             for agent in range(len(skill.files) or 1):
@@ -142,7 +143,7 @@ def _report_rows(recipe: Recipe, skill: PromptAnswer, report: Report) -> None:
         for line in rows.examples.report(uses_unanswered=votes and rows is not test):
             report(f"{Path(path).name}: {line}")
     if votes:
-        _report_unlabelled(parts, report)
+        report_unlabelled(parts, report)
     sizes = [len(part.own_rows) for part in parts]
     evaluated = len(held_out([skill.name], recipe.tasks.held_out, recipe.tasks.held_out_seed))
     extremes = " to ".join(f"{size:,}" for size in sorted({min(sizes), max(sizes)}))
@@ -165,82 +166,6 @@ def _report_rows(recipe: Recipe, skill: PromptAnswer, report: Report) -> None:
         report(
             f"{skill.name}: the held-out tenth has fewer rows than tasks.held_out; name test data for more"
         )
-
-
-def _report_unlabelled(parts: Sequence[PromptAnswer], report: Report) -> None:
-    skill, total = parts[0], sum(part.count_unlabelled() for part in parts)
-    if skill.unlabelled:
-        examples, name = skill.own_unlabelled[-1][0].examples, Path(skill.unlabelled).name
-        for line in examples.report():
-            report(f"{name}: {line}")
-        if answered := sum(map(bool, examples.first_answers())):
-            report(f"{name}: the {answered:,} answers in {examples.answer_column!r} are not used")
-    if total:
-        report(f"{skill.name}: {total:,} unlabelled rows")
-    else:
-        report(
-            f"warning: {skill.name}: every row has an answer, so selfplay=votes has no effect; add --unlabelled"
-        )
-
-
-def _report_database(recipe: Recipe, skill: DatabaseSkill, report: Report) -> None:
-    parts = [replace(skill, agent=agent) for agent in range(len(skill.files) or skill.partition.agents)]
-    for path in dict.fromkeys(part.path for part in parts):
-        owners = [part for part in parts if part.path == path]
-        shapes = [shape for shape in SHAPES if any(shape in part.generator.shapes for part in owners)]
-        schema, missing = owners[0].schema, [shape for shape in skill.shapes or SHAPES if shape not in shapes]
-        sizes = f"{len(schema.tables):,} tables and views, {len(schema.links):,} foreign keys"
-        summary = f"{sizes}; shapes: {', '.join(shapes)}"
-        for line in (summary + (f"; not possible: {', '.join(missing)}" if missing else ""), *schema.notes):
-            report(printable(f"{Path(path).name}: {line}", 400))
-    files = [(skill.questions, skill.load_rows())] if skill.questions else []
-    for path, rows in (*files, (skill.test, skill.load_test())):
-        for line in rows.examples.report() if rows else ():
-            report(f"{Path(path).name}: {line}")
-    if skill.questions:
-        report(
-            f"{skill.name}: {sum(len(part.own_rows) for part in parts):,} training questions besides generated ones"
-        )
-    elif recipe.tasks.validation:
-        report(f"{skill.name}: there is no validation without real questions; name them with --questions")
-    tasks = held_out([skill.name], recipe.tasks.held_out, recipe.tasks.held_out_seed)
-    if tasks[0].difficulty != OWNER_LEVEL:
-        report(f"{skill.name}: evaluation uses {len(tasks):,} generated questions; add --test for real ones")
-    else:
-        report(f"{skill.name}: {len(tasks):,} evaluation questions")
-
-
-def _check_writer(recipe: Recipe, writer: str, report: Report) -> None:
-    from symphony_fl.learning.model.text_model import load_text_model
-
-    if "://" in writer:
-        report("the writer's endpoint receives generated questions, with names and values of the database")
-    elif writer == recipe.model.name:
-        raise SkillError(f"tasks.rows.writer: is the trained model; name a larger one, or {OWN_WRITER}")
-    elif writer not in ("", OWN_WRITER):
-        try:
-            has_template = load_text_model(writer).tokenizer.chat_template is not None
-        except ModelError as error:
-            raise SkillError(str(error).replace("model.name", "tasks.rows.writer")) from None
-        if not has_template:
-            raise SkillError(f"tasks.rows.writer = {writer!r}: has no chat template; name an instruct model")
-
-
-def _check_proposal_rewards(recipe: Recipe, skill: PromptAnswer, task: Task, text: str) -> None:
-    """Reject reward functions that need columns which a proposal lacks."""
-    if recipe.selfplay.name not in ("cells", "prompts") or task.example is None:
-        return
-    example = replace(
-        task.example, columns=skill.derive_columns(task.example, skill.extract_input(task.prompt))
-    )
-    lacking = [name for name, value in example.columns.items() if value is None]
-    problem = f"selfplay = {recipe.selfplay.name!r}: written prompts have no values in {list_names(lacking)}"
-    try:
-        given, written = skill.score([task, replace(task, example=example)], [text] * 2, [[0]] * 2)[0]
-    except SkillError as error:
-        raise SkillError(f"{problem}, which a reward needs; set selfplay=none. {error}") from None
-    if lacking and math.isnan(written) and not math.isnan(given):
-        raise SkillError(f"{problem}, without which no reward applies; set selfplay=none")
 
 
 def _check_rows(recipe: Recipe, skill: PromptAnswer, model: TextModel, report: Report) -> None:
@@ -282,13 +207,12 @@ def _check_rows(recipe: Recipe, skill: PromptAnswer, model: TextModel, report: R
     if skill.rewards is not None:  # a missing column fails here instead of in round 1
         texts = [target or task.prompt for target, task in zip(targets[:2], tasks, strict=False)]
         skill.score(tasks[:2], texts, encode_completions(model.tokenizer, texts))
-        _check_proposal_rewards(recipe, skill, tasks[0], texts[0])
+        check_proposal_rewards(recipe, skill, tasks[0], texts[0])
     if skill.metric in ("python", "reward"):  # their answers are not completions
         return
     if isinstance(skill, DatabaseSkill):  # its queries were run when they were read
-        lengths = map(len, encode_completions(model.tokenizer, targets))
         flag(
-            [length > limit for length in lengths],
+            [len(ids) > limit for ids in encode_completions(model.tokenizer, targets)],
             f"have SQL of over {limit} tokens; raise learner.max_new_tokens",
             fatal=True,
         )

@@ -123,19 +123,24 @@ def adapt_defaults(
     for section, is_usable in usable.items():
         if not is_usable and section not in chosen:
             values.pop(section, None)
-    if "selfplay" not in draft.strategy.unread and isinstance(draft.learner, GRPOOptions):
-        values["selfplay"] = _choose_selfplay(draft, rows, keys, votes)
+    if "selfplay" in chosen:
+        name = draft.selfplay.name
+        values["selfplay"] = {"name": name} | {"cells": {"bootstrap": 0}, "votes": {"warmup": 0}}.get(
+            name, {}
+        )
+    elif isinstance(draft.learner, GRPOOptions) and draft.strategy.name != "centralized":
+        values["selfplay"] = _choose_selfplay(rows, votes=votes, adapts=adapts)
     if rows.get("documents"):
         _adapt_document_defaults(values, draft)
 
 
-def _choose_selfplay(draft: Recipe, rows: Mapping[str, Any], keys: set[str], votes: bool) -> dict[str, Any]:
-    """Return the user's self-play, or else the kind with a measured gain on such data (docs/self-play.md)."""
-    if rows.get("documents") and not any(key.partition(".")[0] == "selfplay" for key in keys):
+def _choose_selfplay(rows: Mapping[str, Any], *, votes: bool, adapts: bool) -> dict[str, Any]:
+    """Return the kind of self-play that has a measured gain on such data (docs/self-play.md)."""
+    if rows["metric"] == "sql":
+        return {"name": "queries"}
+    if rows.get("documents") and adapts and _has_targets(rows):
         return {"name": "grounded", "passages": 0}  # the gain comes from its warm start
-    name = "queries" if rows["metric"] == "sql" else "votes" if votes or rows.get("unlabelled") else "none"
-    name = draft.selfplay.name if keys & {"selfplay", "selfplay.name"} else name
-    return {"name": name} | {"cells": {"bootstrap": 0}, "votes": {"warmup": 0}}.get(name, {})
+    return {"name": "votes", "warmup": 0} if votes or rows.get("unlabelled") else {"name": "none"}
 
 
 def _adapt_document_defaults(values: dict[str, Any], draft: Recipe) -> None:

@@ -198,14 +198,12 @@ def _size_run(
     """Set the rounds and the intervals in `values`, and return the checked recipe with lines about its length."""
     from symphony_fl.training.duration import estimate_durations
 
-    draft = check_recipe(_load(values, overrides))
-    if 0 < len(list_validation_tasks(draft)) < MIN_VALIDATION_ROWS and not (
-        request.on_devices or _sets_validation(overrides)
-    ):
+    draft, keys = check_recipe(_load(values, overrides)), _list_keys(overrides)
+    is_chosen = request.on_devices or keys & {"tasks.validation", "tasks.validate_every", "tasks.patience"}
+    if draft.tasks.validation and not is_chosen and len(list_validation_tasks(draft)) < MIN_VALIDATION_ROWS:
         values["tasks"] |= {"validation": 0, "patience": 0}
-        draft = check_recipe(_load(values, overrides))
+        draft = _load(values, overrides)
     durations = estimate_durations(draft, model, on_devices=request.on_devices)
-    keys = _list_keys(overrides)
     # A sample does not show the size of the devices' data, and documents do not gain from an epoch of cloze questions.
     is_fixed = "rounds" in keys or (
         not request.epochs and (request.on_devices or draft.tasks.rows[0].documents)
@@ -242,10 +240,6 @@ def _size_run(
     recipe = check_recipe(_load(values, overrides))
     lines = [describe_length(recipe, durations, is_sample=request.on_devices)]
     return recipe, [*lines, length.note] if length.note and not recipe.open_ended else lines
-
-
-def _sets_validation(overrides: Sequence[str]) -> bool:
-    return bool(_list_keys(overrides) & {"tasks.validation", "tasks.validate_every", "tasks.patience"})
 
 
 def _collect_row_options(request: TrainRequest) -> dict[str, Any]:
@@ -296,11 +290,14 @@ def _detect_database(sources: Sequence[str], metric: str) -> bool:
 
 
 def _name_selfplay(overrides: list[str], rows: Mapping[str, Any]) -> list[str]:
-    """Select the data's kind of self-play for overrides such as `selfplay.group=8`, which name only its options."""
-    keys = _list_keys(overrides)
-    if keys & {"selfplay", "selfplay.name"} or not any(key.startswith("selfplay.") for key in keys):
+    """Select the data's kind of self-play for overrides that only imply it, such as `selfplay.group=8`."""
+    options = {
+        key.removeprefix("selfplay.") for key in _list_keys(overrides) if key.partition(".")[0] == "selfplay"
+    }
+    if {"reward.use=proposer", "reward.use=both"} & set(overrides):
+        options.add("weight")
+    if not options or options & {"selfplay", "name"}:
         return overrides
-    options = {key.removeprefix("selfplay.") for key in keys if key.startswith("selfplay.")}
     if rows.get("metric") == "sql":
         name = "queries"
     elif str(rows.get("documents")).lower() == "true":

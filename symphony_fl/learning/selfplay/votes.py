@@ -94,7 +94,9 @@ def score_labels(gradient: PolicyGradient, tasks: Sequence[Task], labels: Sequen
     prompts = [gradient.settings.form.prompt(base, task) for task in tasks]
     targets = [format_target(base.tokenizer, prompts[0], label) for label in labels]
     ids = encoded(base.tokenizer, [(prompts[0], one) for one in targets], base.device).completion_ids.tolist()
-    shared = [max(len(commonprefix([own, other])) for other in [[], *ids] if other is not own) for own in ids]
+    shared = [
+        max((len(commonprefix([own, other])) for other in ids if other is not own), default=0) for own in ids
+    ]
     readers: list[int] = []  # the labels that are read; each covers those whose shared tokens it starts with
     slots = {}
     for label in sorted(range(len(ids)), key=lambda label: -shared[label]):

@@ -21,6 +21,7 @@ import networkx as nx
 from symphony_fl.learning.executors.sql_functions import Cell
 from symphony_fl.learning.executors.sql_guard import SqlError
 from symphony_fl.learning.skills.databases.names import (
+    LABEL_COLUMNS,
     make_singular,
     quote_cell,
     quote_name,
@@ -150,8 +151,10 @@ def _weigh_words(schema: Schema, table: Table, question: str, stems: frozenset[s
     weights: dict[str, float] = defaultdict(float)
     texts = [(spell_name(table.name), 2 * _score_name(table.name, stems))]
     texts += [(spell_name(column.name), _score_name(column.name, stems)) for column in table.columns]
-    for cells in find_values(schema, [table], question).values():
-        texts += [(cell, 1.0) for cell in cells if isinstance(cell, str)]
+    for column, cells in find_values(schema, [table], question).items():
+        noun = make_singular(spell_name(table.name))
+        names_row = spell_name(column.name).removeprefix(f"{noun} ") in LABEL_COLUMNS
+        texts += [(cell, 1.25 if names_row else 1.0) for cell in cells if isinstance(cell, str)]
     for text, weight in texts:
         for word in sorted(_stem_words(split_words(text)) & stems - _FUNCTION_WORDS):
             weights[word] = max(weights[word], weight)

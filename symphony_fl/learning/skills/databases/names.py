@@ -10,6 +10,7 @@ from functools import lru_cache
 
 from symphony_fl.learning.executors.sql_functions import Cell
 
+LABEL_COLUMNS = ("name", "title")  # they stand for their row
 _PLAIN_NAME = re.compile(r"[^\W\d]\w*")
 _CAMEL_HUMP = re.compile(r"(?<=[a-z])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z]{2})")
 _THOUSANDS = re.compile(r"(?<=\d),(?=\d{3}(?!\d))")

@@ -7,13 +7,19 @@ The templates do the same, so that the solver does not depend on exact names.
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import numpy as np
 
 from symphony_fl.learning.executors.sql_functions import Cell
 from symphony_fl.learning.skills.databases.linking import find_values
-from symphony_fl.learning.skills.databases.names import make_plural, make_singular, spell_cell, spell_name
+from symphony_fl.learning.skills.databases.names import (
+    LABEL_COLUMNS,
+    make_plural,
+    make_singular,
+    spell_cell,
+    spell_name,
+)
 from symphony_fl.learning.skills.databases.queries import Filter, Query
 from symphony_fl.learning.skills.databases.schema import Column, Schema
 from symphony_fl.learning.skills.databases.shapes import choose
@@ -30,7 +36,6 @@ _ASK = _split(
 _NOUNS = _split(
     "entry|item|one|record|event|game|team|person|episode|case"
 )  # for a table without a telling name
-_LABELS = ("name", "title")  # columns that stand for their row
 _QUESTION_WORDS = {
     "when": "date day time year born founded created started ended opened released joined built birthday airdate",
     "who": "name author owner manager employee customer player driver coach director writer artist winner "
@@ -83,6 +88,7 @@ _ADJECTIVES = {  # by a word of a column's name: the adjective, and the superlat
     "weight": ("heavy", "heaviest", "lightest"),
     "rating score": ("good", "best", "worst"),
 }
+_CASES: list[Callable[[str], str]] = [str, str, str.title, str.title, str.lower]
 _REWRITES = 8
 
 
@@ -93,7 +99,7 @@ class Phraser:
         self.schema, self.query, self.rng = schema, query, rng
         self.table = schema.tables[query.table]
         self.capitalizes_names = rng.random() < 0.25
-        self.recases_values = choose(rng, [str, str, str.title, str.title, str.lower])
+        self.recase_value = choose(rng, _CASES)
         self.is_named = bool(re.fullmatch(r"[^\W\d_]{3}\D*", self.table.name))
         unused = [one.name for one in self.table.columns if one.kind == "text" and one not in query.columns]
         nouns = [self.table.name] if self.is_named else unused if unused and rng.random() < 0.5 else _NOUNS
@@ -303,12 +309,12 @@ class Phraser:
         return name.title() if self.capitalizes_names else name
 
     def _spell(self, cell: Cell) -> str:
-        return self.recases_values(cell) if isinstance(cell, str) else spell_cell(cell)
+        return self.recase_value(cell) if isinstance(cell, str) else spell_cell(cell)
 
     def _is_label(self, column: Column) -> bool:
         noun = make_singular(spell_name(column.table))
         is_named = self.is_named or column.table != self.table.name
-        return is_named and spell_name(column.name).removeprefix(f"{noun} ") in _LABELS
+        return is_named and spell_name(column.name).removeprefix(f"{noun} ") in LABEL_COLUMNS
 
     def _is_implied(self, condition: Filter) -> bool:
         """Return whether the value alone identifies the column."""

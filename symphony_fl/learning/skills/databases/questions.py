@@ -35,6 +35,7 @@ _NAMES = {
     "table": ("table", "tables", "table_name"),
     "database": ("database", "db", "db_path"),
 }
+_LOCAL_DATE = re.compile(r"\d{1,4}([./])\d\d?\1\d{1,4}|\d\d?[ -][A-Z][a-z]{2}[ -]\d{2,4}")
 _IS_QUERY = re.compile(r"\s*(SELECT\s.+\bFROM\s|WITH\s.+\bSELECT\s)", re.IGNORECASE | re.DOTALL)
 
 
@@ -120,6 +121,7 @@ def _convert_row(row: dict[str, Any], schemas: Sequence[Schema], folder: Path) -
         except DataError as error:
             raise RowError(str(error)) from None
     schema, scope = _choose_database(schemas, _read_tables(row.get("table"), schemas), sql)
+    _check_dates(schema, rows)
     return {
         "tables": describe_tables(schema, question, scope),
         "question": question,
@@ -163,6 +165,15 @@ def _read_result(value: Any) -> list[list[Any]]:
     if any(isinstance(cell, list | dict) for row in rows for cell in row):
         raise RowError("the result must be a value, a list of values or a list of rows")
     return [[cell if isinstance(cell, int | float | None) else to_text(cell) for cell in row] for row in rows]
+
+
+def _check_dates(schema: Schema, rows: list[list[Any]]) -> None:
+    """Reject a date that a spreadsheet has respelled, which no query would return."""
+    dates = [cell for row in rows for cell in row if isinstance(cell, str) and _LOCAL_DATE.fullmatch(cell)]
+    columns = [column for table in schema.tables.values() for column in table.columns] if dates else []
+    has_local_dates = any(_LOCAL_DATE.fullmatch(str(cell)) for column in columns for cell in column.cells)
+    if any(column.kind == "date" for column in columns) and not has_local_dates:
+        raise RowError(f"write the date {dates[0]!r} as the database does, such as 2024-01-31")
 
 
 def _choose_database(schemas: Sequence[Schema], names: Sequence[str], sql: str) -> tuple[Schema, list[str]]:

@@ -170,12 +170,13 @@ def test_unusable_questions_are_reported_by_row(shop, tmp_path):
         {"question": "c?", "result": 1, "table": "nope"},
         {"question": "d?", "result": 1, "database": "nope.db"},
         {"question": "e?", "sql": "DROP TABLE customers"},
+        {"question": "f?", "result": "03.03.2022"},
     ]
     examples = replace(shop, test=write_questions(tmp_path / "test.jsonl", rows)).load_test().examples
     assert len(examples) == 1 and "'note'" in str(examples.report())
     for (number, reason), part in zip(
         examples.skipped,
-        ["no such column", "empty result", "'nope'", "no such file", "not a SELECT"],
+        ["no such column", "empty result", "'nope'", "no such file", "not a SELECT", "2024-01-31"],
         strict=True,
     ):
         assert part in reason and number > 1
