@@ -200,7 +200,7 @@ def control(
         bool | None,
         typer.Option(
             "--quote-documents/--no-quote-documents",
-            help="Answer other devices from this device's documents, and name the file. Persists.",
+            help="Answer other devices from this device's documents and databases. Persists.",
             show_default=False,
         ),
     ] = None,

@@ -27,6 +27,9 @@ NEWER_SECTIONS: dict[str, str] = {
     "GroundedOptions": (
         "name bootstrap bootstrap_batch bootstrap_rate group weight kl most examples passages checks agreement"
     ),
+    "QueriesOptions": "name written",
+    "VotesOptions": "name pool fraction confidence balance warmup",
+    "PromptsOptions": "name examples fraction",
     "TRLConfigOptions": (
         "loss_type importance_sampling_level delta sapo_temperature_neg sapo_temperature_pos vespo_k_neg "
         "vespo_k_pos vespo_lambda_neg vespo_lambda_pos mask_truncated_completions top_entropy_quantile "

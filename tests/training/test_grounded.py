@@ -36,7 +36,11 @@ def documents(tmp_path, monkeypatch):
 @pytest.fixture
 def learner(plan, documents, tmp_path):
     recipe = plan(
-        documents, "learner.learning_rate=0.01", "learner.temperature=0.05", template="{context} {question}"
+        documents,
+        "selfplay=grounded",
+        "learner.learning_rate=0.01",
+        "learner.temperature=0.05",
+        template="{context} {question}",
     )
     policy, memory = recipe_policy(recipe), recipe_memory(recipe, tmp_path / "memory")
     policy.set(policy.initial(0))

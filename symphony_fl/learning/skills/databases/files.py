@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import atexit
 import os
-import shutil
 import sqlite3
-import tempfile
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 from symphony_fl.data.errors import DataError
 from symphony_fl.learning.skills.datasets.row_sets import Stamp, read_stamp
+from symphony_fl.storage.temporary import temporary_folder
 
 MAX_COPY_BYTES = 2 * 2**30
 SUFFIXES = (".sqlite", ".sqlite3", ".db", ".db3")
@@ -30,8 +28,8 @@ def stamp_database(path: Path) -> Stamp:
     return tuple(pair for file in (path, *_list_journals(path)) for pair in read_stamp(str(file)))
 
 
-def prepare_file(path: Path) -> Path:
-    """Return a file with all committed rows of a database: the file itself, or else a temporary copy.
+def prepare_file(path: Path, stack: ExitStack) -> Path:
+    """Return a file with all committed rows of a database: the file itself, or else a copy within `stack`.
 
     The sandbox cannot take locks, so it would miss the rows that are still in a write-ahead log.
 
@@ -52,8 +50,7 @@ def prepare_file(path: Path) -> Path:
     fix = f"close the program that uses it, or copy it with: sqlite3 {path.name} '.backup copy.sqlite'"
     if path.stat().st_size > MAX_COPY_BYTES:
         raise DataError(f"{path}: is in use, and larger than {MAX_COPY_BYTES >> 30} GB; {fix}")
-    copy = Path(tempfile.mkdtemp(prefix="symphony-database-")) / path.name
-    atexit.register(remove_copy, copy, os.getpid())
+    copy = stack.enter_context(temporary_folder("symphony-db-")).path / path.name
     try:
         with (
             closing(sqlite3.connect(f"{path.resolve().as_uri()}?mode=ro", uri=True)) as source,
@@ -65,12 +62,6 @@ def prepare_file(path: Path) -> Path:
     except sqlite3.Error as error:
         raise DataError(f"{path}: {error}; {fix}") from None
     return copy
-
-
-def remove_copy(copy: Path, owner: int | None = None) -> None:
-    """Delete a copy that `prepare_file` made, unless this process is a fork of `owner`."""
-    if owner in (None, os.getpid()):
-        shutil.rmtree(copy.parent, ignore_errors=True)
 
 
 def _list_journals(path: Path) -> list[Path]:

@@ -5,12 +5,13 @@ Only the catalogue is read in this process. Rows are read in the sandbox, so a v
 
 from __future__ import annotations
 
+import atexit
 import math
 import re
 import sqlite3
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
@@ -23,7 +24,7 @@ from symphony_fl.data.names import list_names
 from symphony_fl.learning.executors.sql import Database
 from symphony_fl.learning.executors.sql_functions import Cell
 from symphony_fl.learning.executors.sql_guard import COLUMNS, Row, SqlError, SqlLimits
-from symphony_fl.learning.skills.databases.files import prepare_file, remove_copy, stamp_database
+from symphony_fl.learning.skills.databases.files import prepare_file, stamp_database
 from symphony_fl.learning.skills.databases.names import make_singular, quote_name, spell_name
 from symphony_fl.learning.skills.datasets.row_sets import Stamp
 
@@ -40,7 +41,7 @@ _DATE = re.compile(r"\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d.*)?")
 _NUMBER = re.compile(r"-?(?:0|[1-9]\d*)(?:\.\d+)?")
 _KEY_WORDS = ("id", "key", "code", "no", "name")
 _CACHED = 256
-_loaded: dict[Path, tuple[Stamp, Schema]] = {}
+_loaded: dict[Path, tuple[Stamp, Schema, ExitStack]] = {}
 
 
 @dataclass(frozen=True)
@@ -136,11 +137,16 @@ def load_schema(source: str | Path) -> Schema:
     stamp = stamp_database(path)
     if path not in _loaded or _loaded[path][0] != stamp:
         if path in _loaded or len(_loaded) == _CACHED:
-            _, dropped = _loaded.pop(path if path in _loaded else next(iter(_loaded)))
-            if dropped.file != dropped.source:
-                remove_copy(dropped.file)
-        _loaded[path] = stamp, _read_schema(path, prepare_file(path))
+            _loaded.pop(path if path in _loaded else next(iter(_loaded)))[2].close()
+        with ExitStack() as stack:
+            _loaded[path] = stamp, _read_schema(path, prepare_file(path, stack)), stack.pop_all()
     return _loaded[path][1]
+
+
+@atexit.register
+def _remove_copies() -> None:
+    while _loaded:
+        _loaded.popitem()[1][2].close()
 
 
 def _read_schema(source: Path, file: Path) -> Schema:
