@@ -21,11 +21,14 @@ SETTINGS = (
 )
 ARMS = {"prompts": "selfplay=prompts", "seeds": "selfplay=none"}
 SEEDS = "river bread winter doctor guitar window".split()
-TESTS = """airport anchor apple autumn bakery balloon basket battery bicycle blanket bottle bridge butter camera candle carpet
-castle cheese chimney circus cloud coffee compass cotton desert diamond dragon engine envelope factory farmer feather forest
-garden glove hammer harbor helmet honey island jacket jungle kitchen ladder lantern lemon library magnet market mirror
-mountain museum needle ocean orange painter pencil pepper piano pillow planet pocket rabbit rainbow rocket sailor school
-shadow soldier spider station sugar teacher thunder ticket tiger tunnel umbrella village violin""".split()
+TESTS = """
+airport anchor apple autumn bakery balloon basket battery bicycle blanket bottle bridge butter camera candle carpet
+castle cheese chimney circus cloud coffee compass cotton desert diamond dragon engine envelope factory farmer
+feather forest garden glove hammer harbor helmet honey island jacket jungle kitchen ladder lantern lemon library
+magnet market mirror mountain museum needle ocean orange painter pencil pepper piano pillow planet pocket rabbit
+rainbow rocket sailor school shadow soldier spider station sugar teacher thunder ticket tiger tunnel umbrella
+village violin
+""".split()
 
 
 def reward_question(prompts: list, completions: list, **columns: object) -> list[float]:
