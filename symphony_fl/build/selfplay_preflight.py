@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import math
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -56,6 +57,8 @@ def report_database(recipe: Recipe, skill: DatabaseSkill, report: Report) -> Non
         report(
             f"{skill.name}: {sum(len(part.own_rows) for part in parts):,} training questions besides generated ones"
         )
+        if not skill.validation_tasks:
+            report(f"{skill.name}: no validation, and so no gate; that takes about 40 questions")
     elif recipe.tasks.validation:
         report(f"{skill.name}: there is no validation without real questions; name them with --questions")
     tasks = held_out([skill.name], recipe.tasks.held_out, recipe.tasks.held_out_seed)
@@ -91,6 +94,13 @@ def check_proposal_rewards(recipe: Recipe, skill: PromptAnswer, task: Task, text
     )
     lacking = [name for name, value in example.columns.items() if value is None]
     problem = f"selfplay = {recipe.selfplay.name!r}: written prompts have no values in {list_names(lacking)}"
+    assert skill.rewards is not None
+    if any(
+        name in inspect.signature(function).parameters
+        for function in skill.rewards.load()
+        for name in lacking
+    ):
+        raise SkillError(f"{problem}, which a reward takes as an argument; set selfplay=none")
     try:
         given, written = skill.score([task, replace(task, example=example)], [text] * 2, [[0]] * 2)[0]
     except SkillError as error:

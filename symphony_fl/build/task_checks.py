@@ -105,6 +105,14 @@ def _check_row_options(recipe: Recipe, rows: RowsOptions) -> None:
             (key, not rows.is_database, "does not apply to a database")
             for key in ("documents", "labels", "layout")
         ),
+        *(
+            (
+                key,
+                not rows.is_database or rows.test or rows.questions or not (rows.source or rows.files),
+                "names a column of --questions or --test, but there is neither",
+            )
+            for key in ("prompt", "answer")
+        ),
         (
             "shapes",
             len(set(rows.shapes) & set(SHAPES)) == len(rows.shapes),

@@ -138,6 +138,7 @@ def test_the_backward_writer_trains_the_adapter_and_a_local_one_does_not(plan, s
         ("shop.sqlite tickets.csv", "--questions"),
         ("shop.sqlite --metric f1", "judged by running"),
         ("shop.sqlite --documents", "does not apply to a database"),
+        ("shop.sqlite --prompt text", "there is neither"),
         ("shop.sqlite --epochs 2", "--minutes"),
         ("shop.sqlite --partition dirichlet:0.1", "column:table"),
         ("shop.sqlite --test shop.sqlite", "name a table of questions"),

@@ -80,6 +80,16 @@ def test_agents_divide_the_unlabelled_rows_and_never_draw_a_test_row(plan, few, 
     assert "65 unlabelled rows" in str(lines) and "no answer" not in str(lines)
 
 
+def test_a_text_file_holds_one_input_per_line_and_blank_answers_are_divided_at_random(plan, few, tmp_path):
+    (tmp_path / "more.txt").write_text("Hello, my parcel\n\nrefund; please\n")
+    recipe = plan(
+        few[0], "agents=2", partition="column:label", test=few[1], unlabelled=str(tmp_path / "more.txt")
+    )
+    skills = [build_row_skill(recipe, recipe.tasks.rows[0], agent) for agent in range(2)]
+    assert [skill.count_unlabelled() for skill in skills] == [31, 31]
+    assert skills[0].own_unlabelled[1][0].examples.column("text") == ["Hello, my parcel", "refund; please"]
+
+
 def test_a_few_unlabelled_rows_get_few_places(plan, write_tickets, tmp_path):
     more = write_table(tmp_path / "more.csv", ["text"], [[f"{n} box"] for n in range(40)])
     assert choose_places(plan(write_tickets(), unlabelled=more), 0) == Places(0, 2)
@@ -159,12 +169,19 @@ def test_written_prompts_are_judged_by_the_users_reward(plan, tmp_path):
     assert first.verdicts and first.verdicts == second.verdicts  # the base model writes them
 
 
-@pytest.mark.parametrize("expression", ["[len(one) for one in source]", "[one and 1.0 for one in source]"])
-def test_a_reward_that_needs_other_columns_is_rejected_up_front(plan, tmp_path, expression):
+@pytest.mark.parametrize(
+    ("argument", "expression"),
+    [
+        ("source", "[len(str(one)) for one in source]"),
+        ("prompts", "[len(one) for one in kwargs['source']]"),
+        ("prompts", "[one and 1.0 for one in kwargs['source']]"),
+    ],
+)
+def test_a_reward_that_needs_other_columns_is_rejected_up_front(plan, tmp_path, argument, expression):
     data = write_table(
         tmp_path / "seeds.csv", ("prompt", "source"), [(f"tell of {n}", "web") for n in range(30)]
     )
-    recipe = plan(data, "selfplay=prompts", rewards=write_reward(tmp_path, "source", expression))
+    recipe = plan(data, "selfplay=prompts", rewards=write_reward(tmp_path, argument, expression))
     with pytest.raises(RecipeError, match="no values in 'source'"):
         preflight(recipe, print, local=True)
 

@@ -10,13 +10,13 @@ import numpy as np
 
 from symphony_fl.data.errors import DataError
 from symphony_fl.data.partitions import partition_rows
-from symphony_fl.learning.executors.sql import same_result
-from symphony_fl.learning.executors.sql_guard import SqlError, SqlLimits
+from symphony_fl.learning.executors.sql_guard import SqlError
 from symphony_fl.learning.skills.base import is_reserved
 from symphony_fl.learning.skills.databases.linking import describe_tables
 from symphony_fl.learning.skills.databases.phrases import Phraser
 from symphony_fl.learning.skills.databases.queries import Query
 from symphony_fl.learning.skills.databases.schema import Schema
+from symphony_fl.learning.skills.databases.scoring import LIMITS
 from symphony_fl.learning.skills.databases.shapes import SHAPES, NoQuery, QueryBuilder, choose
 from symphony_fl.learning.skills.datasets.row_sets import Partition
 
@@ -24,7 +24,6 @@ MAX_QUERY_CHARS = 240
 _DRAWS = 2000  # of a query before its shape counts as impossible; most fail before they are run
 _RUNS = 60  # of the drawn queries
 _PROBE_DRAWS = 200  # within which an agent's tables must give a query of a shape
-_LIMITS = SqlLimits(seconds=5.0)
 
 
 @dataclass(frozen=True)
@@ -59,11 +58,15 @@ class Generator:
 
     def draw(self, rng: np.random.Generator, shape: str) -> Draft:
         """Return a query that is not reserved for evaluation. Raises DataError if there is none."""
-        if (draft := self.find(rng, shape, _is_trainable)) is None:
+        if (draft := self.find(rng, shape, _is_trainable) or self.probe(shape)) is None:
             raise DataError(
                 f"found no query of the shape {shape!r}; list the other shapes in tasks.rows.shapes"
             )
         return draft
+
+    def probe(self, shape: str) -> Draft | None:
+        """Return the same query of a shape at every call, or None if such queries are rare or impossible."""
+        return self.find(np.random.default_rng(0), shape, _is_trainable, _PROBE_DRAWS)
 
     def find(
         self, rng: np.random.Generator, shape: str, accepts: Callable[[str], bool], draws: int = _DRAWS
@@ -86,18 +89,17 @@ class Generator:
         return None
 
     def _is_informative(self, query: Query) -> bool:
-        """Return whether the result is small, not empty, and independent of the order in which rows are stored."""
-        sql = query.to_sql()
+        """Return whether the result is not empty, and does not depend on the order of ties."""
         try:
             with self.schema.open() as database:
-                rows = database.query(sql, _LIMITS)
-                if query.direction and not same_result(
-                    rows, database.query_reversed(sql, _LIMITS), ordered=True
-                ):
-                    return False
+                rows, *others = (
+                    database.query(self.schema.limit_rows(query.to_sql(ties)), LIMITS)
+                    for ties in (("ASC", "DESC") if query.direction else ("",))
+                )
         except SqlError:
             return False
-        return any(cell is not None for row in rows for cell in row) and rows != [(0,)]
+        has_values = any(cell is not None for row in rows for cell in row) and rows != [(0,)]
+        return has_values and all(other == rows for other in others)
 
 
 @lru_cache(maxsize=256)
@@ -106,7 +108,7 @@ def divide_database(schema: Schema, shapes: tuple[str, ...], partition: Partitio
 
     A partition by `table` keeps linked tables together. Raises DataError.
     """
-    tables = tuple(name for name, table in schema.tables.items() if table.allows_questions)
+    tables = tuple(name for name, table in schema.tables.items() if table.size)
     if partition.method != "column":
         return [_build_generator(schema, tables, shapes)]
     if partition.column == "table":
@@ -119,10 +121,7 @@ def divide_database(schema: Schema, shapes: tuple[str, ...], partition: Partitio
 
 
 def _build_generator(schema: Schema, tables: tuple[str, ...], shapes: tuple[str, ...]) -> Generator:
-    probe = Generator(schema, tables, shapes)
-    possible = [
-        shape for shape in shapes if probe.find(np.random.default_rng(0), shape, _is_trainable, _PROBE_DRAWS)
-    ]
+    possible = list(filter(Generator(schema, tables, shapes).probe, shapes))
     if not possible:
         raise DataError(f"has no table with rows that allow queries of the shapes {', '.join(shapes)}")
     return Generator(schema, tables, tuple(possible))

@@ -10,6 +10,7 @@ Textual and Tabular Data for Cross-Domain Text-to-SQL Semantic Parsing", arXiv 2
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
@@ -70,7 +71,9 @@ def find_values(schema: Schema, tables: Iterable[Table], question: str) -> dict[
             continue
         is_common = end - start == 1 and words[start] in _FUNCTION_WORDS
         needs_name = is_common or len(matches) > _MAX_COLUMNS_PER_VALUE
-        for column, cell in matches:
+        for column, spellings in matches:
+            if (cell := _choose_spelling(spellings, question)) is None:
+                continue
             is_named = _score_name(column.name, stems) >= 1
             if cell not in values.get(column, ()) and (is_named or not (needs_name or column.kind == "key")):
                 values[column].append(cell)
@@ -161,6 +164,19 @@ def _weigh_words(schema: Schema, table: Table, question: str, stems: frozenset[s
     return weights
 
 
+def _choose_spelling(cells: Sequence[Cell], question: str) -> Cell:
+    """Choose among cells with the same words, such as `A` and `A-`. A number must have the question's sign."""
+    text = question.casefold()
+    signed = [
+        cell
+        for cell in cells
+        if not isinstance(cell, int | float)
+        or (cell < 0) == bool(re.search(rf"(?<!\w)-{re.escape(spell_cell(abs(cell)))}(?!\d)", text))
+    ]
+    exact = [cell for cell in signed if spell_cell(cell).casefold() in text]
+    return max(exact, key=lambda cell: len(spell_cell(cell)), default=next(iter(signed), None))
+
+
 def _stem_words(words: Words) -> frozenset[str]:
     return frozenset(map(make_singular, words))
 
@@ -172,17 +188,19 @@ def _score_name(name: str, stems: frozenset[str]) -> float:
 
 
 @lru_cache(maxsize=8192)
-def _index_values(schema: Schema, name: str) -> dict[Words, list[tuple[Column, Cell]]]:
-    """Return a table's cells by their words, with one spelling per column."""
-    index: dict[Words, list[tuple[Column, Cell]]] = defaultdict(list)
+def _index_values(schema: Schema, name: str) -> dict[Words, list[tuple[Column, list[Cell]]]]:
+    """Return a table's cells by their words and their column."""
+    index: dict[Words, list[tuple[Column, list[Cell]]]] = defaultdict(list)
     table = schema.tables[name]
     for column in table.columns:
-        cells = list(column.cells)
+        cells = [] if column.kind == "flag" or column.has_times else list(column.cells)
         if table.size > len(cells) and column.kind == "text":
             cells += _read_distinct(schema, column)
-        spellings = {split_words(spell_cell(cell)): cell for cell in reversed(cells) if is_nameable(cell)}
-        for words, cell in spellings.items():
-            index[words].append((column, cell))
+        spellings: dict[Words, list[Cell]] = defaultdict(list)
+        for cell in filter(is_nameable, dict.fromkeys(cells)):
+            spellings[split_words(spell_cell(cell))].append(cell)
+        for words, same in spellings.items():
+            index[words].append((column, same))
     return dict(index)
 
 

@@ -82,7 +82,7 @@ _ADJECTIVES = {  # by a word of a column's name: the adjective, and the superlat
     "length duration distance runtime": ("long", "longest", "shortest"),
     "height altitude elevation": ("high", "highest|tallest", "lowest"),
     "area size capacity": ("big|large", "largest|biggest", "smallest"),
-    "population": ("populous", "most populous|biggest", "least populous"),
+    "population": ("populous", "most populous|biggest|largest", "least populous"),
     "price cost fee": ("expensive", "most expensive", "cheapest"),
     "age": ("old", "oldest", "youngest"),
     "weight": ("heavy", "heaviest", "lightest"),
@@ -166,6 +166,8 @@ class Phraser:
             )
         if "v" in parts and column.kind == "number" and (adjectives := _find_adjectives(column)):
             templates += [f"how {self._fill(adjectives[0])} is {{v}}"] * 6
+        if "v" in parts and spell_name(column.name) == "population":
+            templates += _split("how many people live in {v}|how many inhabitants does {v} have") * 3
         if self._is_label(column):
             templates += _split("which {noun} {has}|which {nouns} are there {f}|{ask} {nouns} {f}") * 4
         if (verb := spell_name(column.name)).endswith(" by"):
@@ -271,6 +273,11 @@ class Phraser:
         name, value = self._name_column(column), " and ".join(map(self._spell, condition.values))
         if operator in _MISSING:
             return self._fill(_MISSING[operator], c=name)
+        if column.kind == "flag":
+            state = ("" if condition.values[0] else "not ") + re.sub(
+                r"^(is|has) ", "", name, flags=re.IGNORECASE
+            )
+            return self._fill("that are {c}|that is {c}|marked as {c}", c=state)
         if operator == "=":
             if self._is_implied(condition) and self.rng.random() < 0.45:
                 is_time = column.kind in ("year", "date")
@@ -305,7 +312,13 @@ class Phraser:
         name = " ".join(words)
         if column.table != self.table.name:
             noun = make_singular(spell_name(column.table))
-            name = noun if self._is_label(column) else f"{noun} {name.removeprefix(f'{noun} ')}"
+            link = self.query.joins[-1]
+            role = spell_name(link.columns[0]).removesuffix(" id") if link.parent == column.table else noun
+            is_shared = (
+                sum((one.child, one.parent) == (link.child, link.parent) for one in self.schema.links) > 1
+            )
+            owner = role if is_shared else noun
+            name = owner if self._is_label(column) else f"{owner} {name.removeprefix(f'{noun} ')}"
         return name.title() if self.capitalizes_names else name
 
     def _spell(self, cell: Cell) -> str:
@@ -319,6 +332,9 @@ class Phraser:
     def _is_implied(self, condition: Filter) -> bool:
         """Return whether the value alone identifies the column."""
         if condition.operator != "=" or condition.column.kind not in ("text", "year", "date"):
+            return False
+        tables = [frozenset((link.child, link.parent)) for link in self.schema.links]
+        if any(tables.count(frozenset((link.child, link.parent))) > 1 for link in self.query.joins):
             return False
         text, table = spell_cell(condition.values[0]), self.schema.tables[condition.column.table]
         return len(text) > 3 and list(find_values(self.schema, [table], text)) == [condition.column]

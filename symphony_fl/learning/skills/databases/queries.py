@@ -47,8 +47,8 @@ class Query:
         named = (*self.selected, self.argument, self.order, *(one.column for one in self.filters))
         return [column for column in named if column is not None]
 
-    def to_sql(self) -> str:
-        """Return the query as SQL."""
+    def to_sql(self, ties: str = "") -> str:
+        """Return the query as SQL. `ties`, ASC or DESC, orders rows with the same sort key by their first column."""
         plain = ", ".join(map(self._format_column, self.selected))
         aggregate = self._format_aggregate()
         outputs = [plain] if self.direction else [plain, aggregate]
@@ -63,7 +63,9 @@ class Query:
             clauses.append(f"GROUP BY {plain}")
         if self.direction:
             key = self._format_column(self.order) if self.order else aggregate
-            clauses.append(f"ORDER BY {key}{' DESC' if self.direction == 'DESC' else ''}")
+            clauses.append(
+                f"ORDER BY {key}{' DESC' if self.direction == 'DESC' else ''}{ties and f', 1 {ties}'}"
+            )
         if self.limit:
             clauses.append(f"LIMIT {self.limit}")
         return " ".join(clauses)
@@ -84,4 +86,6 @@ class Query:
         )
         if condition.operator == "YEAR":
             return f"strftime('%Y', {name}) = {literals}"
+        if condition.column.has_times and condition.values:  # the values are days
+            name = f"date({name})"
         return f"{name} {condition.operator} {literals}".rstrip()

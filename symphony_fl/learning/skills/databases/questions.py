@@ -24,7 +24,7 @@ from symphony_fl.learning.executors.sql_guard import SqlError
 from symphony_fl.learning.skills.databases.files import is_database
 from symphony_fl.learning.skills.databases.linking import describe_tables
 from symphony_fl.learning.skills.databases.schema import Schema, load_schema
-from symphony_fl.learning.skills.databases.scoring import run_expected
+from symphony_fl.learning.skills.databases.scoring import list_tables, matches_written_result, run_expected
 from symphony_fl.learning.skills.datasets.row_sets import RowSet, RowSource, Stamp, read_stamp
 
 MAX_QUESTION_CHARS = 2000
@@ -36,6 +36,9 @@ _NAMES = {
     "database": ("database", "db", "db_path"),
 }
 _LOCAL_DATE = re.compile(r"\d{1,4}([./])\d\d?\1\d{1,4}|\d\d?[ -][A-Z][a-z]{2}[ -]\d{2,4}")
+_QUOTED_OR_BLANK = re.compile(
+    r"""('[^']*'|"[^"]*"|`[^`]*`|\[[^]]*\])|(?:\s|--[^\n]*|/\*.*?\*/)+""", re.DOTALL
+)
 _IS_QUERY = re.compile(r"\s*(SELECT\s.+\bFROM\s|WITH\s.+\bSELECT\s)", re.IGNORECASE | re.DOTALL)
 
 
@@ -113,8 +116,8 @@ def _convert_row(row: dict[str, Any], schemas: Sequence[Schema], folder: Path) -
     if not 0 < len(question) <= MAX_QUESTION_CHARS:
         raise RowError(f"the question must have 1 to {MAX_QUESTION_CHARS:,} characters")
     if not sql and isinstance(result, str) and _IS_QUERY.match(result):
-        sql = result.strip()
-    sql, rows = sql.rstrip("; \t\r\n"), [] if sql else _read_result(result)
+        sql, result = result.strip(), None
+    sql, rows = _join_lines(sql), [] if sql else _read_result(result)
     if name := _read_text(row, "database"):
         try:
             schemas = [load_schema(folder / Path(name).expanduser())]
@@ -122,10 +125,12 @@ def _convert_row(row: dict[str, Any], schemas: Sequence[Schema], folder: Path) -
             raise RowError(str(error)) from None
     schema, scope = _choose_database(schemas, _read_tables(row.get("table"), schemas), sql)
     _check_dates(schema, rows)
+    if sql:
+        _check_query(schema, sql, scope, result)
     return {
         "tables": describe_tables(schema, question, scope),
         "question": question,
-        "sql": _join_lines(sql),
+        "sql": sql,
         "result": json.dumps(rows),
         "database": str(schema.source),
     }
@@ -137,7 +142,7 @@ def _read_text(row: dict[str, Any], part: str) -> str:
 
 def _join_lines(sql: str) -> str:
     """Return a query on one line, as the solver writes it."""
-    return str(parse(sql).sql("sqlite", comments=False)) if "\n" in sql else sql
+    return _QUOTED_OR_BLANK.sub(lambda match: match[1] or " ", sql).strip().rstrip("; ")
 
 
 def _read_tables(value: Any, schemas: Sequence[Schema]) -> list[str]:
@@ -165,6 +170,18 @@ def _read_result(value: Any) -> list[list[Any]]:
     if any(isinstance(cell, list | dict) for row in rows for cell in row):
         raise RowError("the result must be a value, a list of values or a list of rows")
     return [[cell if isinstance(cell, int | float | None) else to_text(cell) for cell in row] for row in rows]
+
+
+def _check_query(schema: Schema, sql: str, scope: Sequence[str], result: Any) -> None:
+    """Reject a query that contradicts its row's tables or result."""
+    if scope and (
+        others := [table.name for table in list_tables(schema, parse(sql)) if table.name not in scope]
+    ):
+        raise RowError(f"its SQL reads {list_names(others)}; add that to the column 'table'")
+    if result not in (None, "", [], "[]"):
+        with suppress(SqlError):  # a slow query
+            if not matches_written_result(list(map(tuple, _read_result(result))), run_expected(schema, sql)):
+                raise RowError("its SQL does not return its result; correct or remove one of them")
 
 
 def _check_dates(schema: Schema, rows: list[list[Any]]) -> None:
@@ -196,4 +213,6 @@ def _choose_database(schemas: Sequence[Schema], names: Sequence[str], sql: str) 
             if error.reason != "time":  # a busy machine must load the same questions
                 continue
         return schema, [table.name for table in map(schema.find_table, names) if table]
+    if "user-defined function" in problem:  # the sandbox's date functions
+        problem = "it depends on the current time; write the date out"
     raise RowError(f"its SQL fails: {problem}")

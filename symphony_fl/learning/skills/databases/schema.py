@@ -23,23 +23,29 @@ from symphony_fl.data.errors import DataError
 from symphony_fl.data.names import list_names
 from symphony_fl.learning.executors.sql import Database
 from symphony_fl.learning.executors.sql_functions import Cell
-from symphony_fl.learning.executors.sql_guard import COLUMNS, Row, SqlError, SqlLimits
+from symphony_fl.learning.executors.sql_guard import COLUMNS, SqlError, SqlLimits
 from symphony_fl.learning.skills.databases.files import prepare_file, stamp_database
 from symphony_fl.learning.skills.databases.names import make_singular, quote_name, spell_name
 from symphony_fl.learning.skills.datasets.row_sets import Stamp
 
 MAX_TABLES = 5000
-MAX_ROWS = 5_000_000  # of a table that questions are generated about; a scan must fit a query's time limit
+PRACTICE_ROWS = 10_000  # leading rows of a table on which generated questions are answered
 SAMPLED_ROWS = 200
 MAX_VALUE_CHARS = 60  # of a cell that a question can name
 READ_LIMITS = SqlLimits(seconds=20.0, query_chars=100_000, rows=100_000, result_bytes=16_000_000)
 
-Kind = Literal["key", "number", "year", "date", "text", "other"]
-"""`other` columns are empty or hold long or binary values: a query may select them, but does not filter by them."""
+Kind = Literal["key", "number", "year", "date", "flag", "text", "other"]
+"""A `flag` holds 0 and 1 for no and yes. Generated queries avoid `other` columns: empty, long, binary or secret."""
 
 _DATE = re.compile(r"\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d.*)?")
 _NUMBER = re.compile(r"-?(?:0|[1-9]\d*)(?:\.\d+)?")
 _KEY_WORDS = ("id", "key", "code", "no", "name")
+_SECRET = re.compile(r"\b(passwo?r?d|pwd|secret|token|salt|(api|access|private|session) key|session data)\b")
+_BOOKKEEPING = re.compile(
+    r"django_.*|_?(schema|prisma|knex)_migrations|ar_internal_metadata|alembic_version|flyway_schema_history"
+    r"|android_metadata|room_master_table|__EFMigrationsHistory"
+)
+_FLAG = re.compile(r"(is|has|can) .*|.*(ed|active|able)")
 _CACHED = 256
 _loaded: dict[Path, tuple[Stamp, Schema, ExitStack]] = {}
 
@@ -53,19 +59,19 @@ class Column:
     kind: Kind = field(compare=False)
     cells: tuple[Cell, ...] = field(compare=False, repr=False)
 
+    @property
+    def has_times(self) -> bool:
+        """Whether it holds dates with a time of day."""
+        return self.kind == "date" and any(len(str(cell)) > len("2024-01-31") for cell in self.cells)
+
 
 @dataclass(frozen=True)
 class Table:
-    """A table or a view. `size` is its number of rows, counted up to one more than `MAX_ROWS`."""
+    """A table or a view. `size` is its number of rows, counted up to one more than `PRACTICE_ROWS`."""
 
     name: str
     columns: tuple[Column, ...]
     size: int
-
-    @property
-    def allows_questions(self) -> bool:
-        """Whether questions can be generated about it."""
-        return 0 < self.size <= MAX_ROWS
 
 
 @dataclass(frozen=True)
@@ -98,10 +104,10 @@ class Schema:
 
     @cached_property
     def graph(self) -> nx.Graph:
-        """The tables, with an edge for the first foreign key between each pair."""
+        """The tables, with an edge between those that a foreign key links."""
         graph = nx.Graph()
         graph.add_nodes_from(self.tables)
-        graph.add_edges_from((link.child, link.parent, {"link": link}) for link in reversed(self.links))
+        graph.add_edges_from((link.child, link.parent) for link in self.links)
         return graph
 
     @cached_property
@@ -114,6 +120,18 @@ class Schema:
     def open(self) -> Database:
         """Open the database in the sandbox."""
         return Database.from_file(self.file)
+
+    def limit_rows(self, sql: str) -> str:
+        """Return a query that sees only the first `PRACTICE_ROWS` of each table, so that its cost is bounded."""
+        text, limits = sql.lower().replace('""', '"'), []
+        for table in self.tables.values():
+            if table.size > PRACTICE_ROWS and table.name.lower() in text:
+                named = [quote_name(one.name) for one in table.columns if one.name.lower() in text]
+                columns = "*" if len(table.columns) <= COLUMNS else ", ".join(named) or "1"
+                name = quote_name(table.name)
+                limits.append(f"{name} AS (SELECT {columns} FROM main.{name} LIMIT {PRACTICE_ROWS})")
+        inner = f"SELECT * FROM ({sql.rstrip('; ')})" if text.lstrip().startswith("with") else sql
+        return f"WITH {', '.join(limits)} {inner}" if limits else sql
 
     def find_table(self, name: str) -> Table | None:
         """Return the table with this name in any letter case, as SQLite does."""
@@ -191,6 +209,8 @@ def _read_catalogue(
     for name, is_virtual in listed:
         if is_virtual:
             skipped["virtual tables"].append(name)
+        elif _BOOKKEEPING.fullmatch(name):
+            skipped["bookkeeping of a framework"].append(name)
         elif name not in shadows:
             try:
                 yield name, _read_entry(connection, name)
@@ -213,38 +233,44 @@ def _read_entry(connection: sqlite3.Connection, name: str) -> _Entry:
 
 
 def _read_table(database: Database, name: str, entry: _Entry) -> Table:
-    """Read evenly spaced rows, in as many queries as the sandbox's limit on columns requires."""
-    rows = f"FROM {quote_name(name)} LIMIT {MAX_ROWS + 1}"
-    size = int(database.query(f"SELECT count(*) FROM (SELECT 1 {rows})", READ_LIMITS)[0][0] or 0)
-    step = 1 if size > MAX_ROWS else max(1, math.ceil(size / SAMPLED_ROWS))
+    """Read a sample of rows, in as many queries as the sandbox's limit on columns requires."""
+    rows = f"SELECT 1 FROM {quote_name(name)} LIMIT {PRACTICE_ROWS + 1}"
+    size = int(database.query(f"SELECT count(*) FROM ({rows})", READ_LIMITS)[0][0] or 0)
     keys = {*entry.primary, *(column for _, columns, _ in entry.foreign for column in columns)}
     columns: list[Column] = []
     for start in range(0, len(entry.columns), COLUMNS // 2):
         names = entry.columns[start : start + COLUMNS // 2]
-        sample = _sample_rows(database, name, names, step)
-        for index, column in enumerate(names):
-            cells = tuple(
-                row[index] if is_nameable(row[index]) or row[index] is None else "" for row in sample
-            )
+        for column, sample in zip(names, _sample_columns(database, name, size, names), strict=True):
+            cells = tuple(cell if cell is None or is_nameable(cell) else "" for cell in sample)
             columns.append(Column(name, column, _infer_kind(column, cells, column in keys), cells))
     return Table(name, tuple(columns), size)
 
 
-def _sample_rows(database: Database, table: str, columns: Sequence[str], step: int) -> list[Row]:
+def _sample_columns(
+    database: Database, table: str, size: int, columns: Sequence[str], *, blank: bool = False
+) -> list[list[Cell]]:
+    """Return the columns' cells in the same sampled rows. Secrets, and cells beyond the sandbox's limit, are empty."""
     cells = ", ".join(
-        f"CASE WHEN typeof({name}) = 'blob' THEN '' WHEN typeof({name}) = 'text' "
-        f"THEN substr({name}, 1, {MAX_VALUE_CHARS + 1}) ELSE {name} END"
-        for name in map(quote_name, columns)
+        "''"
+        if blank or _SECRET.search(spell_name(column))
+        else f"CASE typeof({name}) WHEN 'blob' THEN '' WHEN 'text' THEN substr({name}, 1, {MAX_VALUE_CHARS + 1}) "
+        f"ELSE {name} END"
+        for column, name in zip(columns, map(quote_name, columns), strict=True)
     )
-    select = f"SELECT {cells} FROM {quote_name(table)}"
-    if step > 1:
-        try:
-            return database.query(f"{select} WHERE rowid % {step} = 0 LIMIT {SAMPLED_ROWS}", READ_LIMITS) or (
-                database.query(f"{select} LIMIT {SAMPLED_ROWS}", READ_LIMITS)
-            )
-        except SqlError:  # views and some tables have no rowid
-            pass
-    return database.query(f"{select} LIMIT {SAMPLED_ROWS}", READ_LIMITS)
+    numbered = (
+        f"SELECT row_number() OVER () AS _position, {cells} FROM {quote_name(table)} LIMIT {PRACTICE_ROWS}"
+    )
+    is_sampled = (
+        f"_position * 2654435761 % 4294967296 < {2**32 * SAMPLED_ROWS // max(size, 1)}"  # Knuth's hash
+    )
+    try:
+        rows = database.query(f"SELECT * FROM ({numbered}) WHERE {is_sampled}", READ_LIMITS)
+    except SqlError as error:
+        if error.reason != "too_large" or blank:
+            raise
+        is_last = len(columns) == 1
+        return [_sample_columns(database, table, size, [column], blank=is_last)[0] for column in columns]
+    return [[row[1 + index] for row in rows] for index in range(len(columns))]
 
 
 def is_nameable(cell: Cell) -> bool:
@@ -263,6 +289,8 @@ def _infer_kind(name: str, cells: Sequence[Cell], is_key: bool) -> Kind:
     if all(isinstance(cell, int | float) for cell in present):
         if is_key or words[-1] == "id":
             return "key"
+        if set(values) <= {0, 1} and _FLAG.fullmatch(spell_name(name)):
+            return "flag"
         is_year = all(isinstance(cell, int) and 1700 <= cell <= 2100 for cell in values)
         return "year" if is_year and len(set(values)) > 1 else "number"
     return "date" if all(isinstance(cell, str) and _DATE.fullmatch(cell) for cell in present) else "text"
@@ -299,14 +327,14 @@ def _infer_links(tables: dict[str, Table], declared: Sequence[Link]) -> Iterator
 
 
 def _describe_limits(tables: dict[str, Table]) -> Iterator[str]:
-    if large := [table.name for table in tables.values() if table.size > MAX_ROWS]:
-        yield f"No questions are generated about tables with over {MAX_ROWS:,} rows: {list_names(large, 5)}"
+    columns = [column for table in tables.values() for column in table.columns]
+    if secret := [f"{one.table}.{one.name}" for one in columns if _SECRET.search(spell_name(one.name))]:
+        yield f"No questions are generated about columns that look secret: {list_names(secret, 5)}"
     if empty := [table.name for table in tables.values() if not table.size]:
         yield f"No questions are generated about empty tables: {list_names(empty, 5)}"
     numerals = [
         f"{column.table}.{column.name}"
-        for table in tables.values()
-        for column in table.columns
+        for column in columns
         if column.kind == "text" and all(_NUMBER.fullmatch(str(cell)) for cell in column.cells if cell)
     ]
     if numerals:

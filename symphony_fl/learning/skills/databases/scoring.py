@@ -1,10 +1,10 @@
 """Comparison of a completion's query with the expected result, without credit for a result that is right by luck.
 
 Small tables and results such as 1 make luck common. So besides the same result, a query must select data instead of
-constants, and filter by the question's values:
+constants, and use the question's values:
 
-- If the expected query is known: by each of its values that the question names.
-- If only the result is known: by values of the question only, and by at least one if the question names a cell.
+- If the expected query is known: each of its values that the question names. If it counts, the query must aggregate.
+- If only the result is known: at least one value of the question, if that names a cell or a number.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from symphony_fl.learning.executors.sql_functions import Cell
 from symphony_fl.learning.executors.sql_guard import Row, SqlError, SqlLimits
 from symphony_fl.learning.skills.databases.linking import find_values
 from symphony_fl.learning.skills.databases.names import contains_words, spell_cell, split_words
-from symphony_fl.learning.skills.databases.schema import Schema
+from symphony_fl.learning.skills.databases.schema import Schema, Table
 
 LIMITS = SqlLimits(seconds=5.0, query_chars=20_000, rows=50_000, result_bytes=4_000_000)
 
@@ -37,6 +37,11 @@ class Expected:
     question: str
     sql: str = ""
     result: tuple[Row, ...] = ()
+    is_generated: bool = False
+
+    def prepare(self, sql: str) -> str:
+        """Return a query as it is run: for a generated question, on the leading rows of large tables."""
+        return self.schema.limit_rows(sql) if self.is_generated else sql
 
 
 def score_query(expected: Expected, query: str) -> float:
@@ -52,17 +57,30 @@ def score_query(expected: Expected, query: str) -> float:
 def has_expected_result(expected: Expected, query: str) -> bool:
     """Return whether a query gives the expected result: plain execution accuracy. Raises SqlError if it fails."""
     with expected.schema.open() as database:
-        rows = database.query(query, LIMITS)
-    if not expected.sql:  # a file may hold a number as text, and does not say whether the order counts
-        cells = [(cell,) for cell in rows[0]] if len(rows) == 1 else rows  # a flat list may be one row
-        return any(
-            same_result(_read_numbers(expected.result), _read_numbers(one), False) for one in (rows, cells)
-        )
+        rows = database.query(expected.prepare(query), LIMITS)
+    if not expected.sql:
+        return matches_written_result(expected.result, rows)
     try:
-        return same_result(run_expected(expected.schema, expected.sql), rows, is_ordered(expected.sql))
+        gold = run_expected(expected.schema, expected.prepare(expected.sql))
+        return same_result(gold, rows, is_ordered(expected.sql))
     except SqlError as error:
         logger.warning("cannot score a task, because its own query failed: %s", error)
         return False
+
+
+def matches_written_result(written: Sequence[Row], rows: Sequence[Row]) -> bool:
+    """Compare rows with a result as people write it: in any order, a row as a flat list, numbers as text or rounded."""
+    expected = [tuple(map(_read_number, row)) for row in written]
+    decimals = [
+        len(spell_cell(cell).partition(".")[2]) for row in expected for cell in row if isinstance(cell, float)
+    ]
+    digits = max(decimals, default=0) or 15
+    actual = [
+        tuple(round(cell, digits) if isinstance(cell, float) else cell for cell in map(_read_number, row))
+        for row in rows
+    ]
+    flat = [(cell,) for cell in actual[0]] if len(actual) == 1 else actual
+    return same_result(expected, actual, ordered=False) or same_result(expected, flat, ordered=False)
 
 
 def is_lucky(expected: Expected, query: str) -> bool:
@@ -70,19 +88,40 @@ def is_lucky(expected: Expected, query: str) -> bool:
     from sqlglot import exp
 
     tree, words = parse(query), split_words(expected.question)
-    tables = [table for node in tree.find_all(exp.Table) if (table := expected.schema.find_table(node.name))]
+    tables = list_tables(expected.schema, tree)
     names = {column.name.lower() for table in tables for column in table.columns}
     names |= {alias.alias.lower() for alias in tree.find_all(exp.Alias) if _reads_data(alias, names)}
+    names |= {column.name.lower() for alias in tree.find_all(exp.TableAlias) for column in alias.columns}
     if not tables or not all(_reads_data(output, names) for output in tree.selects):
         return True
     used = _list_values(tree, names)
+
+    def is_used(value: Words) -> bool:
+        return any(contains_words(literal, value) for literal in used)
+
     if expected.sql:
-        needed = [value for value in _list_values(parse(expected.sql), names) if contains_words(words, value)]
-        return not set(needed) <= set(used)
-    if not used:
-        cells = find_values(expected.schema, tables, expected.question)
-        return any(cells.values())
-    return not all(contains_words(words, value) for value in used)
+        gold = parse(expected.sql)
+        if any(output.find(exp.Count) for output in gold.selects) and not tree.find(exp.AggFunc):
+            return True
+        return not all(is_used(value) for value in _list_values(gold, names) if contains_words(words, value))
+    cells = [
+        cell for cells in find_values(expected.schema, tables, expected.question).values() for cell in cells
+    ]
+    named = [
+        *(split_words(spell_cell(cell)) for cell in cells),
+        *((word,) for word in words if word.isdigit()),
+    ]
+    used += [split_words(limit.expression.name) for limit in tree.find_all(exp.Limit)]
+    return (
+        bool(named) and not any(map(is_used, named)) and not any(contains_words(words, one) for one in used)
+    )
+
+
+def list_tables(schema: Schema, tree: Any) -> list[Table]:
+    """Return the database's tables that a parsed query reads."""
+    from sqlglot import exp
+
+    return [table for node in tree.find_all(exp.Table) if (table := schema.find_table(node.name))]
 
 
 @lru_cache(maxsize=64)
@@ -115,12 +154,7 @@ def _list_values(tree: Any, names: set[str]) -> list[Words]:
 def _is_compared(node: Any) -> bool:
     from sqlglot import exp
 
-    parent = node.parent.parent if isinstance(node.parent, exp.Neg) else node.parent
-    return isinstance(parent, exp.Predicate)
-
-
-def _read_numbers(rows: Sequence[Row]) -> list[Row]:
-    return [tuple(map(_read_number, row)) for row in rows]
+    return isinstance(node.find_ancestor(exp.Predicate, exp.Select), exp.Predicate)
 
 
 def _read_number(cell: Cell) -> Cell:

@@ -9,6 +9,7 @@ from typing import TypeVar
 
 import numpy as np
 
+from symphony_fl.learning.executors.sql_functions import Cell
 from symphony_fl.learning.skills.databases.names import spell_cell
 from symphony_fl.learning.skills.databases.queries import Filter, Query
 from symphony_fl.learning.skills.databases.schema import Column, Link, Schema, Table, is_nameable
@@ -33,7 +34,7 @@ class QueryBuilder:
 
     def __init__(self, schema: Schema, table: Table, rng: np.random.Generator) -> None:
         self.schema, self.table, self.rng = schema, table, rng
-        self.row = choose(rng, range(len(table.columns[0].cells) if table.allows_questions else 0))
+        self.row = choose(rng, range(len(table.columns[0].cells)))
         keys = {name for link in schema.links if link.child == table.name for name in link.columns}
         self.free = [column for column in table.columns if not (column.name in keys and column.kind == "key")]
 
@@ -53,12 +54,14 @@ class QueryBuilder:
     def draw_equality(self) -> Filter:
         """Return a filter by a value of the row."""
         column = self.take(lambda column: is_nameable(column.cells[self.row]))
-        return Filter(column, "=", (column.cells[self.row],))
+        return Filter(column, "=", (self._get_value(column),))
 
     def draw_comparison(self) -> Filter:
         """Return a filter by a range, a year or a missing value."""
-        column = self.take(lambda column: column.kind in _ORDERED or None in column.cells)
-        cell = column.cells[self.row]
+        column = self.take(
+            lambda column: column.kind in _ORDERED or (None in column.cells and column.kind != "other")
+        )
+        cell = self._get_value(column)
         if cell is None or column.kind not in _ORDERED:
             return Filter(column, "IS NULL" if cell is None else "IS NOT NULL")
         if column.kind == "date" and self.rng.random() < 0.4:
@@ -89,11 +92,23 @@ class QueryBuilder:
         graph, names = self.schema.graph, [self.table.name]
         for _ in range(1 + (self.rng.random() < 0.25)):
             names.append(choose(self.rng, [name for name in graph[names[-1]] if name not in names]))
-        links = tuple(graph.edges[pair]["link"] for pair in pairwise(names))
+        links: tuple[Link, ...] = ()
+        for pair in pairwise(names):
+            options = [link for link in self.schema.links if {link.child, link.parent} == set(pair)]
+            links += (choose(self.rng, options),)
+            if (
+                len(options) > 1 and links[-1].parent != names[-1]
+            ):  # a question can name only the last key's role
+                raise NoQuery
         other = QueryBuilder(self.schema, self.schema.tables[names[-1]], self.rng)
         joined = links[-1].targets if links[-1].parent == names[-1] else links[-1].columns
         other.free = [column for column in other.free if column.name not in joined]  # it would need no join
         return links, other
+
+    def _get_value(self, column: Column) -> Cell:
+        """Return the row's cell, without the time of a date."""
+        cell = column.cells[self.row]
+        return cell[:10] if column.kind == "date" and isinstance(cell, str) else cell
 
     def _draw_bound(self, column: Column, cell: object) -> str | float:
         """Return a cell or a round number near it, since the bound of a question need not be in the table."""

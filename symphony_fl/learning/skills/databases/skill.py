@@ -179,12 +179,17 @@ class DatabaseSkill(PromptAnswer):
 
     def find_expected(self, task: Task) -> Expected:
         """Return a task's database, question and expected query or result."""
+        is_generated = task.difficulty != OWNER_LEVEL
         if task.example is None:
-            return Expected(self.schema, self.extract_input(task.prompt), task.answer)
+            return Expected(
+                self.schema, self.extract_input(task.prompt), task.answer, is_generated=is_generated
+            )
         row = task.example.columns
         with self._naming_errors():
             schema = load_schema(row["database"])
-        return Expected(schema, row["question"], task.answer, tuple(map(tuple, json.loads(row["result"]))))
+        return Expected(
+            schema, row["question"], task.answer, tuple(map(tuple, json.loads(row["result"]))), is_generated
+        )
 
     def _render(self, tables: str, question: str) -> str:
         return parse_template(self.template).render([tables, question])

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 from functools import lru_cache
+from pathlib import Path
 
 import numpy as np
 
@@ -12,6 +14,7 @@ from symphony_fl.data.names import normalize_name, select_names
 from symphony_fl.data.partitions import partition_rows
 from symphony_fl.data.tables import Table, read_table
 from symphony_fl.data.templates import parse_template
+from symphony_fl.data.text_files import check_size, detect_encoding, read_lines
 from symphony_fl.learning.skills.datasets.row_sets import Partition, RowSource, Stamp, read_stamp
 
 
@@ -35,7 +38,7 @@ def load_unlabelled(source: RowSource, *, only_blank: bool) -> Unlabelled:
 
 @lru_cache(maxsize=32)
 def _read_unlabelled(source: RowSource, _: Stamp, only_blank: bool) -> Unlabelled:
-    table = _rename_only_column(read_table(source.path, split=source.split, config=source.config), source)
+    table = _read_inputs(source)
     has_answers = only_blank or select_names(table.column_names, normalize_name(source.answer))
     examples = load_examples(
         table,
@@ -53,13 +56,23 @@ def _read_unlabelled(source: RowSource, _: Stamp, only_blank: bool) -> Unlabelle
     return Unlabelled(source.path, examples, indices)
 
 
-def _rename_only_column(table: Table, source: RowSource) -> Table:
-    """Give a file's only column the name of the training data's input."""
+def _read_inputs(source: RowSource) -> Table:
+    """Read a table. If the input is one column, a text file may hold one per line, and a lone column has any name."""
     fields = set(parse_template(source.template).fields if source.template else filter(None, [source.prompt]))
-    if len(table.column_names) != 1 or len(fields) != 1:
+    name, path = fields.pop() if len(fields) == 1 else "", Path(source.path).expanduser()
+    if name and path.suffix.lower() == ".txt" and path.is_file():
+        check_size(path.stat().st_size, path)
+        table = Table(source.path)
+        lines = [line.strip() for line in read_lines(path, detect_encoding(path, table.notes))]
+        if normalize_name(name) not in map(normalize_name, re.split(r"[,;|\t]", "".join(lines[:1]))):
+            table.extend((number, {name: line}) for number, line in enumerate(lines, start=1) if line)
+            return table
+    table = read_table(source.path, split=source.split, config=source.config)
+    if not name or len(table.column_names) != 1 or table.column_names == [name]:
         return table
-    (own,), (name,) = table.column_names, fields
-    return table if own == name else table.map_rows(lambda row: {name: row.get(own)})
+    (own,) = table.column_names
+    table.notes.append(f"Reading the column {own!r:.60} as {name!r}; its header is not a row")
+    return table.map_rows(lambda row: {name: row.get(own)})
 
 
 @lru_cache(maxsize=32)
@@ -70,7 +83,8 @@ def split_unlabelled(rows: Unlabelled, partition: Partition) -> list[np.ndarray]
     method, values = "iid", [""] * len(rows.indices)
     if partition.column and rows.has_column(partition.column):
         column = rows.examples.column(partition.column)
-        method, values = partition.method, [str(column[index]) for index in rows.indices]
+        values = [str(column[index] or "") for index in rows.indices]
+        method = partition.method if any(values) else "iid"  # the answer column is blank
     shares = partition_rows(
         values, partition.agents, method, concentration=partition.concentration, seed=partition.seed
     )

@@ -1,6 +1,7 @@
 """A user's SQLite file as a skill: its schema, prompts, generated queries, scores and questions."""
 
 import hashlib
+import re
 import sqlite3
 from contextlib import closing
 from dataclasses import replace
@@ -11,7 +12,7 @@ import pytest
 from shop_database import list_age_questions, run_script, write_questions, write_shop
 
 from symphony_fl.learning.skills import SkillError
-from symphony_fl.learning.skills.databases import linking, schema
+from symphony_fl.learning.skills.databases import linking
 from symphony_fl.learning.skills.databases.names import contains_words, quote_name, spell_cell, split_words
 from symphony_fl.learning.skills.databases.shapes import SHAPES
 from symphony_fl.learning.skills.databases.skill import LEVELS, OWNER_LEVEL, DatabaseSkill
@@ -135,6 +136,10 @@ ONE = {"question": "How many customers are 23?", "sql": "SELECT count(*) FROM cu
     [
         ("SELECT COUNT(name) FROM customers WHERE age = 23", 1),
         ("SELECT count(*) FROM customers c WHERE c.age = '23'", 1),
+        (
+            "WITH x(n) AS (SELECT count(*) FROM customers WHERE age = abs(23) COLLATE NOCASE) SELECT n FROM x",
+            1,
+        ),
         ("SELECT 1", 0),
         ("SELECT 1 FROM customers WHERE age = 23", 0),
         ("SELECT count(*)", 0),
@@ -171,12 +176,25 @@ def test_unusable_questions_are_reported_by_row(shop, tmp_path):
         {"question": "d?", "result": 1, "database": "nope.db"},
         {"question": "e?", "sql": "DROP TABLE customers"},
         {"question": "f?", "result": "03.03.2022"},
+        ONE | {"result": 2},
+        ONE | {"table": "order"},
+        {"question": "g?", "sql": "SELECT date('now') FROM customers"},
     ]
     examples = replace(shop, test=write_questions(tmp_path / "test.jsonl", rows)).load_test().examples
     assert len(examples) == 1 and "'note'" in str(examples.report())
     for (number, reason), part in zip(
         examples.skipped,
-        ["no such column", "empty result", "'nope'", "no such file", "not a SELECT", "2024-01-31"],
+        [
+            "no such column",
+            "empty result",
+            "'nope'",
+            "no such file",
+            "not a SELECT",
+            "2024-01-31",
+            "its result",
+            "reads",
+            "current time",
+        ],
         strict=True,
     ):
         assert part in reason and number > 1
@@ -222,18 +240,19 @@ def test_rows_in_a_write_ahead_log_are_seen(tmp_path):
         assert hashlib.sha256(Path(skill.path).read_bytes()).digest() == digest
 
 
-def test_unreadable_tables_are_left_out_with_a_reason(tmp_path, monkeypatch):
-    monkeypatch.setattr(schema, "MAX_ROWS", 50)
+def test_unreadable_tables_are_left_out_with_a_reason(tmp_path):
     path = write_shop(tmp_path / "shop.db")
     run_script(
         path,
         """CREATE VIEW dice AS SELECT random() AS roll FROM customers; CREATE TABLE gone (x); CREATE TABLE bare (x);
+        CREATE TABLE django_session (x);
         CREATE VIEW broken AS SELECT x FROM gone; DROP TABLE gone; CREATE VIRTUAL TABLE search USING fts5(body);""",
     )
     skill = build_skill(path)
-    assert skill.generator.tables == ("customers", "big_orders") and "join" not in skill.generator.shapes
+    assert skill.generator.tables == ("customers", "order", "big_orders")
     assert all(
-        f"'{name}'" in str(skill.schema.notes) for name in ("dice", "broken", "search", "bare", "order")
+        f"'{name}'" in str(skill.schema.notes)
+        for name in ("dice", "broken", "search", "bare", "django_session")
     )
 
 
@@ -266,3 +285,90 @@ def test_results_are_shown_bounded_and_printable(shop):
         describe_result(shop.schema, "SELECT nope FROM customers")
         == "(the query failed: no such column: nope)"
     )
+
+
+def draw_tasks(skill, shape, count=60):
+    rng = np.random.default_rng(0)
+    return [skill.generate(rng, shape and LEVELS[shape]) for _ in range(count)]
+
+
+def test_no_generated_result_depends_on_the_order_of_ties(tmp_path):
+    script = (
+        "CREATE TABLE kids (name, age); INSERT INTO kids VALUES ('Al', 3), ('Bo', 3), ('Cy', 2), ('Di', 5)"
+    )
+    queries = {
+        task.answer for task in draw_tasks(build_skill(run_script(tmp_path / "p.db", script)), "order")
+    }
+    assert queries and all(query.endswith("LIMIT 1") for query in queries)
+
+
+@pytest.mark.parametrize(
+    ("question", "values"),
+    [("AB-", "blood = 'AB-'"), ("ab+ or", "blood = 'AB+'"), ("-50", "debt = -50"), ("-7", None)],
+)
+def test_values_that_differ_only_in_a_sign_are_told_apart(tmp_path, question, values):
+    script = (
+        "CREATE TABLE donors (blood, debt); INSERT INTO donors VALUES ('AB+', 50), ('AB-', -50), ('AB', 7)"
+    )
+    prompt = build_skill(run_script(tmp_path / "d.db", script)).request(f"Who has {question}?").prompt
+    assert f"Values: {values}\n" in prompt if values else "Values" not in prompt
+
+
+@pytest.fixture(scope="module")
+def flights(tmp_path_factory):
+    script = """CREATE TABLE airports (id INTEGER PRIMARY KEY, name TEXT, api_key TEXT, manual TEXT);
+        INSERT INTO airports VALUES (0, 'Orly', 'k3y0', hex(zeroblob(60000))), (1, 'Tegel', 'k3y1', 'none');
+        CREATE TABLE flights (origin_id REFERENCES airports, destination_id REFERENCES airports,
+            departed, is_late, seats);
+        WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 10400)
+        INSERT INTO flights SELECT i % 2, i % 3 % 2, datetime(1.7e9 + 4000 * i, 'unixepoch'), i % 2, i % 90 FROM n;"""
+    return build_skill(run_script(tmp_path_factory.mktemp("flights") / "flights.db", script))
+
+
+def test_each_of_two_keys_to_one_table_is_named(flights):
+    tasks = draw_tasks(flights, "join", 12)
+    roles = [next(role for role in ("origin", "destination") if role in task.answer) for task in tasks]
+    assert len(set(roles)) == 2
+    assert all(
+        role in task.example.columns["question"].lower() for role, task in zip(roles, tasks, strict=True)
+    )
+
+
+def test_times_are_compared_by_day_flags_by_equality_and_secrets_never(flights):
+    tasks = draw_tasks(flights, None, 24)
+    queries = "\n".join(task.answer for task in tasks)
+    assert "date(departed)" in queries and not re.search(
+        r"departed [<=>B]|is_late [<>B]|api_key|manual", queries
+    )
+    assert set(flights.schema.tables["flights"].columns[3].cells) == {0, 1}
+    assert "k3y" not in flights.request("Whose api key is k3y0?").prompt.partition("Question")[0]
+    assert "airports.api_key" in str(flights.schema.notes)
+
+
+def test_only_generated_questions_see_the_leading_rows_of_a_large_table(flights, tmp_path):
+    assert describe_result(
+        flights.schema, flights.schema.limit_rows("SELECT count(*) FROM Flights")
+    ).startswith("10000")
+    assert score(
+        flights, tmp_path, {"question": "How many flights?", "result": 10400}, "SELECT count(*) FROM flights"
+    )
+    for task in draw_tasks(flights, "count", 3):
+        assert flights.verify(task, f"WITH x AS ({task.answer}) SELECT * FROM x") == 1
+
+
+@pytest.mark.parametrize(
+    ("row", "completion", "expected"),
+    [
+        ({"question": "Mean total?", "result": 49.3}, 'SELECT avg(total) + 0.01 FROM "order"', 1),
+        (
+            {"question": "Orders in March 2022?", "result": 5},
+            "SELECT count(*) FROM `order` WHERE placed LIKE '2022-03%'",
+            1,
+        ),
+        ({"question": "How many adults?", "result": 12}, "SELECT count(*) FROM customers WHERE age >= 18", 1),
+        (ONE, "SELECT id FROM customers WHERE age = 23", 0),
+        (ONE | {"sql": "-- one\nSELECT count(*)\n FROM customers /* ' */ WHERE age = 23;"}, ONE["sql"], 1),
+    ],
+)
+def test_other_ways_to_write_a_result_or_a_query(shop, tmp_path, row, completion, expected):
+    assert score(shop, tmp_path, row, completion) == expected
