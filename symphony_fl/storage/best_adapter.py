@@ -13,7 +13,7 @@ from safetensors.numpy import save
 
 from symphony_fl.storage.checkpoints import compute_checksum, hash_array
 from symphony_fl.storage.folders import write_atomically
-from symphony_fl.storage.versions import FormatError, _describe_version
+from symphony_fl.storage.versions import FormatError, describe_version
 
 logger = logging.getLogger(__name__)
 
@@ -48,7 +48,7 @@ def read_best_adapter(folder: Path) -> BestAdapter | None:
         with safe_open(path, framework="numpy") as file:
             metadata = file.metadata()
             if (version := int(metadata["version"])) > VERSION:
-                raise FormatError(_describe_version(path, version, VERSION))
+                raise FormatError(describe_version(path, version, VERSION))
             adapter = file.get_tensor("adapter")
         if metadata["sha256"] == compute_checksum(metadata["best"], {"adapter": hash_array(adapter)}):
             return BestAdapter(adapter, **json.loads(metadata["best"]))

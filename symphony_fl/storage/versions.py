@@ -51,7 +51,7 @@ def check_version(
     version = values.get("version", 1) if isinstance(values, dict) else 1
     newest = VERSIONS[name or path.name]
     if type(version) is not int or not 1 <= version <= newest:
-        raise error(_describe_version(path, version, newest))
+        raise error(describe_version(path, version, newest))
 
 
 def check_file_version(path: Path) -> None:
@@ -71,7 +71,7 @@ def check_run_versions(folder: Path) -> None:
         # The lower version counts: one corrupt copy is restored from the other.
         version = min(map(read_state_version, directory.glob("state*.safetensors")), default=0)
         if version > STATE_VERSION:
-            raise FormatError(_describe_version(directory / "state.safetensors", version, STATE_VERSION))
+            raise FormatError(describe_version(directory / "state.safetensors", version, STATE_VERSION))
 
 
 def read_result(folder: Path) -> dict[str, Any]:
@@ -91,5 +91,6 @@ def read_state_version(path: Path) -> int:
     return 0
 
 
-def _describe_version(path: Path, version: object, newest: int) -> str:
+def describe_version(path: Path, version: object, newest: int) -> str:
+    """Return the error message for a file that a newer release wrote."""
     return f"{path}: has version {version!r:.40}, but this release reads up to version {newest}; upgrade symphony-fl"
