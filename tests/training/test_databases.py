@@ -7,6 +7,7 @@ from dataclasses import replace
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import centre
+import numpy as np
 import pytest
 from device import fork_agent
 from empty_store import empty_store
@@ -26,6 +27,7 @@ from symphony_fl.config.allowed import Allowed
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.edge.bindings import parse_bindings, write_bindings
 from symphony_fl.learning.memory.episodes import Counts
+from symphony_fl.learning.prompts.guidance import Experts
 from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl.grpo import Places
 from symphony_fl.learning.selfplay.queries import proposer as proposer_module
@@ -33,6 +35,8 @@ from symphony_fl.learning.selfplay.queries.proposer import estimate_failure_rate
 from symphony_fl.learning.skills.databases.skill import LEVELS, OWNER_LEVEL
 from symphony_fl.learning.tasks.curriculum import learnability
 from symphony_fl.metrics.history import History
+from symphony_fl.requests.payload import Question, read_answer
+from symphony_fl.serving.responder import Order, Responder
 from symphony_fl.training.plan import TrainRequest, plan_training
 
 QUICK = "rounds=2 learner.steps=1 learner.supervised=2 learner.samples=2 tasks.held_out=2 tracking.plots=false".split()
@@ -174,6 +178,16 @@ def test_only_a_devices_owner_names_questions_and_writers(chat_model, shop):
             allowed.check(
                 recipe.model_copy(update={"tasks": recipe.tasks.model_copy(update={"rows": [rows]})})
             )
+
+
+def test_a_request_is_answered_only_with_the_owners_consent(plan, shop, tmp_path):
+    recipe, order = plan(shop), Order(Question("shop", "Who lives in Lyon?"))
+    responder = Responder(
+        recipe_policy(recipe), recipe, 0, ["shop"], np.array([0.0, 1.0]), Experts(tmp_path / "experts")
+    )
+    assert responder.answer([order]) == [None]
+    (payload,) = replace(responder, quotes_documents=True).answer([order])
+    assert "(the query failed" in read_answer(payload)[0]
 
 
 def read_adapters(folder):
