@@ -139,7 +139,7 @@ def _choose_selfplay(rows: Mapping[str, Any], *, votes: bool, adapts: bool) -> d
     if rows["metric"] == "sql":
         return {"name": "queries"}
     if rows.get("documents") and adapts and _has_targets(rows):
-        return {"name": "grounded", "passages": 0}  # the gain comes from its warm start
+        return {"name": "grounded"}  # cloze questions in its place undo half of the warm start's gain
     return {"name": "votes", "warmup": 0} if votes or rows.get("unlabelled") else {"name": "none"}
 
 

@@ -9,7 +9,7 @@ import torch
 from in_this_process import play
 
 from symphony_fl.build.components import build_row_skill
-from symphony_fl.build.learners import recipe_learner, recipe_policy
+from symphony_fl.build.learners import recipe_learner, recipe_memory, recipe_policy
 from symphony_fl.build.preflight import preflight
 from symphony_fl.build.proposers import choose_places
 from symphony_fl.config.recipe import RecipeError
@@ -46,10 +46,10 @@ def few(tmp_path):
     ]
 
 
-def build_learner(recipe):
+def build_learner(recipe, folder=None):
     policy = recipe_policy(recipe)
     policy.set(policy.initial(0))
-    return recipe_learner(recipe, policy, 0, None, {})
+    return recipe_learner(recipe, policy, 0, folder and recipe_memory(recipe, folder / "memory"), {})
 
 
 def test_self_play_is_on_only_where_it_gains(plan, write_tickets, few, tmp_path):
@@ -59,10 +59,12 @@ def test_self_play_is_on_only_where_it_gains(plan, write_tickets, few, tmp_path)
     assert plan(write_tickets()).selfplay.name == "none"
     assert plan(write_tickets(), "selfplay.group=2").selfplay.name == "cells"
     assert plan(few[0], test=few[1]).selfplay.name == "votes"
+    assert plan(tmp_path / "docs").selfplay.name == "grounded"
     assert (
-        plan(tmp_path / "docs").selfplay.passages
-        == 0
-        < plan(tmp_path / "docs", "selfplay=grounded").selfplay.passages
+        build_learner(
+            plan(tmp_path / "docs", "selfplay.passages=0", "selfplay.bootstrap=0"), tmp_path
+        ).proposer
+        is None
     )
 
 
