@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from symphony_fl.errors import printable
 from symphony_fl.learning.executors.sql_functions import Cell
 from symphony_fl.learning.executors.sql_guard import SqlError
 from symphony_fl.learning.skills.databases.schema import Schema
-from symphony_fl.learning.skills.databases.scoring import LIMITS
+from symphony_fl.learning.skills.databases.scoring import LIMITS, selects_constant
 from symphony_fl.learning.skills.sql.text2sql import extract_query
 
 SHOWN_ROWS = 20
@@ -21,6 +23,9 @@ def describe_result(schema: Schema, completion: str) -> str:
     except SqlError as error:
         return f"(the query failed: {printable(error.detail)})"
     lines = [printable(" | ".join(map(_format_cell, row)), MAX_ROW_CHARS) for row in rows[:SHOWN_ROWS]]
+    with suppress(SqlError):  # SQLite runs some queries that the parser rejects
+        if selects_constant(schema, extract_query(completion)):
+            lines.append("(warning: the query selects a constant or an unknown name instead of a column)")
     shown = f"first {SHOWN_ROWS} of " if len(rows) > SHOWN_ROWS else ""
     return "\n".join([*lines, f"({shown}{len(rows):,} row{'' if len(rows) == 1 else 's'})"])
 

@@ -89,9 +89,7 @@ def is_lucky(expected: Expected, query: str) -> bool:
 
     tree, words = parse(query), split_words(expected.question)
     tables = list_tables(expected.schema, tree)
-    names = {column.name.lower() for table in tables for column in table.columns}
-    names |= {alias.alias.lower() for alias in tree.find_all(exp.Alias) if _reads_data(alias, names)}
-    names |= {column.name.lower() for alias in tree.find_all(exp.TableAlias) for column in alias.columns}
+    names = _list_names(tables, tree)
     if not tables or not all(_reads_data(output, names) for output in tree.selects):
         return True
     used = _list_values(tree, names)
@@ -129,6 +127,23 @@ def run_expected(schema: Schema, sql: str) -> list[Row]:
     """Return the result of an expected query, which a group of completions shares. Raises SqlError."""
     with schema.open() as database:
         return database.query(sql, LIMITS)
+
+
+def selects_constant(schema: Schema, query: str) -> bool:
+    """Return whether a query outputs a constant, as SQLite does for an unknown quoted name. Raises SqlError."""
+    tree = parse(query)
+    names = _list_names(list_tables(schema, tree), tree)
+    return not all(_reads_data(output, names) for output in tree.selects)
+
+
+def _list_names(tables: Sequence[Table], tree: Any) -> set[str]:
+    """Return the lower-case names of the tables' columns, and of the query's aliases for data."""
+    from sqlglot import exp
+
+    names = {column.name.lower() for table in tables for column in table.columns}
+    names |= {alias.alias.lower() for alias in tree.find_all(exp.Alias) if _reads_data(alias, names)}
+    names |= {column.name.lower() for alias in tree.find_all(exp.TableAlias) for column in alias.columns}
+    return names
 
 
 def _reads_data(node: Any, names: set[str]) -> bool:

@@ -279,12 +279,18 @@ def test_a_bad_file_is_named(tmp_path, content, message):
 
 
 def test_results_are_shown_bounded_and_printable(shop):
-    lines = describe_result(shop.schema, 'SELECT id, NULL, char(27) || "group" FROM "order"').splitlines()
+    lines = describe_result(
+        shop.schema, 'SELECT id, nullif(id, id), char(27) || "group" FROM "order"'
+    ).splitlines()
     assert len(lines) == 21 and lines[0].startswith("0 | NULL | ?") and lines[-1] == "(first 20 of 60 rows)"
     assert (
         describe_result(shop.schema, "SELECT nope FROM customers")
         == "(the query failed: no such column: nope)"
     )
+
+
+def test_an_unknown_quoted_name_is_flagged(shop):
+    assert "unknown name" in describe_result(shop.schema, 'SELECT "older" FROM customers LIMIT 1')
 
 
 def draw_tasks(skill, shape, count=60):
