@@ -64,10 +64,8 @@ class Allowed:
             self._check_data(rows)
             self._check_rewards(rows)
             for key in ("unlabelled", "questions", "writer"):
-                value = getattr(rows, key)
-                if value not in ("", "self" * (key == "writer")) and rows.name not in getattr(
-                    self.bindings, key
-                ):
+                is_local = (key, getattr(rows, key)) == ("writer", "self")  # the agent's own adapter
+                if getattr(rows, key) and not is_local and rows.name not in getattr(self.bindings, key):
                     raise RecipeError(
                         f"tasks.rows.{key}: only a device's owner can name it (symphony up --{key} {rows.name}=...)"
                     )

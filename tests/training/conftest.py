@@ -39,3 +39,41 @@ def plan(chat_model):
         return plan_training(TrainRequest(sources, chat_model, None, partition, rows, overrides), report)
 
     return make
+
+
+@pytest.fixture
+def play_on_devices(chat_model, tmp_path):
+    """Run a recipe on a device per bindings, and return all bytes that reached the server."""
+
+    def run(recipe, bindings):
+        from device import fork_agent
+        from flwr.app import Message
+        from in_this_process import play
+
+        from clients.protocol.content import to_bytes
+        from clients.transport.agent_client import call_agent
+        from symphony_fl.edge.bindings import write_bindings
+
+        devices, processes, sent = [tmp_path / "a", tmp_path / "b"], [], [recipe.to_json().encode()]
+
+        def relay(agent, message):
+            kind = message.metadata.message_type.rpartition(".")[2]
+            content = call_agent(devices[agent] / "agent.sock", kind, message.content)
+            sent.append(to_bytes(content))
+            return Message(content, reply_to=message)
+
+        try:
+            for number, (device, own) in enumerate(zip(devices, bindings, strict=True)):
+                device.mkdir(mode=0o700)
+                write_bindings(device, own)
+                processes.append(fork_agent(device, number, "--model", chat_model))
+            assert play(recipe, tmp_path / "run", relay)["status"] == "completed"
+        finally:
+            for process in processes:
+                process.kill()
+                process.wait()
+        return b"".join(
+            [*sent, *(file.read_bytes() for file in (tmp_path / "run").rglob("*") if file.is_file())]
+        )
+
+    return run

@@ -9,23 +9,19 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import centre
 import numpy as np
 import pytest
-from device import fork_agent
 from empty_store import empty_store
-from flwr.app import Message
 from in_this_process import play
 from killing import Killing
 from random_models import random_model
 from shop_database import list_age_questions, run_script, write_questions, write_shop
 
-from clients.protocol.content import to_bytes
-from clients.transport.agent_client import call_agent
 from symphony_fl.build.learners import recipe_learner, recipe_memory, recipe_policy
 from symphony_fl.build.preflight import preflight
 from symphony_fl.build.proposers import choose_places
 from symphony_fl.cli.main import main
 from symphony_fl.config.allowed import Allowed
 from symphony_fl.config.recipe import RecipeError
-from symphony_fl.edge.bindings import parse_bindings, write_bindings
+from symphony_fl.edge.bindings import parse_bindings
 from symphony_fl.learning.memory.episodes import Counts
 from symphony_fl.learning.prompts.guidance import Experts
 from symphony_fl.learning.report import Meter
@@ -251,33 +247,18 @@ def test_train_eval_chat_ask_and_export(chat_model, shop, tmp_path, capsys, monk
 
 @pytest.mark.slow
 @pytest.mark.integration
-def test_no_name_or_cell_leaves_a_device(chat_model, shop, tmp_path):
+def test_no_name_or_cell_leaves_a_device(chat_model, shop, tmp_path, play_on_devices):
     overrides = [*QUICK, f"tracking.uri={empty_store(tmp_path)}"]
     recipe = plan_training(TrainRequest([shop], chat_model, 2, overrides=overrides, on_devices=True), print)
-    devices, processes, sent = [tmp_path / "a", tmp_path / "b"], [], [recipe.to_json().encode()]
-
-    def relay(agent, message):
-        kind = message.metadata.message_type.rpartition(".")[2]
-        content = call_agent(devices[agent] / "agent.sock", kind, message.content)
-        sent.append(to_bytes(content))
-        return Message(content, reply_to=message)
-
-    try:
-        for number, device in enumerate(devices):
-            device.mkdir(mode=0o700)
-            data = [f"shop={write_shop(tmp_path / f'zorvath{number}.db')}"]
-            questions = [f"shop={write_questions(tmp_path / 'zorvath.jsonl', list_age_questions(60))}"]
-            write_bindings(device, parse_bindings(data, [], [], [], questions * number, ["shop=self"]))
-            processes.append(fork_agent(device, number, "--model", chat_model))
-        assert play(recipe, tmp_path / "run", relay)["status"] == "completed"
-    finally:
-        for process in processes:
-            process.kill()
-            process.wait()
-    sent += [file.read_bytes() for file in (tmp_path / "run").rglob("*") if file.is_file()]
+    questions = [f"shop={write_questions(tmp_path / 'zorvath.jsonl', list_age_questions(60))}"]
+    files = [write_shop(tmp_path / f"zorvath{number}.db") for number in range(2)]
+    bindings = [
+        parse_bindings([f"shop={files[n]}"], [], [], [], questions * n, ["shop=self"]) for n in range(2)
+    ]
+    sent = play_on_devices(recipe, bindings)
     assert len(read_adapters(tmp_path / "run")) == 4
     for text in (b"zorvath", b"quill", b"customers", b"home city", b"years old", b"select "):
-        assert text not in b"".join(sent).lower()
+        assert text not in sent.lower()
         assert text == b"years old" or any(
-            text in file.read_bytes().lower() for file in devices[0].rglob("*.*") if file.is_file()
+            text in file.read_bytes().lower() for file in (tmp_path / "a").rglob("*.*") if file.is_file()
         )

@@ -4,17 +4,12 @@ import json
 
 import numpy as np
 import pytest
-from device import fork_agent
 from empty_store import empty_store
-from flwr.app import Message
-from in_this_process import play
 
-from clients.protocol.content import to_bytes
-from clients.transport.agent_client import call_agent
 from symphony_fl.build.components import build_row_skill, held_out_tasks
 from symphony_fl.build.preflight import preflight
 from symphony_fl.cli.main import main
-from symphony_fl.edge.bindings import parse_bindings, write_bindings
+from symphony_fl.edge.bindings import parse_bindings
 from symphony_fl.training.plan import TrainRequest, plan_training
 
 QUICK = "rounds=1 learner.steps=1 learner.supervised=2 tasks.held_out=2 tracking.plots=false".split()
@@ -139,7 +134,7 @@ def test_train_eval_and_export(chat_model, tmp_path, capsys):
 
 @pytest.mark.slow
 @pytest.mark.integration
-def test_no_text_or_file_name_leaves_a_device(chat_model, tmp_path):
+def test_no_text_or_file_name_leaves_a_device(chat_model, tmp_path, play_on_devices):
     overrides = [
         *QUICK,
         "selfplay.bootstrap=0",
@@ -150,27 +145,11 @@ def test_no_text_or_file_name_leaves_a_device(chat_model, tmp_path):
         [write_documents(tmp_path / "docs")], chat_model, 2, overrides=overrides, on_devices=True
     )
     recipe = plan_training(request, print)
-    devices, processes, sent = [tmp_path / "a", tmp_path / "b"], [], [recipe.to_json().encode()]
-
-    def relay(agent, message):
-        kind = message.metadata.message_type.rpartition(".")[2]
-        content = call_agent(devices[agent] / "agent.sock", kind, message.content)
-        sent.append(to_bytes(content))
-        return Message(content, reply_to=message)
-
-    try:
-        for number, device in enumerate(devices):
-            device.mkdir(mode=0o700)
-            folder = tmp_path / f"zorvath{number}"
-            write_documents(folder, range(number, 20, 2))
-            (folder / "zorvath.pdf").touch()
-            write_bindings(device, parse_bindings([f"docs={folder}"], [], []))
-            processes.append(fork_agent(device, number, "--model", chat_model))
-        assert play(recipe, tmp_path / "run", relay)["status"] == "completed"
-    finally:
-        for process in processes:
-            process.kill()
-            process.wait()
-    sent += [file.read_bytes() for file in (tmp_path / "run").rglob("*") if file.is_file()]
-    assert b"zorvath" not in b"".join(sent)
-    assert "Skipped zorvath.pdf" in (devices[0] / "agent.log").read_text()
+    bindings = []
+    for number in range(2):
+        folder = tmp_path / f"zorvath{number}"
+        write_documents(folder, range(number, 20, 2))
+        (folder / "zorvath.pdf").touch()
+        bindings.append(parse_bindings([f"docs={folder}"], [], []))
+    assert b"zorvath" not in play_on_devices(recipe, bindings)
+    assert "Skipped zorvath.pdf" in (tmp_path / "a/agent.log").read_text()

@@ -22,7 +22,8 @@ import networkx as nx
 from symphony_fl.learning.executors.sql_functions import Cell
 from symphony_fl.learning.executors.sql_guard import SqlError
 from symphony_fl.learning.skills.databases.names import (
-    LABEL_COLUMNS,
+    Words,
+    is_label_column,
     make_singular,
     quote_cell,
     quote_name,
@@ -51,8 +52,6 @@ _FUNCTION_WORDS = frozenset(
     "a all an and any are as at by did do does for from had has have how i in is it list many me name no not of on "
     "or s show than that the there to total was were what when where which who with".split()
 )
-
-Words = tuple[str, ...]
 
 
 def find_values(schema: Schema, tables: Iterable[Table], question: str) -> dict[Column, list[Cell]]:
@@ -155,8 +154,7 @@ def _weigh_words(schema: Schema, table: Table, question: str, stems: frozenset[s
     texts = [(spell_name(table.name), 2 * _score_name(table.name, stems))]
     texts += [(spell_name(column.name), _score_name(column.name, stems)) for column in table.columns]
     for column, cells in find_values(schema, [table], question).items():
-        noun = make_singular(spell_name(table.name))
-        names_row = spell_name(column.name).removeprefix(f"{noun} ") in LABEL_COLUMNS
+        names_row = is_label_column(table.name, column.name)
         texts += [(cell, 1.25 if names_row else 1.0) for cell in cells if isinstance(cell, str)]
     for text, weight in texts:
         for word in sorted(_stem_words(split_words(text)) & stems - _FUNCTION_WORDS):

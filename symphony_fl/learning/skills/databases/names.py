@@ -10,7 +10,8 @@ from functools import lru_cache
 
 from symphony_fl.learning.executors.sql_functions import Cell
 
-LABEL_COLUMNS = ("name", "title")  # they stand for their row
+Words = tuple[str, ...]
+
 _PLAIN_NAME = re.compile(r"[^\W\d]\w*")
 _CAMEL_HUMP = re.compile(r"(?<=[a-z])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z]{2})")
 _THOUSANDS = re.compile(r"(?<=\d),(?=\d{3}(?!\d))")
@@ -46,6 +47,11 @@ def make_singular(noun: str) -> str:
     return (
         noun[:-1] if noun.endswith("s") and not noun.endswith(("ss", "us", "is")) and len(noun) > 3 else noun
     )
+
+
+def is_label_column(table: str, column: str) -> bool:
+    """Return whether a column stands for its row, such as `name` or `customer_name` in `customers`."""
+    return spell_name(column).removeprefix(f"{make_singular(spell_name(table))} ") in ("name", "title")
 
 
 def make_plural(noun: str) -> str:

@@ -14,7 +14,7 @@ import numpy as np
 from symphony_fl.learning.executors.sql_functions import Cell
 from symphony_fl.learning.skills.databases.linking import find_values
 from symphony_fl.learning.skills.databases.names import (
-    LABEL_COLUMNS,
+    is_label_column,
     make_plural,
     make_singular,
     spell_cell,
@@ -325,9 +325,8 @@ class Phraser:
         return self.recase_value(cell) if isinstance(cell, str) else spell_cell(cell)
 
     def _is_label(self, column: Column) -> bool:
-        noun = make_singular(spell_name(column.table))
         is_named = self.is_named or column.table != self.table.name
-        return is_named and spell_name(column.name).removeprefix(f"{noun} ") in LABEL_COLUMNS
+        return is_named and is_label_column(column.table, column.name)
 
     def _is_implied(self, condition: Filter) -> bool:
         """Return whether the value alone identifies the column."""

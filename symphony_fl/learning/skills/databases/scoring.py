@@ -17,16 +17,15 @@ from typing import Any
 
 from symphony_fl.learning.executors.sql import is_ordered, parse, same_result
 from symphony_fl.learning.executors.sql_functions import Cell
-from symphony_fl.learning.executors.sql_guard import Row, SqlError, SqlLimits
+from symphony_fl.learning.executors.sql_guard import Row, SqlError
 from symphony_fl.learning.skills.databases.linking import find_values
-from symphony_fl.learning.skills.databases.names import contains_words, spell_cell, split_words
+from symphony_fl.learning.skills.databases.names import Words, contains_words, spell_cell, split_words
 from symphony_fl.learning.skills.databases.schema import Schema, Table
+from symphony_fl.learning.skills.sql.text2sql import GOLD_LIMITS
 
-LIMITS = SqlLimits(seconds=5.0, query_chars=20_000, rows=50_000, result_bytes=4_000_000)
+LIMITS = GOLD_LIMITS  # also of completions, which read the same large tables
 
 logger = logging.getLogger(__name__)
-
-Words = tuple[str, ...]
 
 
 @dataclass(frozen=True)

@@ -22,7 +22,6 @@ from symphony_fl.learning.skills.datasets.row_sets import Partition, RowSource, 
 class Unlabelled:
     """The examples of a file, and the `indices` of those that count as unlabelled."""
 
-    path: str
     examples: Examples
     indices: np.ndarray
 
@@ -53,7 +52,7 @@ def _read_unlabelled(source: RowSource, _: Stamp, only_blank: bool) -> Unlabelle
         check_roles=source.check_roles,
     )
     indices = np.flatnonzero([not (only_blank and answer) for answer in examples.first_answers()])
-    return Unlabelled(source.path, examples, indices)
+    return Unlabelled(examples, indices)
 
 
 def _read_inputs(source: RowSource) -> Table:

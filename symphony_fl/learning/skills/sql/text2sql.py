@@ -49,8 +49,8 @@ _LOG = logging.getLogger(__name__)
 QUESTION_CHARS = range(8, 201)
 QUERY_CHARS = 240  # some 80 tokens
 _LIMITS = SqlLimits()  # of a completion, and of a gold query first
-_GOLD_LIMITS = SqlLimits(seconds=5.0, query_chars=20_000, rows=50_000, result_bytes=4_000_000)
-_LARGE_LIMITS = replace(_LIMITS, rows=_GOLD_LIMITS.rows, result_bytes=_GOLD_LIMITS.result_bytes)
+GOLD_LIMITS = SqlLimits(seconds=5.0, query_chars=20_000, rows=50_000, result_bytes=4_000_000)
+_LARGE_LIMITS = replace(_LIMITS, rows=GOLD_LIMITS.rows, result_bytes=GOLD_LIMITS.result_bytes)
 _LEVELS = {
     1: "columns and conditions of one table",
     2: "one table with an aggregate, GROUP BY, ORDER BY, LIMIT or DISTINCT",
@@ -252,12 +252,12 @@ def gold_rows(database: Database, query: str) -> tuple[list[Row], SqlLimits]:
         It fails, or exceeds limits that are wider than a completion's.
     """
     try:
-        gold = replace(_LIMITS, seconds=_GOLD_LIMITS.seconds, query_chars=_GOLD_LIMITS.query_chars)
+        gold = replace(_LIMITS, seconds=GOLD_LIMITS.seconds, query_chars=GOLD_LIMITS.query_chars)
         return database.query(query, gold), _LIMITS
     except SqlError as error:
         if error.reason != "too_large":
             raise
-    return database.query(query, _GOLD_LIMITS), _LARGE_LIMITS
+    return database.query(query, GOLD_LIMITS), _LARGE_LIMITS
 
 
 def extract_query(completion: str) -> str:

@@ -265,5 +265,5 @@ def test_unfinished_reasoning_is_not_an_answer() -> None:
 
 def test_a_gold_query_timeout_does_not_fail_a_round(monkeypatch: pytest.MonkeyPatch) -> None:
     slow = "SELECT count(*) FROM " + ", ".join(f"singer s{n}" for n in range(9))
-    monkeypatch.setattr("symphony_fl.learning.skills.sql.text2sql._GOLD_LIMITS", SqlLimits(seconds=0.2))
+    monkeypatch.setattr("symphony_fl.learning.skills.sql.text2sql.GOLD_LIMITS", SqlLimits(seconds=0.2))
     assert TEXT2SQL.verify(asked(slow), "SELECT 1") == 0.0
