@@ -27,8 +27,10 @@ from symphony_fl.metrics.validation import read_validation
 from symphony_fl.storage.completions import Completion, read_completions
 from symphony_fl.storage.folders import home_folder, write_json
 from symphony_fl.storage.versions import add_version
+from symphony_fl.tracking.datasets import hash_task
 from symphony_fl.tracking.tracker import Tracker
 
+MODEL_METRICS = ("accuracy/", "accuracy_field/", "loss/held_out", "reward/held_out")
 BEST_ROUND = "validation/best_round"
 
 
@@ -68,6 +70,8 @@ def publish(
         "runtime": runtime,
         "agents": recipe.agents,
         "strategy": recipe.strategy.name,
+        "model": recipe.model.name,
+        "task": hash_task(recipe),
         "recipe_digest": recipe.digest,
         "run": folder.name,
         "folder": str(folder),
@@ -272,7 +276,13 @@ def _publish_adapters(
                 "skills": ", ".join(recipe.skills_of(member.agent)),
                 "did": member.did,
             }
-            tracker.adapter(member.agent, adapter, last, tags)
+            metrics = {
+                f"model/{name}": value
+                for event in history.events("evaluate", max(history.rounds("evaluate"), default=0))
+                for name, value in event.metrics.items()
+                if event.agent == member.agent and name.startswith(MODEL_METRICS)
+            }
+            tracker.adapter(member.agent, adapter, last, tags, metrics)
 
 
 def _publish_capabilities(

@@ -19,7 +19,7 @@ launch/      run launch and monitoring       edge/        devices and networks
 experiment/  the paper's section 6           benchmarks/  component benchmarks
 data/        readers and partitions          training/    from a dataset to a recipe
 cli/         the `symphony` command          flower/      gossip for other Flower apps
-toy/         the bundled plug-in
+toy/         the bundled plug-in         examples/    data for the documentation's examples
 
 The nodes' side is in `clients/`, the server's in `strategies/`; nothing here imports either.
 """
@@ -46,6 +46,7 @@ if TYPE_CHECKING:
     from symphony_fl.learning.skills.base import Skill, Task
     from symphony_fl.registry import ModelSpec, register
     from symphony_fl.requests.readers import RequestParser
+    from symphony_fl.serving.predictor import Prediction, Predictor, load
     from symphony_fl.training.api import train
 
 __version__ = "0.2.0"
@@ -60,6 +61,8 @@ _PUBLIC = {
     "LearnerOptions": "symphony_fl.config.learning",
     "ModelSpec": "symphony_fl.registry",
     "Options": "symphony_fl.config.option",
+    "Prediction": "symphony_fl.serving.predictor",
+    "Predictor": "symphony_fl.serving.predictor",
     "Recipe": "symphony_fl.config.options",
     "RecipeError": "symphony_fl.config.recipe",
     "RequestParser": "symphony_fl.requests.readers",
@@ -70,6 +73,7 @@ _PUBLIC = {
     "Task": "symphony_fl.learning.skills.base",
     "Topology": "symphony_fl.exchange.topology",
     "compare": "symphony_fl.api",
+    "load": "symphony_fl.serving.predictor",
     "load_recipe": "symphony_fl.api",
     "option": "symphony_fl.config.option",
     "register": "symphony_fl.registry",
@@ -86,6 +90,8 @@ __all__ = [
     "LearnerOptions",
     "ModelSpec",
     "Options",
+    "Prediction",
+    "Predictor",
     "Recipe",
     "RecipeError",
     "RequestParser",
@@ -96,6 +102,7 @@ __all__ = [
     "Task",
     "Topology",
     "compare",
+    "load",
     "load_recipe",
     "option",
     "register",

@@ -5,7 +5,8 @@ runs.py              commands that start runs; results.py: that read results; de
 comparisons.py       runs of several recipes and seeds
 train.py             a run from a dataset and a model name
 recipes.py           commands about recipes and their options; data.py: real data for them
-adapters.py          chat, eval and export
+adapters.py          chat, eval and export; predict.py: answers for a whole table
+run_list.py          the list of runs; examples.py: a copy of the example data
 ask.py               one request; routing.py: routing quality; gateway.py: the HTTP server; demo.py: the console
 feedback.py          feedback import and export; impact.py: its effect; teach.py: training on it
 ledger.py            commands about the ledgers; bench.py: component benchmarks; doctor.py: a check of the machine

@@ -3,25 +3,25 @@
 from __future__ import annotations
 
 import json
+import math
 import sys
 import time
-from collections import Counter
 from dataclasses import asdict, replace
 from pathlib import Path
-from statistics import fmean
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import typer
 
 from symphony_fl.cli.arguments import ResultFile, check_folder, write_result
-from symphony_fl.cli.gateway import RunFolder, run_of
+from symphony_fl.cli.gateway import RunFolder, announce_run, run_of
+from symphony_fl.errors import printable
 
 if TYPE_CHECKING:
     from symphony_fl.serving.evaluation import Answered
     from symphony_fl.serving.finished_run import FinishedRun, RunAgent
 
-PROGRESS_SECONDS = 5.0
-MAX_PRINTED_FIELDS = 20
+PROGRESS_SECONDS, PIPED_PROGRESS_SECONDS = 5.0, 30.0
+MAX_PRINTED_FIELDS = MAX_PRINTED_LABELS = 20
 AgentNumber = Annotated[int, typer.Option("--agent", min=0, metavar="N", help="Agent index.")]
 DeviceFolder = Annotated[
     Path | None,
@@ -32,13 +32,22 @@ DeviceFolder = Annotated[
 SkillName = Annotated[
     str, typer.Option("--skill", metavar="NAME", help="Skill whose settings apply, if the run has several.")
 ]
+SplitName = Annotated[
+    str, typer.Option(metavar="NAME", help="Split of a folder or hub dataset. Default: test.")
+]
+SheetOrConfig = Annotated[
+    str, typer.Option(metavar="NAME", help="Hub dataset configuration, or workbook sheet.")
+]
+MaxNewTokens = Annotated[
+    int | None, typer.Option(min=1, max=32768, metavar="N", help="Token limit of a completion.")
+]
 
 
 def chat(
     run: RunFolder = None, agent: AgentNumber = 0, device: DeviceFolder = None, skill: SkillName = ""
 ) -> int:
     r"""Send lines to one agent's model, with the run's prompts (\n: a new line). An empty line ends it."""
-    loaded_run, chosen = _agent(run, agent, device)
+    loaded_run, chosen = load_agent(run, agent, device)
     from symphony_fl.learning.policy_generation import PolicyGeneration
     from symphony_fl.learning.skills.databases.skill import DatabaseSkill
     from symphony_fl.learning.skipped import Unusable
@@ -116,12 +125,8 @@ def eval_(
     prompt: Annotated[str, typer.Option(metavar="COLUMN", help="Input column, for the run's template.")] = "",
     answer: Annotated[str, typer.Option(metavar="COLUMN", help="Answer column.")] = "",
     template: Annotated[str, typer.Option(metavar="TEXT", help="Prompt template over columns.")] = "",
-    split: Annotated[
-        str, typer.Option(metavar="NAME", help="Split of a folder or hub dataset. Default: test.")
-    ] = "",
-    config: Annotated[
-        str, typer.Option(metavar="NAME", help="Hub dataset configuration, or workbook sheet.")
-    ] = "",
+    split: SplitName = "",
+    config: SheetOrConfig = "",
     reward: Annotated[
         list[str] | None,
         typer.Option(metavar="FILE:FUNCTION", help="TRL reward function, or model:NAME[:LABEL]. Repeatable."),
@@ -135,20 +140,16 @@ def eval_(
     stop: Annotated[
         list[str] | None, typer.Option(metavar="TEXT", help="Stop string. Repeat for several.")
     ] = None,
-    max_new_tokens: Annotated[
-        int | None, typer.Option(min=1, max=32768, metavar="N", help="Token limit of a completion.")
-    ] = None,
+    max_new_tokens: MaxNewTokens = None,
+    errors: Annotated[
+        int, typer.Option(min=0, metavar="N", help="Wrong answers to list, the lowest scores first.")
+    ] = 10,
 ) -> int:
     """Evaluate one agent greedily. Options default to the run's own settings."""
-    from symphony_fl.config.paths import resolve_data_path
-
-    source = "" if tasks is None else resolve_data_path(str(tasks.expanduser()), Path.cwd())
-    if Path(source).is_absolute() and not Path(source).exists():
-        raise typer.BadParameter(
-            f"{tasks}: must be a file, a folder or a hub dataset owner/name", param_hint="DATA"
-        )
-    loaded_run, chosen = _agent(run, agent, device)
+    source = "" if tasks is None else resolve_source(tasks)
+    loaded_run, chosen = load_agent(run, agent, device)
     from symphony_fl.serving.evaluation import evaluate_adapter
+    from symphony_fl.serving.scores import summarize_rows
 
     options = {
         "metric": metric,
@@ -170,63 +171,99 @@ def eval_(
         skill_name=skill,
         limit=most,
         max_new_tokens=max_new_tokens,
-        report=_print_note,
-        progress=_ProgressLines().update,
+        report=print_note,
+        progress=ProgressLines().update,
     )
-    result = _summarize_rows(rows)
-    for row in rows[:10]:
-        print(f"  {row.score:.2f}  {row.prompt[-60:]!r} -> {row.completion[:60]!r}")
-    for name, score in list(result["fields"].items())[:MAX_PRINTED_FIELDS]:
-        print(f"field {name[:60]!r}: {100 * score:.1f} %")
-    if (hidden := len(result["fields"]) - MAX_PRINTED_FIELDS) > 0:
-        print(f"{hidden:,} rarer fields are listed by --json")
-    subject = "this device" if device else f"agent {agent}"
+    result = summarize_rows(rows)
     is_reward = metric == "reward" if metric else not loaded_run.recipe.has_answers
+    _print_errors(rows, errors, is_reward=is_reward)
+    _print_parts(result)
+    subject = "this device" if device else f"agent {agent}"
     if is_reward and result["reward"] is not None:
+        if bounds := result["reward_interval"]:
+            print(f"95 % confidence interval: {bounds[0]:.3f} to {bounds[1]:.3f}")
         print(f"{subject}: mean reward {result['reward']:.3f} on {len(rows)} tasks")
     else:
         if any(row.reward not in (None, row.score) for row in rows):
             print(f"mean reward: {result['reward']:.3f}")
+        if bounds := result["interval"]:
+            print(f"95 % confidence interval: {100 * bounds[0]:.1f} to {100 * bounds[1]:.1f} %")
         print(f"{subject}: {100 * result['score']:.1f} % of {len(rows)} tasks")
     write_result(json_file, {"agent": None if device else agent, **result, "tasks": list(map(asdict, rows))})
     return 0
 
 
-def _summarize_rows(rows: list[Answered]) -> dict[str, Any]:
-    """Average the scores as a run does: within each skill, then over the skills.
-
-    A field is averaged over the rows whose answer has it. The most frequent fields come first.
-    """
-    names = dict.fromkeys(row.skill for row in rows)
-    skills = {name: fmean(row.score for row in rows if row.skill == name) for name in names}
-    rewards = [row.reward for row in rows if row.reward is not None]
-    counts = Counter(name for row in rows for name in row.fields)
-    totals: dict[str, float] = dict.fromkeys(counts, 0.0)
-    for row in rows:
-        for name, score in row.fields.items():
-            totals[name] += score
-    return {
-        "score": fmean(skills.values()),
-        "skills": skills,
-        "fields": {name: totals[name] / count for name, count in counts.most_common()},
-        "reward": fmean(rewards) if rewards else None,
-    }
-
-
-def _print_note(line: str) -> None:
-    print(line, file=sys.stderr, flush=True)
+def _print_errors(rows: list[Answered], limit: int, *, is_reward: bool) -> None:
+    """Print the wrong answers, or the completions with the lowest rewards."""
+    if is_reward:
+        wrong = sorted(rows, key=lambda row: -math.inf if row.reward is None else row.reward)
+    else:
+        wrong = sorted((row for row in rows if row.score < 1), key=lambda row: row.score)
+    if not wrong or not limit:
+        return
+    hint = f"; --errors N or --json lists more than {limit}" if len(wrong) > limit else ""
+    print(f"lowest rewards{hint}:" if is_reward else f"wrong answers: {len(wrong):,} of {len(rows):,}{hint}")
+    for row in wrong[:limit]:
+        print(f"  {printable(row.location or row.skill)}: {(row.input or row.prompt)[-100:]!r}")
+        if is_reward:
+            print(
+                f"    reward {'none' if row.reward is None else f'{row.reward:.3f}'} for {row.completion[:200]!r}"
+            )
+        else:
+            credit = f", score {row.score:.2f}" if row.score else ""
+            print(f"    gold {row.answer[:200]!r}, got {row.completion[:200]!r}{credit}")
 
 
-class _ProgressLines:
-    """Prints a line every few seconds while an evaluation lasts."""
+def _print_parts(result: dict[str, Any]) -> None:
+    """Print the scores by skill, label and field."""
+    from symphony_fl.reports.tables import Table
 
-    def __init__(self) -> None:
+    for name, score in result["skills"].items() if len(result["skills"]) > 1 else ():
+        print(f"skill {name}: {100 * score:.1f} %")
+    if labels := sorted(result["labels"].items(), key=lambda item: item[1]["f1"]):
+        metrics = ("precision", "recall", "f1")
+        cells = tuple(
+            (label[:60], f"{scores['rows']:,}", *(f"{scores[name]:.2f}" for name in metrics))
+            for label, scores in labels[:MAX_PRINTED_LABELS]
+        )
+        print(Table("labels", "", ("label", "rows", *metrics), cells).text(), end="\n\n")
+    if (hidden := len(labels) - MAX_PRINTED_LABELS) > 0:
+        print(f"{hidden:,} labels with higher scores are listed by --json")
+    for name, score in list(result["fields"].items())[:MAX_PRINTED_FIELDS]:
+        print(f"field {name[:60]!r}: {100 * score:.1f} %")
+    if (hidden := len(result["fields"]) - MAX_PRINTED_FIELDS) > 0:
+        print(f"{hidden:,} rarer fields are listed by --json")
+
+
+def resolve_source(data: Path) -> str:
+    """Return the absolute path of a DATA argument, or its hub name."""
+    from symphony_fl.config.paths import resolve_data_path
+
+    source = resolve_data_path(str(data.expanduser()), Path.cwd())
+    if Path(source).is_absolute() and not Path(source).exists():
+        raise typer.BadParameter(
+            f"{data}: must be a file, a folder or a hub dataset owner/name", param_hint="DATA"
+        )
+    return source
+
+
+def print_note(line: str) -> None:
+    """Print a line to standard error."""
+    print(printable(line, len(line)), file=sys.stderr, flush=True)
+
+
+class ProgressLines:
+    """Prints a line every few seconds while a job lasts, or every half minute to a pipe."""
+
+    def __init__(self, activity: str = "evaluating", unit: str = "tasks") -> None:
+        self._activity, self._unit = activity, unit
+        self._interval = PROGRESS_SECONDS if sys.stderr.isatty() else PIPED_PROGRESS_SECONDS
         self._printed = time.monotonic()
 
     def update(self, done: int, total: int) -> None:
-        if not done or time.monotonic() - self._printed >= PROGRESS_SECONDS:
+        if not done or time.monotonic() - self._printed >= self._interval:
             self._printed = time.monotonic()
-            _print_note(f"evaluating: {done:,} of {total:,} tasks")
+            print_note(f"{self._activity}: {done:,} of {total:,} {self._unit}")
 
 
 def export(
@@ -246,18 +283,29 @@ def export(
     last: Annotated[
         bool, typer.Option("--last", help="Export the last adapter instead of the best in validation.")
     ] = False,
+    merge: Annotated[
+        bool, typer.Option("--merge", help="Write a plain Transformers model instead of an adapter.")
+    ] = False,
+    ollama: Annotated[bool, typer.Option("--ollama", help="Merge, and add a Modelfile for Ollama.")] = False,
+    skill: Annotated[
+        str, typer.Option("--skill", metavar="NAME", help="Skill of the Modelfile, if the run has several.")
+    ] = "",
 ) -> int:
-    """Export one agent's adapter in PEFT format, with a model card."""
+    """Export one agent's adapter in PEFT format, or merged into its model, with a model card."""
     folder = to.expanduser().resolve()
     if folder.exists():
         raise typer.BadParameter(f"{to}: already exists; choose a new directory", param_hint="--to")
     check_folder(str(to))
     if public and hub is None:
         raise typer.BadParameter("needs --push-to-hub", param_hint="--public")
+    if skill and not ollama:
+        raise typer.BadParameter("needs --ollama", param_hint="--skill")
     from symphony_fl.serving.run_folder import check_begun, is_completed
-    from symphony_fl.storage.folders import named_run
+    from symphony_fl.storage.folders import named_run, quote_path
 
     source = None if device else check_begun(named_run(run or run_of(None)))
+    if source and run:
+        announce_run(source)
     if hub is not None:
         from symphony_fl.serving.hub import check_hub
 
@@ -265,23 +313,29 @@ def export(
     if source is not None:
         _check_agent(source, agent)
     from symphony_fl.serving import export as exporter
+    from symphony_fl.serving.finished_run import FinishedRun
     from symphony_fl.storage.best_adapter import read_best_adapter
 
+    form = exporter.ExportForm(merge or ollama, ollama, skill, print_note)
     if source is None or is_completed(source):
-        loaded_run, chosen = _agent(source or run, agent, device)
-        exporter.export(loaded_run, chosen, folder, last=last)
+        loaded_run = load_agent(run, agent, device)[0] if source is None else FinishedRun(source)
+        chosen = loaded_run.agents[agent]
+        exporter.export(loaded_run, chosen, folder, last=last, form=form)
         if not last and (best := read_best_adapter(chosen.home)) is not None:
-            _print_note(
+            print_note(
                 f"exported the best adapter in validation, of round {best.round}; --last gives the last"
             )
     else:
-        round = exporter.export_checkpoint(source, agent, folder, last=last)
-        _print_note(f"the run has not completed; exported its checkpoint after round {round}")
+        round = exporter.export_checkpoint(source, agent, folder, last=last, form=form)
+        print_note(f"the run has not completed; exported its checkpoint after round {round}")
     print(folder)
+    if ollama:
+        print_note(f"import it with: ollama create NAME -f {quote_path(folder / 'Modelfile')}")
     if hub is not None:
         from symphony_fl.serving.hub import push
 
-        print(push(folder, hub, public=public))
+        with exporter.hide_base_path(folder):
+            print(push(folder, hub, public=public))
     return 0
 
 
@@ -291,13 +345,15 @@ def _check_agent(folder: Path, number: int) -> None:
         raise typer.BadParameter(f"{number}: must be 0 to {agents - 1}", param_hint="--agent")
 
 
-def _agent(run: Path | None, agent_id: int, device: Path | None) -> tuple[FinishedRun, RunAgent]:
+def load_agent(run: Path | None, agent_id: int, device: Path | None) -> tuple[FinishedRun, RunAgent]:
+    """Return the run and the agent that the options select."""
     if device is not None:
         if agent_id:
             raise typer.BadParameter("a device holds only its own adapter", param_hint="--agent")
         from symphony_fl.serving.device_run import DeviceRun  # loads torch
 
         local = DeviceRun(device.expanduser().resolve(), "" if run is None else run.name)
+        print_note(f"run {local.folder.name} on the device {device}")
         return local, local.agents[0]
     folder = run_of(run)
     _check_agent(folder, agent_id)

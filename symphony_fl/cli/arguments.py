@@ -39,7 +39,24 @@ class Command(TyperCommand):
             if isinstance(item, click.Option) and (item.metavar or "").endswith(SEVERAL)
             for name in item.opts
         }
-        return super().parse_args(ctx, list(_repeat_options(args, several)))
+        try:
+            return super().parse_args(ctx, list(_repeat_options(args, several)))
+        except click.NoSuchOption as error:
+            takes_keys = any("key=value" in (item.metavar or "") for item in self.params)
+            if takes_keys and (hint := self._suggest_key(error.option_name)):
+                raise click.UsageError(f"No such option: {error.option_name}; {hint}", ctx) from None
+            raise
+
+    def _suggest_key(self, option: str) -> str:
+        """Return the way to write an unknown option that names a recipe key, or an empty string."""
+        from symphony_fl.config.explain import find_meant_keys, option_paths
+        from symphony_fl.config.options import Recipe
+
+        name = option.removeprefix("--").replace("-", "_")
+        keys = [name] if name in option_paths(Recipe) else find_meant_keys(name, Recipe)
+        flags = {flag for item in self.params for flag in item.opts}
+        forms = [key if key in flags else f"{key}=VALUE" for key in keys if key in flags or key[0] != "-"]
+        return f"write {' or '.join(forms)}" if forms and option.startswith("--") else ""
 
 
 def _repeat_options(words: Sequence[str], several: Collection[str]) -> Iterator[str]:

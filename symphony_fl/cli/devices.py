@@ -327,7 +327,7 @@ def status(
         run_status,
         run_table,
     )
-    from symphony_fl.storage.folders import named_run, symphony_folder
+    from symphony_fl.storage.folders import list_run_folders, named_run, symphony_folder
     from symphony_fl.storage.private import EdgeError
 
     has_selection = device is not None or run is not None
@@ -337,7 +337,7 @@ def status(
     if device is not None or (not has_selection and folder.exists()):
         report["device"] = device_status(folder)
         print(f"device {folder}\n{device_lines(report['device'])}")
-    if run is not None or (not has_selection and runs.exists()):
+    if run is not None or (not has_selection and list_run_folders("history.jsonl")):
         where = newest_run(runs) if run in (None, "newest") else named_run(str(run))
         agents, server = run_status(where), describe_server(where, time.time())
         report |= {"run": str(where), "server": server, "agents": [asdict(agent) for agent in agents]}

@@ -260,7 +260,7 @@ def _import(
 
 def _load_agent(folder: Path, number: int) -> tuple[FinishedRun, Answerer, FeedbackStore]:
     """Load an agent of a finished run, or a device's latest adapter, and open its feedback."""
-    from symphony_fl.cli.adapters import _agent
+    from symphony_fl.cli.adapters import load_agent
     from symphony_fl.identity.key_file import KEY_FILE
 
     is_device = (folder / KEY_FILE).is_file()
@@ -268,7 +268,7 @@ def _load_agent(folder: Path, number: int) -> tuple[FinishedRun, Answerer, Feedb
         raise typer.BadParameter(
             f"{folder}: is an agent of a run; name the run, with --agent N", param_hint="DIR"
         )
-    run, agent = _agent(None, number, folder) if is_device else _agent(folder, number, None)
+    run, agent = load_agent(None, number, folder) if is_device else load_agent(folder, number, None)
     from symphony_fl.build.learners import task_form
     from symphony_fl.learning.feedback.review import Answerer
 

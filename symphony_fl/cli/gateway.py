@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 from typing import Annotated, Literal
 
@@ -19,7 +20,7 @@ Reader = Annotated[
 ]
 RunFolder = Annotated[
     Path | None,
-    typer.Option("--run", metavar="DIR", help="Run directory or name (default: the latest finished run)."),
+    typer.Option("--run", metavar="DIR", help="Run directory or name (default: the one that finished last)."),
 ]
 Device = Annotated[
     Path | None,
@@ -147,7 +148,7 @@ def select_folder(
 
 
 def run_of(folder: Path | None, *, under_way: bool = False) -> Path:
-    """Return the named run's directory, or that of the run that ended last.
+    """Return the named run's directory, or that of the run that ended last, and print the choice.
 
     Raises
     ------
@@ -158,10 +159,16 @@ def run_of(folder: Path | None, *, under_way: bool = False) -> Path:
     from symphony_fl.serving.run_folder import check_ended, latest_run
     from symphony_fl.storage.folders import named_run, symphony_folder
 
-    if folder is None:
-        return latest_run(symphony_folder() / "runs")
-    named = named_run(folder)
-    if not under_way:
-        return check_ended(named)
-    measured(named)
-    return named
+    chosen = latest_run(symphony_folder() / "runs") if folder is None else named_run(folder)
+    if folder is not None:
+        (measured if under_way else check_ended)(chosen)
+    announce_run(chosen, is_default=folder is None)
+    return chosen
+
+
+def announce_run(folder: Path, *, is_default: bool = False) -> None:
+    """Print the run that a command uses to standard error."""
+    from symphony_fl.serving.run_list import describe_choice
+
+    for line in describe_choice(folder, is_default=is_default):
+        print(line, file=sys.stderr, flush=True)

@@ -15,6 +15,18 @@ from symphony_fl.cli.arguments import Settings, complete_key, complete_recipe
 if TYPE_CHECKING:
     from symphony_fl.config.reference import Key
 
+PURPOSES = {
+    "First runs, offline": "default smoke selfplay given_tasks curriculum",
+    "Pretrained models on a CPU": "smollm2 selfplay_smollm2 trl qlora demo",
+    "The paper's models and benchmarks": "tinyllama phi2 mistral7b gsm8k nq hotpotqa text2sql",
+    "Exchanges": "epidemic scalable gossip choco sparta specialists",
+    "Baselines": "fedavg isolated isolated_selfplay centralized_selfplay sync_centralized "
+    "async1_centralized async2_full",
+    "Devices and asynchrony": "autonomous async_gossip async2_decentralized hetero",
+    "Requests and feedback": "society feedback reward_model",
+}
+"""The bundled recipes by purpose."""
+
 
 def recipes(
     settings: Settings = None,
@@ -28,7 +40,7 @@ def recipes(
         ),
     ] = None,
 ) -> int:
-    """List the bundled recipes, or show one in full."""
+    """List the bundled recipes by purpose, or show one in full."""
     from symphony_fl.config.recipe import load_recipe, recipe_names
 
     if show is not None:
@@ -36,8 +48,14 @@ def recipes(
         return 0
     if settings:
         raise typer.BadParameter("needs --show RECIPE", param_hint=settings[0])
-    for name in recipe_names():
-        print(f"{name:24} {load_recipe(name).description}")
+    names = recipe_names()
+    grouped = {purpose: text.split() for purpose, text in PURPOSES.items()}
+    grouped["Other"] = [name for name in names if not any(name in group for group in grouped.values())]
+    for purpose, group in grouped.items():
+        lines = [f"{name:24} {load_recipe(name).description}" for name in group]
+        if lines:
+            print(f"{purpose}:", *lines, sep="\n", end="\n\n")
+    print("For your own model and data, use: symphony train")
     return 0
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -18,6 +18,12 @@ from symphony_fl.cli.arguments import (
     with_folder,
 )
 from symphony_fl.cli.gateway import RunFolder, run_of
+
+if TYPE_CHECKING:
+    from symphony_fl.reports.run_page import Errors
+    from symphony_fl.serving.finished_run import FinishedRun
+
+CONFUSION_ROWS, WRONG_ROWS = 2000, 20
 
 
 def report(
@@ -45,6 +51,7 @@ def report(
 
     recipe = load_recipe(str(folder / "recipe.json"))
     written: dict[str, list[Shown]] = {}
+    errors = None
     if (folder / "agents").is_dir():
         from symphony_fl.serving.finished_run import FinishedRun  # loads torch
         from symphony_fl.serving.samples import sample
@@ -52,6 +59,7 @@ def report(
         finished = FinishedRun(folder)
         if agent >= len(finished.agents):
             raise RecipeError(f"--agent {agent}: must be 0 to {len(finished.agents) - 1}")
+        errors = _find_errors(finished, agent)
         for skill, pairs in sample(finished, finished.agents[agent], samples).items():
             written[skill] = [
                 Shown(
@@ -63,12 +71,35 @@ def report(
             ]
     else:
         print("the adapters are on the devices, so the report has no completions (--agent, --samples)")
-    write_run_page(folder, recipe, agent, written, with_folder(page))
+    write_run_page(folder, recipe, agent, written, with_folder(page), errors)
     if (folder / "tracking.json").is_file():
         with ended_run(recipe, folder) as tracker:
             tracker.artifact(page)
     print(page)
     return 0
+
+
+def _find_errors(run: FinishedRun, agent: int) -> Errors | None:
+    """Evaluate the held-out rows of a run's first classification task, if it has one."""
+    from symphony_fl.cli.adapters import ProgressLines, print_note
+    from symphony_fl.reports.run_page import Errors
+    from symphony_fl.serving.evaluation import evaluate_adapter
+    from symphony_fl.serving.scores import count_confusions
+
+    skill = next((rows.name for rows in run.recipe.tasks.rows if rows.labels), None)
+    if skill is None:
+        return None
+    rows = evaluate_adapter(
+        run.policy(run.agents[agent]),
+        run.recipe,
+        skill_name=skill,
+        limit=CONFUSION_ROWS,
+        report=print_note,
+        progress=ProgressLines().update,
+    )
+    wrong = [(row.location, row.input, row.answer, row.completion) for row in rows if row.score < 1]
+    confusions = count_confusions(rows)
+    return Errors(confusions, wrong[:WRONG_ROWS]) if confusions else None
 
 
 def diff(
@@ -145,7 +176,7 @@ def replay(
     run: Annotated[
         str,
         typer.Argument(
-            metavar="RUN|all", help="Run directory or name, or all for every run under ~/.symphony-fl/runs."
+            metavar="RUN|all", help="Run directory or name, or all for every run that `symphony runs` knows."
         ),
     ],
     uri: Annotated[

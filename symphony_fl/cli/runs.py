@@ -20,6 +20,7 @@ from symphony_fl.cli.arguments import (
     distinct,
     write_result,
 )
+from symphony_fl.storage.folders import quote_path
 
 if TYPE_CHECKING:
     from symphony_fl.config.options import Recipe
@@ -67,7 +68,7 @@ def run(
     folder = new_run_folder(checked) if run_dir is None else Path(run_dir).expanduser().resolve()
     if (folder / "recipe.json").exists():
         raise RecipeError(
-            f"--run-dir {folder}: already contains a run; continue it with: symphony resume {folder}"
+            f"--run-dir {folder}: already contains a run; continue it with: symphony resume {quote_path(folder)}"
         )
     return _run_one(checked, folder, network, in_process, json_file)
 

@@ -23,8 +23,11 @@ def train(
         ),
     ],
     model: Annotated[
-        str, typer.Option(metavar="NAME", help="Hub name or folder of a causal language model.")
-    ],
+        str,
+        typer.Option(
+            metavar="NAME", help="Hub name or folder of a causal language model. Optional with --from."
+        ),
+    ] = "",
     test: Annotated[
         str, typer.Option(metavar="FILE", help="Test data. Default: hold out a tenth of DATA.")
     ] = "",
@@ -105,6 +108,20 @@ def train(
             help="Writer of a database's questions: self, a chat model or URL#MODEL. Default: templates.",
         ),
     ] = "",
+    rounds: Annotated[
+        int | None, typer.Option(min=1, metavar="N", help="Rounds of training and exchange.")
+    ] = None,
+    learning_rate: Annotated[
+        float | None,
+        typer.Option("--learning-rate", "--lr", metavar="RATE", help="Default: by the kind of data."),
+    ] = None,
+    rank: Annotated[int | None, typer.Option(min=1, metavar="N", help="LoRA rank. Default: 8.")] = None,
+    max_new_tokens: Annotated[
+        int | None, typer.Option(min=1, metavar="N", help="Token limit of a completion. Default: inferred.")
+    ] = None,
+    start: Annotated[
+        str, typer.Option("--from", metavar="RUN_OR_ADAPTER", help="Continue from this run or PEFT folder.")
+    ] = "",
 ) -> int:
     """Train a model on your data with gossiping agents."""
     if dry_run and json_file:
@@ -120,6 +137,18 @@ def train(
         check_new_folder(folder)
     overrides = [word for word in words if re.match(r"[\w.]+=", word) and not os.path.exists(word)]
     data = [word for word in words if word not in overrides]
+    for flag, key, value in (
+        ("--rounds", "rounds", rounds),
+        ("--learning-rate", "learner.learning_rate", learning_rate),
+        ("--rank", "adapter.rank", rank),
+        ("--max-new-tokens", "learner.max_new_tokens", max_new_tokens),
+    ):
+        if value is not None:
+            if any(word.startswith(f"{key}=") for word in overrides):
+                raise typer.BadParameter(f"sets {key}, which is also given; remove one", param_hint=flag)
+            overrides.append(f"{key}={value}")
+    if max_new_tokens is not None:  # the dataset's own limit would cap it
+        overrides.insert(0, f"tasks.rows.max_new_tokens={max_new_tokens}")
     rows = {
         "test": test,
         "prompt": prompt,
@@ -136,7 +165,9 @@ def train(
     }
     report = partial(print, flush=True)
     recipe = plan_training(
-        TrainRequest(data, model, agents, partition, rows, overrides, network is not None, epochs, minutes),
+        TrainRequest(
+            data, model, agents, partition, rows, overrides, network is not None, epochs, minutes, start
+        ),
         report,
     )
     folder = folder or new_run_folder(recipe)

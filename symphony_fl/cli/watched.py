@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Iterator, Sequence
 from functools import cache
@@ -18,6 +19,7 @@ from symphony_fl.launch.local_superlink import LaunchError
 from symphony_fl.launch.progress import counted
 from symphony_fl.launch.run_directory import check_tracking, prepare_folder
 from symphony_fl.launch.runtime import FLOWER, IN_PROCESS, Runner, runner
+from symphony_fl.storage.folders import quote_path
 
 
 def runtime_of(in_process: bool) -> str:
@@ -48,20 +50,26 @@ def run_one(recipe: Recipe, folder: Path, network: str | None, runtime: str) -> 
             with runner(runtime, shown.step) as run_it:
                 return run_it(recipe, folder, shown.line, steps=shown.step)
     except KeyboardInterrupt:
-        if recipe.autonomous:
-            print(
-                "symphony: the devices continue training, with or without the server\n"
-                f"  progress:              symphony status --run {folder}\n"
-                f"  end the run:           symphony stop {folder}\n"
-                f"  after a server outage: symphony resume {folder} --network {network}",
-                file=sys.stderr,
-            )
-        elif recipe.strategy.name != "fedavg":  # whose state is lost with its server
-            network_option = "" if network is None else f" --network {network}"
-            print(
-                f"symphony: continue this run with: symphony resume {folder}{network_option}", file=sys.stderr
-            )
+        if hint := describe_resume(recipe, folder, network, runtime):
+            print(hint, file=sys.stderr)
         raise
+
+
+def describe_resume(recipe: Recipe, folder: Path, network: str | None, runtime: str) -> str:
+    """Return the commands that continue an interrupted run in its mode; empty if it cannot be continued."""
+    path = quote_path(folder)
+    resume = f"symphony resume {path}" + " --in-process" * (runtime == IN_PROCESS)
+    if network is not None:
+        resume += f" --network {quote_path(os.path.expanduser(network))}"
+    if recipe.autonomous:
+        return (
+            "symphony: the devices continue training, with or without the server\n"
+            f"  progress:              symphony status --run {path}\n"
+            f"  end the run:           symphony stop {path}\n"
+            f"  after a server outage: {resume}"
+        )
+    is_lost = recipe.strategy.name == "fedavg"  # its state ends with its server
+    return "" if is_lost else f"symphony: continue this run with: {resume}"
 
 
 def _run_on_network(network: str, recipe: Recipe, folder: Path, shown: Display) -> dict[str, Any]:

@@ -13,7 +13,7 @@ adapter_start.py     rank, alpha and targets from a saved adapter
 versions.py          versions of the stored recipe, and options that older recipes lack
 legacy.py            translation of release 0.1's recipes; legacy_layers.py: their detection
 plugins.py           components from outside the package
-explain.py           one-line validation errors
+explain.py           one-line validation errors; synonyms.py: other libraries' names, for their hints
 reference.py         every key and component with its meaning, for `symphony options`; a JSON schema
 received.py          a recipe that came over the network; allowed.py: the local resources that it may use
 """

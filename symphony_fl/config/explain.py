@@ -14,7 +14,9 @@ from pydantic.fields import FieldInfo
 from symphony_fl import registry
 from symphony_fl.config.layers import WANTED, chosen, is_section
 from symphony_fl.config.option import ComponentOptions, Options, get_options
+from symphony_fl.config.synonyms import SYNONYMS
 
+MAX_HINTS = 3
 SHOWN = 80  # characters of a value
 
 
@@ -111,6 +113,8 @@ def _describe_unknown_key(where: str, key: str, section: type[Options], schema: 
         nested = where.replace(".", ": {") + ": ..." + "}" * where.count(".")
         return f"unknown key {shown(where)}; in a file write {nested}"
     options = [name for name in get_options(section) if name != "name" or not _is_component(section)]
+    if (meant := find_meant_keys(where, schema)) and (key in SYNONYMS or not _is_component(section)):
+        return f"unknown key {shown(where)}; did you mean {' or '.join(map(repr, meant))}?"
     if not _is_component(section):
         paths = [] if difflib.get_close_matches(key, options, n=1) else option_paths(schema)
         last = {path.rpartition(".")[2]: path for path in reversed(paths)}
@@ -131,6 +135,15 @@ def _describe_unknown_key(where: str, key: str, section: type[Options], schema: 
         listed = ", ".join(map(repr, owners[:-1])) + (" and " if owners[1:] else "") + repr(owners[-1])
         return f"{has}; {listed} {'have' if owners[1:] else 'has'} this option"
     return has + (did_you_mean(key, options) if options else "; it takes no options")
+
+
+def find_meant_keys(where: str, schema: type[Options]) -> list[str]:
+    """Return the key that has this name in another library, and the other keys with the same last part."""
+    section, _, name = where.replace("-", "_").rpartition(".")
+    paths = [SYNONYMS[name]] if name in SYNONYMS else []
+    paths += [path for path in option_paths(schema) if path.rpartition(".")[2] == name]
+    related = [path for path in paths if section and path.startswith(f"{section}.")]
+    return [path for path in related or paths if path != where][:MAX_HINTS]
 
 
 def option_paths(schema: type[Options], prefix: str = "") -> list[str]:

@@ -8,4 +8,8 @@ class DataError(ValueError):
 
 
 class RowError(DataError):
-    """One row cannot be used. Readers skip and report it."""
+    """One row cannot be used. Readers skip and report it. `text` is the content of a row that could not be parsed."""
+
+    def __init__(self, message: object = "", text: str = "") -> None:
+        super().__init__(message)
+        self.text = text

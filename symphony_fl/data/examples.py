@@ -128,7 +128,11 @@ class Examples(Sequence[Example]):
 
     def locate(self, index: int) -> str:
         """Name the row of an example for a message."""
-        return self._table.locate(self._table.numbers[self._indices[index]])
+        return self.locate_row(self._table.numbers[self._indices[index]])
+
+    def locate_row(self, number: int) -> str:
+        """Name the row with this `Example.number` for a message."""
+        return self._table.locate(number)
 
     def report(self, *, uses_unanswered: bool = False) -> list[str]:
         """Describe the reader's guesses, the skipped rows and the unused columns in a few lines."""

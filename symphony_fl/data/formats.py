@@ -126,7 +126,10 @@ def _read_json(file: Path, lines: bool, split: str, notes: list[str], is_row: Ro
                 try:
                     yield line_number, json.loads(line)
                 except (ValueError, RecursionError) as error:
-                    yield line_number, RowError(f"not readable as JSON: {getattr(error, 'msg', error)}")
+                    yield (
+                        line_number,
+                        RowError(f"not readable as JSON: {getattr(error, 'msg', error)}", line.strip()),
+                    )
         return
     if len(text) > MAX_JSON:
         raise DataError(f"{file}: larger than the JSON limit of {MAX_JSON // 2**20} MiB; save it as JSONL")

@@ -84,7 +84,7 @@ def _split_lines(file: Path, encoding: str, delimiter: str, quoted: bool) -> Ite
                 problem = 'unbalanced quotation mark; enclose the cell in " and write "" inside it'
                 if len(pending) > 1:  # the rows that follow cannot be told apart
                     raise DataError(f"{file}, line {reader.line_num - len(pending) + 1}: {problem}") from None
-                yield RowError(problem)
+                yield RowError(problem, pending[0].rstrip("\n"))
 
 
 def read_workbook(file: Path, sheet: str, split: str, notes: list[str]) -> Records:
@@ -158,11 +158,14 @@ def _name_cells(rows: Iterable[_Cells], file: Path, notes: list[str]) -> Records
         if isinstance(cells, RowError):
             yield row_number, cells
         elif cells == header:
-            yield row_number, RowError("repeats the header")
+            yield row_number, RowError("repeats the header", ",".join(cells))
         elif any(cells[width:]):
             yield (
                 row_number,
-                RowError(f"more cells than the header's {width}; quote text that holds the delimiter"),
+                RowError(
+                    f"more cells than the header's {width}; quote text that holds the delimiter",
+                    ",".join(cells),
+                ),
             )
         else:
             row = dict(zip(names, cells + [""] * (width - len(cells)), strict=False))

@@ -15,6 +15,7 @@ from symphony_fl.edge.supervisor import tail
 from symphony_fl.launch.autonomous_state import STOP_FILE, read_autonomous_state
 from symphony_fl.launch.progress import counted, format_age
 from symphony_fl.launch.reachability import find_server_problem
+from symphony_fl.storage.folders import list_run_folders
 from symphony_fl.storage.private import EdgeError
 from symphony_fl.storage.versions import check_file_version, read_result
 
@@ -137,7 +138,7 @@ def newest_run(runs: Path) -> Path:
     EdgeError
         There are no runs.
     """
-    folders = [path.parent for path in runs.glob("*/history.jsonl")]
+    folders = list_run_folders("history.jsonl", runs)
     if not folders:
         raise EdgeError(f"{runs}: contains no runs yet")
     return max(folders, key=lambda folder: (folder / "history.jsonl").stat().st_mtime)

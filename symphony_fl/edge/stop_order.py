@@ -13,7 +13,7 @@ from symphony_fl.identity.did_key import KEY_BYTES, generate_private_key
 from symphony_fl.launch.autonomous_state import STATE_FILE, STOP_FILE
 from symphony_fl.launch.reachability import is_served
 from symphony_fl.launch.run_directory import RECIPE, RESULT, read_run_name
-from symphony_fl.storage.folders import write_atomically
+from symphony_fl.storage.folders import quote_path, write_atomically
 from symphony_fl.storage.private import EdgeError, private_file
 
 OPERATOR_KEY = "operator.key"
@@ -38,7 +38,7 @@ def reserve_network(network: Path, folder: Path, autonomous: bool) -> None:
         if (active / STOP_FILE).exists():
             fix = "wait until it has stopped, or restart `symphony network`"
         else:
-            fix = f"watch it with `symphony status`, or end it with: symphony stop {active}"
+            fix = f"watch it with `symphony status`, or end it with: symphony stop {quote_path(active)}"
         raise EdgeError(f"--network {network}: is still serving the autonomous run {active.name}; {fix}")
     if autonomous:
         write_atomically(marker, bytes(folder))

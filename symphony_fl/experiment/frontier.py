@@ -23,6 +23,7 @@ from symphony_fl.reports.fairness import describe_unequal_work, format_busiest
 from symphony_fl.reports.pairing import (
     describe_intervals,
     estimate_accuracy_difference,
+    find_mismatch,
     format_difference,
     format_loss,
 )
@@ -77,6 +78,7 @@ class Figures:
     best: bool
     runs: tuple[Mapping[str, Any], ...] = ()
     loss: str = "-"
+    mismatch: str = ""  # "model" or "task" if that differs from the first point's
 
 
 def point_recipe(point: str, seed: int) -> Recipe:
@@ -127,6 +129,7 @@ def figures(rows: Sequence[Mapping[str, Any]], first: str = "") -> list[Figures]
             ratio=base / totals[point] if base and totals[point] else None,
             best=not any(totals[other] <= totals[point] and means[other] > means[point] for other in totals),
             runs=runs[point],
+            mismatch=find_mismatch([*runs[point], *first_runs]) if first_runs else "",
             loss=format_loss(runs[point], () if point == first else first_runs),
         )
         for point in sorted(totals, key=lambda name: totals[name])
@@ -153,7 +156,7 @@ def frontier_table(found: Sequence[Figures]) -> str:
             f"`{item.point}`",
             str(item.seeds),
             worded(item.accuracy, ".3f"),
-            format_difference(item.difference),
+            f"other {item.mismatch}" if item.mismatch else format_difference(item.difference),
             *[item.loss] * has_loss,
             f"{item.kilobytes:,.1f}",
             "-" if item.ratio is None else f"{item.ratio:.1f}x",

@@ -142,7 +142,9 @@ class MlflowLogger:
             self._append("finish", status="FAILED" if failed else "FINISHED")
         if self._spool.pending:
             _log.warning(
-                "MLflow missed %d entries; run: symphony replay %s", self._spool.pending, self.folder
+                "MLflow missed %d entries; run: symphony replay %s",
+                self._spool.pending,
+                folders.quote_path(self.folder),
             )
 
     def _is_accuracy(self, stage: Stage, key: str) -> bool:

@@ -18,8 +18,8 @@ from symphony_fl.launch.progress import Step, Watch, figures_line
 if TYPE_CHECKING:
     from rich.console import Console
 
-SILENCE = 2.0  # seconds
-DETAILS_SECONDS = 15.0  # between two lists of agents in a log
+SILENCE = 30.0  # seconds
+DETAILS_SECONDS = 30.0  # between two lists of agents in a log
 TICK = 0.1
 
 

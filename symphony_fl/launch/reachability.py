@@ -12,6 +12,7 @@ from statistics import median_high
 
 from symphony_fl.launch.autonomous_state import STOP_FILE, AutonomousState, read_autonomous_state
 from symphony_fl.launch.progress import NETWORK, Step, Steps, duration, format_age
+from symphony_fl.storage.folders import quote_path
 
 CONTACT_FILE = "superlink.contact"  # touched whenever the SuperLink answers the ServerApp
 PROBE_SECONDS = 3.0
@@ -50,7 +51,9 @@ def find_server_problem(folder: Path, now: float) -> str:
         return ""
     contact = _read_contact(folder)
     if not is_served(folder):
-        return f"not running; continue with: symphony resume {folder}" + (" --network DIR" if contact else "")
+        return f"not running; continue with: symphony resume {quote_path(folder)}" + (
+            " --network DIR" if contact else ""
+        )
     if contact and now - contact > STALE_SECONDS:
         return f"unreachable; the SuperLink last answered {format_age(now - contact)}"
     return ""

@@ -29,6 +29,8 @@ from symphony_fl.storage.folders import (
     closed_run_folder,
     home_folder,
     locked,
+    quote_path,
+    record_run,
     write_atomically,
     write_json,
 )
@@ -48,7 +50,7 @@ def load_resumed_recipe(folder: Path, overrides: Sequence[str] = ()) -> Recipe:
         if equals and key not in ("rounds", "tracking.plots") and not key.startswith("limits."):
             raise RecipeError(
                 f"{override}: a resumed run can change only rounds, limits.* and tracking.plots; "
-                f"start a new run with: symphony run {folder / RECIPE} {override}"
+                f"start a new run with: symphony run {quote_path(folder / RECIPE)} {override}"
             )
     stored = load_recipe(str(folder / RECIPE))
     if not overrides:
@@ -88,7 +90,7 @@ def check_resumable(recipe: Recipe, folder: Path) -> None:
     if recipe.strategy.name == "fedavg" and trained and recipe.rounds not in history.rounds("evaluate"):
         raise RecipeError(
             "strategy = 'fedavg': cannot be resumed, because its global adapter is not saved; "
-            f"start a new run with: symphony run {folder / RECIPE} rounds={recipe.rounds}"
+            f"start a new run with: symphony run {quote_path(folder / RECIPE)} rounds={recipe.rounds}"
         )
 
 
@@ -97,11 +99,12 @@ def _check_extension(recipe: Recipe, stored: Recipe, folder: Path) -> None:
     state = read_autonomous_state(folder)
     expired = state is not None and state.deadline is not None and state.deadline <= time.time()
     if expired or (folder / STOP_FILE).exists():
-        problem = f"a stop order or time limit is final; start a new run with: symphony run {folder / RECIPE}"
+        problem = "a stop order or time limit is final; start a new run with: symphony run "
+        problem += f"{quote_path(folder / RECIPE)}"
     elif recipe.open_ended:
-        problem = f"an open-ended run has no last round; end it with: symphony stop {folder}"
+        problem = f"an open-ended run has no last round; end it with: symphony stop {quote_path(folder)}"
     elif state is not None and recipe.rounds < stored.rounds:
-        problem = f"devices may be past that round; end the run with: symphony stop {folder}"
+        problem = f"devices may be past that round; end the run with: symphony stop {quote_path(folder)}"
     else:
         return
     raise RecipeError(f"rounds = {recipe.rounds}: {problem}")
@@ -124,6 +127,7 @@ def prepare_folder(recipe: Recipe, folder: Path) -> Path:
     with lock_run(folder):
         if (folder / RECIPE).exists():
             check_resumable(recipe, folder)
+            record_run(folder)  # it may have moved
         else:
             write_json(folder / ORIGIN, origin(APP_FOLDER))
             create_run(recipe, folder)
@@ -133,6 +137,7 @@ def prepare_folder(recipe: Recipe, folder: Path) -> Path:
 def create_run(recipe: Recipe, folder: Path) -> None:
     """Store a new run's recipe and tracking destination. The caller holds the lock."""
     save_environment(folder)
+    record_run(folder)
     write_atomically(folder / RECIPE, recipe.to_json().encode())
 
 

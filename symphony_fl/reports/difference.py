@@ -13,7 +13,7 @@ from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError, load_recipe
 from symphony_fl.metrics.history import History, mcnemar
 from symphony_fl.reports.tables import Table
-from symphony_fl.storage.folders import ORIGIN, symphony_folder
+from symphony_fl.storage.folders import ORIGIN, named_run, symphony_folder
 from symphony_fl.storage.versions import check_run_versions
 from symphony_fl.tracking.tracker import flat_items
 
@@ -45,7 +45,7 @@ class Compared:
 
 def read_run(named: str) -> Compared:
     """Read a run from a directory, or by name under the Symphony folder. Raises RecipeError."""
-    for folder in (Path(named).expanduser(), symphony_folder() / "runs" / named):
+    for folder in (named_run(named), symphony_folder() / "runs" / named):
         if (folder / "recipe.json").is_file() and (folder / "history.jsonl").is_file():
             check_run_versions(folder)
             recipe = load_recipe(str(folder / "recipe.json"))

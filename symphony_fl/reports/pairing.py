@@ -22,11 +22,32 @@ def share_rows(runs: Sequence[Run]) -> bool:
     return len(kinds) == 1 and kinds.pop()[1] > 1
 
 
+def find_mismatch(runs: Sequence[Run]) -> str:
+    """Return "model" or "task" if the runs differ in it, and otherwise "". Older results record less of both."""
+    for key, name in (("model", "model"), ("task", "task"), ("skills", "task")):
+        values = {str(run[key]) for run in runs if run.get(key)}
+        if len(values) > 1:
+            return name
+        if key == "task" and all(run.get(key) for run in runs):
+            break
+    return ""
+
+
 def estimate_accuracy_difference(runs: Sequence[Run], reference: Sequence[Run]) -> Estimate | None:
-    """Estimate the accuracy of `runs` minus that of `reference`; None if they share no seed."""
+    """Estimate the accuracy of `runs` minus that of `reference`; None if they share no seed, task or model."""
+    if find_mismatch([*runs, *reference]):
+        return None
     if share_rows([*runs, *reference]):
         return paired_by_row(collect_by_seed(runs, "solved_rows"), collect_by_seed(reference, "solved_rows"))
     return paired(collect_by_seed(runs, "accuracy_after"), collect_by_seed(reference, "accuracy_after"))
+
+
+def format_accuracy_difference(runs: Sequence[Run], reference: Sequence[Run]) -> str:
+    """Format the paired difference in accuracy, or the reason why there is none."""
+    mismatch = find_mismatch([*runs, *reference]) if reference else ""
+    return (
+        f"other {mismatch}" if mismatch else format_difference(estimate_accuracy_difference(runs, reference))
+    )
 
 
 def format_difference(difference: Estimate | None) -> str:
@@ -40,6 +61,7 @@ def format_difference(difference: Estimate | None) -> str:
 def format_loss(runs: Sequence[Run], reference: Sequence[Run] = ()) -> str:
     """Format the mean held-out loss, and its paired difference from `reference`."""
     losses = collect_by_seed(runs, "loss_after")
+    reference = () if find_mismatch([*runs, *reference]) else reference
     mean, difference = estimate(losses.values()), paired(losses, collect_by_seed(reference, "loss_after"))
     if mean is None:
         return "-"

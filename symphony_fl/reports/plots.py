@@ -16,6 +16,7 @@ from symphony_fl.config.options import Recipe
 from symphony_fl.metrics.affinity import affinity
 from symphony_fl.metrics.capabilities import capability_vectors, network_figures, skill_scores
 from symphony_fl.metrics.history import History
+from symphony_fl.metrics.validation import read_validation_curve
 from symphony_fl.reports.drawing import (
     ACCURACY,
     INK,
@@ -76,6 +77,44 @@ def run_figures(history: History, recipe: Recipe) -> Mapping[str, Callable[[], F
     }
     plotters = {name: partial(_build_figure, history, *plot) for name, plot in plots.items()}
     return {name: partial(label_scores, draw, recipe) for name, draw in plotters.items()}
+
+
+def plot_learning_curves(history: History, recipe: Recipe) -> Figure:
+    """Plot the score or reward by round, and beside it the loss if the run had supervised targets."""
+    curve = read_validation_curve(history)
+    name = "score" if recipe.has_answers else "reward"
+
+    def read_curve(metric: str) -> dict[int, float]:
+        return {round: point[metric] for round, point in curve.items() if metric in point}
+
+    panels = {
+        name: {
+            "training": history.mean("train", "reward/local"),
+            "validation": read_curve(name),
+            "held-out": history.mean(
+                "evaluate", "accuracy/mean" if recipe.has_answers else "reward/held_out"
+            ),
+        },
+        "loss per answer token": {
+            "training": history.mean("train", "supervised/loss"),
+            "validation": read_curve("loss"),
+            "held-out": history.mean("evaluate", "loss/held_out"),
+        },
+    }
+    panels = {title: lines for title, lines in panels.items() if title == name or lines["training"]}
+    figure = new_figure(9.5, 3.9)
+    for axes, (title, lines) in zip(
+        figure.subplots(1, len(panels), squeeze=False)[0], panels.items(), strict=True
+    ):
+        for (label, points), style, color in zip(
+            lines.items(), ("-", ".-", "o"), ("C0", "C1", INK), strict=True
+        ):
+            if points:
+                axes.plot(list(points), list(points.values()), style, color=color, label=label)
+        axes.set_title(title.capitalize())
+        whole_rounds(axes)
+    legend(figure, 3)
+    return figure
 
 
 def label_scores(draw: Callable[[], Figure], recipe: Recipe) -> Figure:

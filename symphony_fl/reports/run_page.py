@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from matplotlib.figure import Figure
 
@@ -14,7 +16,7 @@ from symphony_fl.config.options import Recipe
 from symphony_fl.metrics.history import History
 from symphony_fl.reports.drawing import styled, to_svg
 from symphony_fl.reports.pages import render
-from symphony_fl.reports.plots import run_figures, skills_by_round
+from symphony_fl.reports.plots import plot_learning_curves, run_figures, skills_by_round
 from symphony_fl.reports.tables import summary
 from symphony_fl.storage.folders import ORIGIN, home_folder
 from symphony_fl.storage.verdicts import read_verdicts
@@ -22,6 +24,7 @@ from symphony_fl.storage.versions import read_result
 from symphony_fl.tracking.tracker import flat_items
 
 PROMPT = 300  # characters of a prompt that are shown, its end: examples come first
+MAX_MATRIX_LABELS = MAX_PAIRS = 20  # more labels get a list of the most frequent confusions
 
 
 @dataclass(frozen=True)
@@ -34,8 +37,27 @@ class Shown:
     agent: tuple[str, float]
 
 
+@dataclass(frozen=True)
+class Errors:
+    """A classifier's results on held-out rows.
+
+    Attributes
+    ----------
+    confusions : rows by gold and predicted label; an empty prediction stands for any other text
+    examples : location, input, gold answer and completion of some wrong rows
+    """
+
+    confusions: Mapping[tuple[str, str], int]
+    examples: Sequence[tuple[str, str, str, str]]
+
+
 def write_run_page(
-    folder: Path, recipe: Recipe, agent: int, samples: Mapping[str, Sequence[Shown]], out: Path
+    folder: Path,
+    recipe: Recipe,
+    agent: int,
+    samples: Mapping[str, Sequence[Shown]],
+    out: Path,
+    errors: Errors | None = None,
 ) -> Path:
     """Write the page of the finished run in `folder`. `samples` holds the completions of `agent`, by skill."""
     result = read_result(folder)
@@ -50,6 +72,13 @@ def write_run_page(
         "recipe": recipe,
         "name": folder.name,
         "summary": summary(result),
+        "headline": _describe_change(result) if recipe.tasks.rows else None,
+        "curves": recipe.tasks.rows
+        and to_svg(
+            styled(partial(plot_learning_curves, history, recipe)), "learning_curves", "learning curves"
+        ),
+        "confusions": errors and _arrange_confusions(errors.confusions),
+        "wrong": errors.examples if errors else (),
         "plots": plots,
         "agent": agent,
         "samples": samples,
@@ -60,3 +89,27 @@ def write_run_page(
     }
     out.write_text(render("run.html", values), encoding="utf-8")
     return out
+
+
+def _describe_change(result: Mapping[str, Any]) -> dict[str, Any]:
+    measure = "accuracy" if result.get("has_answers", True) else "reward"
+    scores = {moment: result.get(f"{measure}_{moment}") for moment in ("before", "after")}
+    counts = [sum(skills.values()) for skills in result.get("held_out", {}).values()]
+    return {"measure": measure, "rows": max(counts, default=0)} | {
+        moment: "-" if score is None else f"{score:.3f}" for moment, score in scores.items()
+    }
+
+
+def _arrange_confusions(confusions: Mapping[tuple[str, str], int]) -> dict[str, Any]:
+    """Return the labels and counts of a matrix, or for many labels the most frequent wrong pairs."""
+    gold = sorted({label for label, _ in confusions})
+    others = {label for _, label in confusions} - set(gold)
+    columns = [*gold, *sorted(others, key=lambda label: (not label, label))]
+    wrong = Counter({pair: count for pair, count in confusions.items() if pair[0] != pair[1]})
+    matrix = {label: [confusions.get((label, column), 0) for column in columns] for label in gold}
+    return {
+        "rows": sum(confusions.values()),
+        "columns": columns,
+        "matrix": matrix if len(columns) - ("" in others) <= MAX_MATRIX_LABELS else {},
+        "pairs": wrong.most_common(MAX_PAIRS),
+    }

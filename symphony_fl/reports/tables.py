@@ -16,8 +16,7 @@ from symphony_fl.reports.pages import render
 from symphony_fl.reports.pairing import (
     collect_by_seed,
     describe_intervals,
-    estimate_accuracy_difference,
-    format_difference,
+    format_accuracy_difference,
     format_loss,
 )
 from symphony_fl.storage.folders import sqlite_file, symphony_folder
@@ -224,11 +223,7 @@ def comparison(runs: Sequence[Mapping[str, Any]]) -> Table:
                 *cells,
                 worded(estimate(_list_values(done[name], "accuracy_before")), ".3f"),
                 worded(estimate(collect_by_seed(done[name], "accuracy_after").values()), ".3f"),
-                *(
-                    [format_difference(estimate_accuracy_difference(done[name], reference))]
-                    if several
-                    else []
-                ),
+                *([format_accuracy_difference(done[name], reference)] if several else []),
                 *([format_loss(done[name], reference)] if has_loss else []),
                 _format_number(min(_list_values(done[name], "accuracy_min_agent"), default=None), ".3f"),
                 f"{mean(item['bytes_sent_per_agent'] for item in done[name]) / 1000:,.1f}",

@@ -5,7 +5,11 @@ finished_run.py   a run's agents: keys, adapters, measured skills
 run_folder.py     run lookup and completion checks; measured.py: the agents' latest scores
 local_network.py  bidding and solving on one shared model, with a persisted router
 evaluation.py     one agent's model on tasks of a file; samples.py: on held-out tasks, against its base model
-export.py         an agent's adapter as a folder for others
+scores.py         intervals, and scores by label and field
+predictor.py      `load`: answers for a program; input_rows.py: prompts for rows; predict_file.py: for whole tables
+pyfunc.py         the predictor as an MLflow model
+run_list.py       summaries of all runs
+export.py         an agent's adapter as a folder for others; merge.py: within its model; modelfile.py: for Ollama
 panel.py          agents compare answers that no program can check
 lessons.py        feedback records from others' answers to its own requests
 card_code.py      the model card's code, which reproduces the run's answers

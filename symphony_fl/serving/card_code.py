@@ -22,10 +22,13 @@ from symphony_fl.serving.replies import TextSkill
 _PLACEHOLDER = "\ue000"  # a private-use character that stands for the input
 
 _CODE = r'''import torch
+{% if not merged %}
 from peft import PeftModel
+{% endif %}
 from transformers import AutoModelForCausalLM, AutoTokenizer, {{ "BitsAndBytesConfig, " if quantized }}GenerationConfig
 
-base = {{ base | repr }}
+folder = "."
+base = {{ base }}
 {% if quantized %}
 nf4 = BitsAndBytesConfig(
     load_in_4bit=True, bnb_4bit_quant_type="nf4", bnb_4bit_use_double_quant=True, bnb_4bit_compute_dtype="{{ dtype }}"
@@ -40,7 +43,9 @@ model = AutoModelForCausalLM.from_pretrained(
 ends = model.generation_config.eos_token_id
 ends = [end for end in [tokenizer.eos_token_id, *(ends if isinstance(ends, list) else [ends])] if end is not None]
 model.generation_config = GenerationConfig(max_new_tokens={{ limit }}, eos_token_id=ends, pad_token_id=ends[0])
-model = PeftModel.from_pretrained(model, ".")
+{% if not merged %}
+model = PeftModel.from_pretrained(model, folder)
+{% endif %}
 
 SKILLS = {{ skills }}
 
@@ -92,18 +97,19 @@ def answer(text, skill={{ tasks.skills[0] | repr }}):
 '''
 
 
-def build_card_code(recipe: Recipe, base: str, revision: str = "") -> str:
+def build_card_code(recipe: Recipe, base: str, revision: str = "", *, merged: bool = False) -> str:
     """Return a program that defines ``answer(text, skill)``. It holds no rows and no data paths."""
     chat = recipe.tasks.prompt == "chat"
-    skills = {name: _describe_skill(recipe, name) for name in recipe.tasks.skills}
+    skills = {name: describe_skill(recipe, name) for name in recipe.tasks.skills}
     tokenizer = load_text_model(recipe.model.name, recipe.model.revision).tokenizer if chat else None
     environment = Environment(trim_blocks=True)
     environment.filters["repr"] = repr
     return environment.from_string(_CODE).render(
-        base=base,
-        revision=f", revision={revision!r}" if revision else "",
+        base="folder" if merged else 'f"{folder}/base"' if base == "base" else repr(base),
+        merged=merged,
+        revision=f", revision={revision!r}" if revision and not merged else "",
         dtype=recipe.model.dtype,
-        quantized=recipe.model.quantization != "none",
+        quantized=recipe.model.quantization != "none" and not merged,
         limit=recipe.learner.max_new_tokens,
         tasks=recipe.tasks,
         skills=pformat(skills, width=110, sort_dicts=False).replace("\n", "\n" + " " * len("SKILLS = ")),
@@ -115,7 +121,7 @@ def build_card_code(recipe: Recipe, base: str, revision: str = "") -> str:
     )
 
 
-def _describe_skill(recipe: Recipe, name: str) -> dict[str, Any]:
+def describe_skill(recipe: Recipe, name: str) -> dict[str, Any]:
     """Return a skill's fixed text and stop strings. A skill without free input takes complete prompts."""
     skill = get_skill(name)
     if isinstance(skill, DatabaseSkill):  # its tables are private

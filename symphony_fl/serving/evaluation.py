@@ -12,6 +12,7 @@ from typing import Any
 from symphony_fl.build.components import build_role_check, install_sources
 from symphony_fl.build.learners import task_form
 from symphony_fl.config.options import Recipe
+from symphony_fl.data.labels import fold_label
 from symphony_fl.data.tables import DataError, read_table
 from symphony_fl.data.templates import escape, parse_template
 from symphony_fl.learning.model.adapters import Policy
@@ -23,7 +24,7 @@ from symphony_fl.learning.skills.datasets.documents import DocumentSkill
 from symphony_fl.learning.skills.datasets.prompt_answer import Progress, PromptAnswer, stop_of
 from symphony_fl.learning.skills.questions import QuestionSkill
 from symphony_fl.learning.skills.reward_functions import RewardFunctions
-from symphony_fl.learning.skills.text import find_marked_answer
+from symphony_fl.learning.skills.text import find_marked_answer, without_thoughts
 from symphony_fl.learning.tasks.task_sampler import held_out
 from symphony_fl.serving.replies import TextSkill, render_input, select_skill
 
@@ -32,7 +33,12 @@ from symphony_fl.serving.replies import TextSkill, render_input, select_skill
 class Answered:
     """A task with its completion, raw reward and score in [0, 1]. The reward is None where there is none.
 
-    `fields` holds a score per field of the answer, for the metrics that have fields.
+    Attributes
+    ----------
+    fields : a score per field of the answer, for the metrics that have fields.
+    row, location : the row's number, and its name for a message; None and empty for a generated task.
+    input : the prompt without the template's fixed text.
+    label : a classifier's predicted label, empty for any other text; None if the task has no labels.
     """
 
     prompt: str
@@ -42,6 +48,10 @@ class Answered:
     score: float = 0.0
     skill: str = ""
     fields: dict[str, float] = field(default_factory=dict)
+    row: int | None = None
+    location: str = ""
+    input: str = ""
+    label: str | None = None
 
 
 def evaluate_adapter(
@@ -96,10 +106,7 @@ def evaluate_adapter(
             reward = answer.reward if math.isfinite(answer.reward) else None
             rows[index] = replace(rows[index], completion=answer.text, reward=reward, score=answer.score)
             progress(done + skips.total(), len(tasks))
-        rows = [
-            replace(row, fields=_score_fields(task, row.completion))
-            for task, row in zip(tasks, rows, strict=True)
-        ]
+        rows = list(map(_describe_row, tasks, rows))
     finally:
         install_sources(recipe)  # restores the run's own skills
     for reason, count in (+skips).items():
@@ -117,9 +124,21 @@ def evaluated(policy: Policy, file: Path, metric: str, most: int, recipe: Recipe
     return evaluate_adapter(policy, recipe, str(file), {"metric": metric}, limit=most)
 
 
-def _score_fields(task: Task, completion: str) -> dict[str, float]:
+def _describe_row(task: Task, row: Answered) -> Answered:
+    """Add the fields, the source row and the label of a task from a dataset."""
     skill = get_skill(task.skill)
-    return skill.verify_fields(task, completion) if isinstance(skill, PromptAnswer) else {}
+    if not isinstance(skill, PromptAnswer):
+        return row
+    row = replace(
+        row, fields=skill.verify_fields(task, row.completion), input=skill.extract_input(task.prompt)
+    )
+    if task.example is not None and (location := skill.locate(task.example)):
+        row = replace(row, row=task.example.number, location=location)
+    if not skill.labels or not row.answer:
+        return row
+    gold, text = (without_thoughts(text).strip() for text in (row.answer, row.completion))
+    others = (label for label in skill.labels if label != gold and fold_label(label) == fold_label(text))
+    return replace(row, label=gold if row.score == 1 else next(others, ""))
 
 
 def _draw_held_out(recipe: Recipe, skill_name: str, changes: Mapping[str, Any]) -> list[Task]:

@@ -1,10 +1,12 @@
-"""Export of an agent's adapter: PEFT files, a model card, and the base model if it is a local one."""
+"""Export of an agent's adapter with a model card: as PEFT files, with a local base model, or merged."""
 
 from __future__ import annotations
 
 import json
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
@@ -20,6 +22,8 @@ from symphony_fl.learning.saved_adapter import CONFIG
 from symphony_fl.serving.card_code import build_card_code
 from symphony_fl.serving.device_run import DeviceRun
 from symphony_fl.serving.finished_run import ADAPTER, FinishedRun, RunAgent
+from symphony_fl.serving.merge import save_merged
+from symphony_fl.serving.modelfile import build_modelfile
 from symphony_fl.storage.best_adapter import LAST_ADAPTER, read_best_adapter
 from symphony_fl.storage.checkpoints import read_committed_adapter
 from symphony_fl.storage.folders import home_folder
@@ -28,7 +32,22 @@ from symphony_fl.storage.versions import read_result
 BASE = "base"  # subdirectory for a local base model
 
 
-def export(run: FinishedRun, agent: RunAgent, folder: Path, *, last: bool = False) -> Path:
+@dataclass(frozen=True)
+class ExportForm:
+    """The form of an export: merged into the base model, and with a Modelfile for `skill`. `report` takes notes."""
+
+    merge: bool = False
+    ollama: bool = False
+    skill: str = ""
+    report: Callable[[str], None] = lambda line: None
+
+
+ADAPTER_ONLY = ExportForm()
+
+
+def export(
+    run: FinishedRun, agent: RunAgent, folder: Path, *, last: bool = False, form: ExportForm = ADAPTER_ONLY
+) -> Path:
     """Write the export directory and return its path. With validation, `last` replaces the best adapter.
 
     Raises
@@ -49,10 +68,12 @@ def export(run: FinishedRun, agent: RunAgent, folder: Path, *, last: bool = Fals
         origin = (
             f"The last adapter of recipe `{run.recipe.digest}`. The run's scores describe its best adapter."
         )
-    return _write_export(folder, partial(shutil.copytree, source), run.recipe, title, origin)
+    return _write_export(folder, partial(shutil.copytree, source), run.recipe, title, origin, form)
 
 
-def export_checkpoint(run: Path, agent: int, folder: Path, *, last: bool = False) -> int:
+def export_checkpoint(
+    run: Path, agent: int, folder: Path, *, last: bool = False, form: ExportForm = ADAPTER_ONLY
+) -> int:
     """Export an agent's best trained or last committed adapter of an incomplete run, and return its round."""
     recipe = load_recipe(str(run / "recipe.json"))
     adapter, round = read_committed_adapter(home_folder(run, agent))
@@ -63,34 +84,59 @@ def export_checkpoint(run: Path, agent: int, folder: Path, *, last: bool = False
     policy.initial(recipe.seed)  # draws the frozen factors
     policy.set(adapter)
     origin = f"Checkpoint after round {round} of {recipe.rounds}, recipe `{recipe.digest}`."
-    _write_export(folder, policy.save, recipe, f"Agent {agent} of", origin)
+    _write_export(folder, policy.save, recipe, f"Agent {agent} of", origin, form)
     return round
 
 
+@contextmanager
+def hide_base_path(folder: Path) -> Iterator[None]:
+    """Name an export's local base model by its relative path within the block, for an upload."""
+    is_local = (folder / BASE).is_dir()
+    if is_local:
+        _set_base(folder, BASE)
+    try:
+        yield
+    finally:
+        if is_local:
+            _set_base(folder, str(folder / BASE))
+
+
 def _write_export(
-    folder: Path, save: Callable[[Path], object], recipe: Recipe, title: str, origin: str
+    folder: Path, save: Callable[[Path], object], recipe: Recipe, title: str, origin: str, form: ExportForm
 ) -> Path:
     if folder.exists():
         raise RecipeError(f"--to {folder}: already exists; choose a new directory")
+    modelfile = build_modelfile(recipe, form.skill, form.report) if form.ollama else ""
     staging = folder.with_name(f".{folder.name}.new")
     shutil.rmtree(staging, ignore_errors=True)  # of an export that was killed
-    save(staging)
-    config = json.loads((staging / CONFIG).read_text(encoding="utf-8"))
-    base = Path(config["base_model_name_or_path"])
-    if base.is_dir():
-        shutil.copytree(base, staging / BASE)
-        config["base_model_name_or_path"] = BASE
-        (staging / CONFIG).write_text(json.dumps(config, indent=2, sort_keys=True), encoding="utf-8")
-    (staging / "README.md").write_text(
-        _build_card(recipe, title, origin, config["base_model_name_or_path"]), encoding="utf-8"
-    )
-    staging.rename(folder)
+    try:
+        adapter = staging / ADAPTER if form.merge else staging
+        save(adapter)
+        base = json.loads((adapter / CONFIG).read_text(encoding="utf-8"))["base_model_name_or_path"]
+        if form.merge:
+            save_merged(recipe, adapter, staging, form.report)
+            shutil.rmtree(adapter)
+        elif Path(base).is_dir():
+            shutil.copytree(base, staging / BASE)
+            _set_base(staging, str(folder.absolute() / BASE))  # PEFT resolves it from the working directory
+        card = _build_card(recipe, title, origin, BASE if Path(base).is_dir() else base, merged=form.merge)
+        (staging / "README.md").write_text(card, encoding="utf-8")
+        if modelfile:
+            (staging / "Modelfile").write_text(modelfile, encoding="utf-8")
+        staging.rename(folder)
+    finally:
+        shutil.rmtree(staging, ignore_errors=True)
     return folder
 
 
-def _build_card(recipe: Recipe, title: str, origin: str, base: str) -> str:
+def _set_base(folder: Path, base: str) -> None:
+    config = json.loads((folder / CONFIG).read_text(encoding="utf-8")) | {"base_model_name_or_path": base}
+    (folder / CONFIG).write_text(json.dumps(config, indent=2, sort_keys=True), encoding="utf-8")
+
+
+def _build_card(recipe: Recipe, title: str, origin: str, base: str, *, merged: bool) -> str:
     """Build a hub model card with the adapter's origin, scores and loading code."""
-    code = build_card_code(recipe, base, "" if base == BASE else recipe.model.revision)
+    code = build_card_code(recipe, base, "" if base == BASE else recipe.model.revision, merged=merged)
     templates = "".join(
         f"\nThe template of `{rows.name}` is `{rows.template!r}`: fill in the text from its first field to its last.\n"
         for rows in recipe.tasks.rows
@@ -98,7 +144,7 @@ def _build_card(recipe: Recipe, title: str, origin: str, base: str) -> str:
     )
     header = "" if base == BASE else f"base_model: {base}\n"
     return f"""---
-library_name: peft
+library_name: {"transformers" if merged else "peft"}
 {header}tags: [symphony-fl, lora, federated-learning, reinforcement-learning]
 ---
 
@@ -110,7 +156,7 @@ library_name: peft
 
 ## Usage
 
-Run this code in the adapter's folder and call `answer("your input")`. It uses the run's prompts and stop strings.
+Set `folder` to this directory, run the code and call `answer("your input")`. It uses the run's prompts.
 {templates}
 ```python
 {code}

@@ -140,26 +140,28 @@ class FinishedRun:
         return plan_serving(self.recipe, self.resources)
 
     def policy(self, agent: RunAgent) -> Policy:
-        """Load this agent's adapter into the run's base model, which is shared within the process.
+        """Load this agent's adapter into the run's base model, which is shared within the process."""
+        return load_policy(self.recipe, agent.home / ADAPTER, self._placement)
 
-        Every kind of adapter is saved as an ordinary LoRA adapter, and loaded as one.
-        """
-        model, folder = self.recipe.model, agent.home / ADAPTER
-        rank, alpha, targets = saved_settings(folder)
-        apply_resources(self.recipe, self._placement)
-        policy = get_policy(
-            model.name,
-            model.quantization,
-            model.dtype,
-            get_local_device(self.recipe, self._placement),
-            "lora",
-            rank,
-            alpha,
-            targets,
-            revision=model.revision,
-        )
-        policy.set(load_adapter(folder, policy.layout))
-        return policy
+
+def load_policy(recipe: Recipe, adapter: Path, placement: Resources) -> Policy:
+    """Load a PEFT folder into the recipe's base model. Every kind of adapter is saved as an ordinary LoRA adapter."""
+    model = recipe.model
+    rank, alpha, targets = saved_settings(adapter)
+    apply_resources(recipe, placement)
+    policy = get_policy(
+        model.name,
+        model.quantization,
+        model.dtype,
+        get_local_device(recipe, placement),
+        "lora",
+        rank,
+        alpha,
+        targets,
+        revision=model.revision,
+    )
+    policy.set(load_adapter(adapter, policy.layout))
+    return policy
 
 
 def teaching_of(folder: Path) -> list[str]:

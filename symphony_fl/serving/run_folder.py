@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from symphony_fl.storage.folders import FolderError
+from symphony_fl.storage.folders import FolderError, list_run_folders
 from symphony_fl.storage.versions import check_run_versions, read_result
 
 ENDED = "capabilities.json"
@@ -50,7 +50,7 @@ def latest_run(runs: Path) -> Path:
     FolderError
         None has ended.
     """
-    ended = sorted(runs.glob(f"*/{ENDED}"), key=lambda file: file.stat().st_mtime)
+    ended = list_run_folders(ENDED, runs)
     if not ended:
         raise FolderError(f"{runs}: no run has ended; start one by: symphony run default")
-    return ended[-1].parent
+    return max(ended, key=lambda folder: (folder / ENDED).stat().st_mtime)

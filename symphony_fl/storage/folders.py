@@ -7,12 +7,14 @@ anything a user logs. Models in the user's cache are public and stay readable.
 from __future__ import annotations
 
 import errno
+import hashlib
 import json
 import os
 import re
+import shlex
 import stat
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +22,7 @@ from filelock import FileLock, Timeout
 
 SQLITE = "sqlite:///"  # URI prefix of a SQLite tracking store
 EVALUATIONS = "evaluations"  # in a simulation's directory: results that its agents share while it runs
+RUN_LINKS = "run-links"  # in the Symphony directory: symbolic links to runs in other places
 ORIGIN = "origin.json"  # a run's provenance: user, command, commit and machine
 
 
@@ -85,15 +88,50 @@ def symphony_folder() -> Path:
     return Path(os.environ.get("SYMPHONY_HOME") or Path.home() / ".symphony-fl").expanduser().resolve()
 
 
+def record_run(folder: Path) -> None:
+    """Link a run outside the Symphony directory from there, so that `list_run_folders` finds it.
+
+    A run does not depend on its link, so a Symphony directory that cannot be written is tolerated.
+    """
+    root, folder = symphony_folder(), folder.resolve()
+    if folder.parent != root / "runs":
+        name = hashlib.sha256(os.fsencode(folder)).hexdigest()[:16]
+        with suppress(OSError, FolderError):
+            (made(closed_folder(root) / RUN_LINKS) / name).symlink_to(folder)
+
+
+def list_run_folders(name: str, runs: Path | None = None) -> list[Path]:
+    """Return the run directories that hold the file `name`: those in `runs`, and those linked beside it."""
+    runs = runs or symphony_folder() / "runs"
+    links = [link for link in (runs.parent / RUN_LINKS).glob("*") if link.is_symlink()]
+    folders = {*runs.glob("*"), *(link.readlink() for link in links)}
+    return sorted(folder for folder in folders if os.path.isfile(folder / name))
+
+
 def named_run(named: str | Path) -> Path:
-    """Resolve a path or a bare run name to a directory. An existing path takes precedence over a run of that name."""
+    """Resolve a path or a bare run name to a directory. An existing path takes precedence over a run of that name.
+
+    Raises
+    ------
+    FolderError
+        Several runs have the name.
+    """
     folder = Path(named).expanduser()
-    stored_run = symphony_folder() / "runs" / folder.name
-    return (
-        stored_run
-        if str(named) == folder.name and not folder.exists() and stored_run.is_dir()
-        else folder.resolve()
-    )
+    if str(named) != folder.name or folder.exists():
+        return folder.resolve()
+    if (stored_run := symphony_folder() / "runs" / folder.name).is_dir():
+        return stored_run
+    matches = [run for run in list_run_folders("recipe.json") if run.name == folder.name]
+    if len(matches) > 1:
+        raise FolderError(
+            f"{named}: {len(matches)} runs have this name; give the directory of one, such as {matches[-1]}"
+        )
+    return matches[0] if matches else folder.resolve()
+
+
+def quote_path(path: str | Path) -> str:
+    """Quote a path for a shell command that a message suggests."""
+    return shlex.quote(str(path))
 
 
 def run_folder(run_dir: str, run_id: int) -> Path:

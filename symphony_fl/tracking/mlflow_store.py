@@ -2,21 +2,33 @@
 
 from __future__ import annotations
 
+import json
 import logging
 import os
+import tempfile
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 from mlflow import MlflowClient
-from mlflow.entities import LoggedModelOutput, LoggedModelStatus, Metric, Param, RunTag
+from mlflow.entities import (
+    Dataset,
+    DatasetInput,
+    InputTag,
+    LoggedModelOutput,
+    LoggedModelStatus,
+    Metric,
+    Param,
+    RunTag,
+)
 from mlflow.exceptions import MlflowException
 
 from symphony_fl.config.options import EXPERIMENT
 from symphony_fl.environment import bypass_proxy_for_loopback, hide_password
 from symphony_fl.storage.folders import SQLITE, locked, made, safe_name, sqlite_file
+from symphony_fl.tracking.mlflow_model import write_model_files
 from symphony_fl.tracking.spool import PARENT, Entry, StoreAway
 
 LOG = logging.getLogger("symphony_fl.tracking.mlflow_store")
@@ -103,7 +115,7 @@ class MLflowStore:
         elif entry["do"] == "finish":
             client.set_terminated(run, entry["status"], end_time=entry["at"])
         elif entry["do"] == "model":
-            self._log_adapter(client, run, entry, folder / entry["folder"])
+            self._log_adapter(client, run, entry, folder)
         else:
             path = folder / entry["file"]  # an absolute one stays as it is
             if path.is_file():
@@ -142,12 +154,15 @@ class MLflowStore:
             if name == PARENT:  # before the children, so that a killed run still has its recipe
                 for start in range(0, len(params), PARAMS):
                     client.log_batch(runs[PARENT], params=params[start : start + PARAMS])
+                if datasets := entry.get("datasets"):
+                    client.log_inputs(runs[PARENT], list(map(_build_dataset_input, datasets)))
         self._state |= {"runs": runs, "experiment": experiment}
 
-    def _log_adapter(self, client: MlflowClient, run: str, entry: Entry, folder: Path) -> None:
+    def _log_adapter(self, client: MlflowClient, run: str, entry: Entry, run_folder: Path) -> None:
         """Log an adapter as a model of the run. One from an earlier end of the same run remains, with its own
         step.
         """
+        folder = run_folder / entry["folder"]
         if not folder.is_dir():
             self._record_rejection(entry, f"{folder} no longer exists")
             return
@@ -159,6 +174,20 @@ class MLflowStore:
             else client.create_logged_model(experiment, name, run, entry["tags"], model_type="LoRA adapter")
         )
         client.log_model_artifacts(model.model_id, str(folder))
+        if (recipe := run_folder / "recipe.json").is_file():
+            with tempfile.TemporaryDirectory(prefix="symphony-model-") as files:
+                write_model_files(
+                    Path(files), recipe, agent=int(entry["run"]), run_id=run, model_id=model.model_id
+                )
+                client.log_model_artifacts(model.model_id, files)
+        if metrics := entry.get("metrics"):
+            client.log_batch(
+                run,
+                [
+                    Metric(name, value, entry["at"], entry["step"], model_id=model.model_id)
+                    for name, value in metrics.items()
+                ],
+            )
         client.finalize_logged_model(model.model_id, LoggedModelStatus.READY)
         for producer in (run, self._state["runs"][PARENT]):  # whose pages list it
             outputs = client.get_run(producer).outputs
@@ -176,6 +205,15 @@ class MLflowStore:
             entry["run"],
             reason[:300],
         )
+
+
+def _build_dataset_input(dataset: Mapping[str, str]) -> DatasetInput:
+    source = dataset["source"]
+    kind, location = (
+        ("local", {"uri": source}) if Path(source).is_absolute() else ("hugging_face", {"path": source})
+    )
+    entity = Dataset(dataset["name"], dataset["digest"], kind, json.dumps(location))
+    return DatasetInput(entity, [InputTag("mlflow.data.context", dataset["context"])])
 
 
 @contextmanager

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.storage.event_files import event_files
-from symphony_fl.storage.folders import locked, symphony_folder
+from symphony_fl.storage.folders import list_run_folders, locked, named_run, symphony_folder
 from symphony_fl.tracking.spool import (
     ENTRIES,
     KILLED,
@@ -37,7 +37,7 @@ class Busy(RuntimeError):
 def replay_runs(run: str, uri: str | None) -> int:
     """Deliver the pending records of one run, or of all, and return the exit status."""
     if run == "all":
-        folders = sorted(path.parent for path in (symphony_folder() / "runs").glob(f"*/{ENTRIES}"))
+        folders = list_run_folders(ENTRIES)
     else:
         folders = [_locate_run(run)]
     done = [_replay_one(folder, uri) for folder in folders]
@@ -46,8 +46,8 @@ def replay_runs(run: str, uri: str | None) -> int:
 
 def close_killed(uri: str) -> None:
     """Close this machine's killed runs that the store `uri` lists as running, and deliver their pending records."""
-    for spool_file in sorted((symphony_folder() / "runs").glob(f"*/{ENTRIES}")):
-        folder = spool_file.parent
+    for folder in list_run_folders(ENTRIES):
+        spool_file = folder / ENTRIES
         try:
             saved = json.loads((folder / STATE).read_text(encoding="utf-8"))
             missed = saved["delivered"] < spool_file.read_bytes().count(b"\n")
@@ -121,7 +121,7 @@ def _deliver(spool: Spool, folder: Path, uri: str) -> None:
 
 
 def _locate_run(named: str) -> Path:
-    for folder in (Path(named).expanduser(), symphony_folder() / "runs" / named):
+    for folder in (named_run(named), symphony_folder() / "runs" / named):
         if (folder / ENTRIES).is_file():
             return folder.resolve()
     raise RecipeError(f"{named}: no tracking data to replay (no {ENTRIES})")

@@ -10,7 +10,7 @@ from symphony_fl.config.explain import did_you_mean
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.config.versions import ADDED
 from symphony_fl.tracking.mlflow_runs import StoredRun, find_runs
-from symphony_fl.tracking.tracker import RESULTS
+from symphony_fl.tracking.tracker import RESULTS, ROW_PARAMS
 
 STATUS = {"FINISHED": "completed", "RUNNING": "running", "SCHEDULED": "running", "KILLED": "killed"}
 BESIDE = ("name", "description", "seed", "tracking.", "limits.")
@@ -90,6 +90,8 @@ def row_of(run: StoredRun, label: str) -> Row:
         "status": status,
         **metrics,
         "strategy": run.tags.get("strategy", ""),
+        "model": run.tags.get("model", ""),
+        "task": run.tags.get("task", ""),
         "recipe_digest": run.tags.get("recipe.digest", ""),
         "commit": run.tags.get("commit", ""),
         "machine": run.tags.get("machine", ""),
@@ -114,7 +116,7 @@ def _extract_settings(run: StoredRun) -> frozenset[tuple[str, str]]:
     return frozenset(
         (key, value)
         for key, value in run.params.items()
-        if not key.startswith(BESIDE) and (key.rpartition(".")[2], value) not in implied
+        if not key.startswith((*BESIDE, ROW_PARAMS)) and (key.rpartition(".")[2], value) not in implied
     )
 
 

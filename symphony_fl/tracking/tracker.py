@@ -82,6 +82,8 @@ Metric names (the paper, section 6.4, in the field's words):
                                                     the chosen agent; gap between confidence and outcomes
     impact/<domain>/<name>                          child runs, by `symphony feedback impact --track`: accuracy, and
                                                     agreement/<author>, before the run and after it
+    model/<metric>                                  child runs: the logged model's held-out accuracy, loss and reward
+    system/<metric>                                 parent run: CPU, memory and disk of the server's machine
     result/<metric>                                 parent run: the run's result in one number each (`RESULTS`)
 
 A run does not wait for its tracking server. Records first go into a spool in the run's folder (`spool.py`). A
@@ -110,14 +112,17 @@ from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.environment import hide_password
 from symphony_fl.storage.event_files import event_files
-from symphony_fl.storage.folders import ORIGIN, locked, safe_name
+from symphony_fl.storage.folders import ORIGIN, locked, quote_path, safe_name
+from symphony_fl.tracking.datasets import hash_task, list_datasets
 from symphony_fl.tracking.delivery import SpoolDelivery
 from symphony_fl.tracking.destination import resolve_destination
 from symphony_fl.tracking.spool import KILLED, PARENT, Spool, endings
+from symphony_fl.tracking.system import measure_system
 
 LOG = logging.getLogger("symphony_fl.tracking.tracker")
 MAX_PARAM = 500  # characters every MLflow store accepts
 MAX_TAG = 5000  # of a tag
+ROW_PARAMS = "tasks.rows."  # the prefix of the data's settings, which `tasks.rows` also holds as one text
 TRAINING_VIEW = "?workflowType=machine_learning"  # otherwise MLflow opens on its view for LLM apps
 
 RESULTS = (
@@ -154,6 +159,8 @@ class Tracker:
         self._spool = Spool(folder)
         self._folder = folder
         self._children = recipe.agents if recipe.tracking.agents else 0
+        self._measured_round = 0
+        measure_system(folder)  # starts the first interval of CPU use
         if self._spool.count:
             self._spool.append({"do": "resume", "runs": self._list_run_names()})
             # MLflow's parameters are immutable, so a tag holds the current number of rounds.
@@ -174,6 +181,9 @@ class Tracker:
     def run(self, round: int, metrics: Mapping[str, float], key: str = "") -> None:
         """Log the network's metrics to the parent run, and start a delivery. `key` works as in `agent`."""
         self._log_metrics(PARENT, round, metrics, key)
+        if round > self._measured_round:
+            self._measured_round = round
+            self._log_metrics(PARENT, round, measure_system(self._folder), "system")
         self._deliverer.ask()
 
     def sync(self) -> None:
@@ -198,7 +208,14 @@ class Tracker:
         tables = json.dumps([{"path": path.name, "type": "table"}])
         self._spool.append({"do": "tags", "run": PARENT, "tags": {"mlflow.loggedArtifacts": tables}})
 
-    def adapter(self, agent: int, folder: Path, round: int, about: Mapping[str, str]) -> None:
+    def adapter(
+        self,
+        agent: int,
+        folder: Path,
+        round: int,
+        about: Mapping[str, str],
+        metrics: Mapping[str, float] | None = None,
+    ) -> None:
         """Log an agent's adapter as a model of its child run.
 
         Parameters
@@ -206,13 +223,17 @@ class Tracker:
         folder : as plain peft loads it, inside the run's folder
         round : the adapter's last round
         about : its provenance: base model, recipe, skills
+        metrics : its held-out scores
         """
         if agent < self._children:
             name = safe_name(f"{self._run}-agent-{agent}-round-{round}").replace(
                 ".", "-"
             )  # MLflow admits no dots
             entry = {"do": "model", "run": str(agent), "folder": str(folder.relative_to(self._folder))}
-            self._spool.append(entry | {"name": name, "step": round, "tags": dict(about)})
+            entry |= {"name": name}
+            self._spool.append(
+                entry | {"step": round, "tags": dict(about), "metrics": dict(metrics or {}), "at": _now()}
+            )
 
     def result(self, result: Mapping[str, Any]) -> None:
         """Log the run's result as metrics of the parent run, and its runtime as a tag."""
@@ -234,7 +255,7 @@ class Tracker:
                 self.pending,
                 self._spool.path,
                 self.uri,
-                self._folder,
+                quote_path(self._folder),
             )
         self._spool.close()
 
@@ -287,7 +308,11 @@ class Tracker:
 
     def _create(self, recipe: Recipe, run: str, experiment: str) -> None:
         key, at = secrets.token_hex(8), _now()
-        params = {name: format_param(value) for name, value in flat_items(recipe.model_dump()).items()}
+        settings = flat_items(recipe.model_dump())
+        for rows in recipe.tasks.rows:
+            prefix = ROW_PARAMS + (f"{rows.name}." if len(recipe.tasks.rows) > 1 else "")
+            settings |= flat_items(rows.model_dump(), prefix)
+        params = {name: format_param(value) for name, value in settings.items()}
         # One entry, and so one line: a kill leaves all of it or nothing.
         entry = {
             "do": "create",
@@ -295,8 +320,9 @@ class Tracker:
             "at": at,
             "key": key,
             "params": params,
+            "datasets": [dataset._asdict() for dataset in list_datasets(recipe)],
         }
-        tags = run_tags(recipe) | _read_origin_tags(self._folder)
+        tags = run_tags(recipe) | {"task": hash_task(recipe)} | _read_origin_tags(self._folder)
         runs = {
             PARENT: tags | {"mlflow.runName": run, "kind": "run", "mlflow.note.content": recipe.description}
         }

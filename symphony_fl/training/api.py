@@ -24,7 +24,7 @@ Reward = str | Callable[..., Any]
 
 def train(
     data: str | Path | Dataset | Sequence[str | Path | Dataset],
-    model: str | Path,
+    model: str | Path = "",
     overrides: Overrides = (),
     *,
     test: str | Path | Dataset | None = None,
@@ -40,6 +40,7 @@ def train(
     writer: str | Path = "",
     reward: Reward | Sequence[Reward] = (),
     reward_weights: Sequence[float] = (),
+    start: str | Path | Result = "",
     rounds: int | None = None,
     epochs: float | None = None,
     minutes: float | None = None,
@@ -56,7 +57,7 @@ def train(
     Parameters
     ----------
     data : a table, SQLite file, folder, hub dataset, `datasets.Dataset` or `pandas.DataFrame`; or one per agent.
-    model : a hub name or a folder.
+    model : a hub name or a folder; by default that of `start`.
     overrides : recipe changes, as for `load_recipe`. `tasks.rows.OPTION` sets an option of the data.
     test : data that is evaluated whole and never trained on. By default a tenth of `data` is held out.
     agents : number of agents; by default 4, or one per item of `data`.
@@ -67,6 +68,7 @@ def train(
     questions, writer : for a database, questions with their SQL or results, and the model that writes further ones.
     reward, reward_weights : TRL reward functions, as callables, "file.py:function" or "model:NAME[:LABEL]", and their
         weights.
+    start : a run or a PEFT folder to continue from, with its labels and template where they fit the data.
     epochs, minutes : passes over the rows, and a time limit. By default one pass, capped at 25 minutes.
     rounds, seed, in_process, folder, progress : as for `run`.
 
@@ -103,7 +105,15 @@ def train(
     shorthands = {key: value for key, value in (("rounds", rounds), ("seed", seed)) if value is not None}
     changes = [*_texts(overrides), *_texts(shorthands)]
     request = TrainRequest(
-        sources, str(model), agents, partition, rows, changes, epochs=epochs, minutes=minutes
+        sources,
+        str(model),
+        agents,
+        partition,
+        rows,
+        changes,
+        epochs=epochs,
+        minutes=minutes,
+        start=str(start.folder if isinstance(start, Result) else start),
     )
     recipe = plan_training(request, report)
     directory = directory or new_run_folder(recipe)

@@ -49,6 +49,8 @@ def describe_plan(
         "exchange": _describe_exchange(recipe),
         "self-play": _SELFPLAY.get(recipe.selfplay.name, "on"),
     }
+    if recipe.adapter.start:
+        settings["start"] = f"{recipe.adapter.start}, rank {recipe.adapter.rank}"
     if getattr(recipe.selfplay, "passages", None) == 0:
         settings["self-play"] = "off, after a warm start on bundled questions"
     if validation := len(list_validation_tasks(recipe)):

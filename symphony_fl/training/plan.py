@@ -29,7 +29,8 @@ from symphony_fl.learning.model.hardware import expire_probe
 from symphony_fl.learning.skills import SKILLS
 from symphony_fl.learning.skills.databases.files import is_database
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
-from symphony_fl.storage.folders import closed_run_folder, write_atomically
+from symphony_fl.storage.folders import closed_run_folder, quote_path, write_atomically
+from symphony_fl.training.continuation import inherit_columns, inherit_labels, inherit_template, read_start
 from symphony_fl.training.defaults import PATIENCE, adapt_defaults, build_defaults, choose_learner
 from symphony_fl.training.description import describe_plan
 from symphony_fl.training.length import choose_length, describe_length, has_enough_rounds
@@ -58,6 +59,7 @@ class TrainRequest:
     rows : options of `tasks.rows` that the user set; empty values are unset.
     on_devices : `data` is only a sample to infer settings from; each device names its own data.
     epochs, minutes : passes over the rows, and a limit on the time; by default one pass within a cap.
+    start : a run or PEFT folder to continue from, whose base model is the default of `model`.
     """
 
     data: Sequence[str]
@@ -69,6 +71,7 @@ class TrainRequest:
     on_devices: bool = False
     epochs: float | None = None
     minutes: float | None = None
+    start: str = ""
 
 
 def plan_training(request: TrainRequest, report: Report) -> Recipe:
@@ -80,9 +83,23 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
         The arguments, the data or the model cannot be used.
     """
     _check_length(request)
+    start = read_start(request.start) if request.start else None
+    model_name = request.model or (start.model if start else "")
+    if not model_name:
+        raise LocalRecipeError(
+            "train: name a model with --model, such as HuggingFaceTB/SmolLM2-135M-Instruct"
+        )
     given = _collect_row_options(request)
     overrides = [item for item in request.overrides if not item.startswith(_ROW_KEY)]
-    values = build_defaults(request.model, request.agents, given)
+    values = build_defaults(model_name, request.agents, given)
+    if start is not None:
+        given |= inherit_columns(start, given)
+        values["tasks"]["rows"] = [given]
+        values["adapter"] = {"start": str(start.folder)}
+        if values["model"]["name"] == start.model:
+            values["model"]["revision"] = start.revision
+        if "adapter.start" in _list_keys(overrides):
+            raise LocalRecipeError("--from and adapter.start both name an adapter; give one of them")
     overrides = _name_selfplay(overrides, given)
     draft = _load(values, overrides)
     if _needs_tree(draft, overrides):
@@ -104,6 +121,8 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
     from symphony_fl.training.inference import infer_document_options, infer_row_options
 
     profile = None if rows.documents or rows.is_database else _profile_rows(rows, report)
+    if start is not None and profile is not None:
+        profile = inherit_labels(start, profile)
     report(f"loading {draft.model.name} ...")
     model = load_text_model(draft.model.name, draft.model.revision)
     keys = _list_keys(overrides)
@@ -119,7 +138,15 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
         system, options = "", infer_document_options(chosen, chat=chat)
     else:
         options = infer_row_options(profile, chosen, model.tokenizer, chat=chat)
+        if (
+            start is not None
+            and not request.rows.get("template")
+            and "tasks.rows.template" not in _list_keys(request.overrides)
+        ):
+            options = inherit_template(start, options, profile)
         system = profile.system if chat else ""
+    if start is not None and start.recipe is not None and chat:
+        system = system or start.recipe.tasks.system
     if "learner.max_new_tokens" in keys:
         options["max_new_tokens"] = min(options["max_new_tokens"], draft.learner.max_new_tokens)
     elif rows.rewards and "max_new_tokens" not in given and model.context:  # leave room for the prompt
@@ -151,7 +178,7 @@ def check_new_folder(folder: Path) -> None:
     """Raise RecipeError if `train` would overwrite a run or a recipe in this folder."""
     if (folder / "recipe.json").exists():
         raise LocalRecipeError(
-            f"{folder}: already contains a run; continue it with: symphony resume {folder}"
+            f"{folder}: already contains a run; continue it with: symphony resume {quote_path(folder)}"
         )
     if (folder / RECIPE_FILE).exists():
         raise LocalRecipeError(

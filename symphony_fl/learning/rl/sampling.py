@@ -188,24 +188,24 @@ class GreedyAnswer:
     truncated: bool = False
 
 
-def answer_greedily(
+def complete_greedily(
     forward: Forward,
     tokenizer: Tokenizer,
-    tasks: Sequence[Task],
     prompts: Sequence[Prompt],
+    lengths: Sequence[int],
     *,
     max_new_tokens: int,
     skips: Counter[str],
     batch_size: int = 256,
     end_ids: Sequence[int] = (),
-) -> Iterator[tuple[int, GreedyAnswer]]:
-    """Yield (index, answer) for the tasks, shortest prompts first.
+) -> Iterator[tuple[list[int], Rollout]]:
+    """Yield batches of prompt indices with their rollouts, in order of ``lengths`` so that there is little padding.
 
-    Tasks whose prompt is too long or whose logits are not finite are left out and counted in ``skips``.
+    Prompts that are too long or whose logits are not finite are left out and counted in ``skips``.
     """
     indices = readable(prompts, tokenizer, forward.context, max_new_tokens)
-    skips[TooLong.name] += len(tasks) - len(indices)
-    indices.sort(key=lambda index: len(tasks[index].prompt))  # little padding
+    skips[TooLong.name] += len(prompts) - len(indices)
+    indices.sort(key=lengths.__getitem__)
     while indices:
         run_step_hook()
         texts = [(prompts[index].text, prompts[index].whole) for index in indices[:batch_size]]
@@ -226,6 +226,34 @@ def answer_greedily(
             logger.warning("generation failed for %d tasks: %s", len(batch), error)
             skips[error.name] += len(batch)
             continue
+        yield batch, rollout
+
+
+def answer_greedily(
+    forward: Forward,
+    tokenizer: Tokenizer,
+    tasks: Sequence[Task],
+    prompts: Sequence[Prompt],
+    *,
+    max_new_tokens: int,
+    skips: Counter[str],
+    batch_size: int = 256,
+    end_ids: Sequence[int] = (),
+) -> Iterator[tuple[int, GreedyAnswer]]:
+    """Yield (index, answer) for the tasks, shortest prompts first.
+
+    Tasks whose prompt is too long or whose logits are not finite are left out and counted in ``skips``.
+    """
+    for batch, rollout in complete_greedily(
+        forward,
+        tokenizer,
+        prompts,
+        [len(task.prompt) for task in tasks],
+        max_new_tokens=max_new_tokens,
+        skips=skips,
+        batch_size=batch_size,
+        end_ids=end_ids,
+    ):
         ids = rollout.list_completion_ids()
         rewards, scores = score_completions([tasks[i] for i in batch], rollout.texts, ids)
         answers = map(

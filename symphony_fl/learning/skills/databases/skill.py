@@ -155,6 +155,11 @@ class DatabaseSkill(PromptAnswer):
         with self._naming_errors(f"{self.path}: "):
             return list(map(self.build_task, _draw_reserved(generators, count, int(rng.integers(2**32)))))
 
+    def locate(self, example: Example) -> str:
+        """Name the row of a given question; empty for a generated one."""
+        rows = self._test or (self._rows if self.questions else None)
+        return rows.examples.locate_row(example.number) if rows and example.number else ""
+
     def is_held_out(self, prompt: str) -> bool:
         """Return whether a prompt must never be trained on. The generator avoids reserved queries by itself."""
         is_given = self._test is not None or (self.questions and self._rows.find(prompt))

@@ -12,6 +12,7 @@ from typing import cast
 import numpy as np
 
 from symphony_fl.data.cloze import SPAN_KINDS
+from symphony_fl.data.examples import Example
 from symphony_fl.data.passages import OverlapIndex
 from symphony_fl.data.templates import parse_template
 from symphony_fl.learning.skills.base import Task, check_difficulty
@@ -70,6 +71,10 @@ class DocumentSkill(PromptAnswer):
         if difficulty is not None:
             check_difficulty(self.difficulties, difficulty, self.name)
         return self.get_task(int(rng.choice(self.rows_by_level.get(difficulty or 0, self.own_rows))))
+
+    def locate(self, example: Example) -> str:
+        """Name the row of a test question; empty for a cloze question."""
+        return super().locate(example) if self.test else ""
 
     def is_held_out(self, prompt: str) -> bool:
         """Return whether a prompt's passage shares text with the evaluation data, whatever the question."""

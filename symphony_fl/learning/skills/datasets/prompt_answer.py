@@ -215,6 +215,16 @@ class PromptAnswer:
                 chosen[index] = None
         return list(map(self.get_task, chosen))
 
+    def locate(self, example: Example) -> str:
+        """Name the row of a held-out example for a message; empty if it was generated."""
+        if self._test is not None:
+            return self._test.examples.locate_row(example.number)
+        for file in self.files or [self.source]:
+            rows = self._load(file, self.split, None, deduplicate=True)
+            if (match := rows.find(example.prompt)) is not None and match.number == example.number:
+                return f"{Path(file).name}, " * bool(self.files) + rows.examples.locate_row(example.number)
+        return ""
+
     def is_held_out(self, prompt: str) -> bool:
         """Return whether a prompt must never be trained on."""
         if self.validation and hash_prompt(prompt) in self._validation_hashes:

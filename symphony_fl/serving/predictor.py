@@ -1,0 +1,255 @@
+"""`symphony_fl.load`: a trained model that answers texts, conversations and rows as its run evaluated them."""
+
+from __future__ import annotations
+
+import math
+import os
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import torch
+
+from symphony_fl.api import Result
+from symphony_fl.build.components import install_sources
+from symphony_fl.build.learners import task_form
+from symphony_fl.build.resources import plan_serving
+from symphony_fl.config.options import Recipe
+from symphony_fl.config.recipe import RecipeError
+from symphony_fl.config.resources import Resources
+from symphony_fl.data.errors import DataError, RowError
+from symphony_fl.data.labels import fold_label
+from symphony_fl.data.values import is_conversation
+from symphony_fl.learning.model.adapters import Policy
+from symphony_fl.learning.prompts.prompt import Prompt
+from symphony_fl.learning.prompts.targets import format_target
+from symphony_fl.learning.prompts.task_form import find_reply_end
+from symphony_fl.learning.rl.batches import encoded
+from symphony_fl.learning.rl.sampling import complete_greedily
+from symphony_fl.learning.skills.databases.skill import DatabaseSkill
+from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
+from symphony_fl.learning.skills.text import without_thoughts
+from symphony_fl.learning.skipped import LogitsNotFinite
+from symphony_fl.serving.finished_run import ADAPTER, FinishedRun, RunAgent, load_policy
+from symphony_fl.serving.input_rows import RowRenderer
+from symphony_fl.serving.replies import TextSkill, render_input, select_skill
+from symphony_fl.serving.run_folder import latest_run
+from symphony_fl.storage.folders import named_run, symphony_folder
+
+SAMPLE_ROWS = 200  # that decide how columns are read
+
+
+@dataclass(frozen=True)
+class Prediction:
+    """The model's answer to one input.
+
+    Attributes
+    ----------
+    answer : the label or completion; empty if there is a `problem`.
+    confidence : the model's probability of a label, or else the geometric mean probability of the tokens.
+    problem : the reason why the input has no answer, such as an empty cell; otherwise empty.
+    """
+
+    answer: str
+    confidence: float | None
+    problem: str = ""
+
+
+class Predictor:
+    """One agent's adapter with its run's prompts. Create it with `load`.
+
+    Predictors of one base model share its weights, so call them from one thread at a time.
+
+    Attributes
+    ----------
+    recipe : the run's recipe.
+    labels : the labels that the run was trained on; empty unless it is a single-label classifier.
+    """
+
+    def __init__(
+        self,
+        recipe: Recipe,
+        adapter: Path,
+        *,
+        agent: int = 0,
+        skill: str = "",
+        resources: Resources | None = None,
+    ) -> None:
+        self.recipe, self._adapter = recipe, adapter
+        install_sources(recipe)
+        selected = select_skill(recipe, skill)
+        self.skill: TextSkill | None = (
+            replace(selected, agent=agent) if isinstance(selected, DatabaseSkill) else selected
+        )
+        self.labels: tuple[str, ...] = selected.labels if isinstance(selected, PromptAnswer) else ()
+        self._spellings = {fold_label(label): label for label in self.labels} | {
+            label: label for label in self.labels
+        }
+        self._placement = plan_serving(recipe, resources or Resources(at_once=1))
+
+    @classmethod
+    def from_run(cls, run: FinishedRun, agent: RunAgent, skill: str = "") -> Predictor:
+        """Return the predictor of a loaded run's agent."""
+        return cls(run.recipe, agent.home / ADAPTER, agent=agent.number, skill=skill, resources=run.resources)
+
+    def __call__(self, item: Any, *, constrain: bool = True) -> Prediction:
+        """Answer one text, list of messages or row. See `predict`."""
+        return self.predict([item], constrain=constrain)[0]
+
+    def predict(
+        self,
+        inputs: Iterable[Any],
+        *,
+        column: str = "",
+        constrain: bool = True,
+        max_new_tokens: int | None = None,
+    ) -> list[Prediction]:
+        """Answer inputs greedily, and return one prediction for each in their order.
+
+        Parameters
+        ----------
+        inputs : texts, lists of messages or rows as dicts; or a `pandas.DataFrame` or `datasets.Dataset`.
+        column : the rows' input column, if it is not the one that the run was trained on.
+        constrain : replace an answer that is not one of `labels` by the most probable label.
+        max_new_tokens : the limit of a completion; by default the run's.
+
+        Raises
+        ------
+        DataError
+            The rows lack the input columns, or the inputs are of another type.
+        """
+        items = _list_inputs(inputs)
+        rows = [item for item in items if isinstance(item, Mapping)]
+        render: Callable[[Policy, Any], Prompt] = self._render_text
+        if rows:
+            if len(rows) < len(items):
+                raise DataError("inputs must be all texts, all lists of messages or all rows")
+            names = list(dict.fromkeys(str(name) for row in rows for name in row))
+            render = RowRenderer(self.recipe, self.skill, names, rows[:SAMPLE_ROWS], column).render
+        return self.answer_all(items, render, constrain=constrain, max_new_tokens=max_new_tokens)
+
+    def answer_all(
+        self,
+        items: Sequence[Any],
+        render: Callable[[Policy, Any], Prompt],
+        *,
+        constrain: bool,
+        max_new_tokens: int | None,
+    ) -> list[Prediction]:
+        """Answer items that `render` converts to prompts. A RowError, as an item or raised, becomes its problem."""
+        install_sources(self.recipe)  # another run may have used this process since the last call
+        policy = load_policy(self.recipe, self._adapter, self._placement)
+        predictions: dict[int, Prediction] = {}
+        prompts: dict[int, Prompt] = {}
+        for index, item in enumerate(items):
+            try:
+                if isinstance(item, RowError):
+                    raise item
+                prompts[index] = render(policy, item)
+            except RowError as error:
+                predictions[index] = Prediction("", None, str(error))
+        limit = max_new_tokens or self.recipe.learner.max_new_tokens
+        predictions |= zip(
+            prompts, self._complete(policy, list(prompts.values()), limit, constrain), strict=True
+        )
+        return [predictions[index] for index in range(len(items))]
+
+    def _render_text(self, policy: Policy, text: str | None) -> Prompt:
+        if not text or not text.strip():
+            raise RowError("the input is empty")
+        return render_input(policy, self.recipe, self.skill, text)
+
+    def _complete(
+        self, policy: Policy, prompts: list[Prompt], limit: int, constrain: bool
+    ) -> list[Prediction]:
+        skips: Counter[str] = Counter()
+        predictions: dict[int, Prediction] = {}
+        for batch, rollout in complete_greedily(
+            policy.forward(train=False),
+            policy.base.tokenizer,
+            prompts,
+            [len(prompt.text) for prompt in prompts],
+            max_new_tokens=limit,
+            skips=skips,
+            end_ids=policy.base.end_ids,
+        ):
+            is_label = self.labels and not self.recipe.tasks.thinking
+            confidences = rollout.logprobs.sum(1).exp().tolist() if is_label else rollout.confidences()
+            for index, text, confidence in zip(batch, rollout.texts, confidences, strict=True):
+                prediction = Prediction(text.strip(), confidence)
+                if constrain and self.labels:
+                    prediction = self._constrain(policy, prompts[index], prediction)
+                predictions[index] = prediction
+        problem = f"the prompt and its answer exceed the model's context of {policy.base.context} tokens"
+        if skips[LogitsNotFinite.name]:
+            problem = "the model's logits are not finite"
+        return [predictions.get(index, Prediction("", None, problem)) for index in range(len(prompts))]
+
+    def _constrain(self, policy: Policy, prompt: Prompt, greedy: Prediction) -> Prediction:
+        """Return the label that the greedy answer spells, or else the label with the highest probability."""
+        text = without_thoughts(greedy.answer).strip()
+        if label := self._spellings.get(text) or self._spellings.get(fold_label(text)):
+            return replace(greedy, answer=label)
+        base, forward = policy.base, policy.forward(train=False)
+        target = partial(format_target, base.tokenizer, prompt)
+        pairs = [(prompt, target(label)) for label in self.labels]
+        rows = encoded(
+            base.tokenizer, pairs, base.device, end_ids=find_reply_end(base, task_form(self.recipe))
+        )
+        if base.context:  # the prompt fits with `max_new_tokens`, which a label may exceed
+            ids, mask = rows.completion_ids, rows.completion_mask
+            room = base.context - rows.prompt_ids.shape[1]
+            rows = replace(rows, completion_ids=ids[:, :room], completion_mask=mask[:, :room])
+        with torch.no_grad():
+            totals = torch.cat([part.logprobs(forward).sum(1) for part in rows.split(forward, "score")])
+        return Prediction(self.labels[int(totals.argmax())], math.exp(float(totals.max())))
+
+
+def load(run: str | Path | Result | None = None, *, agent: int = 0, skill: str = "") -> Predictor:
+    """Load a trained agent for predictions.
+
+    Parameters
+    ----------
+    run : a run's directory, name or `Result`; by default the run that finished last.
+    agent : the agent whose adapter is used.
+    skill : the skill whose prompts apply, if the run has several.
+
+    Raises
+    ------
+    FolderError
+        There is no such run, or it has not finished.
+    RecipeError
+        The run has no such agent, or its adapters are on devices.
+    """
+    if isinstance(run, Result):
+        run = run.folder
+    finished = FinishedRun(latest_run(symphony_folder() / "runs") if run is None else named_run(run))
+    if not 0 <= agent < len(finished.agents):
+        raise RecipeError(f"agent = {agent}: must be 0 to {len(finished.agents) - 1}")
+    return Predictor.from_run(finished, finished.agents[agent], skill)
+
+
+def _list_inputs(inputs: Any) -> list[Any]:
+    """Return texts, None for missing ones, or rows. A conversation becomes a row."""
+    if isinstance(inputs, str | bytes | os.PathLike | Mapping) or is_conversation(inputs):
+        raise DataError("predict takes a list of inputs; call the predictor itself for a single one")
+    if hasattr(inputs, "columns") and hasattr(inputs, "to_dict"):  # a DataFrame
+        inputs = inputs.astype(object).where(inputs.notna(), None).to_dict("records")
+    items: list[Any] = []
+    for item in inputs:
+        if is_conversation(item):
+            items.append({"messages": item})
+        elif isinstance(item, Mapping):
+            items.append({str(name): value for name, value in item.items()})
+        elif item is None or (isinstance(item, float) and math.isnan(item)):
+            items.append(None)
+        elif isinstance(item, str):
+            items.append(item)
+        else:
+            raise DataError(
+                f"input {len(items)} must be a text, a list of messages or a dict, got {item!r:.60}"
+            )
+    return items

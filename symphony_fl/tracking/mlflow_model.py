@@ -1,0 +1,42 @@
+"""The files that make a logged adapter a `python_function` model."""
+
+from __future__ import annotations
+
+import importlib.metadata
+import json
+import platform
+import shutil
+from contextlib import suppress
+from pathlib import Path
+
+import yaml
+
+from symphony_fl import __version__
+
+LOADER = "symphony_fl.serving.pyfunc"
+
+
+def write_model_files(folder: Path, recipe: Path, *, agent: int, run_id: str, model_id: str) -> None:
+    """Write MLmodel, the recipe and the requirements, which belong beside the adapter's own files."""
+    from mlflow.models import Model
+
+    shutil.copyfile(recipe, folder / "recipe.json")
+    (folder / "requirements.txt").write_text(f"{_format_requirement()}\n", encoding="utf-8")
+    python = platform.python_version()
+    environment = {"python": python, "build_dependencies": ["pip"], "dependencies": ["-r requirements.txt"]}
+    (folder / "python_env.yaml").write_text(yaml.safe_dump(environment), encoding="utf-8")
+    model = Model(run_id=run_id, model_id=model_id, metadata={"agent": agent})
+    model.add_flavor(
+        "python_function", loader_module=LOADER, python_version=python, env={"virtualenv": "python_env.yaml"}
+    )
+    model.save(folder / "MLmodel")
+
+
+def _format_requirement() -> str:
+    """Name the source of this installation, since a package index may hold another project of this name."""
+    with suppress(importlib.metadata.PackageNotFoundError, ValueError, KeyError):
+        origin = json.loads(importlib.metadata.distribution("symphony-fl").read_text("direct_url.json") or "")
+        if control := origin.get("vcs_info"):
+            return f"symphony-fl @ {control['vcs']}+{origin['url']}@{control['commit_id']}"
+        return f"symphony-fl @ {origin['url']}"
+    return f"symphony-fl=={__version__}"

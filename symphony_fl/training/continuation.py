@@ -1,0 +1,109 @@
+"""`train --from`: the model, adapter and prompts that a new run takes over from an earlier one."""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from symphony_fl.config.options import Recipe
+from symphony_fl.config.recipe import LocalRecipeError, load_recipe
+from symphony_fl.config.rows import RowsOptions
+from symphony_fl.data.labels import fold_label
+from symphony_fl.data.tables import DataError, stream_table
+from symphony_fl.data.templates import escape, parse_template, split_template
+from symphony_fl.storage.adapter_files import CONFIG, adapters_in
+from symphony_fl.storage.folders import named_run
+
+if TYPE_CHECKING:
+    from symphony_fl.training.inference import DataProfile
+
+
+@dataclass(frozen=True)
+class Start:
+    """An adapter to continue from, with its base model, and its run's recipe if it has one."""
+
+    folder: Path
+    model: str
+    revision: str
+    recipe: Recipe | None
+
+    @property
+    def rows(self) -> RowsOptions | None:
+        """The earlier run's dataset, if it had exactly one."""
+        return self.recipe.tasks.rows[0] if self.recipe and len(self.recipe.tasks.rows) == 1 else None
+
+
+def read_start(named: str) -> Start:
+    """Resolve a run's directory or name, or a PEFT folder. Raises RecipeError."""
+    folder = named_run(named)
+    if not adapters_in(folder):
+        if (folder / "config.json").is_file():
+            raise LocalRecipeError(f"--from {named}: is a whole model; pass it as --model instead")
+        problem = "has no adapter on this machine" if folder.is_dir() else "no such run or directory"
+        raise LocalRecipeError(
+            f"--from {named}: {problem}; name a run from `symphony runs`, or a PEFT folder"
+        )
+    run = folder.parents[2] if folder.match("agents/*/*") else folder
+    if (run / "recipe.json").is_file():
+        recipe = load_recipe(str(run / "recipe.json"))
+        return Start(folder, recipe.model.name, recipe.model.revision, recipe)
+    if (folder / "base").is_dir():  # an export of a local model
+        return Start(folder, str(folder / "base"), "", None)
+    with suppress(OSError, ValueError, AttributeError, RecursionError):
+        config = json.loads((folder / CONFIG).read_bytes())
+        return Start(
+            folder, str(config.get("base_model_name_or_path") or ""), str(config.get("revision") or ""), None
+        )
+    return Start(folder, "", "", None)
+
+
+def inherit_labels(start: Start, profile: DataProfile) -> DataProfile:
+    """Add the earlier run's labels to those of the new data, if they have any in common."""
+    earlier = {fold_label(label): label for label in start.rows.labels} if start.rows else {}
+    answers = {fold_label(answer) for example in profile.sample for answer in example.answers}
+    if not answers & earlier.keys() or not (profile.labels or answers <= earlier.keys()):
+        return profile
+    return replace(
+        profile, labels=sorted(({fold_label(label): label for label in profile.labels} | earlier).values())
+    )
+
+
+def inherit_template(start: Start, options: dict[str, Any], profile: DataProfile) -> dict[str, Any]:
+    """Return the options with the earlier run's template, if the task has the same metric, labels and inputs."""
+    rows, examples = start.rows, profile.first
+    if rows is None or not rows.template or rows.documents or rows.is_database or examples.conversational:
+        return options
+    if rows.metric != options["metric"] or set(rows.labels) != set(options.get("labels", ())):
+        return options
+    fields = set(parse_template(rows.template).fields)
+    if fields <= set(examples.column_names):
+        return options | {"template": rows.template, "prompt": ""}
+    if len(fields) > 1 or examples.template:
+        return options
+    before, after = map(escape, split_template(rows.template))
+    return options | {"template": f"{before}{{{examples.prompt_column}}}{after}", "prompt": ""}
+
+
+def inherit_columns(start: Start, given: dict[str, Any]) -> dict[str, Any]:
+    """Return the earlier run's choice of columns where the user made none and the new data has them."""
+    rows, columns = start.rows, list[str]()
+    if (
+        rows is None
+        or rows.documents
+        or rows.is_database
+        or given.get("documents")
+        or given.get("metric") == "sql"
+    ):
+        return {}
+    with suppress(DataError):  # the plan reports it when it reads all rows
+        source = given.get("source") or given["files"][0]
+        parts = stream_table(source, [], split=given.get("split", "train"), config=given.get("config", ""))
+        columns = list(next((row for part in parts for _, row in part.records if isinstance(row, dict)), {}))
+    inherited = {"answer": rows.answer} if rows.answer in columns and not given.get("answer") else {}
+    fields = set(parse_template(rows.template).fields) if rows.template else {rows.prompt}
+    if given.get("prompt") or given.get("template") or not fields <= set(columns):
+        return inherited
+    return inherited | ({"prompt": fields.pop()} if len(fields) == 1 else {"template": rows.template})
