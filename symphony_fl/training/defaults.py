@@ -20,6 +20,11 @@ PATIENCE = 3
 STORED_COMPLETIONS = 20
 SHORT_ANSWER_TOKENS = 32
 THINKING_TOKENS = 512
+MATCHED_DENSITY = 0.012
+TARGET_RATE = (
+    4e-3  # for labels, schemas and queries: half of the best rate on SNIPS, since twice that diverges
+)
+UNMATCHED_FACTOR = 0.25  # on the rate, where the outer step is not matched to FedAvg's
 STRUCTURED_METRICS = ("json", "tool_calls", "set")
 _PROMPT_SELECTORS = {"curriculum", "selfplay", "reward", "memory"}  # recipe sections
 
@@ -46,6 +51,16 @@ def build_defaults(model: str, agents: int | None, rows: dict[str, Any]) -> dict
     }
 
 
+def match_outer_step(values: dict[str, Any], draft: Recipe, keys: set[str]) -> None:
+    """Let a rule with a derived outer step take FedAvg's learning rate, unless the user chose the step."""
+    rule = draft.exchange.rule
+    is_wanted = "exchange.rule.match_rate" not in keys or getattr(rule, "match_rate", False)
+    if rule.name in ("epidemic", "tree") and not getattr(rule, "eta", 0) and is_wanted:
+        values["exchange"]["rule"]["match_rate"] = True
+        if rule.name == "epidemic":
+            values["exchange"]["selection"]["density"] = MATCHED_DENSITY
+
+
 def _has_targets(rows: Mapping[str, Any]) -> bool:
     return rows["metric"] == "sql" or (not rows.get("rewards") and rows["metric"] not in ("python", "reward"))
 
@@ -62,7 +77,7 @@ def choose_learner(
         "steps": 3,
         "prompts": 8 if short else 2,
         "samples": 4,
-        "learning_rate": 2e-4,
+        "learning_rate": 5e-4,
         "beta1": 0.5,  # with more, an agent's momentum outlives the shared state it was computed at
         "max_new_tokens": tokens,
     }
@@ -75,15 +90,14 @@ def choose_learner(
         "supervised": 8 if short else 4,
         "schedule": "constant" if draft.open_ended else "linear",
     }
-    rate = 4e-3 if draft.aggregates else 1e-3  # a sum moves about as far as FedAvg, whose tuned rate is 5e-3
     if rows["metric"] == "sql":
         # Scaled like the supervised loss, which would otherwise outweigh the policy gradient tenfold.
         scaling = {"normalization": "token", "scale_rewards": "group"}
-        return learner | scaling | {"learning_rate": rate, "steps": 2, "supervised": 6}
+        return learner | scaling | {"learning_rate": TARGET_RATE, "steps": 2, "supervised": 6}
     if rows.get("labels"):
-        return learner | {"learning_rate": rate, "adjust_logits": uneven}
+        return learner | {"learning_rate": TARGET_RATE, "adjust_logits": uneven}
     if rows["metric"] in STRUCTURED_METRICS and not has_reasoning:  # a schema is learned from its targets
-        return learner | {"learning_rate": rate, "prompts": 1, "supervised": 8}
+        return learner | {"learning_rate": TARGET_RATE, "prompts": 1, "supervised": 8}
     return learner
 
 
@@ -132,6 +146,12 @@ def adapt_defaults(
         values["selfplay"] = _choose_selfplay(rows, votes=votes, adapts=adapts)
     if rows.get("documents"):
         _adapt_document_defaults(values, draft)
+    if (
+        draft.gossips
+        and draft.exchange.rule.name == "epidemic"
+        and not getattr(draft.exchange.rule, "match_rate", True)
+    ):
+        values["learner"]["learning_rate"] *= UNMATCHED_FACTOR
 
 
 def _choose_selfplay(rows: Mapping[str, Any], *, votes: bool, adapts: bool) -> dict[str, Any]:
@@ -147,7 +167,7 @@ def _adapt_document_defaults(values: dict[str, Any], draft: Recipe) -> None:
     """Set the learner's defaults for documents, whose prompts are long and whose proposer needs a low temperature."""
     selfplay = values.get("selfplay", {})
     is_warm = selfplay.get("name") == "grounded"  # large steps would undo the warm start
-    values["learner"] |= {"temperature": 0.7, "learning_rate": 1.5e-4 if is_warm else 4e-4}
+    values["learner"] |= {"temperature": 0.7, "learning_rate": 4e-4 if is_warm else 1e-3}
     if not values["learner"].get("supervised"):
         return
     if is_warm and not selfplay.get("passages", getattr(draft.selfplay, "passages", 0)):

@@ -31,7 +31,13 @@ from symphony_fl.learning.skills.databases.files import is_database
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.storage.folders import closed_run_folder, quote_path, write_atomically
 from symphony_fl.training.continuation import inherit_columns, inherit_labels, inherit_template, read_start
-from symphony_fl.training.defaults import PATIENCE, adapt_defaults, build_defaults, choose_learner
+from symphony_fl.training.defaults import (
+    PATIENCE,
+    adapt_defaults,
+    build_defaults,
+    choose_learner,
+    match_outer_step,
+)
 from symphony_fl.training.description import describe_plan
 from symphony_fl.training.length import choose_length, describe_length, has_enough_rounds
 from symphony_fl.training.precision import choose_precision, describe_device_memory
@@ -109,6 +115,8 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
             "selection": {"name": "cyclic", "density": 0.5},
         }
         draft = _load(values, overrides)
+    match_outer_step(values, draft, _list_keys(overrides))
+    draft = _load(values, overrides)
     if not request.on_devices:
         check_needs_no_devices(draft)
     if draft.autonomous:
