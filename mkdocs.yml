@@ -22,12 +22,13 @@ nav:
       - Train on a database: databases.md
       - Train on documents: documents.md
       - Self-play: self-play.md
+      - Use a trained model: use.md
       - Use in your Flower app: flower.md
       - Run on devices: devices.md
       - Run without the server: autonomous.md
       - Scale to many agents: scaling.md
       - Compare recipes in MLflow: tracking.md
-      - Serve and export: requests.md
+      - Serve requests: requests.md
       - Route requests: routing.md
       - Console tour: tour.md
       - Train on feedback: feedback.md

@@ -1,9 +1,11 @@
 """Compare `GossipStrategy` with Flower's FedAvg, in one process and through Flower's serialization.
 
-    python scripts/bench_drop_in.py accuracy      # scikit-learn's digits: accuracy, bytes and client state
+    python scripts/bench_drop_in.py accuracy      # scikit-learn's digits: accuracy and bytes
+    python scripts/bench_drop_in.py accuracy --models lora --clients 20:0.1 --snips snips.csv snips_test.csv
     python scripts/bench_drop_in.py cost          # CPU time and peak memory per round, without training
 
-`--gossip '{"topology": "ring"}' ...` sets the strategy's arguments, one JSON object per row.
+`--gossip '{"topology": "ring"}' ...` sets the strategy's arguments, one JSON object per row. Both strategies sample
+the same clients, which train on the same batches.
 """
 
 from __future__ import annotations
@@ -11,10 +13,12 @@ from __future__ import annotations
 import argparse
 import json
 import logging
+import random
 import sys
 import time
 import tracemalloc
 from collections.abc import Callable
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -28,6 +32,8 @@ from sklearn.model_selection import train_test_split
 from torch import nn
 
 from symphony_fl.flower import GossipStrategy, gossip_mod
+from symphony_fl.flower.baseline import CountingGrid
+from symphony_fl.metrics.statistics import estimate, worded
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests" / "support"))
 from local_grid import LocalGrid
@@ -47,11 +53,16 @@ MODELS: dict[str, Callable[[], nn.Module]] = {
 }
 
 
-def _build_run(options: Options, train: Callable[[Message, Context], Message]) -> tuple[Strategy, ClientApp]:
+LANGUAGE_MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
+
+
+def _build_run(
+    options: Options, train: Callable[[Message, Context], Message], fraction: float = 1.0
+) -> tuple[Strategy, ClientApp]:
     app = ClientApp(mods=[] if options is None else [gossip_mod()])
     app.train()(train)
     strategy = FedAvg if options is None else GossipStrategy
-    return strategy(fraction_evaluate=0.0, **(options or {})), app
+    return strategy(fraction_train=fraction, fraction_evaluate=0.0, **(options or {})), app
 
 
 def _build_reply(message: Message, arrays: ArrayRecord, examples: int) -> Message:
@@ -68,34 +79,115 @@ def split_dirichlet(labels: np.ndarray, clients: int, seed: int, alpha: float = 
     return [np.flatnonzero(owners == client) for client in range(clients)]
 
 
-def measure_accuracy(name: str, options: Options, seed: int, clients: int, rounds: int) -> list[float]:
-    """Return test accuracy, bytes without fetched models, fetched bytes, and client state over model size."""
-    images, labels = load_digits(return_X_y=True)
-    split = train_test_split(np.float32(images / 16), labels, stratify=labels, random_state=seed)
-    x, test_x, y, test_y = map(torch.from_numpy, split)
-    partitions = split_dirichlet(y.numpy(), clients, seed)
-    torch.manual_seed(seed)
-    model = MODELS[name]()
+class Digits:
+    """One epoch of SGD per round on scikit-learn's digits."""
+
+    def __init__(self, name: str, seed: int) -> None:
+        images, labels = load_digits(return_X_y=True)
+        split = train_test_split(np.float32(images / 16), labels, stratify=labels, random_state=seed)
+        self.x, self.test_x, self.y, self.test_y = map(torch.from_numpy, split)
+        torch.manual_seed(seed)
+        self.model = MODELS[name]()
+        self.initial = ArrayRecord(self.model.state_dict())
+
+    def train(self, arrays: ArrayRecord, rows: np.ndarray) -> ArrayRecord:
+        """Return the arrays after training on these rows, in their order."""
+        self.model.train().load_state_dict(arrays.to_torch_state_dict())
+        optimizer = torch.optim.SGD(self.model.parameters(), lr=0.05, momentum=0.9)
+        for batch in np.array_split(rows, -(-len(rows) // 32)):
+            optimizer.zero_grad()
+            nn.functional.cross_entropy(self.model(self.x[batch]), self.y[batch]).backward()
+            optimizer.step()
+        return ArrayRecord(self.model.state_dict())
+
+    def test(self, arrays: ArrayRecord) -> float:
+        """Return the test accuracy."""
+        self.model.eval().load_state_dict(arrays.to_torch_state_dict())
+        return (self.model(self.test_x).argmax(1) == self.test_y).float().mean().item()
+
+
+class Intents:
+    """Three AdamW steps of eight rows per round on a LoRA adapter, whose model answers with an intent's letter."""
+
+    def __init__(self, files: list[str], seed: int) -> None:
+        import pandas as pd
+        from peft import LoraConfig, get_peft_model, get_peft_model_state_dict
+        from transformers import AutoModelForCausalLM, AutoTokenizer
+
+        train, test = map(pd.read_csv, files)
+        names = sorted(set(train.intent))
+        self.x, self.test_x = (
+            np.array([f"Text: {text}\nClass:" for text in rows.text]) for rows in (train, test)
+        )
+        self.y, self.test_y = (
+            torch.tensor([names.index(name) for name in rows.intent]) for rows in (train, test)
+        )
+        self.tokenizer = AutoTokenizer.from_pretrained(LANGUAGE_MODEL, padding_side="left")
+        self.letters = [self.tokenizer.encode(f" {chr(65 + index)}")[0] for index in range(len(names))]
+        torch.manual_seed(seed)
+        base = AutoModelForCausalLM.from_pretrained(LANGUAGE_MODEL, dtype=torch.float32)
+        self.model = get_peft_model(base, LoraConfig(r=8, lora_alpha=16, target_modules="all-linear"))
+        self._read = lambda: ArrayRecord(get_peft_model_state_dict(self.model, save_embedding_layers=False))
+        self.initial = self._read()
+
+    def train(self, arrays: ArrayRecord, rows: np.ndarray) -> ArrayRecord:
+        """Return the arrays after training on the first of these rows."""
+        self._load(arrays)
+        optimizer = torch.optim.AdamW([one for one in self.model.parameters() if one.requires_grad], lr=5e-4)
+        for batch in np.array_split(rows[:24], 3):
+            optimizer.zero_grad()
+            nn.functional.cross_entropy(self._classify(self.x[batch]), self.y[batch]).backward()
+            optimizer.step()
+        return self._read()
+
+    @torch.no_grad()
+    def test(self, arrays: ArrayRecord) -> float:
+        """Return the test accuracy."""
+        self._load(arrays)
+        batches = np.array_split(np.argsort(np.char.str_len(self.test_x)), 20)
+        right = [self._classify(self.test_x[batch]).argmax(1) == self.test_y[batch] for batch in batches]
+        return torch.cat(right).float().mean().item()
+
+    def _load(self, arrays: ArrayRecord) -> None:
+        from peft import set_peft_model_state_dict
+
+        set_peft_model_state_dict(self.model, arrays.to_torch_state_dict())
+
+    def _classify(self, texts: np.ndarray) -> torch.Tensor:
+        inputs = self.tokenizer(texts.tolist(), padding=True, return_tensors="pt")
+        return self.model(**inputs, logits_to_keep=1, use_cache=False).logits[:, -1, self.letters]
+
+
+def measure_accuracy(
+    task: Digits | Intents, options: Options, seed: int, clients: str, rounds: list[int]
+) -> list[tuple[float, int, int]]:
+    """Return the test accuracy, all bytes, and the bytes of the clients' first models, for each length of run."""
+    count, _, fraction = clients.partition(":")
+    partitions = split_dirichlet(task.y.numpy(), int(count), seed)
 
     def train(message: Message, context: Context) -> Message:
         client = context.node_config["partition-id"]
         rng = np.random.default_rng([seed, client, message.content["config"]["server-round"]])
-        model.load_state_dict(message.content["arrays"].to_torch_state_dict())
-        optimizer = torch.optim.SGD(model.parameters(), lr=0.05, momentum=0.9)
         rows = rng.permutation(partitions[client])
-        for batch in np.array_split(rows, -(-len(rows) // 32)):
-            optimizer.zero_grad()
-            nn.functional.cross_entropy(model(x[batch]), y[batch]).backward()
-            optimizer.step()
-        return _build_reply(message, ArrayRecord(model.state_dict()), len(rows))
+        return _build_reply(message, task.train(message.content["arrays"], rows), len(rows))
 
-    strategy, app = _build_run(options, train)
-    grid, initial = LocalGrid(app, clients), ArrayRecord(model.state_dict())
-    model.load_state_dict(strategy.start(grid, initial, rounds).arrays.to_torch_state_dict())
-    accuracy = (model.eval()(test_x).argmax(1) == test_y).float().mean().item()
-    fetched = strategy.traffic.fetched if isinstance(strategy, GossipStrategy) else 0
-    state = max(sum(record.count_bytes() for record in one.state.values()) for one in grid.contexts.values())
-    return [accuracy, grid.bytes - fetched, fetched, state / initial.count_bytes()]
+    def run(length: int, checkpoints: list[int]) -> list[tuple[float, int, int]]:
+        strategy, app = _build_run(options, train, float(fraction or 1))
+        grid, results = LocalGrid(app, int(count)), []
+        counting = CountingGrid(grid)
+
+        def evaluate(server_round: int, arrays: ArrayRecord) -> None:
+            if server_round in checkpoints:
+                traffic = getattr(strategy, "traffic", counting.traffic)
+                results.append((task.test(arrays), grid.bytes, traffic.bootstrap))
+
+        random.seed(seed)
+        strategy.start(counting, task.initial, length, evaluate_fn=evaluate)
+        return results
+
+    if options is None:  # a shorter run of FedAvg is the start of a longer one
+        return run(max(rounds), rounds)
+    return [run(length, [length])[0] for length in rounds]
 
 
 class MeteredGrid(LocalGrid):
@@ -171,17 +263,42 @@ def _describe_strategy(options: Options) -> str:
 
 
 def _report_accuracy(args: argparse.Namespace) -> None:
-    _print_row("model", "strategy", "accuracy", "by seed", "MB", "of FedAvg", "fetched MB", "state / model")
-    _print_row(*["---"] * 8)
-    for name in args.models:
-        for options in [None, *(args.gossip or [{}, {"topology": "ring"}])]:
-            runs = [measure_accuracy(name, options, seed, args.clients, args.rounds) for seed in args.seeds]
-            accuracy, size, fetched, state = np.mean(runs, axis=0)
-            if options is None:
-                baseline = size
-            scores = f"{accuracy:.4f}", " ".join(f"{run[0]:.3f}" for run in runs)
-            sizes = f"{size / 1e6:.2f}", f"1/{baseline / size:.1f}", f"{fetched / 1e6:.2f}", f"{state:.2f}"
-            _print_row(name, _describe_strategy(options), *scores, *sizes)
+    head = (
+        "model",
+        "clients",
+        "rounds",
+        "strategy",
+        "accuracy",
+        "points vs. FedAvg",
+        "MB",
+        "of FedAvg",
+        "first models aside",
+    )
+    _print_row(*head)
+    _print_row(*["---"] * len(head))
+    rounds, strategies = sorted(args.rounds), [None, *(args.gossip or [{}])]
+    for name, clients in product(args.models, args.clients):
+        runs = []
+        for seed in args.seeds:
+            task = Intents(args.snips, seed) if name == "lora" else Digits(name, seed)
+            runs.append([measure_accuracy(task, options, seed, clients, rounds) for options in strategies])
+            print(f"{name}, {clients} clients, seed {seed}: {runs[-1]}", file=sys.stderr, flush=True)
+        for length, by_strategy in zip(rounds, np.transpose(runs, (2, 1, 3, 0)), strict=True):
+            baseline, total, first = by_strategy[0]
+            for options, (accuracy, size, bootstrap) in zip(strategies, by_strategy, strict=True):
+                difference = worded(estimate(100 * (accuracy - baseline)), "+.1f")
+                shares = total.sum() / size.sum(), (total - first).sum() / (size - bootstrap).sum()
+                _print_row(
+                    *(
+                        name,
+                        clients,
+                        str(length),
+                        _describe_strategy(options),
+                        f"{accuracy.mean():.3f}",
+                        difference,
+                    ),
+                    *(f"{size.mean() / 1e6:.2f}", *(f"1/{share:.1f}" for share in shares)),
+                )
 
 
 def _report_cost(args: argparse.Namespace) -> None:
@@ -200,11 +317,15 @@ def main() -> None:
     accuracy, cost = commands.add_parser("accuracy"), commands.add_parser("cost")
     for command, report in ((accuracy, _report_accuracy), (cost, _report_cost)):
         command.add_argument("--gossip", nargs="+", type=json.loads, metavar="JSON")
-        command.add_argument("--clients", type=int, default=4)
         command.set_defaults(report=report)
-    accuracy.add_argument("--models", nargs="+", choices=list(MODELS), default=list(MODELS))
+    accuracy.add_argument("--models", nargs="+", choices=[*MODELS, "lora"], default=list(MODELS))
     accuracy.add_argument("--seeds", nargs="+", type=int, default=[0, 1, 2])
-    accuracy.add_argument("--rounds", type=int, default=30)
+    accuracy.add_argument("--rounds", nargs="+", type=int, default=[3, 10, 30])
+    accuracy.add_argument("--clients", nargs="+", default=["4", "20:0.25"], metavar="COUNT[:SAMPLED]")
+    accuracy.add_argument(
+        "--snips", nargs=2, metavar=("TRAIN", "TEST"), help="Files of convert_snips.py, for lora."
+    )
+    cost.add_argument("--clients", type=int, default=4)
     cost.add_argument("--parameters", nargs="+", type=int, default=[1_000_000, 10_000_000])
     args = parser.parse_args()
     torch.set_num_threads(1)

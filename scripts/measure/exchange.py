@@ -1,7 +1,6 @@
-"""Measure accuracy against bytes on SNIPS, and bytes against the number of agents.
+"""Measure bytes against the number of agents.
 
-    python -m scripts.measure.exchange snips FOLDER --train snips.csv --test snips_test.csv [--only NAME...]
-    python -m scripts.measure.exchange scaling FOLDER [--only NAME...]
+    python -m scripts.measure.exchange FOLDER [--only NAME...]
 
 Finished runs in FOLDER are reused. The table and the plot cover all of them.
 """
@@ -15,30 +14,11 @@ from matplotlib.figure import Figure
 
 import symphony_fl as sf
 from symphony_fl.config.recipe import load_recipe
-from symphony_fl.experiment.frontier import figures, frontier_table, plot_frontier
+from symphony_fl.experiment.frontier import figures, frontier_table
 from symphony_fl.metrics.history import History
 from symphony_fl.reports.drawing import logarithmic, new_figure, save
-from symphony_fl.training.plan import TrainRequest, plan_training
 
-MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
 COMMON = "limits.threads=1 limits.at_once=1 tracking.plots=false tracking.agents=false"
-SNIPS_JOB = "rounds=10 selfplay=none reward=local learner.prompts=1 learner.samples=2"
-SNIPS_JOB += " tasks.validation=0 tasks.order=random"
-_HIGH_RATE = "learner.learning_rate=5e-3"  # for exchanges without an outer step
-_TREE = "exchange.rule=tree exchange.selection=dense"
-SNIPS = {
-    "fedavg": f"strategy=fedavg {_HIGH_RATE}",
-    "fedavg, bfloat16": f"strategy=fedavg strategy.dtype=bfloat16 {_HIGH_RATE}",
-    "epidemic": "",
-    "tree": "exchange.rule=tree",
-    "tree, low rate": "exchange.rule=tree learner.learning_rate=1e-3",
-    "tree, rank 1 of q and v": f"{_TREE} adapter.rank=1 adapter.targets=[q_proj,v_proj] learner.learning_rate=2e-3",
-    "tree, 24% of rank 1": "exchange.rule=tree exchange.selection.density=0.24 adapter.rank=1",
-    "tree, lora_sb": f"{_TREE} adapter.kind=lora_sb adapter.rank=18 learner.learning_rate=2e-2",
-    "choco": f"exchange.rule=choco exchange.selection=dense topology=ring {_HIGH_RATE}",
-    "sparta": "exchange.rule=average exchange.selection=random exchange.selection.density=0.005 "
-    f"exchange.codec=float32 rounds=30 learner.steps=1 {_HIGH_RATE}",
-}
 SCALING_JOB = "learner.prompts=8 tasks.evaluate_every=15"
 EXCHANGES = {
     "tree": "exchange.rule=tree exchange.selection=cyclic exchange.selection.density=0.5",
@@ -51,12 +31,6 @@ SCALING = [
     for name in EXCHANGES
     if name != "epidemic" or agents <= 16
 ]
-
-
-def build_snips_recipe(name: str, options: argparse.Namespace) -> sf.Recipe:
-    overrides = f"{COMMON} {SNIPS_JOB} {SNIPS[name]} seed={options.seed}".split()
-    request = TrainRequest([options.train], MODEL, None, "dirichlet:0.1", {"test": options.test}, overrides)
-    return plan_training(request, lambda line: None)
 
 
 def build_scaling_recipe(name: str, seed: int) -> sf.Recipe:
@@ -103,10 +77,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("job", choices=["snips", "scaling"])
     parser.add_argument("folder", type=Path)
-    parser.add_argument("--train")
-    parser.add_argument("--test")
     parser.add_argument("--seed", type=int, default=0, help="use one FOLDER per seed")
     parser.add_argument("--only", nargs="*", metavar="NAME")
     options = parser.parse_args()
@@ -114,13 +85,9 @@ def main() -> None:
         parser.error(
             f"{options.folder} holds runs of another seed than {options.seed}; use one folder per seed"
         )
-    is_snips = options.job == "snips"
-    for name in (list(SNIPS) if is_snips else SCALING) if options.only is None else options.only:
+    for name in SCALING if options.only is None else options.only:
         if not (options.folder / name / "result.json").exists():
-            recipe = (
-                build_snips_recipe(name, options) if is_snips else build_scaling_recipe(name, options.seed)
-            )
-            sf.run(recipe, folder=options.folder / name, in_process=True)
+            sf.run(build_scaling_recipe(name, options.seed), folder=options.folder / name, in_process=True)
     rows = read_runs(options.folder)
     print(frontier_table(figures(rows, "fedavg")))
     for row in rows:
@@ -129,10 +96,7 @@ def main() -> None:
             f"{row['point']}: {update:,.0f} B per update; Flower messages {row['wire_mean'] / 1000:,.0f} kB per agent, "
             f"at most {row['wire_max'] / 1000:,.0f}"
         )
-    if is_snips:
-        plot_frontier(figures(rows, "fedavg"), options.folder / "accuracy_by_bytes.png")
-    else:
-        save(lambda: draw_scaling(rows), options.folder / "bytes_by_agents.png")
+    save(lambda: draw_scaling(rows), options.folder / "bytes_by_agents.png")
 
 
 if __name__ == "__main__":

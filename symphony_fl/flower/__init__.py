@@ -1,11 +1,13 @@
 """Gossip for an existing Flower app: `GossipStrategy` on the server and `gossip_mod` on the clients. Imports no torch.
 
-strategy.py          the strategy; settings.py: its exchange settings
-relay.py             delivery, recovery and model fetches; mailbox.py: updates that await a node
+strategy.py          the strategy; settings.py: its exchange settings; defaults.py: their choice
+gossip_grid.py       the grid that swaps models for updates
+relay.py             delivery and recovery; mailbox.py: updates that await a node; snapshot.py: the server's model
 mod.py               the client mod; peer.py: a client's model and exchange state
 arrays.py            an ArrayRecord as weights and buffers
 protocol.py          the messages; errors.py: the exception
 traffic.py           byte counters and the logger protocol; mlflow_logger.py: MLflow logging
+baseline.py          the same logging for Flower's own strategies
 """
 
 from symphony_fl.flower.errors import GossipError

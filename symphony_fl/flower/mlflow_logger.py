@@ -18,17 +18,22 @@ import secrets
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
+from importlib.util import find_spec
 from logging import getLogger
+from typing import TypeVar
 
 from flwr.app import MetricRecord
+from flwr.serverapp.strategy import Strategy
 
+from symphony_fl.flower.baseline import watch_strategy
 from symphony_fl.flower.errors import GossipError
 from symphony_fl.flower.traffic import Stage, Traffic
 from symphony_fl.storage import folders
 from symphony_fl.tracking.delivery import SpoolDelivery
-from symphony_fl.tracking.spool import PARENT, Spool
+from symphony_fl.tracking.spool import EXPERIMENT, PARENT, Spool, format_param
 
 _log = getLogger("flwr")
+StrategyT = TypeVar("StrategyT", bound=Strategy)
 
 ACCURACY = re.compile(r"(?<![a-z])acc(uracy)?(?![a-z])", re.IGNORECASE)
 MAX_NAME = 250  # MLflow's limit
@@ -36,7 +41,7 @@ MAX_METRICS = 1000  # per round and stage, because clients choose the metrics
 
 
 class MlflowLogger:
-    """Log each call of `GossipStrategy.start` as one MLflow run.
+    """Log each call of a strategy's ``start`` as one MLflow run.
 
     A tracking failure is reported and does not stop training. ``symphony replay`` delivers the missed
     records.
@@ -68,15 +73,18 @@ class MlflowLogger:
         }
         if not re.fullmatch(r"-?[0-9]+", str(self._parameters.get("seed", 0))):
             raise GossipError(f"parameters['seed']={self._parameters['seed']!r}: must be an integer")
+        if find_spec("mlflow") is None:
+            raise GossipError("MlflowLogger needs MLflow; run: pip install 'mlflow>=3.10,<4'")
         self.run_name = run_name
         self._uri, self._experiment, self._accuracy_key = tracking_uri, experiment, accuracy_key
 
+    def watch(self, strategy: StrategyT) -> StrategyT:
+        """Log the metrics and bytes of one of Flower's own strategies, as a baseline, and return the strategy."""
+        watch_strategy(strategy, self)
+        return strategy
+
     def start(self, parameters: dict[str, object]) -> None:
         """Create the run, with its spool in the directory ``self.folder``."""
-        # The recipe schema is slow to import, and clients import this module for every message.
-        from symphony_fl.config.options import EXPERIMENT
-        from symphony_fl.tracking.tracker import format_param
-
         uri = self._uri or os.environ.get("MLFLOW_TRACKING_URI") or folders.default_tracking_uri()
         experiment = self._experiment or os.environ.get("MLFLOW_EXPERIMENT_NAME") or EXPERIMENT
         settings = {"seed": 0} | parameters | self._parameters
@@ -86,7 +94,7 @@ class MlflowLogger:
             "kind": "run",
             "recipe": self.run_name,
             "recipe.digest": hashlib.sha256(repr(sorted(params.items())).encode()).hexdigest(),
-            "strategy": "gossip",
+            "strategy": params.get("strategy", "gossip"),
             "runtime": "flower",
             "seed": params["seed"],
         }

@@ -83,11 +83,17 @@ def _build_content(peer: Peer, received: RecordDict) -> RecordDict:
 
 
 def _extract_update(peer: Peer, content: RecordDict) -> Packet:
-    """Remove the trained model from a reply and return its update."""
-    if len(content.array_records) != 1 or len(content.metric_records) != 1:
-        raise GossipError("the train reply must contain exactly one ArrayRecord and one MetricRecord")
-    ((name, arrays),) = content.array_records.items()
-    (metrics,) = content.metric_records.values()
+    """Remove the trained model from a reply and return its update. Other records stay."""
+    key, names = peer.settings.arrayrecord_key, list(content.array_records)
+    if key not in names and len(names) != 1:
+        raise GossipError(
+            f"the train reply must contain one ArrayRecord, or one named {key!r}; it has {names}"
+        )
+    name = key if key in names else names[0]
+    arrays = content.array_records[name]
+    metrics = {
+        metric: value for record in content.metric_records.values() for metric, value in record.items()
+    }
 
     def read_metric(key: str) -> float:
         value = metrics.get(key)

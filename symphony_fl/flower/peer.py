@@ -34,9 +34,11 @@ from symphony_fl.flower.protocol import (
     Delivery,
     Inputs,
     Packet,
+    Reports,
     Request,
     Setup,
     decode_record,
+    decode_reports,
     encode_record,
 )
 from symphony_fl.flower.settings import GossipSettings
@@ -53,7 +55,7 @@ class PeerState(NamedTuple):
     merged: int  # the last round whose deliveries are in the model
     buffers: bytes
     pending: tuple[int, Packet] | None = None  # the round and packet that await confirmation
-    reports: tuple[tuple[int, float, float], ...] = ()  # round, shared metric, examples
+    reports: Reports = ()
 
 
 class Peer:
@@ -82,7 +84,13 @@ class Peer:
             model = ModelFormat(request.setup.arrays).read_record(content.array_records[key])
             retained = arrays if state is not None and state.setup == request.setup else {}  # the residual
             state = PeerState(
-                request.setup, request.epoch, generate_private_key(), request.after, model.buffers
+                request.setup,
+                request.epoch,
+                generate_private_key(),
+                request.after,
+                model.buffers,
+                None,
+                decode_reports(content),
             )
             arrays = retained | {"weights": model.weights}
         if (
@@ -158,6 +166,16 @@ class Peer:
             self._weights, self._rule_arrays = trained.weights, rule.state
         self.state = self.state._replace(pending=(round, packet))
         return packet
+
+    def preview_update(self, packet: Packet, round: int) -> Model:
+        """Return the model that one update alone would lead to. Raises Refusal and GossipError."""
+        update, buffers = self._open_packet(self._session, packet, round, set())
+        weights = self._weights.copy()
+        if self.settings.rule == "average":
+            weights[update.indices] = update.values
+        else:
+            weights[update.indices] += np.float32(self.settings.step_size or 1.0) * update.values
+        return Model(weights, buffers)
 
     def sum_packets(self, inputs: Inputs) -> Packet | None:
         """Return the example-weighted mean of the valid packets of the pending round, if there are any."""

@@ -17,6 +17,8 @@ VERSION = 1
 MAX_EXAMPLES = 1e18
 
 T = TypeVar("T")
+Reports = tuple[tuple[int, float, float], ...]
+"""The round, shared metric and examples of each recent update."""
 
 
 class Packet(NamedTuple):
@@ -90,6 +92,17 @@ def encode_record(value: tuple[Any, ...]) -> ArrayRecord:
     """Serialize a message. Flower transfers arrays in chunks, unlike config values."""
     data = bytes([VERSION]) + msgpack.packb(value)
     return ArrayRecord({"data": Array(dtype="uint8", shape=(len(data),), stype="opaque", data=data)})
+
+
+def encode_reports(reports: Reports) -> ArrayRecord:
+    """Serialize the shared metric's window for a bootstrap. It is a separate array, which older clients ignore."""
+    return ArrayRecord({"reports": encode_record(reports)["data"]} if reports else {})
+
+
+def decode_reports(records: RecordDict) -> Reports:
+    """Return the reports that came with a bootstrap, if any."""
+    array = records.array_records[KEY].get("reports")
+    return () if array is None else decode_record(RecordDict({KEY: ArrayRecord({"data": array})}), Reports)
 
 
 def decode_record(records: RecordDict, kind: type[T], max_bytes: int | None = None) -> T:

@@ -1,18 +1,17 @@
-"""The server's side of gossip: relay updates, bootstrap clients, and fetch a model on request.
+"""The server's side of gossip: route and weight updates, and bootstrap clients from a snapshot.
 
-The server merges nothing. For recovery it keeps a snapshot, which is the initial or the last fetched model, and a
-mailbox of the updates since then. A new or restarted client receives both.
+A new or restarted client receives the snapshot. So does one whose pending updates are larger than a model.
 """
 
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from logging import getLogger
 from typing import Any, NamedTuple
 
-from flwr.app import ArrayRecord, Message, MessageType, RecordDict
+from flwr.app import ArrayRecord, Message, MessageType, Metadata, RecordDict
 from flwr.serverapp import Grid
 
 from symphony_fl.exchange.aggregation.tree import Tree, reduce_tree
@@ -30,13 +29,16 @@ from symphony_fl.flower.protocol import (
     Setup,
     decode_record,
     encode_record,
+    encode_reports,
 )
 from symphony_fl.flower.settings import GossipSettings
+from symphony_fl.flower.snapshot import Snapshot
 from symphony_fl.flower.traffic import Traffic
+from symphony_fl.refusals import Refusal
 
 logger = getLogger("flwr")
 
-# A mailbox is replaced by a fresh model once it exceeds both bounds.
+# Where a model would skip the topology's delays, it replaces a mailbox only beyond both bounds.
 BACKLOG_MODELS, BACKLOG_ROUNDS = 4, 4
 MISSING_MOD = "create the client with ClientApp(mods=[gossip_mod()])"
 
@@ -60,7 +62,13 @@ class _Sum(NamedTuple):
 
 
 class Relay:
-    """Mailboxes and traffic of one run."""
+    """Mailboxes and traffic of one run.
+
+    Attributes
+    ----------
+    round : the last round whose updates were posted.
+    templates : by action, the metadata of the app's messages, whose type, group and lifetime the relay's copy.
+    """
 
     def __init__(
         self,
@@ -80,19 +88,27 @@ class Relay:
         self._setup = Setup(secrets.token_bytes(16), settings.model_dump_json(), model_format.specs)
         session = settings.build_session(self._setup.run, model_format.layout)
         self._max_reply = max(session.max_bytes + 2 * model_format.buffer_bytes, model_format.nbytes) + 8192
-        model_format.read_record(initial)
-        self._snapshot, self._snapshot_mailbox = initial, Mailbox()
+        self._snapshot = Snapshot(self._setup, initial)
+        self._snapshot_bytes = self._snapshot.record.count_bytes() + len(
+            encode_record(self._setup)["data"].data
+        )
+        self.templates: dict[str, Metadata] = {}
+        self._has_delays = settings.rule == "average"
+        self._superseded: set[int] = set()  # nodes that get a model although they have not lost theirs
         self._mailboxes: dict[int, Mailbox] = {}
         self._partitions: dict[int, int] = {}
         self._sent: dict[int, _Sent] = {}
         self._inputs: dict[int, Inputs] = {}  # of the relays that are being asked
-        self._round = 0  # the last one whose updates were posted
+        self._round = 0
+
+    @property
+    def round(self) -> int:
+        return self._round
 
     def address(self, contents: Mapping[int, RecordDict], action: str) -> list[Message]:
         """Build each node's message from the app's records and the node's mailbox."""
-        if action != "fetch" and contents.keys() - self._mailboxes.keys():
-            is_stale = self._settings.rule == "average" or self._snapshot_mailbox.nbytes > self._format.nbytes
-            if is_stale and self._mailboxes and self._snapshot_mailbox.merged < self._round:
+        if action != "fetch" and contents.keys() - self._mailboxes.keys() and self._mailboxes:
+            if self._snapshot.round < self._round:
                 self.fetch_model()
         self._sent = {}
         return [self._build_message(node, content, action) for node, content in contents.items()]
@@ -115,6 +131,7 @@ class Relay:
             elif reply.status == "lost":
                 logger.info("Node %d has lost its state; sending it the model", node)
                 self._mailboxes.pop(node, None)
+                self._superseded.discard(node)
                 lost[node] = content
             else:
                 mailbox.acknowledge(self._round)
@@ -138,20 +155,41 @@ class Relay:
             self._post_updates(round, packets)
         self._round = round
         self.has_updates |= bool(packets)
-        self._mailboxes = {node: box for node, box in self._mailboxes.items() if not self._is_overfull(box)}
+        self._supersede([node for node, box in self._mailboxes.items() if self._is_overfull(box)])
+
+    def replace_model(self, arrays: ArrayRecord) -> None:
+        """Make every client continue from these arrays."""
+        self._snapshot.replace(self._format.read_record(arrays), self._round)
+        self._supersede(list(self._mailboxes))
+
+    def preview_update(self, packet: Packet) -> ArrayRecord | None:
+        """Return the snapshot with one update of the next round applied; None if the update is invalid."""
+        try:
+            return self._format.build_record(self._snapshot.peer.preview_update(packet, self._round + 1))
+        except (Refusal, GossipError) as error:
+            logger.warning("Skipping an invalid update: %s", error)
+            return None
+
+    def _supersede(self, nodes: Sequence[int]) -> None:
+        self._superseded.update(nodes)
+        for node in nodes:
+            del self._mailboxes[node]
 
     def _post_result(self, round: int, packets: Mapping[int, Packet]) -> None:
         """Ask the nodes that replied to sum their updates, and post the result."""
         nodes = self._sort(weigh_packets(packets))
         if not nodes:
+            self._snapshot.merge(round, [])
             return
         updates = {index: _Sum(packets[node], (node,)) for index, node in enumerate(nodes)}
         tree = Tree(len(nodes), self._settings.fan_in, round)
         if (reduced := reduce_tree(tree, updates, partial(self._request_sums, nodes))) is None:
             logger.warning("No node summed the updates of round %d", round)
+            self._snapshot.merge(round, [])
             return
         packet, contributors = reduced[1]
-        for mailbox in (self._snapshot_mailbox, *self._mailboxes.values()):
+        self._snapshot.merge(round, [Delivery(round, round, 1.0, packet)])
+        for mailbox in self._mailboxes.values():
             mailbox.deliveries.append(Delivery(round, round, 1.0, packet))
         for node in self._mailboxes.keys() & contributors:
             self._mailboxes[node].deliveries.append(Delivery(round, round, 1.0, None))
@@ -187,11 +225,15 @@ class Relay:
             )
 
         if self._settings.rule == "epidemic":
-            for sender, weight in weigh_packets(packets).items():
+            weights = weigh_packets(packets)
+            for sender, weight in weights.items():
                 delays = compute_delays(topology, nodes, sender, round) if topology else {}
+                self._has_delays |= any(delays.values())
                 for node in self._mailboxes:
                     deliver(sender, node, weight, delays.get(node, 0))
-                self._snapshot_mailbox.deliveries.append(Delivery(round, round, weight, packets[sender]))
+            self._snapshot.merge(
+                round, [Delivery(round, round, weights[node], packets[node]) for node in weights]
+            )
         else:
             for index, node in enumerate(nodes):
                 row = topology.weights(index, round) if topology else {index: 1.0}
@@ -202,31 +244,26 @@ class Relay:
 
     @property
     def needs_snapshot(self) -> bool:
-        """Whether the updates since the last fetch exceed their bound."""
-        return self._is_overfull(self._snapshot_mailbox)
+        """Whether the snapshot is behind the clients, which happens only under ``average``."""
+        return self._snapshot.round < self._round
 
     def fetch_model(self) -> ArrayRecord | None:
-        """Return the merged model of the first client that replies, and make it the snapshot."""
-        for node in self._list_donors():
+        """Return the current model. Under ``average``, it is that of the first client that replies, or None."""
+        if self.needs_snapshot and not self._fetch_snapshot():
+            logger.warning("No node returned its model after round %d", self._round)
+            return None
+        return self._format.build_record(self._snapshot.peer.model)
+
+    def _fetch_snapshot(self) -> bool:
+        tracked = [node for node in self._sort(self._grid.get_node_ids()) if node in self._mailboxes]
+        for node in sorted(tracked, key=lambda node: -self._mailboxes[node].merged):
             for answer in self._exchange({node: RecordDict()}, "fetch", retry=False).values():
                 try:
-                    model = self._format.read_bytes(answer.reply.model)
+                    self._snapshot.replace(self._format.read_bytes(answer.reply.model), self._round)
+                    return True
                 except GossipError as error:
                     logger.warning("Skipping the model of node %d: %s", node, error)
-                    continue
-                self._snapshot = self._format.build_record(model, exact=True)
-                self._snapshot_mailbox = Mailbox(self._round, list(self._mailboxes[node].deliveries))
-                return self._format.build_record(model)
-        logger.warning("No node returned its model after round %d", self._round)
-        return None
-
-    def _list_donors(self) -> Iterator[int]:
-        """Yield the nodes that replied last, then those that can rebuild the model from the snapshot."""
-        nodes = self._sort(self._grid.get_node_ids())
-        tracked = [node for node in nodes if node in self._mailboxes]
-        yield from sorted(tracked, key=lambda node: -self._mailboxes[node].merged)
-        if self._settings.rule != "average":
-            yield from (node for node in nodes if node not in self._mailboxes)
+        return False
 
     def _exchange(self, contents: Mapping[int, RecordDict], action: str, *, retry: bool) -> dict[int, Answer]:
         replies = self._grid.send_and_receive(self.address(contents, action), timeout=self._timeout)
@@ -237,20 +274,26 @@ class Relay:
         records = RecordDict({name: record for name, record in content.items() if name != key})
         mailbox, setup = self._mailboxes.get(node), None
         if mailbox is None:
-            source, setup = self._snapshot_mailbox, self._setup
-            mailbox = Mailbox(source.merged, list(source.deliveries), secrets.token_bytes(8))
-            records[key] = self._snapshot
-            self.traffic.bootstrap += self._snapshot.count_bytes()
+            mailbox, setup = Mailbox(self._snapshot.round, [], secrets.token_bytes(8)), self._setup
+            records[key] = self._snapshot.record
+            if node in self._superseded:
+                self.traffic.received += self._snapshot.record.count_bytes()
+            else:
+                self.traffic.bootstrap += self._snapshot.record.count_bytes()
         due = [one for one in mailbox.deliveries if one.due <= self._round]
         request = Request(
             action, mailbox.epoch, mailbox.merged, self._round, due, setup, self._inputs.get(node)
         )
         records[KEY] = encode_record(request)
+        if setup is not None:
+            records.array_records[KEY].update(encode_reports(self._snapshot.peer.state.reports))
         self.traffic.received += records[KEY].count_bytes()
         self._sent[node] = _Sent(content, action, mailbox)
         # Flower calls mods only for registered handlers, and every app that has a model to fetch trains.
-        message_type = MessageType.EVALUATE if action == "evaluate" else MessageType.TRAIN
-        return Message(records, dst_node_id=node, message_type=message_type)
+        category = MessageType.EVALUATE if action == "evaluate" else MessageType.TRAIN
+        if (template := self.templates.get(category)) is None:
+            return Message(records, node, category)
+        return Message(records, node, template.message_type, ttl=template.ttl, group_id=template.group_id)
 
     def _read_reply(self, message: Message, action: str) -> Reply | None:
         node = message.metadata.src_node_id
@@ -278,6 +321,8 @@ class Relay:
         return reply
 
     def _is_overfull(self, mailbox: Mailbox) -> bool:
+        if not self._has_delays:
+            return mailbox.nbytes > self._snapshot_bytes
         is_old = self._round - mailbox.merged > BACKLOG_ROUNDS
         return is_old and mailbox.nbytes > BACKLOG_MODELS * self._format.nbytes
 

@@ -1,9 +1,12 @@
-"""A Flower strategy that relays signed, compressed updates between clients instead of aggregating models."""
+"""A Flower strategy that relays signed, compressed updates between clients instead of sending them models."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from functools import cache
+import inspect
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from functools import cache, wraps
 from logging import getLogger
 from typing import Any, Literal
 
@@ -13,17 +16,52 @@ from flwr.serverapp.strategy import FedAvg, Result, Strategy
 
 from symphony_fl.exchange.topology import TOPOLOGIES, Topology, TopologyError, build_topology
 from symphony_fl.flower.arrays import ModelFormat, describe_arrays
+from symphony_fl.flower.defaults import choose_exchange
 from symphony_fl.flower.errors import GossipError
-from symphony_fl.flower.relay import Answer, Relay
+from symphony_fl.flower.gossip_grid import GossipGrid
+from symphony_fl.flower.relay import Relay
 from symphony_fl.flower.settings import GossipSettings
 from symphony_fl.flower.traffic import RoundLogger, Stage, Traffic
 
 FAN_IN = 8
+_HOOKS = ("start", "configure_train", "aggregate_train", "configure_evaluate")
 _log = getLogger("flwr")
 
+EvaluateFn = Callable[[int, ArrayRecord], MetricRecord | None]
 
-class GossipStrategy(Strategy):
+
+def _run_with_gossip(start: Callable[..., Any]) -> Callable[..., Any]:
+    """Wrap a ``start`` method so that its loop, Flower's or a subclass's own, gets a `GossipGrid`."""
+    signature = inspect.signature(start)
+
+    @wraps(start)
+    def run(self: GossipStrategy, *args: Any, **kwargs: Any) -> Any:
+        call = signature.bind(self, *args, **kwargs)
+        call.apply_defaults()
+        values = call.arguments
+        if self._gossip is not None or not {"grid", "initial_arrays", "num_rounds"} <= values.keys():
+            return start(self, *args, **kwargs)  # an outer or an inner `start` opens the run
+        evaluate_fn = values.get("evaluate_fn")
+        terms = values["grid"], values["initial_arrays"], values["num_rounds"], values.get("timeout", 3600)
+        with self._open_run(*terms, evaluates=evaluate_fn is not None) as gossip:
+            values["grid"] = gossip
+            if evaluate_fn is not None:
+                values["evaluate_fn"] = self._wrap_evaluation(evaluate_fn)
+            result = start(*call.args, **call.kwargs)
+            if gossip.is_stale and isinstance(result, Result):  # the loop ended early
+                result.arrays = self._fetch_final_model()
+        return result
+
+    run.opens_gossip = True  # type: ignore[attr-defined]
+    return run
+
+
+class GossipStrategy(FedAvg):
     """A replacement for ``FedAvg``, for clients that use `gossip_mod`.
+
+    By default, the rule and the compression follow from the rounds, the clients and their sampling. Any of
+    ``selection``, ``density``, ``codec``, ``step_size`` and ``residual_decay`` turns that choice off, and the others
+    then have the defaults below.
 
     Parameters
     ----------
@@ -40,32 +78,43 @@ class GossipStrategy(Strategy):
     shared_metric : a train metric. Clients find its network average in ``config["shared-<name>"]``.
     window : rounds of that average.
     seed : seed of random topologies and selections.
+    fetch_every : rounds between the models that ``aggregate_train`` returns and ``evaluate_fn`` gets. The default is
+        1, except under ``average``, where a model costs a download and is fetched only if the server's code uses it.
+    proximal_mu : sent to the clients as ``config["proximal-mu"]``, as ``FedProx`` does.
     logger : a destination for metrics and traffic, such as `MlflowLogger`.
     **fedavg_arguments : any argument of ``FedAvg``, such as ``fraction_train``.
 
     Attributes
     ----------
+    settings : the exchange of the current or last run.
     traffic : bytes of the current or last run.
     """
 
-    _relay: Relay  # set by `start`
+    _gossip: GossipGrid | None = None  # during `start`
+
+    def __init_subclass__(cls, **kwargs: Any) -> None:
+        super().__init_subclass__(**kwargs)
+        if "start" in vars(cls) or not hasattr(cls.start, "opens_gossip"):
+            cls.start = _run_with_gossip(cls.start)  # type: ignore[method-assign]
 
     def __init__(
         self,
         topology: str | Callable[[int], Topology] = "full",
         *,
-        rule: Literal["epidemic", "tree", "average"] = "epidemic",
+        rule: Literal["epidemic", "tree", "average"] | None = None,
         selection: str | None = None,
         density: float | None = None,
         codec: str | None = None,
         step_size: float | None = None,
         fan_in: int = FAN_IN,
-        residual_decay: float = 0.0,
+        residual_decay: float | None = None,
         buffers: str | Sequence[str] = (),
         shared_metric: str | None = None,
         window: int = 5,
         seed: int = 0,
         logger: RoundLogger | None = None,
+        fetch_every: int | None = None,
+        proximal_mu: float | None = None,
         **fedavg_arguments: Any,
     ) -> None:
         names = [name for name in TOPOLOGIES if name != "edges"]
@@ -75,28 +124,34 @@ class GossipStrategy(Strategy):
             raise GossipError("rule='tree' builds its own tree each round; remove the topology")
         if rule != "tree" and fan_in != FAN_IN:
             raise GossipError("fan_in has no effect unless rule='tree'")
-        self._fedavg = FedAvg(**fedavg_arguments)  # samples the nodes
+        if fetch_every is not None and (type(fetch_every) is not int or fetch_every < 1):
+            raise GossipError(f"fetch_every={fetch_every!r}: must be a whole number of rounds, at least 1")
+        if proximal_mu is not None and not 0 <= proximal_mu < float("inf"):
+            raise GossipError(f"proximal_mu={proximal_mu!r}: must be at least 0 and finite")
+        super().__init__(**fedavg_arguments)
         self._requested = self.settings = GossipSettings(
-            rule=rule,
+            rule=rule or "epidemic",
             selection=selection,
             density=density,
             codec=codec,
             step_size=step_size,
             fan_in=fan_in,
-            residual_decay=residual_decay,
+            residual_decay=residual_decay or 0.0,
             shared_metric=shared_metric,
             window=window,
             seed=seed,
-            weighted_by_key=self._fedavg.weighted_by_key,
-            arrayrecord_key=self._fedavg.arrayrecord_key,
-            configrecord_key=self._fedavg.configrecord_key,
+            weighted_by_key=self.weighted_by_key,
+            arrayrecord_key=self.arrayrecord_key,
+            configrecord_key=self.configrecord_key,
         )
         self.topology = topology
         self.traffic = Traffic()
         self._buffers = [buffers] if isinstance(buffers, str) else list(buffers)
         self._logger = logger
-        self._fetches_every_round = False
-        self._stale_round: int | None = None
+        self.fetch_every, self.proximal_mu = fetch_every, proximal_mu
+        arguments = {"rule": rule, "selection": selection, "density": density, "codec": codec}
+        steps = {"step_size": step_size, "residual_decay": residual_decay}
+        self._given = {name for name, value in (arguments | steps).items() if value is not None}
 
     def start(
         self,
@@ -106,109 +161,132 @@ class GossipStrategy(Strategy):
         timeout: float = 3600,
         train_config: ConfigRecord | None = None,
         evaluate_config: ConfigRecord | None = None,
-        evaluate_fn: Callable[[int, ArrayRecord], MetricRecord | None] | None = None,
+        evaluate_fn: EvaluateFn | None = None,
+        should_stop: Callable[..., bool] | None = None,
     ) -> Result:
-        """Run the strategy. ``result.arrays`` and the arrays of ``evaluate_fn`` are fetched from one client."""
-        model_format = ModelFormat(describe_arrays(initial_arrays, self._buffers))
-        self.settings = self._requested.resolve_defaults(model_format.layout.size)
-        self._relay = Relay(
-            grid,
-            self.settings,
-            model_format,
-            initial_arrays,
-            cache(self._build_topology),
-            num_rounds,
-            timeout,
+        """Run the strategy as ``FedAvg.start`` does. ``should_stop`` needs Flower 1.43 or later."""
+        options = {} if should_stop is None else {"should_stop": should_stop}
+        if options and "should_stop" not in inspect.signature(Strategy.start).parameters:
+            raise GossipError("should_stop: needs Flower 1.43 or later; upgrade flwr or remove the argument")
+        return super().start(
+            grid, initial_arrays, num_rounds, timeout, train_config, evaluate_config, evaluate_fn, **options
         )
-        self.traffic = self._relay.traffic
-        self._fetches_every_round, self._stale_round = evaluate_fn is not None, None
 
-        def evaluate(server_round: int, arrays: ArrayRecord) -> MetricRecord | None:
-            if evaluate_fn is None or server_round == self._stale_round:
-                return None
-            return self._record(server_round, "server", evaluate_fn(server_round, arrays))
-
-        if self._logger is not None:
-            self._logger.start(
-                {**self._describe(), "num_rounds": num_rounds, "parameters": model_format.layout.size}
-            )
-        result = None
-        try:
-            result = super().start(
-                grid,
-                initial_arrays,
-                num_rounds,
-                timeout,
-                train_config,
-                evaluate_config,
-                evaluate if evaluate_fn else None,
-            )
-        finally:
-            if self._logger is not None:
-                self._logger.finish(failed=result is None)
-        _log.info("Bytes over all nodes: %s", self.traffic)
-        return result
+    start = _run_with_gossip(start)
 
     def summary(self) -> None:
         """Log the settings."""
         _log.info(
             "\t├──> Gossip: %s", ", ".join(f"{name}={value}" for name, value in self._describe().items())
         )
-        self._fedavg.summary()
+        super().summary()
 
     def configure_train(
         self, server_round: int, arrays: ArrayRecord, config: ConfigRecord, grid: Grid
     ) -> Iterable[Message]:
-        """Sample nodes as FedAvg does, and send them their pending updates instead of ``arrays``."""
-        return self._address(self._fedavg.configure_train(server_round, ArrayRecord(), config, grid), "train")
+        """Sample nodes as FedAvg does. The grid of `start` replaces ``arrays`` by each node's pending updates."""
+        self._get_grid()
+        if self.proximal_mu is not None:
+            config["proximal-mu"] = self.proximal_mu
+        return super().configure_train(server_round, arrays, config, grid)
 
     def aggregate_train(
         self, server_round: int, replies: Iterable[Message]
     ) -> tuple[ArrayRecord | None, MetricRecord | None]:
-        """Post the updates and aggregate the metrics. Return arrays only in rounds that fetch a model."""
-        relay, arrays = self._relay, None
-        answers = relay.collect(replies)
-        relay.post(
-            server_round, {node: one.reply.packet for node, one in answers.items() if one.reply.packet}
-        )
-        is_last = server_round == relay.num_rounds
-        if relay.has_updates and (is_last or self._fetches_every_round or relay.needs_snapshot):
-            arrays = relay.fetch_model()
-            if arrays is None and is_last:
-                raise GossipError(
-                    "no node returned the final model; keep a node connected until the run ends"
-                )
-            self._stale_round = server_round if arrays is None else None
-        return arrays, self._aggregate_metrics(server_round, "train", answers)
-
-    def configure_evaluate(
-        self, server_round: int, arrays: ArrayRecord, config: ConfigRecord, grid: Grid
-    ) -> Iterable[Message]:
-        """Sample nodes as FedAvg does. Each evaluates its own model after merging this round's updates."""
-        return self._address(
-            self._fedavg.configure_evaluate(server_round, ArrayRecord(), config, grid), "evaluate"
-        )
+        """Post the updates of these replies and aggregate their metrics. Return arrays as ``fetch_every`` says."""
+        gossip, arrays = self._get_grid(), None
+        valid = [reply for reply in replies if not reply.has_error()]
+        if not gossip.post(valid):  # a subclass changed their models or weights
+            arrays, metrics = super().aggregate_train(server_round, valid)
+            return arrays, self._record(server_round, "train", metrics)
+        if gossip.is_stale and server_round == gossip.relay.num_rounds:
+            arrays = self._fetch_final_model()
+        elif gossip.is_stale and server_round % self._interval == 0:
+            arrays = gossip.fetch_model()
+        return arrays, self._aggregate_metrics(server_round, "train", valid)
 
     def aggregate_evaluate(self, server_round: int, replies: Iterable[Message]) -> MetricRecord | None:
-        """Aggregate the evaluation metrics."""
-        return self._aggregate_metrics(server_round, "evaluate", self._relay.collect(replies))
+        """Aggregate the evaluation metrics. Each node has evaluated its own model after this round's updates."""
+        valid = [reply for reply in replies if not reply.has_error()]
+        return self._aggregate_metrics(server_round, "evaluate", valid)
 
-    def _address(self, messages: Iterable[Message], action: str) -> list[Message]:
-        if not hasattr(self, "_relay"):
-            raise GossipError("call GossipStrategy.start(); strategies that wrap it would need whole models")
-        return self._relay.address(
-            {message.metadata.dst_node_id: message.content for message in messages}, action
+    @contextmanager
+    def _open_run(
+        self, grid: Grid, initial: ArrayRecord, rounds: int, timeout: float, *, evaluates: bool
+    ) -> Iterator[GossipGrid]:
+        model_format = ModelFormat(describe_arrays(initial, self._buffers))
+        size = model_format.layout.size
+        self.settings = self._choose_settings(grid, size, rounds)
+        relay = Relay(
+            grid, self.settings, model_format, initial, cache(self._build_topology), rounds, timeout
         )
+        hooks = {name for name in _HOOKS if getattr(type(self), name) is not getattr(GossipStrategy, name)}
+        is_wanted = self.settings.rule != "average" or evaluates or hooks
+        self._interval = self.fetch_every or (1 if is_wanted else max(rounds, 1))
+        self.traffic = relay.traffic
+        if self._logger is not None:
+            self._logger.start({**self._describe(), "num_rounds": rounds, "parameters": size})
+        self._gossip = GossipGrid(
+            grid, relay, self.settings, initial, shows_models=bool(hooks & {"start", "aggregate_train"})
+        )
+        failed = True
+        try:
+            yield self._gossip
+            failed = False
+        finally:
+            self._gossip = None
+            if self._logger is not None:
+                self._logger.finish(failed=failed)
+        _log.info("Bytes over all nodes: %s", self.traffic)
+
+    def _choose_settings(self, grid: Grid, size: int, rounds: int) -> GossipSettings:
+        self._requested.resolve_defaults(size)  # rejects bad arguments before any wait
+        required = max(self.min_available_nodes, self.min_train_nodes, 1)
+        while (nodes := len(list(grid.get_node_ids()))) < required:
+            _log.info("Waiting for nodes to connect: %d connected (minimum required: %d).", nodes, required)
+            time.sleep(1)
+        sampled = max(int(nodes * self.fraction_train), self.min_train_nodes, 1)
+        given = self._given | ({"topology"} if self.topology != "full" else set())
+        choice = choose_exchange(
+            self._requested, given, size=size, rounds=rounds, nodes=nodes, sampled=sampled
+        )
+        settings = self._requested.model_copy(update=choice).resolve_defaults(size)
+        _log.info(
+            "Gossip for %d rounds with %d of %d nodes: rule=%r, density=%g, codec=%r",
+            *(rounds, sampled, nodes, settings.rule, settings.density, settings.codec),
+        )
+        return settings
+
+    def _get_grid(self) -> GossipGrid:
+        if self._gossip is None:
+            raise GossipError(
+                "run GossipStrategy through its start(). An overriding start() must name its parameters grid, "
+                "initial_arrays and num_rounds, or call super().start(). Strategies that wrap it are unsupported"
+            )
+        return self._gossip
+
+    def _fetch_final_model(self) -> ArrayRecord:
+        if (arrays := self._get_grid().fetch_model()) is None:
+            raise GossipError("no node returned the final model; keep a node connected until the run ends")
+        return arrays
+
+    def _wrap_evaluation(self, evaluate_fn: EvaluateFn) -> EvaluateFn:
+        def evaluate(server_round: int, arrays: ArrayRecord) -> MetricRecord | None:
+            if self._get_grid().is_stale:
+                return None
+            return self._record(server_round, "server", evaluate_fn(server_round, arrays))
+
+        return evaluate
 
     def _aggregate_metrics(
-        self, server_round: int, stage: Stage, answers: Mapping[int, Answer]
+        self, server_round: int, stage: Stage, replies: Sequence[Message]
     ) -> MetricRecord | None:
-        if not answers:
+        if not replies:
             return None
-        _log.info("aggregate_%s: Received %d results", stage, len(answers))
+        _log.info("aggregate_%s: Received %d results", stage, len(replies))
         key, total, names = self.settings.weighted_by_key, 0.0, set()
-        for node, answer in answers.items():
-            records = list(answer.content.metric_records.values())
+        for reply in replies:
+            node, records = reply.metadata.src_node_id, list(reply.content.metric_records.values())
             if len(records) != 1 or not isinstance(weight := records[0].get(key), int | float):
                 raise GossipError(
                     f"node {node}: the {stage} reply needs one MetricRecord with the number {key!r}"
@@ -219,10 +297,8 @@ class GossipStrategy(Strategy):
             raise GossipError(f"all {stage} replies must report the same metrics; got {sorted(names)[:2]}")
         if not total:
             return None
-        aggregate = (
-            self._fedavg.train_metrics_aggr_fn if stage == "train" else self._fedavg.evaluate_metrics_aggr_fn
-        )
-        return self._record(server_round, stage, aggregate([one.content for one in answers.values()], key))
+        aggregate = self.train_metrics_aggr_fn if stage == "train" else self.evaluate_metrics_aggr_fn
+        return self._record(server_round, stage, aggregate([one.content for one in replies], key))
 
     def _record(self, server_round: int, stage: Stage, metrics: MetricRecord | None) -> MetricRecord | None:
         if self._logger is not None and metrics is not None:

@@ -16,9 +16,9 @@ class Traffic:
 
     Attributes
     ----------
-    sent, received : updates and control data, from and to the clients.
+    sent, received : updates and control data, from and to the clients; also a model that replaces larger updates.
     bootstrap : models sent to new or restarted clients.
-    fetched : models that the server requested.
+    fetched : models that the server requested, under ``average``.
     nodes : the number of nodes that have replied.
     """
 

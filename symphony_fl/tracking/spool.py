@@ -7,6 +7,7 @@ twice, so every delivery must be idempotent (`tracker.py`).
 
 from __future__ import annotations
 
+import hashlib
 import json
 import os
 from collections.abc import Iterable, Iterator
@@ -17,6 +18,8 @@ from symphony_fl.storage.folders import private_opener, write_atomically
 from symphony_fl.storage.versions import add_version, check_file_version, check_version
 
 ENTRIES, STATE = "tracking.jsonl", "tracking.json"
+EXPERIMENT = "symphony-fl"  # the default, as in `config.options`, which the light distribution lacks
+MAX_PARAM = 500  # characters every MLflow store accepts
 PARENT = "parent"  # the parent run's name in records; agents' runs use their numbers
 KILLED = "KILLED"  # MLflow's word for a run that was stopped from outside
 
@@ -169,3 +172,12 @@ class Spool:
             with self.path.open("r+b") as file:
                 file.truncate(len(whole))
         return len(lines), sum(map(len, lines[: self._delivered]))
+
+
+def format_param(value: object) -> str:
+    """Return a parameter's text. A truncated one ends with a hash, so that comparisons still distinguish runs."""
+    text = str(value)
+    if len(text) <= MAX_PARAM:
+        return text
+    suffix = f"... #{hashlib.sha256(text.encode()).hexdigest()[:16]}"
+    return text[: MAX_PARAM - len(suffix)] + suffix

@@ -96,7 +96,6 @@ files and status twice changes nothing.
 
 from __future__ import annotations
 
-import hashlib
 import json
 import logging
 import secrets
@@ -117,10 +116,11 @@ from symphony_fl.tracking.datasets import hash_task, list_datasets
 from symphony_fl.tracking.delivery import SpoolDelivery
 from symphony_fl.tracking.destination import resolve_destination
 from symphony_fl.tracking.spool import KILLED, PARENT, Spool, endings
+from symphony_fl.tracking.spool import MAX_PARAM as MAX_PARAM
+from symphony_fl.tracking.spool import format_param as format_param
 from symphony_fl.tracking.system import measure_system
 
 LOG = logging.getLogger("symphony_fl.tracking.tracker")
-MAX_PARAM = 500  # characters every MLflow store accepts
 MAX_TAG = 5000  # of a tag
 ROW_PARAMS = "tasks.rows."  # the prefix of the data's settings, which `tasks.rows` also holds as one text
 TRAINING_VIEW = "?workflowType=machine_learning"  # otherwise MLflow opens on its view for LLM apps
@@ -355,15 +355,6 @@ def ended_run(recipe: Recipe, folder: Path) -> Iterator[Tracker]:
         tracker = open_tracker(recipe, folder.name, folder)
         yield tracker
         tracker.finish("FINISHED")
-
-
-def format_param(value: object) -> str:
-    """Return a parameter's text. A truncated one ends with a hash, so that comparisons still distinguish runs."""
-    text = str(value)
-    if len(text) <= MAX_PARAM:
-        return text
-    suffix = f"... #{hashlib.sha256(text.encode()).hexdigest()[:16]}"
-    return text[: MAX_PARAM - len(suffix)] + suffix
 
 
 def run_tags(recipe: Recipe) -> dict[str, str]:

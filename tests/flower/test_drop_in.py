@@ -5,74 +5,13 @@ import random
 
 import numpy as np
 import pytest
-from flwr.app import Array, ArrayRecord, ConfigRecord, Message, MetricRecord, RecordDict
-from flwr.clientapp import ClientApp
+from flwr.app import ArrayRecord, ConfigRecord
 from flwr.serverapp.strategy import FedAvg
-from local_grid import LocalGrid
+from gossip_app import INITIAL, assert_close, create_grid, descend, draw_target, run, to_arrays, to_record
 
-from symphony_fl.flower import GossipError, GossipStrategy, gossip_mod
+from symphony_fl.flower import GossipError, GossipStrategy
 from symphony_fl.flower.arrays import describe_arrays
 from symphony_fl.flower.protocol import KEY, Reply, Request, decode_record, encode_record
-
-INITIAL = {
-    "weight": np.zeros((40, 50), np.float32),
-    "bias": np.zeros(3, np.float64),
-    "bn.running_var": np.ones(4, np.float32),
-    "bn.num_batches_tracked": np.array(0),
-}
-
-
-def to_record(arrays):
-    return ArrayRecord({name: Array(np.asarray(array)) for name, array in arrays.items()})
-
-
-def to_arrays(record):
-    return {name: array.numpy() for name, array in record.items()}
-
-
-def draw_target(partition):
-    return np.random.default_rng(0).normal(size=(40, 50)) + 0.1 * partition
-
-
-def descend(arrays, partition):
-    return arrays | {
-        "weight": arrays["weight"] + 0.05 * np.tanh(draw_target(partition) - arrays["weight"]),
-        "bias": 0.9 * arrays["bias"] + 0.01 * partition,
-        "bn.running_var": 0.1 * arrays["bn.running_var"] + 0.001 * partition,
-        "bn.num_batches_tracked": arrays["bn.num_batches_tracked"] + 2,
-    }
-
-
-def create_grid(nodes=4, step=descend, has_mod=True):
-    """Partition p has p + 1 examples. `grid.seen` maps (stage, round, partition) to the arrays and config."""
-    app = ClientApp(mods=[gossip_mod()] if has_mod else [])
-    grid = LocalGrid(app, nodes)
-    grid.seen = {}
-
-    def handle(message, context):
-        partition, stage = context.node_config["partition-id"], message.metadata.message_type
-        arrays, config = to_arrays(message.content["arrays"]), message.content["config"]
-        grid.seen[stage, config["server-round"], partition] = arrays, dict(config)
-        metrics = {"num-examples": partition + 1, "reward": 10.0 * config["server-round"] + partition}
-        content = RecordDict({"metrics": MetricRecord(metrics)})
-        if stage == "train":
-            content["arrays"] = to_record(step(arrays, partition))
-        return Message(content, reply_to=message)
-
-    app.train()(handle)
-    app.evaluate()(handle)
-    return grid
-
-
-def run(strategy, grid, rounds=5, initial=INITIAL, **arguments):
-    random.seed(0)
-    return strategy.start(grid, to_record(initial), rounds, **arguments)
-
-
-def assert_close(actual, expected):
-    assert list(actual) == list(expected)
-    for name in expected:
-        np.testing.assert_allclose(actual[name], expected[name], atol=1e-6, rtol=1e-6)
 
 
 @pytest.mark.parametrize("rule", ["epidemic", "average", "tree"])
@@ -207,22 +146,61 @@ def test_a_stale_snapshot_is_not_returned_as_the_result():
         run(GossipStrategy(rule="average"), grid, 2)
 
 
-def test_the_backlog_of_an_absent_node_is_bounded():
-    grid, strategy = create_grid(), GossipStrategy(density=1)
-    grid.get_node_ids = lambda: [1, 2, 3] if len(grid.seen) > 8 else [1, 2, 3, 4]
-    run(strategy, grid, 20)
-    assert set(strategy._relay._mailboxes) == {1, 2, 3}
-    assert strategy.traffic.fetched == 4 * strategy._relay._format.nbytes
+@pytest.mark.parametrize("topology", ["full", "ring"])
+def test_the_backlog_of_an_absent_node_is_bounded(topology):
+    grid, strategy, mailboxes = create_grid(5), GossipStrategy(topology, density=0.5), []
+    grid.get_node_ids = lambda: [1, 2, 3, 4] if len(grid.seen) > 10 else [1, 2, 3, 4, 5]
+    run(strategy, grid, 30, evaluate_fn=lambda *_: mailboxes.append(set(strategy._gossip.relay._mailboxes)))
+    assert mailboxes[2] == {1, 2, 3, 4, 5} and mailboxes[-1] == {1, 2, 3, 4}
 
 
-def test_evaluate_fn_sees_the_merged_model_and_its_bytes_are_separate():
-    grid, models, strategies = create_grid(), [], [GossipStrategy(), GossipStrategy()]
-    run(strategies[0], grid, evaluate_fn=lambda _, arrays: models.append(to_arrays(arrays)))
-    result = run(strategies[1], create_grid())
+@pytest.mark.parametrize("rule", ["epidemic", "tree"])
+def test_the_snapshot_equals_the_clients_models_without_a_fetch(rule):
+    grid, models, strategy = create_grid(), [], GossipStrategy(rule=rule)
+    result = run(strategy, grid, evaluate_fn=lambda _, arrays: models.append(to_arrays(arrays)))
     for number in range(1, 6):
-        assert_close(models[number], grid.seen["evaluate", number, 3][0])
+        assert np.array_equal(models[number]["weight"], grid.seen["evaluate", number, 3][0]["weight"])
     assert np.array_equal(models[-1]["weight"], result.arrays["weight"].numpy())
-    assert strategies[0].traffic.fetched == 5 * strategies[1].traffic.fetched > strategies[0].traffic.sent
+    assert strategy.traffic.fetched == 0
+
+
+@pytest.mark.parametrize(("rule", "fetches"), [("average", 3), ("epidemic", 0)])
+def test_fetch_every_sets_the_rounds_of_evaluate_fn(rule, fetches):
+    rounds, strategy = [], GossipStrategy(rule=rule, fetch_every=2)
+    run(strategy, create_grid(), evaluate_fn=lambda number, _: rounds.append(number))
+    assert rounds == [0, 2, 4, 5]
+    assert strategy.traffic.fetched == fetches * (4 * 2003 + 24)
+
+
+@pytest.mark.parametrize("arguments", [{}, {"density": 1, "codec": "int8"}])
+@pytest.mark.parametrize("rounds", [3, 10])
+def test_many_sampled_clients_cost_less_than_fedavg(arguments, rounds):
+    ours, theirs = create_grid(20), create_grid(20)
+    sampling = {"fraction_train": 0.25, "fraction_evaluate": 0.0}
+    actual = run(GossipStrategy(**sampling, **arguments), ours, rounds).arrays["weight"].numpy()
+    expected = run(FedAvg(**sampling), theirs, rounds).arrays["weight"].numpy()
+    assert ours.bytes < theirs.bytes
+    assert np.linalg.norm(actual - expected) < 0.1 * np.linalg.norm(expected)
+
+
+def test_explicit_arguments_keep_their_meaning():
+    for arguments, expected in (
+        ({}, ("tree", "dense", 1, "int4")),
+        ({"topology": "ring"}, ("epidemic", "dense", 1, "int4")),
+        ({"density": 0.1}, ("epidemic", "topk", 0.1, "sign")),
+        ({"step_size": 1.0}, ("epidemic", "topk", 0.05, "sign")),
+        ({"density": 1}, ("epidemic", "dense", 1, "float32")),
+    ):
+        run(strategy := GossipStrategy(**arguments), create_grid(12), 1)
+        settings = strategy.settings
+        assert (settings.rule, settings.selection, settings.density, settings.codec) == expected
+
+
+def test_a_late_client_gets_the_window_of_the_shared_metric():
+    grid = create_grid()
+    grid.get_node_ids = lambda: [1, 2, 3, 4] if ("evaluate", 2, 2) in grid.seen else [1, 2, 3]
+    run(GossipStrategy(shared_metric="reward"), grid, 3)
+    assert grid.seen["train", 3, 3][1]["shared-reward"] == grid.seen["train", 3, 0][1]["shared-reward"]
 
 
 def test_the_shared_metric_is_a_weighted_average_over_the_window():

@@ -11,10 +11,12 @@ import pytest
 from empty_store import empty_store
 from flwr.app import ArrayRecord, Message, MetricRecord, RecordDict
 from flwr.clientapp import ClientApp
+from flwr.serverapp.strategy import FedAvg
 from local_grid import LocalGrid
 
 from symphony_fl.cli.main import main
 from symphony_fl.flower import GossipError, GossipStrategy, MlflowLogger, Traffic, gossip_mod
+from symphony_fl.storage.folders import default_tracking_uri
 from symphony_fl.tracking.mlflow_runs import find_runs, metric_series
 from symphony_fl.tracking.mlflow_store import RETRIES, TIMEOUT
 from symphony_fl.tracking.replay import close_killed
@@ -150,3 +152,20 @@ def test_creating_a_logger_imports_neither_mlflow_nor_torch():
     code = "import sys, symphony_fl.flower as f; f.MlflowLogger('demo'); print(*sys.modules)"
     modules = subprocess.check_output([sys.executable, "-c", code], text=True).split()
     assert not {"mlflow", "torch", "symphony_fl.config.options"} & set(modules)
+
+
+def test_compare_shows_fedavg_beside_gossip(capsys):
+    strategy = MlflowLogger("plain").watch(FedAvg())
+    initial = ArrayRecord([np.zeros(8, np.float32)])
+    for _ in range(2):
+        result = strategy.start(LocalGrid(app, 2), initial, evaluate_fn=evaluate_centrally)
+    assert result.arrays["0"].numpy()[0] == 0.75
+    run_app(MlflowLogger("gossip"), evaluate_centrally)
+    plain, gossip = stored_rows(default_tracking_uri(), "symphony-fl")
+    assert (plain["strategy"], plain["accuracy_after"]) == ("fedavg", gossip["accuracy_after"])
+    size = initial.count_bytes()
+    assert (plain["bytes_sent_per_agent"], plain["bytes_received_per_agent"]) == (3 * size, 5 * size)
+    assert main(["compare", "--from-mlflow"]) == 0
+    assert "vs. plain" in capsys.readouterr().out
+    with pytest.raises(GossipError, match="logger="):
+        MlflowLogger("twice").watch(GossipStrategy())

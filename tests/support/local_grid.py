@@ -2,7 +2,11 @@
 
 from flwr.app import Context, Error, Message, RecordDict
 from flwr.common.serde import recorddict_from_proto, recorddict_to_proto
-from flwr.supercore.task_identity import TaskIdentity
+
+try:
+    from flwr.supercore.task_identity import TaskIdentity
+except ImportError:  # older releases of Flower need no identity
+    TaskIdentity = type("TaskIdentity", (), {})
 
 
 class LocalGrid:

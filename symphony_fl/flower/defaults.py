@@ -1,0 +1,36 @@
+"""The rule and compression that suit a run's rounds, clients and sampling. docs/flower.md has the measurements."""
+
+from __future__ import annotations
+
+from typing import Any, Literal
+
+from symphony_fl.flower.settings import SMALL_MODEL, GossipSettings
+
+TREE_MARGIN = 1.25  # the factor in bytes from which a tree is worth its further message exchange
+SPARSE_VISITS = (
+    20  # training rounds per client from which error feedback delivers a sparse update's remainder
+)
+COMPRESSION = ("selection", "density", "codec", "step_size", "residual_decay")
+
+
+def choose_exchange(
+    requested: GossipSettings, given: set[str], *, size: int, rounds: int, nodes: int, sampled: int
+) -> dict[str, Any]:
+    """Return values for the settings that the user left open. ``given`` names the arguments that were passed.
+
+    Any argument of the compression turns the choice off, so that the others keep their fixed defaults.
+    """
+    if given & set(COMPRESSION) or requested.rule == "average" or size <= SMALL_MODEL:
+        return {}
+    choice: dict[str, Any] = {}
+    if not given & {"rule", "topology"}:
+        choice["rule"] = _choose_rule(rounds, nodes, sampled)
+    if rounds * sampled / nodes < SPARSE_VISITS:
+        choice |= {"density": 1.0, "codec": "int4", "step_size": 1.0}
+    return choice
+
+
+def _choose_rule(rounds: int, nodes: int, sampled: int) -> Literal["epidemic", "tree"]:
+    """Compare the packets of a round: every update to every node, or all to a root and its result to every node."""
+    flooded, summed = sampled * nodes, 2 * sampled + 1 + nodes
+    return "tree" if flooded > TREE_MARGIN * summed else "epidemic"
