@@ -146,6 +146,8 @@ def _summarize_rows(recipe: Recipe, history: History) -> dict[str, Any]:
     if not np.isclose(solved_R.mean(), fmean(event.metrics["accuracy/mean"] for event in final)):
         return {}  # partial credit, or skills with unequal numbers of rows
     row_keys = {"source", "files", "split", "config", "test", "test_split"}
+    if not all(rows.test for rows in recipe.tasks.rows):
+        row_keys |= {"prompt", "template"}  # the hash of a prompt decides whether it is held out
     settings = recipe.tasks.model_dump_json(
         include=dict.fromkeys(("skills", "held_out", "held_out_seed", "sources", "tests"), True)
         | {"rows": {"__all__": row_keys}}

@@ -75,7 +75,13 @@ def detect_format(file: Path) -> str | None:
 
 
 def read_records(
-    file: Path, notes: list[str], *, split: str = "train", sheet: str = "", is_row: RowTest | None = None
+    file: Path,
+    notes: list[str],
+    *,
+    split: str = "train",
+    sheet: str = "",
+    is_row: RowTest | None = None,
+    keep_empty: bool = False,
 ) -> Records:
     """Yield a file's numbered rows, with a `RowError` in place of each unreadable one.
 
@@ -89,11 +95,11 @@ def read_records(
     try:
         check_size(file.stat().st_size, file)
         if kind == "XLSX":
-            yield from read_workbook(file, sheet, split, notes)
+            yield from read_workbook(file, sheet, split, notes, keep_empty)
         elif kind == "parquet":
             yield from _read_parquet(file)
         elif kind in ("CSV", "TSV"):
-            yield from read_delimited(file, "," if kind == "CSV" else "\t", notes)
+            yield from read_delimited(file, "," if kind == "CSV" else "\t", notes, keep_empty)
         else:
             yield from _read_json(file, kind == "JSONL", split, notes, is_row)
     except DataError:

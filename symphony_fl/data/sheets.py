@@ -26,7 +26,7 @@ _SAMPLE = 200  # rows that decide the delimiter and the header
 _DELIMITER_LINE = re.compile(r'"?sep=(.)"?\s*', re.IGNORECASE)
 
 
-def read_delimited(file: Path, delimiter: str, notes: list[str]) -> Records:
+def read_delimited(file: Path, delimiter: str, notes: list[str], keep_empty: bool = False) -> Records:
     """Read a CSV or TSV file. `delimiter` applies unless another one fits the file better."""
     csv.field_size_limit(max(csv.field_size_limit(), MAX_LINE))
     encoding = detect_encoding(file, notes)
@@ -43,7 +43,7 @@ def read_delimited(file: Path, delimiter: str, notes: list[str]) -> Records:
         except csv.Error:
             quoted = False
             notes.append(f"{file.name}: quotation marks do not enclose whole cells and were read as text")
-    yield from _name_cells(_split_lines(file, encoding, delimiter, quoted), file, notes)
+    yield from _name_cells(_split_lines(file, encoding, delimiter, quoted), file, notes, keep_empty)
 
 
 def _score_delimiter(lines: list[str], delimiter: str) -> tuple[int, int]:
@@ -87,7 +87,7 @@ def _split_lines(file: Path, encoding: str, delimiter: str, quoted: bool) -> Ite
                 yield RowError(problem, pending[0].rstrip("\n"))
 
 
-def read_workbook(file: Path, sheet: str, split: str, notes: list[str]) -> Records:
+def read_workbook(file: Path, sheet: str, split: str, notes: list[str], keep_empty: bool = False) -> Records:
     """Read the named sheet of a workbook, or else the one named like the split, or the only one with data."""
     import openpyxl
 
@@ -110,7 +110,7 @@ def read_workbook(file: Path, sheet: str, split: str, notes: list[str]) -> Recor
             if len(workbook.worksheets) > 1 and not sheet:
                 notes.append(f"{file.name}: read sheet {chosen[0].title!r}; `config` selects another")
             yield from _name_cells(
-                ([_format_cell(cell) for cell in row] for row in chosen[0].rows), file, notes
+                ([_format_cell(cell) for cell in row] for row in chosen[0].rows), file, notes, keep_empty
             )
 
 
@@ -133,14 +133,19 @@ def _clean_cell(cell: str) -> str:
     return cell.replace("\xa0", " ").replace("\0", "").strip()
 
 
-def _name_cells(rows: Iterable[_Cells], file: Path, notes: list[str]) -> Records:
+def _name_cells(rows: Iterable[_Cells], file: Path, notes: list[str], keep_empty: bool) -> Records:
     """Find the header and turn the rows below it into mappings."""
     stripped = (row if isinstance(row, RowError) else list(map(_clean_cell, row)) for row in rows)
-    filled = (
-        (row_number, row)
-        for row_number, row in enumerate(stripped, 1)
-        if isinstance(row, RowError) or any(row)
-    )
+    empty: deque[int] = deque()  # yielded before the next filled row, so that trailing ones are dropped
+
+    def read_filled() -> Iterator[tuple[int, _Cells]]:
+        for row_number, row in enumerate(stripped, 1):
+            if isinstance(row, RowError) or any(row):
+                yield row_number, row
+            elif row and keep_empty:
+                empty.append(row_number)
+
+    filled = read_filled()
     sample = list(islice(filled, _SAMPLE))
     readable = [(row_number, row) for row_number, row in sample if isinstance(row, list)]
     if not readable:
@@ -155,6 +160,9 @@ def _name_cells(rows: Iterable[_Cells], file: Path, notes: list[str]) -> Records
     unnamed = [name for name, cell in zip(names, header, strict=True) if not cell]
     width = len(names)
     for row_number, cells in chain((entry for entry in sample if entry[0] > start), filled):
+        while empty and empty[0] < row_number:
+            if (gap := empty.popleft()) > start:
+                yield gap, {name: "" for name in names if name not in unnamed}
         if isinstance(cells, RowError):
             yield row_number, cells
         elif cells == header:

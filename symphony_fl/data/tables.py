@@ -188,11 +188,17 @@ def read_table(
 
 
 def stream_table(
-    source: Any, notes: list[str], *, split: str = "train", config: str = "", is_row: RowTest | None = None
+    source: Any,
+    notes: list[str],
+    *,
+    split: str = "train",
+    config: str = "",
+    is_row: RowTest | None = None,
+    keep_empty: bool = False,
 ) -> Iterator[Part]:
     """Yield the parts of a source, whose rows are read on demand. See `read_table`.
 
-    Guesses about the files are appended to `notes`.
+    Guesses about the files are appended to `notes`. With `keep_empty`, a sheet's rows of empty cells are rows too.
     """
     if not isinstance(source, str | os.PathLike):
         yield Part(_read_dataset(source, "dataset", split, config))
@@ -202,7 +208,7 @@ def stream_table(
         raise DataError("no data source given; name a file, a folder or a hub dataset owner/name")
 
     def open_file(file: Path, sheet: str, relative: str = "") -> Part:
-        records = read_records(file, notes, split=split, sheet=sheet, is_row=is_row)
+        records = read_records(file, notes, split=split, sheet=sheet, is_row=is_row, keep_empty=keep_empty)
         return Part(records, relative, detect_format(file) in ("CSV", "TSV", "XLSX"))
 
     path = Path(os.path.expanduser(name))

@@ -25,7 +25,8 @@ def choose_exchange(
     choice: dict[str, Any] = {}
     if not given & {"rule", "topology"}:
         choice["rule"] = _choose_rule(rounds, nodes, sampled)
-    if rounds * sampled / nodes < SPARSE_VISITS:
+    # Signs on a shared mask would move frozen weights, so a tree uses them only if it was asked for.
+    if rounds * sampled / nodes < SPARSE_VISITS or choice.get("rule") == "tree":
         choice |= {"density": 1.0, "codec": "int4", "step_size": 1.0}
     return choice
 

@@ -205,6 +205,8 @@ class Peer:
             self.format.average_buffers(buffers, [weight / total for weight in weights]),
             min(total, MAX_EXAMPLES),
             sum(mean * weight for mean, weight in reports) / reported if reported else None,
+            # A sum has no error feedback, so rounding to the nearest level would lose its small values.
+            np.random.default_rng([self.settings.seed, round, int(inputs.is_result)]),
         )[0]
 
     def _seal_packet(
@@ -216,6 +218,7 @@ class Peer:
         buffers: bytes,
         examples: float,
         metric: float | None,
+        rng: np.random.Generator | None = None,
     ) -> tuple[Packet, np.ndarray]:
         """Return a signed packet, and its values as receivers decode them."""
         buffers = compress(buffers) if buffers else b""
@@ -225,6 +228,7 @@ class Peer:
             round=round,
             indices=indices,
             values=values,
+            rng=rng,
             adapter=_digest_attachments(buffers, examples),
             rewards=[] if metric is None else [RewardReport(str(self.settings.shared_metric), metric, 1)],
         )

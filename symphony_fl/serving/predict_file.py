@@ -147,7 +147,7 @@ def _read_rows(
             if line.strip():
                 yield SourceRow(f"row {index}", {text_column: line.strip()})
         return
-    for part in stream_table(source, notes, split=split, config=config):
+    for part in stream_table(source, notes, split=split, config=config, keep_empty=True):
         for index, cells in part.records:
             if isinstance(cells, str):  # a JSON list of texts
                 cells = {text_column: cells}
@@ -164,7 +164,7 @@ def _is_list_of_lines(file: Path, expected: Sequence[str]) -> bool:
         return False
     with closing(read_lines(file, detect_encoding(file, []))) as lines:
         first = next(filter(str.strip, lines), "")
-    cells = {normalize_name(cell.strip('"\n')) for delimiter in "\t,;" for cell in first.split(delimiter)}
+    cells = {normalize_name(cell.strip('"\n')) for cell in first.split("\t")}
     return not cells & {*PROMPT_NAMES, *map(normalize_name, expected)}
 
 

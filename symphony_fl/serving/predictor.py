@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import torch
 
 from symphony_fl.api import Result
@@ -236,10 +237,11 @@ def _list_inputs(inputs: Any) -> list[Any]:
     """Return texts, None for missing ones, or rows. A conversation becomes a row."""
     if isinstance(inputs, str | bytes | os.PathLike | Mapping) or is_conversation(inputs):
         raise DataError("predict takes a list of inputs; call the predictor itself for a single one")
-    if hasattr(inputs, "columns") and hasattr(inputs, "to_dict"):  # a DataFrame
-        inputs = inputs.astype(object).where(inputs.notna(), None).to_dict("records")
+    if hasattr(inputs, "notna"):  # a DataFrame or a Series
+        inputs = inputs.astype(object).where(inputs.notna(), None)
+        inputs = inputs.to_dict("records") if inputs.ndim == 2 else inputs
     items: list[Any] = []
-    for item in inputs:
+    for item in map(_convert_arrays, inputs):
         if is_conversation(item):
             items.append({"messages": item})
         elif isinstance(item, Mapping):
@@ -253,3 +255,12 @@ def _list_inputs(inputs: Any) -> list[Any]:
                 f"input {len(items)} must be a text, a list of messages or a dict, got {item!r:.60}"
             )
     return items
+
+
+def _convert_arrays(value: Any) -> Any:
+    """Replace the NumPy arrays that pandas makes of nested lists."""
+    if isinstance(value, Mapping):
+        return {key: _convert_arrays(item) for key, item in value.items()}
+    if isinstance(value, np.ndarray):
+        value = value.tolist()
+    return list(map(_convert_arrays, value)) if isinstance(value, list) else value

@@ -73,7 +73,9 @@ def _describe_rows(rows: RowsOptions) -> str:
     )
     digests = sorted(source and hash_source(source, split, rows.config) for source in sources)
     rewards = [Path(entry).name for entry in rows.rewards] if rows.metric == "reward" else []
-    return json.dumps([digests if all(digests) else rows.name, split, rows.config, rows.metric, rewards])
+    return json.dumps(
+        [digests if all(digests) else rows.name, split, rows.config, rows.answer, rows.metric, rewards]
+    )
 
 
 def _hash_file(file: Path) -> str:

@@ -72,14 +72,14 @@ def inherit_labels(start: Start, profile: DataProfile) -> DataProfile:
 
 
 def inherit_template(start: Start, options: dict[str, Any], profile: DataProfile) -> dict[str, Any]:
-    """Return the options with the earlier run's template, if the task has the same metric, labels and inputs."""
+    """Return the options with the earlier run's template around the chosen inputs, if metric and labels are the same."""
     rows, examples = start.rows, profile.first
     if rows is None or not rows.template or rows.documents or rows.is_database or examples.conversational:
         return options
     if rows.metric != options["metric"] or set(rows.labels) != set(options.get("labels", ())):
         return options
     fields = set(parse_template(rows.template).fields)
-    if fields <= set(examples.column_names):
+    if fields == set(examples.columns.list_used()["prompt"]):
         return options | {"template": rows.template, "prompt": ""}
     if len(fields) > 1 or examples.template:
         return options

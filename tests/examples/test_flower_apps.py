@@ -45,7 +45,7 @@ def test_examples_build_without_changing_the_root_app(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.integration
-def test_cnn_learns_from_sparse_updates(flower: StockFlower, tmp_path: Path) -> None:
+def test_cnn_learns_from_compressed_updates(flower: StockFlower, tmp_path: Path) -> None:
     output = flower.run_app(CNN, "--run-config", f'output-dir="{tmp_path}"')
     print(output)
 
@@ -54,7 +54,7 @@ def test_cnn_learns_from_sparse_updates(flower: StockFlower, tmp_path: Path) -> 
     state = torch.load(tmp_path / "model.pt", weights_only=True)
     assert state["1.num_batches_tracked"] > 0 and (state["1.running_var"] > 0).all()
     dense = 2 * 10 * sum(tensor.nbytes for tensor in state.values())
-    assert int(re.findall(r"sent=(\d+)", output)[0]) < dense / 20
+    assert int(re.findall(r"sent=(\d+)", output)[0]) < dense / 6
 
 
 @pytest.mark.slow

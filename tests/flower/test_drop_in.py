@@ -209,14 +209,15 @@ def test_the_shared_metric_is_a_weighted_average_over_the_window():
     assert [grid.seen["train", number, 1][1].get("shared-reward") for number in (1, 2, 5)] == [None, 12, 37]
 
 
-def test_frozen_weights_and_constant_buffers_stay_exact():
+@pytest.mark.parametrize(("nodes", "rounds"), [(4, 2), (4, 20), (6, 20)])
+def test_frozen_weights_and_constant_buffers_stay_exact(nodes, rounds):
     frozen = {
-        "frozen": np.full(100_000, 0.3, np.float16),
+        "frozen": np.full(10_000, 0.3, np.float16),
         "ids": np.array([2**62 + 1]),
         "mask": np.array([True, False]),
         "empty": np.zeros((0, 2), np.float32),
     }
-    arrays = to_arrays(run(GossipStrategy(), create_grid(), 2, INITIAL | frozen).arrays)
+    arrays = to_arrays(run(GossipStrategy(), create_grid(nodes), rounds, INITIAL | frozen).arrays)
     assert arrays["weight"].any() and all(np.array_equal(arrays[name], frozen[name]) for name in frozen)
 
 

@@ -62,11 +62,15 @@ def test_python_inputs_agree(trained_run):
     model = sf.load(trained_run.folder)
     expected = [one.answer for one in model.predict(TEXTS, constrain=False)]
     conversations = [[{"role": "user", "content": f"Say: {text}?"}] for text in TEXTS]
+    chats = Dataset.from_dict({"messages": conversations}).to_pandas()
     table = {"Text": TEXTS, "label": TEXTS, "class": TEXTS}
-    for inputs in (pd.DataFrame(table), Dataset.from_dict(table), pd.Series(TEXTS), conversations):
+    for inputs in (pd.DataFrame(table), Dataset.from_dict(table), pd.Series(TEXTS), conversations, chats):
         assert [one.answer for one in model.predict(inputs, constrain=False)] == expected
     assert model({"text": TEXTS[0]}).answer == model(TEXTS[0]).answer == "music"
-    assert model.predict([None, " "]) == [Prediction("", None, "the input is empty")] * 2
+    assert (
+        model.predict(pd.Series([None, " "], dtype="string"))
+        == [Prediction("", None, "the input is empty")] * 2
+    )
     assert model.predict([]) == []
     for inputs, message in (
         ("text", "a list of inputs"),
@@ -98,6 +102,14 @@ def test_bad_rows_keep_their_place_and_text(predict, tmp_path, capsys):
     assert "6 of 9 rows answered" in printed.out
     for part in ("row 3: 'text' is empty", "row 4: more cells", "row 5: the prompt and its answer exceed"):
         assert part in printed.err
+
+
+def test_empty_rows_and_first_lines_are_kept(predict, tmp_path):
+    (tmp_path / "in.csv").write_text('text\n""\nplay 77\n\n""\nrain 31\n')
+    assert [row["prediction"] for row in read_csv(predict(tmp_path / "in.csv"))] == ["", "music", "", "sky"]
+    (tmp_path / "in.txt").write_text("Question, where\nHello, late\n")
+    rows = read_csv(predict(tmp_path / "in.txt", to="lines.csv"))
+    assert [row["text"] for row in rows] == ["Question, where", "Hello, late"]
 
 
 def test_columns_keep_their_order_and_names(predict, tmp_path):

@@ -67,6 +67,14 @@ def test_run_continues_with_its_model_labels_and_prompts(earlier, dry_run, tmp_p
     )
 
 
+def test_a_chosen_column_replaces_the_earlier_one(earlier, dry_run, tmp_path):
+    (tmp_path / "new.csv").write_text(
+        "\n".join(["body,note,topic", *(f"a {n},b {n},late" for n in range(40))])
+    )
+    (rows,) = dry_run(tmp_path / "new.csv", "--from", earlier[0], "--prompt", "note").tasks.rows
+    assert rows.template == earlier[1].tasks.rows[0].template.replace("{body}", "{note}")
+
+
 def test_new_labels_join_the_earlier_ones(earlier, dry_run, tmp_path):
     (rows,) = dry_run(write_new(tmp_path, "text,label", ["late", "broken"]), "--from", earlier[0]).tasks.rows
     assert rows.labels == ["account", "broken", "late", "money"]
@@ -112,7 +120,7 @@ def test_task_digest_follows_the_test_data(plan, write_tickets):
         == hash_task(plan(second, test=copy))
         != hash_task(plan(first, test=other))
     )
-    assert hash_task(plan(first)) != hash_task(plan(second))
+    assert hash_task(plan(second)) != hash_task(plan(first)) != hash_task(plan(first, answer="shop"))
 
 
 @pytest.mark.parametrize("key", ["task", "model"])
