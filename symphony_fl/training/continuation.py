@@ -72,7 +72,7 @@ def inherit_labels(start: Start, profile: DataProfile) -> DataProfile:
 
 
 def inherit_template(start: Start, options: dict[str, Any], profile: DataProfile) -> dict[str, Any]:
-    """Return the options with the earlier run's template around the chosen inputs, if metric and labels are the same."""
+    """Put the earlier run's template around the chosen inputs, if the metric and labels are the same."""
     rows, examples = start.rows, profile.first
     if rows is None or not rows.template or rows.documents or rows.is_database or examples.conversational:
         return options
