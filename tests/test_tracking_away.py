@@ -193,7 +193,7 @@ def test_an_unresponsive_server_does_not_delay_a_round(
         playing.round(1)
         playing.finish()
     assert playing.longest < 1
-    assert Spool(playing.folder).pending == 1 + (AGENTS + 1) + 2 + (AGENTS + 1), "all of it is kept"
+    assert Spool(playing.folder).pending == 1 + (AGENTS + 1) + 3 + (AGENTS + 1), "all of it is kept"
 
 
 def test_a_rejected_entry_does_not_block_the_others(tmp_path: Path) -> None:

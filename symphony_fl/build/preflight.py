@@ -39,6 +39,7 @@ if TYPE_CHECKING:
     from symphony_fl.learning.model.text_model import TextModel
 
 Report = Callable[[str], None]
+MAX_SUPERVISED_RATE = 1e-2  # on SNIPS, 8e-3 is the best rate and 1.6e-2 diverges
 SAMPLE_ROWS = 2000
 """Rows of a source, evenly spaced, that are scored and tokenized before training."""
 CORRUPTED_ROWS = 100
@@ -118,7 +119,11 @@ def _warn_about_settings(recipe: Recipe, report: Report) -> None:
         report(line)
     rate = recipe.learner.learning_rate
     pretrained = registry.get_model_spec(recipe.model.name).pretrained
-    if pretrained and rate >= LearnerOptions.model_fields["learning_rate"].default:
+    is_amplified = recipe.gossips and not getattr(recipe.exchange.rule, "match_rate", True)
+    is_steady = getattr(recipe.learner, "supervised", 0) and not is_amplified
+    if pretrained and rate >= (
+        MAX_SUPERVISED_RATE if is_steady else LearnerOptions.model_fields["learning_rate"].default
+    ):
         report(
             f"warning: learner.learning_rate = {rate} suits the bundled toy model and can ruin {recipe.model.name}; "
             "try learner.learning_rate=5e-4"

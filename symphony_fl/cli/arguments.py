@@ -55,6 +55,8 @@ class Command(TyperCommand):
         name = option.removeprefix("--").replace("-", "_")
         keys = [name] if name in option_paths(Recipe) else find_meant_keys(name, Recipe)
         flags = {flag for item in self.params for flag in item.opts}
+        spelled = {key: f"--{key.rpartition('.')[2].replace('_', '-')}" for key in keys}
+        keys = [spelled[key] if spelled[key] in flags and self.name == "train" else key for key in keys]
         forms = [key if key in flags else f"{key}=VALUE" for key in keys if key in flags or key[0] != "-"]
         return f"write {' or '.join(forms)}" if forms and option.startswith("--") else ""
 

@@ -113,7 +113,7 @@ def train(
     ] = None,
     learning_rate: Annotated[
         float | None,
-        typer.Option("--learning-rate", "--lr", metavar="RATE", help="Default: by the kind of data."),
+        typer.Option("--learning-rate", metavar="RATE", help="Default: by the kind of data."),
     ] = None,
     rank: Annotated[int | None, typer.Option(min=1, metavar="N", help="LoRA rank. Default: 8.")] = None,
     max_new_tokens: Annotated[

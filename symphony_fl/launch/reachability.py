@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -12,7 +11,7 @@ from statistics import median_high
 
 from symphony_fl.launch.autonomous_state import STOP_FILE, AutonomousState, read_autonomous_state
 from symphony_fl.launch.progress import NETWORK, Step, Steps, duration, format_age
-from symphony_fl.storage.folders import quote_path
+from symphony_fl.storage.folders import is_locked, quote_path
 
 CONTACT_FILE = "superlink.contact"  # touched whenever the SuperLink answers the ServerApp
 PROBE_SECONDS = 3.0
@@ -37,12 +36,7 @@ def record_contact(folder: Path, probe: Callable[[], object]) -> Iterator[None]:
 
 def is_served(folder: Path) -> bool:
     """Return whether a process holds the run's lock. Writes nothing."""
-    try:
-        with (folder / "run.lock").open("rb") as file:
-            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
-    except OSError as error:
-        return isinstance(error, BlockingIOError)
-    return False
+    return is_locked(folder / "run.lock")
 
 
 def find_server_problem(folder: Path, now: float) -> str:

@@ -9,12 +9,11 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
 
 import numpy as np
 import torch
 
-from symphony_fl.api import Result
 from symphony_fl.build.components import install_sources
 from symphony_fl.build.learners import task_form
 from symphony_fl.build.resources import plan_serving
@@ -209,7 +208,14 @@ class Predictor:
         return Prediction(self.labels[int(totals.argmax())], math.exp(float(totals.max())))
 
 
-def load(run: str | Path | Result | None = None, *, agent: int = 0, skill: str = "") -> Predictor:
+class HasFolder(Protocol):
+    """The result of a run."""
+
+    @property
+    def folder(self) -> Path: ...
+
+
+def load(run: str | Path | HasFolder | None = None, *, agent: int = 0, skill: str = "") -> Predictor:
     """Load a trained agent for predictions.
 
     Parameters
@@ -225,7 +231,7 @@ def load(run: str | Path | Result | None = None, *, agent: int = 0, skill: str =
     RecipeError
         The run has no such agent, or its adapters are on devices.
     """
-    if isinstance(run, Result):
+    if not isinstance(run, str | Path | None):
         run = run.folder
     finished = FinishedRun(latest_run(symphony_folder() / "runs") if run is None else named_run(run))
     if not 0 <= agent < len(finished.agents):

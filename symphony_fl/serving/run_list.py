@@ -11,7 +11,7 @@ from typing import Any
 
 from symphony_fl.errors import printable
 from symphony_fl.serving.run_folder import ENDED
-from symphony_fl.storage.folders import FolderError, list_run_folders, locked, read_file, record_run
+from symphony_fl.storage.folders import FolderError, is_locked, list_run_folders, read_file, record_run
 
 RECIPE = "recipe.json"
 SEARCH_DEPTH = 4
@@ -58,7 +58,7 @@ def summarize_run(folder: Path) -> RunSummary:
     before, after = (result.get(f"{measure}_{moment}") for moment in ("before", "after"))
     return RunSummary(
         folder,
-        str(result.get("status") or ("running" if _is_locked(folder) else "interrupted")),
+        str(result.get("status") or ("running" if is_locked(folder / "run.lock") else "interrupted")),
         _read_update_time(folder),
         model,
         skills,
@@ -97,14 +97,6 @@ def _read_update_time(folder: Path) -> float:
         with suppress(OSError):
             return (folder / name).stat().st_mtime
     return 0.0
-
-
-def _is_locked(folder: Path) -> bool:
-    try:
-        with locked(folder / "run.lock", 0.0, BlockingIOError()):
-            return False
-    except OSError as error:
-        return isinstance(error, BlockingIOError)
 
 
 def _read_object(file: Path) -> dict[str, Any]:

@@ -178,6 +178,18 @@ def locked(path: Path, timeout: float, refusal: Exception) -> Iterator[None]:
         lock.release()
 
 
+def is_locked(path: Path) -> bool:
+    """Return whether a process holds the lock file. Writes nothing."""
+    import fcntl  # the drop-in also imports this module on Windows
+
+    try:
+        with path.open("rb") as file:
+            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except OSError as error:
+        return isinstance(error, BlockingIOError)
+    return False
+
+
 def write_atomically(path: Path, data: bytes, mode: int = 0o600) -> None:
     """Write a file atomically and durably: it is always the old or the new version, and survives a power cut.
 

@@ -11,8 +11,6 @@ from pathlib import Path
 
 import yaml
 
-from symphony_fl import __version__
-
 LOADER = "symphony_fl.serving.pyfunc"
 
 
@@ -39,4 +37,4 @@ def _format_requirement() -> str:
         if control := origin.get("vcs_info"):
             return f"symphony-fl @ {control['vcs']}+{origin['url']}@{control['commit_id']}"
         return f"symphony-fl @ {origin['url']}"
-    return f"symphony-fl=={__version__}"
+    return "symphony-fl"

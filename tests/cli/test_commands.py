@@ -33,6 +33,7 @@ def refused(words: list[str], capsys: pytest.CaptureFixture[str]) -> str:
     """The one line with which a command is refused."""
     assert main(words) == 2
     said = capsys.readouterr().err
+    said = said.partition("\n")[2] if said.startswith("run /") else said
     assert said.startswith("symphony: ") and len(said.splitlines()) == 1
     return said
 

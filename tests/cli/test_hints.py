@@ -23,6 +23,7 @@ from symphony_fl.examples import DATA
         ("compare smoke --lora-alpha=3", "write adapter.alpha=VALUE"),
         ("train a.csv --num-train-epochs 3", "write --epochs"),
         ("train a.csv --model m --rank 2 adapter.rank=4", "sets adapter.rank, which is also given"),
+        ("train a.csv --lr 1e-4", "write --learning-rate"),
         ("train a.csv", "name a model with --model"),
     ],
 )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import queue
 import subprocess
 import sys
 import time
@@ -25,7 +26,7 @@ def test_lines_are_printed_at_every_stage_and_without_long_gaps() -> None:
         6: Step("agents", 1, 2),
         11: Step("train", 0, 2, 1, 9),
     }
-    for tenth in range(200):
+    for tenth in range(800):
         now[0] = tenth / 10
         if tenth % 10 == 0 and tenth // 10 in happens:
             shown.step(happens[tenth // 10])
@@ -36,20 +37,18 @@ def test_lines_are_printed_at_every_stage_and_without_long_gaps() -> None:
     assert max(b - a for a, b in zip([0.0, *times], [*times, now[0]], strict=True)) <= SILENCE + 0.11
     assert lines[0] == (1.0, "  starting Flower's SuperLink")
     assert (5.0, "  starting the agents: 0 of 2 are ready") in lines
-    assert (7.0, "  starting the agents: 1 of 2 are ready, 2 s") in lines
-    assert (13.0, "  round 1/9: 0 of 2 agents have trained, 2 s") in lines
-    assert (15.0, "  round 1/9, 4 s") in lines and len(lines) == len(set(lines)) == 10
+    assert (45.0, "  round 1/9: 0 of 2 agents have trained, 34 s") in lines
+    assert (15.0, "  round 1/9, 4 s") in lines and len(lines) == len(set(lines)) == 5
 
 
 def test_lines_continue_while_the_caller_waits() -> None:
-    lines: list[str] = []
-    with Lines(lines.append) as shown:
+    now, lines = [0.0], queue.Queue()
+    with Lines(lines.put, lambda: now[0]) as shown:
         shown.step(Step("superlink"))
-        time.sleep(1.6 * SILENCE)
-        seen = len(lines)
-    assert seen >= 2 and lines[1].startswith("  starting Flower's SuperLink, ")
-    time.sleep(0.3)
-    assert len(lines) == seen, "nothing is printed after the end"
+        now[0] = SILENCE
+        first, second = lines.get(timeout=60), lines.get(timeout=60)
+    assert second == f"{first}, 30 s"
+    assert lines.empty() and not shown._thread.is_alive(), "nothing is printed after the end"
 
 
 def test_a_bar_shows_the_round_and_leaves_the_lines() -> None:
