@@ -12,6 +12,7 @@ from collections.abc import MutableMapping, Sequence
 from importlib.machinery import PathFinder
 from importlib.util import find_spec
 from pathlib import Path
+from typing import NamedTuple
 from urllib.parse import unquote, urlsplit
 
 APP_FOLDER = Path(__file__).resolve().parent.parent
@@ -41,23 +42,36 @@ def require_extra(extra: str, modules: Sequence[str], feature: str) -> None:
         )
 
 
-def format_install_command(extra: str) -> str:
-    """Return the command that adds an extra from the path, wheel or git URL that this package was installed from."""
+class InstallSource(NamedTuple):
+    """The path, wheel or git URL that this package was installed from (PEP 610), and the program that did it."""
+
+    url: str
+    is_editable: bool
+    installer: str
+
+
+def read_install_source() -> InstallSource | None:
+    """Return the source of this installation, or None if it recorded none."""
     from importlib.metadata import distributions
 
     for installed in distributions(name="symphony-fl"):
-        if not (record := installed.read_text("direct_url.json")):  # PEP 610
-            continue
-        source = json.loads(record)
-        url = source["url"]
-        command = (
-            "uv pip install" if (installed.read_text("INSTALLER") or "").strip() == "uv" else "pip install"
-        )
-        if source.get("dir_info", {}).get("editable"):
-            return f"{command} -e " + shlex.quote(f"{unquote(urlsplit(url).path)}[{extra}]")
-        if vcs := source.get("vcs_info"):
-            url = f"{vcs['vcs']}+{url}@{vcs['commit_id']}"
-        return f"{command} " + shlex.quote(f"symphony-fl[{extra}] @ {url}")
+        if record := installed.read_text("direct_url.json"):
+            source = json.loads(record)
+            url = source["url"]
+            if vcs := source.get("vcs_info"):
+                url = f"{vcs['vcs']}+{url}@{vcs['commit_id']}"
+            is_editable = bool(source.get("dir_info", {}).get("editable"))
+            return InstallSource(url, is_editable, (installed.read_text("INSTALLER") or "").strip())
+    return None
+
+
+def format_install_command(extra: str) -> str:
+    """Return the command that adds an extra from the path, wheel or git URL that this package was installed from."""
+    if source := read_install_source():
+        command = "uv pip install" if source.installer == "uv" else "pip install"
+        if source.is_editable:
+            return f"{command} -e " + shlex.quote(f"{unquote(urlsplit(source.url).path)}[{extra}]")
+        return f"{command} " + shlex.quote(f"symphony-fl[{extra}] @ {source.url}")
     return f"pip install 'PATH_TO_CLONE_OR_WHEEL[{extra}]'"
 
 

@@ -107,9 +107,9 @@ class Relay:
 
     def address(self, contents: Mapping[int, RecordDict], action: str) -> list[Message]:
         """Build each node's message from the app's records and the node's mailbox."""
-        if action != "fetch" and contents.keys() - self._mailboxes.keys() and self._mailboxes:
-            if self._snapshot.round < self._round:
-                self.fetch_model()
+        has_newcomers = action != "fetch" and contents.keys() - self._mailboxes.keys()
+        if has_newcomers and self._mailboxes and self.needs_snapshot:
+            self.fetch_model()
         self._sent = {}
         return [self._build_message(node, content, action) for node, content in contents.items()]
 

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import importlib.metadata
-import json
 import platform
 import shutil
 from contextlib import suppress
 from pathlib import Path
 
 import yaml
+
+from symphony_fl.environment import read_install_source
 
 LOADER = "symphony_fl.serving.pyfunc"
 
@@ -32,9 +32,7 @@ def write_model_files(folder: Path, recipe: Path, *, agent: int, run_id: str, mo
 
 def _format_requirement() -> str:
     """Name the source of this installation, since a package index may hold another project of this name."""
-    with suppress(importlib.metadata.PackageNotFoundError, ValueError, KeyError):
-        origin = json.loads(importlib.metadata.distribution("symphony-fl").read_text("direct_url.json") or "")
-        if control := origin.get("vcs_info"):
-            return f"symphony-fl @ {control['vcs']}+{origin['url']}@{control['commit_id']}"
-        return f"symphony-fl @ {origin['url']}"
+    with suppress(ValueError, KeyError):
+        if source := read_install_source():
+            return f"symphony-fl @ {source.url}"
     return "symphony-fl"
