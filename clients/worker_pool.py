@@ -70,14 +70,14 @@ def serve(connection: socket.socket, folder: Path) -> None:
     die_with_launcher()
     from flwr.app import Context, Message, RecordDict
     from flwr.common import log
-    from flwr.supercore.task_identity import TaskIdentity
 
     from clients.client_app import app
+    from clients.flower_patches.portable import set_task_identity
     from clients.protocol.content import from_bytes, to_bytes
     from symphony_fl.edge.frames import ERROR as REFUSED
     from symphony_fl.edge.frames import OK, Disconnected, receive_frame, send_frame
 
-    TaskIdentity.run_id = TaskIdentity.node_id = TaskIdentity.task_id = 1
+    set_task_identity(run_id=1, node_id=1)
     while True:
         try:
             word, body = receive_frame(connection)

@@ -15,6 +15,7 @@ from flwr.app import ArrayRecord, ConfigRecord, Context, Message, MessageType, R
 from flwr.common import log
 from flwr.serverapp import Grid, ServerApp
 
+from clients.flower_patches.portable import get_retry_invoker
 from clients.flower_patches.tls_retry import patient
 from clients.protocol.messages import ARRAYS, CONFIG, NEWEST, ROUND, pack_greeting
 from strategies.autonomous import Autonomous, restore_roster
@@ -82,21 +83,17 @@ class Run:
 @app.main()
 def main(grid: Grid, context: Context) -> None:
     """Run a recipe; the entry point of `flwr run`."""
-    # Already loaded by Flower; an in-process run does not need it.
-    from flwr.superlink.grid.http_grid import HttpGrid
-
     keep_private()
     config = context.run_config
-    recipe = resolve_recipe(config, grid, on_devices=isinstance(grid, HttpGrid))
+    invoker = get_retry_invoker(grid)
+    recipe = resolve_recipe(config, grid, on_devices=invoker is not None)
     folder = run_folder(str(config["run-dir"]), context.run_id)
     closed_run_folder(folder)
     die_with_launcher()
     run = Run(adopt_stored_recipe(recipe, folder), read_run_name(folder), folder)
     with claimed(run):
-        if isinstance(
-            grid, HttpGrid
-        ):  # devices; the grid of a simulation has neither connections nor uploads
-            patient(grid._retry_invoker)  # noqa: SLF001
+        if invoker is not None:  # devices; the grid of a simulation has neither connections nor uploads
+            patient(invoker)
             watched = ProgressGrid(PerMessageGrid(grid), 0 if recipe.open_ended else recipe.rounds)
             with record_contact(folder, grid.get_node_ids):
                 run_rounds(RetryGrid(watched, most=recipe.limits.round_timeout), run)

@@ -20,6 +20,8 @@ APP_FOLDER = Path(__file__).resolve().parent.parent
 APP_PACKAGES = ("strategies", "clients")
 PYTHON = (sys.executable, "-P")
 """The interpreter for child processes. `-P` keeps the working directory off the import path."""
+PINNED_FLOWER = "1.42."
+"""The prefix of the Flower versions that the guarded SuperLink and devices need."""
 LOOPBACK_HOSTS = ("127.0.0.1", "localhost", "::1")
 GATEWAY_MODULES = ("fastapi", "joserfc", "prometheus_client", "a2a", "django_htmx", "python_multipart")
 

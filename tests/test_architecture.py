@@ -131,7 +131,7 @@ MAY_IMPORT = {
         },
     },
     "clients": {
-        "protocol": set(),
+        "protocol": {"flower_patches"},
         "home": {"protocol"},
         "exchange": {"home", "protocol"},
         "agents": {"exchange", "home", "protocol"},
@@ -140,7 +140,7 @@ MAY_IMPORT = {
         "service": {"agents", "autonomy", "home", "protocol", "transport"},
         "flower_patches": set(),
         "client_app": {"flower_patches", "protocol", "service", "transport"},
-        "worker_pool": {"client_app", "protocol", "service"},
+        "worker_pool": {"client_app", "flower_patches", "protocol", "service"},
         "device": {"client_app", "flower_patches"},
     },
 }
@@ -285,6 +285,12 @@ def test_only_the_faces_import_flower() -> None:
         if "flwr" in path.read_text() and any(name.split(".")[0] == "flwr" for name in _imports(path))
     }
     assert users == {"strategies", "clients"}
+
+
+def test_private_flower_modules_are_imported_in_one_package():
+    public = {"flwr.app", "flwr.clientapp", "flwr.common", "flwr.serverapp", "flwr.serverapp.strategy"}
+    for path in (path for folder in OURS for path in _files(folder) if path.parent.name != "flower_patches"):
+        assert {name for name in _imports(path) if name.split(".")[0] == "flwr"} <= public, path
 
 
 def test_the_drop_in_uses_only_public_flower_modules() -> None:

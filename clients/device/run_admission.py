@@ -12,8 +12,8 @@ The handshake separately checks that the server and the device speak the same pr
 
 from __future__ import annotations
 
-from flwr.supercore.constant import TaskType
-from flwr.supercore.run import Run
+from clients.flower_patches.pinned_device import TaskType
+from clients.flower_patches.portable import Run
 
 APP = "symphony-fl/symphony-fl"  # publisher and name in pyproject.toml
 

@@ -24,19 +24,20 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from flwr.app import Context, Error, Message, RecordDict
-from flwr.app.user_config import UserConfig
+from flwr.app import Context, Error, Message, RecordDict, UserConfig
 from flwr.common import log
-from flwr.common.constant import ErrorCode
-from flwr.proto.message_pb2 import ObjectTree
-from flwr.supercore.fab import Fab
-from flwr.supercore.object_store import ObjectStore
-from flwr.supercore.run import Run, RunNotRunningException
-from flwr.supernode import start_client_internal as node
-from flwr.supernode.nodestate import NodeState
 
 from clients.device.run_admission import RunRefused, admit_run
 from clients.flower_patches import internals as flower_internals
+from clients.flower_patches.pinned_device import (
+    Fab,
+    NodeState,
+    ObjectStore,
+    ObjectTree,
+    RunNotRunningException,
+)
+from clients.flower_patches.pinned_device import start_client_internal as node
+from clients.flower_patches.portable import ErrorCode, Run
 from clients.flower_patches.tls_retry import run_patiently
 from symphony_fl.edge.frames import MAX_BODY
 from symphony_fl.edge.refused_runs import count_refused_run

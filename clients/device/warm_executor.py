@@ -30,22 +30,24 @@ from typing import Any
 from flwr.app import Error, Message
 from flwr.clientapp import ClientApp
 from flwr.common import log
-from flwr.common.constant import ErrorCode, SubStatus
-from flwr.proto.runtime_pb2 import AcquireTaskRequest
-from flwr.supercore.app_utils import start_parent_process_monitor
-from flwr.supercore.constant import TaskType
-from flwr.supercore.heartbeat import HeartbeatSender, make_task_heartbeat_fn_http
-from flwr.supercore.interceptors import (
-    RuntimeTokenHttpInterceptor,
-    RuntimeVersionHttpInterceptor,
-    SuperExecAuthHttpInterceptor,
-)
-from flwr.supercore.retry import make_simple_http_retry_invoker
-from flwr.supercore.runtime import RuntimeHttpClient
-from flwr.supernode.runtime import run_clientapp as flower
 
 from clients.device.run_admission import admit_run
 from clients.flower_patches import internals as flower_internals
+from clients.flower_patches.pinned_device import (
+    AcquireTaskRequest,
+    HeartbeatSender,
+    RuntimeHttpClient,
+    RuntimeTokenHttpInterceptor,
+    RuntimeVersionHttpInterceptor,
+    SubStatus,
+    SuperExecAuthHttpInterceptor,
+    TaskType,
+    make_simple_http_retry_invoker,
+    make_task_heartbeat_fn_http,
+    start_parent_process_monitor,
+)
+from clients.flower_patches.pinned_device import run_clientapp as flower
+from clients.flower_patches.portable import ErrorCode
 from symphony_fl.launch.prctl import end_with_parent
 from symphony_fl.launch.processes import can_fork, spawn_module
 

@@ -20,7 +20,9 @@ from dataclasses import dataclass
 from importlib.metadata import version
 from typing import Any
 
-FLOWER = "1.42."  # prefix of the versions this was written against
+from symphony_fl.environment import PINNED_FLOWER
+
+FLOWER = PINNED_FLOWER
 MODULES = {
     "node": "flwr.supernode.start_client_internal",
     "command": "flwr.supernode.cli.flower_supernode",

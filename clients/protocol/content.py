@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from flwr.app import RecordDict
-from flwr.common.serde import recorddict_from_proto, recorddict_to_proto
-from flwr.proto.recorddict_pb2 import RecordDict as RecordDictProto
+
+from clients.flower_patches.portable import decode_content, encode_content
 
 
 def to_bytes(content: RecordDict) -> bytes:
     """Serialize a message's content as protobuf."""
-    return bytes(recorddict_to_proto(content).SerializeToString(deterministic=True))
+    return bytes(encode_content(content).SerializeToString(deterministic=True))
 
 
 def from_bytes(data: bytes) -> RecordDict:
@@ -20,4 +20,4 @@ def from_bytes(data: bytes) -> RecordDict:
     google.protobuf.message.DecodeError
         The bytes are not a valid RecordDict.
     """
-    return recorddict_from_proto(RecordDictProto.FromString(data))
+    return decode_content(data)

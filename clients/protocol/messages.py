@@ -23,8 +23,8 @@ from typing import Any
 
 import numpy as np
 from flwr.app import Array, ArrayRecord, ConfigRecord, MetricRecord, RecordDict
-from flwr.common.serde import recorddict_to_proto
 
+from clients.flower_patches.portable import encode_content
 from clients.protocol.addresses import AddressError, read_address_book, read_addresses
 from symphony_fl.config.options import Recipe
 from symphony_fl.errors import PublicError
@@ -126,7 +126,7 @@ def array_bytes(record: ArrayRecord) -> int:
 
 def content_bytes(content: RecordDict) -> int:
     """Return the wire size of a message's content, in bytes."""
-    return int(recorddict_to_proto(content).ByteSize())
+    return int(encode_content(content).ByteSize())
 
 
 def pack_report(metrics: Mapping[str, float], details: Mapping[str, Any]) -> dict[str, Any]:

@@ -11,10 +11,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from flwr.app import Array, ArrayRecord, ConfigRecord, Context, Message, RecordDict
-from flwr.common.serde import recorddict_from_proto, recorddict_to_proto
-from flwr.proto.recorddict_pb2 import RecordDict as RecordDictProto
 from google.protobuf.message import DecodeError
 
+from clients.flower_patches.portable import decode_content, encode_content
 from clients.protocol.messages import MessageError, config_value
 from symphony_fl.exchange.messages.bundle import pack_bundle, unpack_bundle
 from symphony_fl.refusals import Refusal
@@ -74,13 +73,13 @@ def unpack_batch(content: RecordDict) -> dict[str, bytes]:
 
 def pack_content(content: RecordDict) -> bytes:
     """Serialize one agent's content in Flower's format."""
-    return bytes(recorddict_to_proto(content).SerializeToString())
+    return bytes(encode_content(content).SerializeToString())
 
 
 def unpack_content(data: bytes) -> RecordDict:
     """Deserialize one agent's content. Raises MessageError if it is malformed."""
     try:
-        return recorddict_from_proto(RecordDictProto.FromString(data))
+        return decode_content(data)
     except (DecodeError, ValueError, TypeError, KeyError) as error:
         raise MessageError(f"{BATCH}: {str(error)[:200]}") from None
 

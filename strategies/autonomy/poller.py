@@ -10,10 +10,10 @@ from logging import WARNING
 
 from flwr.app import ConfigRecord, Message, RecordDict
 from flwr.common import log
-from flwr.common.constant import ErrorCode
 from flwr.serverapp import Grid
 from pydantic import ValidationError
 
+from clients.flower_patches.portable import ErrorCode
 from clients.protocol.autonomy import (
     CONFIRMED,
     FINAL,

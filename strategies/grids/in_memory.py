@@ -20,10 +20,14 @@ from uuid import uuid4
 
 from flwr.app import Error, Message
 from flwr.common import log
-from flwr.common.constant import SUPERLINK_NODE_ID, ErrorCode
-from flwr.supercore.run import Run
-from flwr.supercore.task_identity import TaskIdentity
 
+from clients.flower_patches.portable import (
+    SUPERLINK_NODE_ID,
+    ErrorCode,
+    Run,
+    set_message_id,
+    set_task_identity,
+)
 from clients.protocol.content import from_bytes, to_bytes
 from strategies.grids.wrapper import OurGrid
 
@@ -68,7 +72,7 @@ class InMemoryGrid(OurGrid):
     """
 
     def __init__(self, nodes: int, workers: int, hire: Callable[[], Worker]) -> None:
-        TaskIdentity.run_id, TaskIdentity.node_id, TaskIdentity.task_id = RUN, SUPERLINK_NODE_ID, 1
+        set_task_identity(RUN, SUPERLINK_NODE_ID)
         self._run = Run.create_empty(RUN)
         self._nodes = range(FIRST_NODE, FIRST_NODE + nodes)
         self._start_worker = hire
@@ -95,7 +99,7 @@ class InMemoryGrid(OurGrid):
                 if node not in self._nodes:
                     raise ValueError(f"cannot send to unknown node {node}; must be one of {self._nodes}")
                 message_id = str(uuid4())
-                message.metadata.__dict__["_message_id"] = message_id  # as Flower's own grids do
+                set_message_id(message, message_id)
                 self._jobs[message_id] = _Job(message, node)
                 self._waiting.append(self._jobs[message_id])
                 message_ids.append(message_id)

@@ -16,6 +16,7 @@ from flwr.app import Error, Message
 from flwr.common import log
 from flwr.serverapp import Grid
 
+from clients.flower_patches.portable import set_message_id
 from clients.protocol.messages import MessageError
 from clients.protocol.multiplex import FAILED, batch_for, pack_content, unpack_batch, unpack_content
 from strategies.grids.wrapper import GridWrapper
@@ -67,7 +68,7 @@ class MultiplexGrid(GridWrapper):
             for batch in self._grid.push_messages([Message(content, node, kind, ttl=ttl)]):
                 self._waiting[batch] = parts
                 for slot, part in parts.items():
-                    part.metadata.__dict__["_message_id"] = f"{batch}/{slot}"  # as Flower's own grids do
+                    set_message_id(part, f"{batch}/{slot}")
                     pushed.append(part.metadata.message_id)
         return pushed
 

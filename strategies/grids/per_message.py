@@ -20,10 +20,9 @@ from logging import WARNING
 
 from flwr.app import Error, Message, RecordDict
 from flwr.common import log
-from flwr.common.constant import ErrorCode
 from flwr.serverapp import Grid
-from flwr.supercore.inflatable.inflatable_utils import ObjectPushError
 
+from clients.flower_patches.portable import ErrorCode, ObjectPushError, set_message_id
 from strategies.grids.wrapper import GridWrapper
 
 AT_ONCE = 8  # pulls started per call, in rotation
@@ -83,7 +82,7 @@ class PerMessageGrid(GridWrapper):
         for message in messages:
             metadata = message.metadata
             stub = Message(RecordDict(), metadata.dst_node_id, metadata.message_type, ttl=metadata.ttl)
-            stub.metadata.__dict__["_message_id"] = metadata.message_id  # as Flower's own grids do
+            set_message_id(stub, metadata.message_id)
             self._sent[metadata.message_id] = stub
         return ids
 

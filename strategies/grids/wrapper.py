@@ -7,7 +7,8 @@ from collections.abc import Callable, Iterable
 
 from flwr.app import Message, RecordDict
 from flwr.serverapp import Grid
-from flwr.supercore.run import Run
+
+from clients.flower_patches.portable import Run
 
 
 class OurGrid(Grid):

@@ -115,10 +115,13 @@ class Starter:
 def _report_failure(spec: Any, reason: str) -> None:
     """Ask the SuperLink to mark a task as failed. It rejects this if the task has reported its own result."""
     import httpx
-    from flwr.common.constant import SubStatus
-    from flwr.proto.runtime_pb2 import PushTaskOutputRequest
-    from flwr.simulation.simulationio_connection import SimulationIoConnection
-    from flwr.supercore.tls import validate_and_resolve_root_certificates
+
+    from clients.flower_patches.pinned_executor import (
+        PushTaskOutputRequest,
+        SimulationIoConnection,
+        SubStatus,
+        validate_and_resolve_root_certificates,
+    )
 
     authority = validate_and_resolve_root_certificates(spec.root_certificates_path, spec.insecure)
     connection = SimulationIoConnection(spec.runtime_api_address, spec.insecure, authority, token=spec.token)
@@ -134,7 +137,7 @@ def _report_failure(spec: Any, reason: str) -> None:
 def install() -> None:
     """Patch Flower's executor to launch tasks with a `Starter`. Raises UnknownFlower for an unsupported Flower."""
     check_shapes("executor")
-    from flwr.supercore.superexec.executor import ExecutionSpec, LaunchResult, SubprocessExecutor
+    from clients.flower_patches.pinned_executor import ExecutionSpec, LaunchResult, SubprocessExecutor
 
     starter = Starter()
 

@@ -127,13 +127,16 @@ def known() -> Flower:
         Another version, or a name or argument is missing.
     """
     check_shapes("superlink")
-    from flwr.supercore.http_logging import get_uvicorn_log_config
-    from flwr.supercore.logger import console_handler
-    from flwr.superlink.cli.flower_superlink import SuperLinkLifespan, _parse_superlink_lifespan_config
-    from flwr.superlink.main import create_app
+    from clients.flower_patches.pinned_superlink import (
+        SuperLinkLifespan,
+        console_handler,
+        create_app,
+        get_uvicorn_log_config,
+        parse_config,
+    )
 
     return Flower(
-        _parse_superlink_lifespan_config,
+        parse_config,
         create_app,
         SuperLinkLifespan,
         get_uvicorn_log_config,

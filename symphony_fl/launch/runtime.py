@@ -8,14 +8,16 @@ from __future__ import annotations
 
 import os
 import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
+from importlib.metadata import version
 from pathlib import Path
 from typing import Any, Protocol
 
 from symphony_fl.config.options import Recipe
-from symphony_fl.environment import PYTHON, build_child_environment
+from symphony_fl.environment import PINNED_FLOWER, PYTHON, build_child_environment
 from symphony_fl.launch.flower import last_error, run_recipe
 from symphony_fl.launch.local_superlink import LaunchError, private_superlink, stop
 from symphony_fl.launch.prebuild import download_models
@@ -42,7 +44,17 @@ class Runner(Protocol):
 
 @contextmanager
 def runner(runtime: str, steps: Steps = no_steps) -> Iterator[Runner]:
-    """Yield a runner for one or several concurrent runs. `steps` receives its start and stop."""
+    """Yield a runner for one or several concurrent runs. `steps` receives its start and stop.
+
+    Runs are in-process if the installed Flower does not fit the guarded SuperLink.
+    """
+    if runtime != IN_PROCESS and not (installed := version("flwr")).startswith(PINNED_FLOWER):
+        print(
+            f"running in-process, which gives the same adapters: flwr {installed} is installed, "
+            f"and the private SuperLink needs {PINNED_FLOWER}x",
+            file=sys.stderr,
+        )
+        runtime = IN_PROCESS
     if runtime == IN_PROCESS:
         local = InProcess()
         try:

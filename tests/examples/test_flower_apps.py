@@ -7,6 +7,7 @@ import re
 import shutil
 import zipfile
 from collections.abc import Iterator
+from importlib import import_module
 from pathlib import Path
 
 import pytest
@@ -17,6 +18,7 @@ from peft import AutoPeftModelForCausalLM
 from random_models import character_tokenizer, save_random_model
 from stock_flower import StockFlower, open_flower
 
+publish = import_module("flwr.cli.app_cmd.publish")  # the package has a function of this name
 CNN, TRL = ROOT / "examples" / "flower-cnn", ROOT / "examples" / "flower-trl"
 
 
@@ -41,6 +43,14 @@ def test_examples_build_without_changing_the_root_app(tmp_path: Path) -> None:
         shutil.copytree(example, root / "examples" / example.name)
     after = read_bundle(root)
     assert {name: data for name, data in after.items() if not name.startswith("examples/")} == before
+
+
+@pytest.mark.parametrize("app", [CNN, TRL], ids=["cnn", "trl"])
+def test_examples_pass_the_checks_of_flower_hub(app):
+    files = publish._collect_file_paths(app)
+    publish._validate_files(files)
+    assert {"LICENSE", "README.md", "pyproject.toml"} <= {file.name for file in files}
+    assert b"fab-format-version = 1" in read_bundle(app)["pyproject.toml"]
 
 
 @pytest.mark.slow

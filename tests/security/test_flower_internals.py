@@ -32,9 +32,9 @@ def test_the_installed_flower_is_the_known_one() -> None:
     }
 
 
-def test_the_declared_requirement_admits_only_the_checked_release() -> None:
+def test_the_checked_release_is_the_newest_that_is_declared() -> None:
     project = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())["project"]
-    assert f"flwr[simulation]=={version('flwr')}" in project["dependencies"]
+    assert f"flwr[simulation]>=1.38,<={version('flwr')}" in project["dependencies"]
 
 
 def _pull_and_store_message(**arguments: object) -> None:
