@@ -18,8 +18,18 @@ from flwr.app import ConfigRecord
 from flwr.common import log
 from flwr.serverapp import Grid
 
-from clients.protocol.autonomy import LAUNCH, OPERATOR, SECONDS, STOP, Progress
+from clients.protocol.autonomy import (
+    LAUNCH,
+    MANIFEST,
+    OPERATOR,
+    RECORDS,
+    REVOCATIONS,
+    SECONDS,
+    STOP,
+    Progress,
+)
 from strategies.autonomy.collector import Collector
+from strategies.autonomy.members import Members
 from strategies.autonomy.poller import Link, Poller
 from strategies.members.introduction import Member
 from strategies.recorder import Recorder, Report
@@ -28,6 +38,7 @@ from symphony_fl.build.asynchrony import last_round
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.strategy import AutonomousOptions
 from symphony_fl.edge.stop_order import load_operator_key
+from symphony_fl.exchange.replication.records import pack_records
 from symphony_fl.identity.did_key import did_from_public_key, public_key_of
 from symphony_fl.launch.autonomous_state import STOP_FILE, AgentState, AutonomousState, read_autonomous_state
 from symphony_fl.launch.run_directory import AGENTS
@@ -91,6 +102,7 @@ class Autonomous:
         self._operator = did_from_public_key(public_key_of(load_operator_key(folder)))
         self._state = read_autonomous_state(folder) or AutonomousState(agents={})
         self._identities = roster.summary()
+        self._recipe = recipe
 
     @property
     def launched(self) -> bool:
@@ -102,7 +114,10 @@ class Autonomous:
         self._collector.store_evaluations(0, evaluations)
         self._state = AutonomousState(
             deadline=time.time() + self._options.seconds if self._options.seconds else None,
-            agents={member.agent: AgentState(start=member.start) for member in self._roster.members()},
+            agents={
+                member.agent: AgentState(start=member.start, addresses=member.addresses)
+                for member in self._roster.members()
+            },
         )
         self._state.save(self._folder)
 
@@ -115,12 +130,20 @@ class Autonomous:
             No agent has replied for `limits.round_timeout` seconds.
         """
         changed = time.monotonic()
-        poller = Poller(grid, self._roster, self._collector, self._build_config, changed)
-        links, timeout = poller.links, self._limits.round_timeout
+        self._members = Members(
+            self._recipe, str(self._config["run"]), self._folder, self._roster, self._state
+        )
+        poller = Poller(grid, self._roster, self._collector, self._build_config, changed, self._members)
+        timeout = self._limits.round_timeout
         while True:
             now = time.monotonic()
             replied = poller.poll(now)
-            if replied and self._update_state({agent: links[agent] for agent in replied}):
+            self._members.update()
+            removed = self._members.log.schedule.removed
+            links = {
+                agent: link for agent, link in poller.links.items() if agent not in removed
+            } or poller.links
+            if replied and self._update_state({agent: links[agent] for agent in replied if agent in links}):
                 changed = now
             awaited = self._select_awaited(links, now)
             if replied:
@@ -149,21 +172,35 @@ class Autonomous:
 
     def _build_config(self, kind: str) -> ConfigRecord:
         config = ConfigRecord(dict(self._config))
+        config[RECORDS] = pack_records(self._members.log.list_records())
         if kind == LAUNCH:
-            config[OPERATOR] = self._operator
+            config[OPERATOR], config[MANIFEST] = self._operator, self._members.seal_manifest()
             if self._state.deadline is not None:
                 config[SECONDS] = max(0.0, self._state.deadline - time.time())
-        elif (self._folder / STOP_FILE).exists():
+            return config
+        if (self._folder / STOP_FILE).exists():
             config[STOP] = (self._folder / STOP_FILE).read_bytes()
+        if orders := self._members.list_orders():
+            config[REVOCATIONS] = orders
         return config
 
     def _update_state(self, replied: Mapping[int, Link]) -> bool:
         """Persist the agents' progress, and return whether any has changed."""
-        changed = False
+        changed, addresses = False, {member.agent: member.addresses for member in self._roster.members()}
         for agent, link in replied.items():
             previous = self._state.agents[agent]
-            previous.contact = time.time()
+            previous.contact, previous.addresses = time.time(), addresses[agent] or previous.addresses
+            if link.problem != previous.problem:
+                previous.problem = link.problem
+                log(
+                    WARNING,
+                    "symphony: %sagent %d: %s",
+                    "warning: " * bool(link.problem),
+                    agent,
+                    link.problem or "works again",
+                )
             if link.progress is None:
+                previous.phase = "failing" if link.problem else previous.phase
                 continue
             if (lost := link.progress.dropped - previous.dropped) > 0:
                 log(
@@ -230,13 +267,16 @@ class Autonomous:
         evaluated = {event.agent for event in self._history.events("evaluate", last)}
         agents = self._state.agents
         missing = sorted(
-            agent for agent in agents if agent not in evaluated or agents[agent].phase != "finished"
+            agent for agent in links if agent not in evaluated or agents[agent].phase != "finished"
         )
         if missing:
             log(INFO, "symphony: finished without agents %s; resume the run if they return", missing)
         return {
             "ended_by": Counter(progress.ended_by for progress in ended).most_common(1)[0][0],
             "missing_agents": missing,
+            **(
+                {"revoked_agents": sorted(removed)} if (removed := self._members.log.schedule.removed) else {}
+            ),
             "states_agree": len({progress.state for progress in ended}) == 1,
             "dropped_reports": {
                 str(agent): state.dropped for agent, state in agents.items() if state.dropped

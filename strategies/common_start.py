@@ -45,8 +45,14 @@ def agree_on_start(grid: Grid, roster: Roster, recipe: Recipe, config: ConfigRec
         same_rank = [member for member in roster.members() if ranks[member.agent] == rank]
         if not same_rank:
             continue
-        (majority, _), *others = Counter(member.start for member in same_rank).most_common()
-        if others:
+        starts = Counter(member.start for member in same_rank)
+        if recipe.adapter.earlier_run and set(starts) == {""}:
+            raise RosterError(
+                f"adapter.start = {recipe.adapter.start!r}: no device holds an adapter of that run; "
+                "connect one that finished it"
+            )
+        majority = max(starts, key=lambda start: (bool(start), starts[start]))
+        if len(starts) > 1:
             if not recipe.gossips:
                 raise RosterError(f"the agents have different initial adapters ({_format_starts(same_rank)})")
             _distribute_start(grid, roster, same_rank, majority, config, recipe.limits.round_timeout)

@@ -138,6 +138,8 @@ class Roster:
         for member in members:
             self._members[member.agent], self._starts[member.agent] = member, member.start
             self._base = member.base
+            if member.agent >= self.agents:
+                self.guests.add(member.agent)
 
     def _list_introduced(self) -> list[int]:
         return [member.agent for member in self.members() if member.node != NO_NODE]
@@ -191,6 +193,10 @@ class Roster:
         member = self._members.get(agent)
         if member is not None:
             self._greeted.discard(member.node)
+
+    def greet_spares(self) -> None:
+        """Repeat the handshake with the nodes that have no agent in the run."""
+        self._greeted &= self._agents.keys()
 
     def awaited(self) -> set[int]:
         """Return the members with an unanswered handshake."""
@@ -278,8 +284,9 @@ class Roster:
         the run.
         """
         try:
-            if not 0 <= config_value(content, "agent", int) < self.places:
-                return  # a spare node: Flower may simulate more nodes than the recipe has agents
+            agent = config_value(content, "agent", int)
+            if not 0 <= agent < self.places or (agent >= self.agents and "did" not in content[CONFIG]):
+                return  # a spare node: there may be more nodes than the recipe has agents
             member = read_introduction(node, content, self._last_round)
             proof = config_value(content, PROOF, bytes)
             check_proof(member.did, str(self._handshake.get("run", "")), nonce, member.agent, proof)

@@ -113,7 +113,7 @@ def run_rounds(grid: Grid, run: Run) -> None:
     recipe, folder = run.recipe, run.folder
     log(INFO, "symphony: recipe %s (digest %s), folder %s", recipe.name, recipe.digest, folder)
     greeting = pack_greeting(run.name, recipe)
-    roster = Roster(recipe.agents, greeting, last_round(recipe), recipe.places)
+    roster = Roster(recipe.agents, greeting, last_round(recipe), recipe.capacity)
     started = time.monotonic()
     resuming = (folder / AGENTS).exists()
     if resuming:  # before anything is written, so that a rejected resume leaves the run unchanged
@@ -168,7 +168,7 @@ def _run_strategy(grid: Grid, run: Run, roster: Roster, history: History, tracke
         evaluate_every=recipe.tasks.evaluate_every,
         skills=recipe.tasks.skills,
         direct=recipe.exchange.transport != "superlink",
-        places=recipe.places,
+        places=recipe.capacity,
         mismatch_limit=derive_mismatch_limit(recipe),
         stopping=EarlyStopping(
             history,

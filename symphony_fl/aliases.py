@@ -128,6 +128,7 @@ ALIASES: dict[str, str | int | tuple[str, ...]] = {
     "learning.feedback.transfer:NotJSON": "data.errors:RowError",
     "learning.feedback.transfer:json_values": "learning.feedback.transfer:read_values",
     "learning.model.model_cache:SHIPPED": "toy.plugin:SHIPPED",
+    "flower.peer:Peer": "flower.peer:GossipClient",
     "learning.model.tiny": "toy.tiny",
     "learning.model.warm_start": "toy.warm_start",
     "learning.skills.datasets.prompt_answer:MAX_CASES": "learning.skills.answers:MAX_CASES",
@@ -147,6 +148,15 @@ ALIASES: dict[str, str | int | tuple[str, ...]] = {
 
 In `module:name`, the module has its current path. A target that is not a string is the value of a removed constant.
 """
+
+MOVED_FROM_CLIENTS = {
+    "clients.protocol.addresses": "mesh.addresses",
+    "clients.transport.endpoint": "mesh.endpoint",
+    "clients.transport.links": "mesh.links",
+    "clients.transport.loop_thread": "mesh.loop_thread",
+    "clients.transport.mail_handler": "mesh.mail_handler",
+}
+"""Old path of a module outside `symphony_fl` -> its current path below it."""
 
 
 def install_import_hook() -> None:
@@ -186,6 +196,8 @@ class _AliasFinder:
     def find_spec(
         self, fullname: str, path: Sequence[str] | None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
+        if fullname in MOVED_FROM_CLIENTS:
+            return ModuleSpec(fullname, cast(Any, _MovedModuleLoader(_PREFIX + MOVED_FROM_CLIENTS[fullname])))
         if not fullname.startswith(_PREFIX):
             return None
         name = fullname.removeprefix(_PREFIX)

@@ -91,6 +91,12 @@ class Expired(Refusal):
     name = "expired"
 
 
+class Revoked(Refusal):
+    """The sender was removed from the run, or had not joined it in that round."""
+
+    name = "revoked"
+
+
 class Equivocation(Refusal):
     """Two different statements of one author under one number: proof that the author is not honest."""
 

@@ -10,6 +10,7 @@ import os
 import sys
 import tempfile
 from collections.abc import Iterator
+from contextlib import nullcontext
 from pathlib import Path
 
 os.environ.setdefault("OMP_NUM_THREADS", "1")
@@ -17,6 +18,7 @@ os.environ.setdefault("OMP_NUM_THREADS", "1")
 os.environ["PATH"] = os.pathsep.join([str(Path(sys.executable).parent), os.environ.get("PATH", os.defpath)])
 
 import pytest
+from namespaces import loopback_only
 from plugin_isolation import isolate_plugins  # noqa: F401
 
 import examples  # noqa: F401  loads the profile before any test is read
@@ -51,6 +53,12 @@ def pytest_runtest_makereport(item):
 @pytest.hookimpl(wrapper=True)
 def pytest_make_collect_report(collector):
     return fail_if_skipped((yield), collector.config)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item):
+    with loopback_only() if item.get_closest_marker("quic") else nullcontext():
+        return (yield)
 
 
 def pytest_configure(config: pytest.Config) -> None:

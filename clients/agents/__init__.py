@@ -1,6 +1,8 @@
 """The participants of a run, independent of the transport. In reading order:
 
 agent.py            one agent: merge, train, share; base_agent.py: state common to all agents
+layers.py           the pipeline of shared tasks, ledger and encryption around the exchange
+earlier_runs.py     a start from an earlier run's adapter, and the gains of idle self-play
 relay.py            summing a subtree's updates (`exchange.rule=tree`)
 known_keys.py       the mapping from agents to keys
 task_sharing.py     tasks sent to and received from neighbours; executor_credit.py: their time budget

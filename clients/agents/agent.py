@@ -13,8 +13,10 @@ import numpy as np
 
 from clients.agents.agent_ledger import AgentLedger
 from clients.agents.base_agent import BaseAgent
+from clients.agents.earlier_runs import SPENT, take_gain
 from clients.agents.evaluation import evaluation
-from clients.agents.task_sharing import TaskSharing, compared, sort_mail, waiting
+from clients.agents.layers import EncryptionLayer, Layer, LedgerLayer, Messages, RoundWork, TaskLayer
+from clients.agents.task_sharing import TaskSharing, compared, waiting
 from clients.agents.trace import Trace
 from clients.agents.validation import is_due_before, read_selfplay_share, validate_adapter
 from clients.exchange.edge_encryption import EdgeEncryption
@@ -65,7 +67,10 @@ class Agent(BaseAgent):
         exchange = _EXCHANGES[recipe.autonomous, recipe.aggregates]
         self.exchange = exchange(self.key, number, recipe, run, *model_args, self.state.arrays)
         self.letters = TaskSharing(self.key, self.exchange.session.run, recipe)
-        self.encryption = EdgeEncryption(self.exchange) if recipe.exchange.encryption == "edge" else None
+        # The transport of an autonomous run encrypts everything already.
+        is_encrypted = recipe.exchange.encryption == "edge" and not recipe.autonomous
+        self.encryption = EdgeEncryption(self.exchange) if is_encrypted else None
+        self._run = run
         self.shared: tuple[Proposal, ...] = ()  # this round's tasks to share with the neighbours
         self.earned: dict[str, tuple[float, int]] = {}  # by skill: mean reward and attempts of this round
         self.level_scores: dict[str, tuple[float, int]] = {}  # the same by level of rows
@@ -77,6 +82,11 @@ class Agent(BaseAgent):
             self.reward.load_state(reward_state)
         self.trace = Trace(home.folder, recipe.tracking.trace)
         self.ledger = AgentLedger(home, recipe, self.exchange, self.state) if recipe.ledger else None
+        self._layers: list[Layer] = [
+            TaskLayer(self, self.letters, self.exchange),
+            *([LedgerLayer(self, self.ledger)] if self.ledger else []),
+            *([EncryptionLayer(self, self.encryption)] if self.encryption else []),
+        ]
         self._unsaved_messages: KeptMail | None = None  # merged but not yet persisted
         self._has_journal = False  # whether messages were journaled since the last commit
         if self.founded:
@@ -94,8 +104,8 @@ class Agent(BaseAgent):
         """Close the memory and the ledger."""
         if self.memory is not None:
             self.memory.close()
-        if self.ledger is not None:
-            self.ledger.close()
+        for layer in self._layers:
+            layer.close()
 
     def adopt(self, adapter: np.ndarray) -> None:
         """Replace the adapter with the server's average, float32 [P] (FedAvg)."""
@@ -144,26 +154,15 @@ class Agent(BaseAgent):
 
     def _merge(self, mail: Mapping[str, bytes], newest: int | None) -> None:
         newest = self.exchange.newest_round(self.state, newest)
-        if self.encryption is not None:
-            with self.timed("decrypt"):
-                mail, rejections = self.encryption.open(self.state, mail, newest)
-            self.count(rejections)
-        if self.ledger is not None:
-            mail, rejections = self.ledger.open(self.state, mail)
-            self.count(rejections)
-        envelopes, task_messages = sort_mail(mail)
-        if task_messages:
-            with self.timed("letters"):
-                self.metrics |= self.letters.open(
-                    self.state, task_messages, self.exchange.heeded(self.state), newest
-                )
+        for layer in reversed(self._layers):
+            mail = layer.open(mail, newest)
         with self.timed("merge"):
-            merged = self.exchange.merge(self.state, envelopes, newest)
+            merged = self.exchange.merge(self.state, mail, newest)
             self.state.adapter = merged.adapter
         for sender, round, reports in merged.rewards:
             self.reward.hear(sender, round, reports)
-            if self.ledger is not None:
-                self.ledger.merged(self.state, sender, round)
+            for layer in self._layers:
+                layer.record_merge(sender, round)
         self.count(merged.metrics)
 
     def _persist_merged(self) -> None:
@@ -210,19 +209,12 @@ class Agent(BaseAgent):
             sealed = self.exchange.seal(self.state, round, self._build_reward_reports(round))
             self.state.adapter = sealed.adapter
         self.metrics |= sealed.metrics
-        outbox = sealed.outbox | self._seal_shared_tasks(round) if sealed.outbox else {}
-        if self.ledger is not None:
-            with self.timed("ledger"):
-                messages, metrics = self.ledger.seal(self.state, round, outbox, self.earned)
-            outbox |= messages
-            self.count(metrics)
-        if self.encryption is not None:
-            with self.timed("encrypt"):
-                outbox, metrics = self.encryption.seal(self.state, outbox, round)
-            self.count(metrics)
+        outbox: Messages = sealed.outbox
+        for layer in self._layers:
+            outbox = layer.seal(outbox, RoundWork(round, self.shared, self.earned))
         self.state.tasks = []
         self.state.relay = {}
-        return self.finish(round, averaged, self.adapter_digest(), outbox)
+        return self.finish(round, averaged, self.adapter_digest(), dict(outbox))
 
     def evaluate(self, round: int) -> Report:
         """Measure greedy held-out accuracy on all skills of the run, and export the adapter at the end."""
@@ -233,8 +225,8 @@ class Agent(BaseAgent):
             self.recipe, self.policy, self.number, round, self.initial, self.feedback
         )
         self.metrics |= task_metrics | feedback_metrics
-        if self.ledger is not None:
-            self.ledger.evaluated(self.state, task_metrics, solved)
+        for layer in self._layers:
+            layer.record_evaluation(task_metrics, solved)
         self.trace.evaluated(round, self.state.adapter - self.initial)
         if round == self.recipe.rounds and self._has_journal:
             self.commit()  # so that a finished run's state includes every merged update
@@ -296,14 +288,15 @@ class Agent(BaseAgent):
         if optimizer:
             learner.load_state(optimizer)
         start = self.exchange.start(self.state.adapter)
-        self.policy.set(start)
+        marks = {name: array for name, array in self.state.arrays.items() if name == SPENT}
+        self.policy.set(self._add_idle_gain(start, marks))
         with self.timed("learn"):
             report = learner.improve(round, self.recipe.learner.steps)
         if f"skipped/{LogitsNotFinite.name}" in report.figures:
             raise FloatingPointError("the model's logits are not finite")
         self.state.adapter = self.policy.get()
         self.metrics |= self.trace.learnt(round, self.state.adapter - start)
-        self.state.arrays |= {f"optimizer/{name}": array for name, array in learner.state().items()}
+        self.state.arrays |= marks | {f"optimizer/{name}": array for name, array in learner.state().items()}
         self.record(report)
         self.metrics |= compared(self.state, report.attempts)
         self._store_episodes(report, round)
@@ -325,6 +318,17 @@ class Agent(BaseAgent):
             "reward": report.reward,
         }
 
+    def _add_idle_gain(self, start: np.ndarray, marks: dict[str, np.ndarray]) -> np.ndarray:
+        """Add, once, what self-play gained after this run or its predecessor. It becomes part of the update."""
+        if self.recipe.strategy.name == "isolated":
+            return start
+        runs = [self._run, "" if self.state.round else self.recipe.adapter.earlier_run]
+        gain = take_gain(self.home.identity, runs, marks)
+        if gain is None or gain.shape != start.shape:
+            return start
+        self.metrics["idle_gain"] = float(np.linalg.norm(gain))
+        return np.asarray(start + gain)
+
     def _build_reward_reports(self, round: int) -> list[RewardReport]:
         """Return the reward reports to send. Without a shared reward there are none, which saves bytes."""
         if not isinstance(self.recipe.reward, SharedRewardOptions):
@@ -335,13 +339,6 @@ class Agent(BaseAgent):
         if not self.recipe.aggregates:  # a result includes them
             self.reward.hear(self.number, round, reports)
         return reports
-
-    def _seal_shared_tasks(self, round: int) -> dict[str, bytes]:
-        """Seal this round's shared tasks, which are sent along with the update."""
-        messages = self.letters.seal(round, self.shared)
-        if messages:
-            self.metrics["letter_bytes"] = float(sum(map(len, messages.values())))
-        return messages
 
     def _store_episodes(self, report: LearnReport, round: int) -> None:
         """Store the round's episodes in the memory M_i, in one transaction.
@@ -369,5 +366,5 @@ class Agent(BaseAgent):
         self.gather()
         super().commit()
         self._unsaved_messages, self._has_journal = None, False
-        if self.ledger is not None:
-            self.ledger.settle(self.state)
+        for layer in self._layers:
+            layer.record_commit()

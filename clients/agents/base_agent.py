@@ -11,7 +11,8 @@ from contextlib import contextmanager
 
 import numpy as np
 
-from clients.agents.known_keys import KnownKeys
+from clients.agents.earlier_runs import load_earlier_adapter
+from clients.agents.known_keys import KEPT, KnownKeys
 from clients.home.home import Home
 from clients.home.state_file import State
 from clients.protocol.report import AgentError, Report
@@ -48,13 +49,16 @@ class BaseAgent:
         loaded, self.damage = home.open()  # repaired corruption, until it is reported
         self.founded = loaded is None  # the state directory was empty
         self.state = loaded if loaded is not None else State(adapter=self.initial)
-        if START in self.state.arrays:  # a neighbour's, see `common_start.py`
+        if self.founded and recipe.adapter.earlier_run:
+            if (start := load_earlier_adapter(home.identity, recipe, self.policy.layout)) is not None:
+                self.state.adapter = self.state.arrays[START] = start
+        if START in self.state.arrays:  # an earlier run's, or a neighbour's (`common_start.py`)
             self.initial = self.state.arrays[START]
             self.base = start_base(self.policy, self.initial)
         self.key = home.key()
         self.did = did_from_public_key(public_key_of(self.key))
         self.known_keys = KnownKeys(
-            self.state, number, self.did, home.rotations(), recipe.places, home.pins()
+            self.state, number, self.did, home.rotations(), recipe.capacity, home.pins()
         )
         self.metrics: dict[str, float] = {}
 
@@ -62,6 +66,11 @@ class BaseAgent:
     def base_digest(self) -> str:
         """The base model's digest, in hexadecimal."""
         return self.policy.base.digest.hex()
+
+    @property
+    def lacks_start(self) -> bool:
+        """Whether the run starts from an earlier one that this device did not take part in."""
+        return bool(self.recipe.adapter.earlier_run) and START not in self.state.arrays
 
     def begin(self) -> None:
         """Reset the metrics before a message. Only the flag for a restored state directory remains."""
@@ -102,6 +111,10 @@ class BaseAgent:
         self.count(self.known_keys.admit(self.state, roster, rotations, newest))
         if self.state.roster != previous_roster:
             self.commit()
+
+    def list_rotations(self) -> bytes:
+        """Return this agent's key rotations and those that it has accepted."""
+        return self.home.rotations() + bytes(self.state.arrays.get(KEPT, b""))
 
     def count(self, figures: Mapping[str, float]) -> None:
         """Add values to the metrics. Rejection counts accumulate; other values are overwritten."""

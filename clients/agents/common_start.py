@@ -1,7 +1,8 @@
 """Adoption of a neighbour's theta_0, when theta_0 is trained and this agent's CPU rounded it differently.
 
 An agent adopts one only before its first round, and only from a key in the roster. The adopted adapter may be
-at most twice as far from the untrained adapter as its own. Every envelope includes the digest of theta_0 in
+at most twice as far from the untrained adapter as its own, unless it
+lacks the earlier run that the recipe starts from. Every envelope includes the digest of theta_0 in
 its base, so agents with different initial adapters reject each other's updates.
 """
 
@@ -64,7 +65,7 @@ def take_start(agent: Agent, data: bytes, roster: dict[int, str]) -> np.ndarray:
     start = open_start(data, _build_signing_context(agent), agent.initial.size, others)
     untrained = agent.policy.initial(agent.recipe.seed)
     distance, limit = _distance(start, untrained), FARTHEST * _distance(agent.initial, untrained)
-    if distance > limit:
+    if distance > limit and not agent.lacks_start:
         raise AgentError(
             f"a neighbour's initial adapter is at distance {distance:.3g} from the untrained adapter; "
             f"the limit is {limit:.3g}"

@@ -3,31 +3,16 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Literal
 
-from pydantic import BaseModel, ValidationError
+from pydantic import ValidationError
 
 from clients.home.founding import HomeError
 from clients.home.homes import Homes
+from symphony_fl.mesh.assignment import ASSIGNMENT as ASSIGNMENT
+from symphony_fl.mesh.assignment import Assignment as Assignment
 from symphony_fl.storage.folders import write_atomically
 
-ASSIGNMENT = "assignment.json"
 ACTIVE_RUN = "active-run"  # in the device's folder: the name of the run to resume
-
-
-class Assignment(BaseModel):
-    """The facts about a run that its recipe and the agent's state do not hold."""
-
-    version: Literal[1] = 1
-    operator: str  # did:key that may stop the run
-    deadline: float | None = None  # Unix time on this device
-    stop: str = ""  # the operator's stop order, hexadecimal
-    starts: int = 0  # keeps heartbeat counters rising across restarts
-    addresses: dict[int, tuple[str, ...]] = {}
-
-    def save(self, folder: Path) -> None:
-        """Write the assignment atomically."""
-        write_atomically(folder / ASSIGNMENT, self.model_dump_json().encode())
 
 
 def write_active_run(device: Path, run: str) -> None:

@@ -15,7 +15,19 @@ from clients.autonomy.loop import AgentLoop
 from clients.autonomy.network import PeerNetwork
 from clients.autonomy.tree_loop import TreeLoop
 from clients.protocol.addressing import narrowed, recipients_in
-from clients.protocol.autonomy import CONFIRMED, FINAL, OPERATOR, PROGRESS, REPORTS, SECONDS, STOP, Progress
+from clients.protocol.autonomy import (
+    CONFIRMED,
+    FINAL,
+    MANIFEST,
+    OPERATOR,
+    PROGRESS,
+    RECORDS,
+    REPORTS,
+    REVOCATIONS,
+    SECONDS,
+    STOP,
+    Progress,
+)
 from clients.protocol.messages import (
     ADDRESSES,
     CONFIG,
@@ -30,9 +42,12 @@ from clients.protocol.messages import (
     unpack_rotations,
 )
 from clients.protocol.report import Report
-from clients.transport.endpoint import Endpoint
 from clients.transport.peer_to_peer import PeerToPeer
+from symphony_fl.exchange.replication.packets import MAX_RECORDS, Record
+from symphony_fl.exchange.replication.records import MemberLog, open_revocation, pack_records, unpack_records
 from symphony_fl.identity.did_key import IdentityError, public_key_from_did
+from symphony_fl.mesh.endpoint import Endpoint
+from symphony_fl.mesh.invitations import open_manifest
 
 
 def accept_launch(agent: Agent, content: RecordDict) -> Assignment:
@@ -49,7 +64,18 @@ def accept_launch(agent: Agent, content: RecordDict) -> Assignment:
     agent.admit(
         unpack_roster(content), unpack_rotations(content), agent.exchange.newest_round(agent.state, None)
     )
-    return read_assignment(agent.home.folder) or Assignment(operator=operator, deadline=deadline)
+    assignment = read_assignment(agent.home.folder)
+    if assignment is None:  # a late joiner must know its first round before its loop starts
+        log = MemberLog(agent.exchange.session.run, operator, agent.recipe.agents, _read_records(content))
+        assignment = Assignment(operator=operator, deadline=deadline, records=log.list_records())
+    if agent.number >= agent.recipe.agents and not assignment.records:
+        raise MessageError(f"{CONFIG}.{RECORDS}: must record the join of agent {agent.number}")
+    return assignment
+
+
+def _read_records(content: RecordDict) -> list[Record]:
+    has_records = RECORDS in content.config_records[CONFIG]
+    return unpack_records(config_value(content, RECORDS, bytes)) if has_records else []
 
 
 class AutonomousRun:
@@ -72,7 +98,8 @@ class AutonomousRun:
         self.loop: AgentLoop = (TreeLoop if agent.recipe.aggregates else AgentLoop)(agent, assignment)
         self._network = PeerNetwork(self.loop, endpoint, wake)
         self._direct = direct
-        self._addresses: dict[int, tuple[str, ...]] = {}  # as `direct` knows them
+        self._known: object = None  # the addresses, keys and schedule that `direct` was last told of
+        self._flushed = b""  # the inventory that the peers were last told of
         self._server_contact: float | None = None
 
     def close(self) -> None:
@@ -80,18 +107,23 @@ class AutonomousRun:
         self._network.close()
 
     def refresh(self, content: RecordDict) -> None:
-        """Apply the roster and addresses of a launch message."""
-        self._server_contact = self.loop.clock()
-        self.loop.publish()
+        """Apply the roster, manifest, records and addresses of a launch message. Raises Refusal."""
+        loop = self.loop
+        self._server_contact = loop.clock()
+        loop.publish()
+        with loop.lock:
+            loop.replicator.add_records(_read_records(content))
+            if MANIFEST in content.config_records[CONFIG]:
+                manifest = config_value(content, MANIFEST, bytes)
+                open_manifest(manifest, loop.replicator.terms.run, loop.assignment.operator)
+                loop.assignment.manifest = manifest
+                loop.assignment.save(loop.folder)
         self._network.learn_addresses(unpack_address_book(content))
-        self._addresses = {}
 
     def step(self, *, paused: bool = False) -> bool:
         """Advance the loop, and return whether it trained or evaluated. A paused agent only merges and forwards."""
         loop, before = self.loop, self.loop.agent.state.round
-        if self._addresses != loop.assignment.addresses:
-            self._addresses = loop.assignment.addresses
-            self._direct.know(self._addresses)
+        self._update_peers()
         messages, names, metrics = self._direct.collect(loop.exchange.last_round + 1)
         loop.count(metrics)
         if messages:
@@ -99,8 +131,12 @@ class AutonomousRun:
             loop.publish()
         if names:
             self._direct.forget(names)
+        status = loop.replicator.status
         report = loop.step(paused=paused)
-        self._network.flush()
+        if report is not None or loop.replicator.status != status or loop.inventory != self._flushed:
+            self._flushed = loop.inventory
+            self._network.flush()
+        self._update_peers()
         if report is None:
             return False
         if loop.agent.state.round > before:
@@ -115,6 +151,16 @@ class AutonomousRun:
             self.loop.replicator.accept_stop(order)
             self.loop.announce(paused=self.loop.phase == "paused")
         self._network.flush()
+
+    def revoke(self, order: bytes) -> tuple[int, int]:
+        """Record and forward the operator's revocation, and return its number and round. Raises Refusal."""
+        recorded = self.loop.revoke(order)
+        self._network.flush()
+        return recorded
+
+    def list_addresses(self) -> list[str]:
+        """Return the addresses at which joiners reach this agent."""
+        return list(self.loop.replicator.status.addresses)
 
     def describe(self) -> Progress:
         """Return the run's current state."""
@@ -131,6 +177,7 @@ class AutonomousRun:
                 missing=len(loop.replicator.list_missing(now)) + len(loop.replicator.received),
                 server_seconds=None if contact is None else round(now - contact, 1),
                 peers=self._network.describe_peers(),
+                rejected=dict(loop.rejected),
             )
 
     def answer_sync(self, content: RecordDict) -> RecordDict:
@@ -139,14 +186,35 @@ class AutonomousRun:
         self._network.learn_addresses(unpack_address_book(content))
         if STOP in content.config_records[CONFIG]:
             self.stop(config_value(content, STOP, bytes))
+        self._accept_orders(content)
         outbox = self._network.exchange_mail(unpack_envelopes(content, MAIL))
         reports = self.loop.backlog.collect(config_value(content, CONFIRMED, int))
         config = ConfigRecord({REPORTS: reports, ADDRESSES: self._direct.addresses()})
         with self.loop.lock:
+            config[RECORDS] = pack_records(self.loop.replicator.log.list_records())
             config[PROGRESS] = self.describe().model_dump_json()
             if self.loop.final is not None:
                 config[FINAL] = json.dumps(self.loop.final)
         return RecordDict({CONFIG: config, OUTBOX: pack_envelopes(outbox)})
+
+    def _accept_orders(self, content: RecordDict) -> None:
+        """Merge the server's records, and record the revocations that have none yet."""
+        config = content.config_records[CONFIG]
+        orders = config_value(content, REVOCATIONS, list) if REVOCATIONS in config else []
+        with self.loop.lock:
+            log = self.loop.replicator.log
+            self.loop.replicator.add_records(_read_records(content))
+            for order in orders[:MAX_RECORDS]:
+                number = open_revocation(bytes(order), log.run, log.operator)
+                if number != self.loop.number and number not in log.schedule.removed:
+                    self.loop.revoke(order)
+
+    def _update_peers(self) -> None:
+        loop = self.loop
+        known = loop.assignment.addresses, dict(loop.agent.state.roster), loop.exchange.schedule
+        if known != self._known:
+            self._known = known
+            self._direct.know(loop.assignment.addresses)
 
     def _send_side_messages(self, report: Report) -> None:
         """Send a round's messages other than its update to the neighbours with a direct connection."""

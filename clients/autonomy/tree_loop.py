@@ -10,13 +10,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, Literal
+from typing import Any
 
 from clients.autonomy.loop import AgentLoop
 from clients.exchange.replicated_tree import ReplicatedTreeExchange
 from clients.protocol.addressing import CONTRIBUTION
 from symphony_fl.exchange.aggregation.sums import is_result
 from symphony_fl.exchange.replication.packets import CHECKPOINT, BlobId, CheckpointInfo, Status, hash_blob
+from symphony_fl.mesh.progress import EndReason
 from symphony_fl.refusals import Refusal
 
 
@@ -42,8 +43,9 @@ class TreeLoop(AgentLoop):
         self._inputs: dict[int, tuple[int, bytes]] = {}  # the round and message of each author's newest sum
 
     @property
-    def ended_by(self) -> Literal["", "rounds", "time", "stop"]:
-        return "" if self._is_round_open else super().ended_by
+    def ended_by(self) -> EndReason:
+        reason = super().ended_by
+        return "" if self._is_round_open and reason != "revoked" else reason
 
     @property
     def _is_round_open(self) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -91,7 +91,11 @@ class Exchange:
         self.key = key
         self.did = did_from_public_key(public_key_of(key))
         self.number = number
-        self.topology = None if recipe.strategy.name in ("isolated", "fedavg") else recipe_topology(recipe)
+        self.topology = (
+            None
+            if recipe.strategy.name in ("isolated", "fedavg")
+            else recipe_topology(recipe, recipe.capacity)
+        )
         rule = recipe.exchange.rule
         self.last_round = last_round(recipe)
         self.in_step = not recipe.asynchronous
@@ -319,7 +323,12 @@ class Exchange:
             return []
         rounds = (state.round, state.round + 1)
         neighbours = {n for round in rounds for n in self.topology.neighbours(self.number, round)}
+        neighbours.difference_update(self.list_removed())
         return [did for agent_id, did in state.roster.items() if int(agent_id) in neighbours]
+
+    def list_removed(self) -> Collection[int]:
+        """Return the numbers of the revoked agents."""
+        return ()
 
     def heeded(self, state: State) -> list[str]:
         """Return the did:keys from `near` that are not excluded."""

@@ -4,13 +4,13 @@ Agents with the same checkpoint and the same set have the same state to the bit,
 With a window of W rounds, an agent stores the updates of up to 3 W rounds after its checkpoint, and folds the oldest W
 into the checkpoint when the network is 2 W ahead of it. An update can therefore be at least W rounds late.
 
-Two different updates of one author for one round are both stored and forwarded, and neither counts.
+A round's updates are averaged over that round's members, so the state also depends on the membership schedule.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 
 import numpy as np
@@ -24,12 +24,15 @@ from symphony_fl.exchange.messages.header import RewardReport
 from symphony_fl.exchange.messages.session import Expectation
 from symphony_fl.exchange.replication.checkpoint import TOTAL, Checkpoint
 from symphony_fl.exchange.replication.packets import BlobId, hash_blob
+from symphony_fl.exchange.replication.records import Schedule
+from symphony_fl.exchange.replication.updates import add_update, format_key, parse_updates, select_unambiguous
 from symphony_fl.exchange.rules.epidemic import Epidemic
 from symphony_fl.exchange.rules.rule import Received
 from symphony_fl.identity.signatures import Signers
-from symphony_fl.refusals import Equivocation, FromTheFuture, Refusal, TooLarge, TooStale
+from symphony_fl.refusals import Equivocation, FromTheFuture, Refusal, Revoked, TooLarge, TooStale
 
 CHECKPOINT_ARRAY = "checkpoint"
+SCHEDULE_ARRAY = "schedule"  # int64 [n, 3]: number, first round, and first round that no longer counts
 _PRIVATE = ("anchor", "start", "begun", "residual")  # the rule's arrays that updates do not determine
 
 
@@ -51,9 +54,24 @@ class ReplicatedExchange(Exchange):
         super().restore(arrays)
         data = arrays[CHECKPOINT_ARRAY].tobytes() if CHECKPOINT_ARRAY in arrays else b""
         self.checkpoint = Checkpoint.parse(data, self.layout.size) if data else Checkpoint()
+        tenures = arrays[SCHEDULE_ARRAY].tolist() if SCHEDULE_ARRAY in arrays else []
+        self.schedule = Schedule(self.recipe.agents, {number: (first, end) for number, first, end in tenures})
+        self._weigh_rounds(self.rule)
 
     def arrays(self) -> dict[str, np.ndarray]:
-        return super().arrays() | {CHECKPOINT_ARRAY: np.frombuffer(self.checkpoint.data, np.uint8)}
+        tenures = [(number, *tenure) for number, tenure in self.schedule.tenures.items()]
+        return super().arrays() | {
+            CHECKPOINT_ARRAY: np.frombuffer(self.checkpoint.data, np.uint8),
+            SCHEDULE_ARRAY: np.array(tenures, np.int64).reshape(-1, 3),
+        }
+
+    def reschedule(self, state: State, schedule: Schedule) -> None:
+        """Recompute the shared state for other members. Rounds that are in the checkpoint stay as they are."""
+        self.schedule = schedule
+        self._rebuild(state)
+
+    def list_removed(self) -> Collection[int]:
+        return self.schedule.removed
 
     def newest_round(self, state: State, newest: int | None = None) -> int:
         return min(self.checkpoint.info.round + self.span, self.last_round)
@@ -81,7 +99,8 @@ class ReplicatedExchange(Exchange):
                 if update.round <= self.checkpoint.info.round:
                     raise TooStale(f"round {update.round} is already part of the checkpoint")
                 blob = BlobId(update.round, agent_ids[update.sender], hash_blob(data))
-                if _format_key(blob) in state.held:
+                self._check_tenure(blob.author, blob.round)
+                if format_key(blob) in state.held:
                     counts["duplicates"] += 1
                     continue
                 if not store_update(state, blob, data):
@@ -106,13 +125,12 @@ class ReplicatedExchange(Exchange):
 
     def adopt(self, state: State, checkpoint: Checkpoint) -> None:
         """Replace the checkpoint with the network's. Raises Refusal if training cannot have produced it."""
-        assert self.topology is not None
         rounds, total = checkpoint.info.round, checkpoint.read_arrays().get(TOTAL, np.zeros(1))
         if rounds > self.last_round:
             raise FromTheFuture(
                 f"the checkpoint is for round {rounds}, but the last round is {self.last_round}"
             )
-        limit = self.topology.agents * rounds * self.bounds.largest(0)
+        limit = self.recipe.agents * rounds * self.bounds.largest(0)
         if max(-float(total.min()), float(total.max())) * UNIT > 1.01 * limit:
             raise TooLarge(
                 f"a parameter of the checkpoint exceeds {limit:.3g}, the limit after {rounds} rounds"
@@ -124,9 +142,9 @@ class ReplicatedExchange(Exchange):
         """Drop the updates outside the span, and recompute the shared state."""
         first, last = self.checkpoint.info.round, self.newest_round(state)
         state.held = {
-            _format_key(blob): data
+            format_key(blob): data
             for blob, data in list_updates(state).items()
-            if first < blob.round <= last
+            if first < blob.round <= last and self.schedule.counts(blob.author, blob.round)
         }
         self.rule, _ = self._replay(state, last)
         state.adapter = self.rule.merge(self.initial, [], state.round)
@@ -135,6 +153,7 @@ class ReplicatedExchange(Exchange):
         """Return a rule that holds the checkpoint and the updates up to round `last`, and their number."""
         rule = self.new_rule()
         assert isinstance(rule, Epidemic)
+        self._weigh_rounds(rule)
         current = self.rule.state
         arrays = self.checkpoint.read_arrays() | {name: current[name] for name in _PRIVATE}
         rule.load_state({name: arrays.get(name, array) for name, array in rule.state.items()})
@@ -148,8 +167,14 @@ class ReplicatedExchange(Exchange):
 
     def _select_counted(self, stored: Mapping[BlobId, bytes]) -> Iterable[BlobId]:
         """Return the stored updates that count, ordered by round."""
-        variants = Counter(blob[:2] for blob in stored)
-        return [blob for blob in sorted(stored) if variants[blob[:2]] == 1]
+        return select_unambiguous(stored)
+
+    def _weigh_rounds(self, rule: Epidemic) -> None:
+        rule.weigh_rounds(self.schedule.count_members)
+
+    def _check_tenure(self, author: int, round: int) -> None:
+        if not self.schedule.counts(author, round):
+            raise Revoked(f"agent {author} is not a member in round {round}")
 
     def _read_update(self, data: bytes) -> tuple[np.ndarray, np.ndarray]:
         return read_again(data, self.session)
@@ -157,22 +182,9 @@ class ReplicatedExchange(Exchange):
 
 def list_updates(state: State) -> dict[BlobId, bytes]:
     """Return the stored updates by identifier."""
-    parts = ((name.split("/"), data) for name, data in state.held.items())
-    return {
-        BlobId(int(round), int(author), bytes.fromhex(digest)): data
-        for (round, author, digest), data in parts
-    }
-
-
-def _format_key(blob: BlobId) -> str:
-    return f"{blob.round}/{blob.author}/{blob.digest.hex()}"
+    return parse_updates(state.held)
 
 
 def store_update(state: State, blob: BlobId, data: bytes) -> bool:
-    """Store an update; return False if its author signed another for that round. The two lowest digests stay."""
-    state.held[_format_key(blob)] = data
-    prefix = f"{blob.round}/{blob.author}/"
-    variants = sorted(name for name in state.held if name.startswith(prefix))
-    for name in variants[2:]:
-        del state.held[name]
-    return len(variants) == 1
+    """Store an update; return False if its author signed another for that round."""
+    return add_update(state.held, blob, data)

@@ -1,8 +1,8 @@
 """The `tree` rule in autonomous runs, whose replicated updates are the rounds' results.
 
 After a partition or the loss of a root, a round can have several results. They count in the order of their authors'
-positions in the tree, except those that share a contributor with an earlier one. So no update counts twice, and the
-state still depends only on the set of results.
+positions in the tree, except those that share a contributor with an earlier one. A result with a revoked contributor
+does not count. So no update counts twice, and the state still depends only on the set of results.
 """
 
 from __future__ import annotations
@@ -34,13 +34,21 @@ class ReplicatedTreeExchange(TreeExchange, ReplicatedExchange):
         blob, stored = BlobId(result.update.round, result.author, hash_blob(data)), list_updates(state)
         if blob.round <= self.checkpoint.info.round:
             raise TooStale(f"round {blob.round} is already part of the checkpoint")
+        self._check_tenure(blob.author, blob.round)
         if blob in stored:
             raise Replayed(f"the result of round {blob.round} is known")
         store_update(state, blob, data)
-        if any(other.round == blob.round for other in stored):
+        if any(other.round == blob.round for other in stored) or self.schedule.removed:
             self._rebuild(state)
         else:
             self._apply(state, result, result.author)
+
+    def _open(self, state: State, data: bytes, max_round: int) -> Sum:
+        message = super()._open(state, data, max_round)
+        if not message.is_result:  # a result stays stored, so that all agents hold the same
+            for contributor in message.contributors:
+                self._check_tenure(contributor, message.update.round)
+        return message
 
     def _rebuild(self, state: State) -> None:
         super()._rebuild(state)
@@ -70,7 +78,8 @@ class ReplicatedTreeExchange(TreeExchange, ReplicatedExchange):
             ),
         ):
             contributors = self.format.read_contributors(stored[blob])
-            if blob[:2] not in signed and not contributors & covered[blob.round]:
+            are_members = all(self.schedule.counts(agent, blob.round) for agent in contributors)
+            if are_members and blob[:2] not in signed and not contributors & covered[blob.round]:
                 signed.add(blob[:2])
                 covered[blob.round] |= contributors
                 counted[blob] = contributors

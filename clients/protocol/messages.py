@@ -25,11 +25,11 @@ import numpy as np
 from flwr.app import Array, ArrayRecord, ConfigRecord, MetricRecord, RecordDict
 
 from clients.flower_patches.portable import encode_content
-from clients.protocol.addresses import AddressError, read_address_book, read_addresses
 from symphony_fl.config.options import Recipe
 from symphony_fl.errors import PublicError
 from symphony_fl.exchange.codecs.floats import BFloat16
 from symphony_fl.exchange.messages.bundle import pack_bundle, unpack_bundle
+from symphony_fl.mesh.addresses import AddressError, read_address_book, read_addresses
 from symphony_fl.refusals import Refusal
 
 # The protocol version. Increase it when nodes and servers of two releases would misread each other.
@@ -191,7 +191,7 @@ def unpack_rotations(content: RecordDict) -> bytes:
 
 
 def unpack_addresses(content: RecordDict) -> tuple[str, ...]:
-    """Return the replying agent's direct addresses (`clients/protocol/addresses.py`). Raises MessageError."""
+    """Return the replying agent's direct addresses (`symphony_fl/mesh/addresses.py`). Raises MessageError."""
     try:
         return read_addresses(_get_config_text(content, ADDRESSES, "[]"))
     except AddressError as error:

@@ -6,6 +6,8 @@
     FOLDER/bindings.json      the owner's data and reward functions, written by `symphony up`
     FOLDER/resources.json     the owner's threads, memory budget and accelerator, likewise
     FOLDER/control.json       the owner's pause, CPU share and self-play settings
+    FOLDER/data/              the validated copies of the owner's data files
+    FOLDER/run-invitation     an invitation to an autonomous run, until it is used
     FOLDER/self-play/         the results of training between runs
     FOLDER/homes/<run>/       one state directory per run (`homes.py`, `home.py`)
     FOLDER/agent.sock         where the ClientApp delivers messages (`frames.py`)
@@ -41,10 +43,11 @@ from typing import Any
 from flwr.common import log
 
 from clients.home.founding import HomeError
-from clients.protocol.autonomy import STOP, SYNC
+from clients.protocol.autonomy import PROBLEM, STOP, SYNC
 from clients.protocol.content import from_bytes, to_bytes
+from clients.protocol.messages import CONFIG
 from clients.service import scheduler
-from clients.transport.endpoint import Endpoint, open_device_endpoint
+from clients.service.invited import found_run
 from clients.transport.request_service import RequestServiceError
 from symphony_fl import __version__
 from symphony_fl.build.local_data import set_bindings
@@ -63,8 +66,10 @@ from symphony_fl.edge.frames import (
     receive_head,
     send_frame,
 )
+from symphony_fl.edge.membership import FOUND, REVOKE
 from symphony_fl.edge.society import EVENT, USER_WORDS, answer_user
 from symphony_fl.errors import new_reference, printable, told
+from symphony_fl.mesh.endpoint import Endpoint, open_device_endpoint
 from symphony_fl.refusals import Refusal
 from symphony_fl.storage.folders import locked
 
@@ -75,6 +80,7 @@ HEAD_SECONDS = 2.0  # timeout for a frame's header
 FRAME_SECONDS = 60.0  # timeout for sending or receiving a chunk of a frame
 LOCK_SECONDS = 10.0  # the previous process may still be exiting
 LOOK_SECONDS = 1.0  # between two checks whether the requester is still connected
+ROUND_MESSAGES = ("train", "evaluate")
 IDLE_SECONDS = scheduler.IDLE_SECONDS  # public in 0.2
 
 
@@ -161,21 +167,32 @@ class AgentProcess:
 
     def _answer(self, kind: str, body: bytes) -> tuple[str, bytes]:
         try:
-            return OK, to_bytes(self.service.answer(kind, from_bytes(body)))
+            if kind == FOUND:
+                return OK, found_run(self.service, body)
+            reply = self.service.answer(kind, from_bytes(body))
+            if kind in ROUND_MESSAGES:
+                self._scheduler.record_outcome(None)
+            elif kind == SYNC and self._scheduler.problem:
+                reply.config_records[CONFIG][PROBLEM] = self._scheduler.problem
+            return OK, to_bytes(reply)
         except Exception as error:  # every message gets a reply, and the next one may succeed
+            if kind in ROUND_MESSAGES:
+                self._scheduler.record_outcome(error)
             reference = new_reference()
             log(ERROR, "agent process: %s rejected (%s)", kind, reference, exc_info=error)
             self._scheduler.counts["errors"] += 1
             return REFUSED, told(error, reference).encode()
 
-    def _stop_run(self, order: bytes) -> tuple[str, bytes]:
-        """Pass the operator's signed stop order to the autonomous run."""
+    def _pass_order(self, kind: str, order: bytes) -> tuple[str, bytes]:
+        """Pass the operator's signed stop order or revocation to the autonomous run."""
         autonomous = self.service.autonomous
         if autonomous is None:
             return REFUSED, b"this device is not in an autonomous run"
         try:
+            if kind == REVOKE:
+                return OK, json.dumps(autonomous.revoke(order)).encode()
             autonomous.stop(order)
-        except Refusal as error:
+        except (Refusal, OSError) as error:
             return REFUSED, printable(str(error)).encode()
         return OK, b""
 
@@ -234,8 +251,8 @@ class AgentProcess:
                 if kind in USER_WORDS:
                     self._serve_user(connection, kind, receive_body(connection, size))
                     return
-                if kind == STOP:
-                    send_frame(connection, *self._stop_run(receive_body(connection, size)))
+                if kind in (STOP, REVOKE):
+                    send_frame(connection, *self._pass_order(kind, receive_body(connection, size)))
                     return
                 with self._message_slots:
                     if kind == SYNC:

@@ -45,7 +45,7 @@ def introduction_of(agent: Resident, greeting: Greeting) -> ConfigRecord:
             "agent": agent.number,
             "did": agent.did,
             "base": agent.base_digest,
-            "start": digest(agent.initial).hex(),
+            "start": "" if agent.lacks_start else digest(agent.initial).hex(),
             "round": agent.state.round,
             "version": __version__,
             PROOF: prove(agent.home.key(), greeting.run, greeting.nonce, agent.number),

@@ -17,13 +17,21 @@ from typing import Any
 
 from clients.autonomy.assignment import read_active_run
 from clients.home.homes import Homes
+from clients.service.checked_data import CheckedData
+from clients.service.invited import join_run
 from clients.service.self_play import SelfPlay, find_last_run
 from clients.service.service import Service
-from clients.transport.endpoint import Endpoint
 from clients.transport.request_service import RequestService
 from symphony_fl.config.allowed import Allowed
 from symphony_fl.edge.control import SELF_PLAY, Control, read_control
+from symphony_fl.edge.invitations import RUN_INVITATION
+from symphony_fl.edge.problems import STALE_DATA, classify_failure
+from symphony_fl.errors import printable, told
 from symphony_fl.learning.step_hook import Preempted, use_step_hook
+from symphony_fl.mesh.endpoint import Endpoint
+from symphony_fl.mesh.invitations import parse_invitation
+from symphony_fl.mesh.joining import InvitationRejectedError, JoinError
+from symphony_fl.refusals import Malformed
 from symphony_fl.society.actions import Work
 from symphony_fl.storage.private import EdgeError
 
@@ -67,6 +75,9 @@ class Scheduler:
             take=self._submit_request,
             wake=self._wakeup.set,
         )
+        self.data = self.service.data = CheckedData(device, allowed.bindings)
+        self._failure = ""  # the kind of the last failure, until work succeeds again
+        self._join_at = 0.0
         self.counts = {"messages": 0, "errors": 0, "rounds_ahead": 0, "requests": 0}
         self._requests: deque[Work] = deque()
         self._messages: deque[tuple[str, Callable[[], None]]] = deque()
@@ -85,6 +96,15 @@ class Scheduler:
         direct = self.service.peer_to_peer
         return None if direct is None else direct.requests
 
+    @property
+    def problem(self) -> str:
+        """The kind of the device's current problem, or empty. It holds no private text."""
+        return self._failure or (STALE_DATA if self.data.invalid else "")
+
+    def record_outcome(self, error: Exception | None) -> None:
+        """Note whether a round or an evaluation failed."""
+        self._failure = "" if error is None else classify_failure(error)
+
     def submit_message(self, kind: str, answer: Callable[[], None]) -> None:
         """Queue the function that answers a message from the server."""
         self._messages.append((kind, answer))
@@ -96,6 +116,7 @@ class Scheduler:
             self._wakeup.wait(self._idle_seconds)
         self._wakeup.clear()
         self._answer_requests()
+        self._refresh_data()
         if self._messages:
             kind, answer = self._messages.popleft()
             self._close_self_play()
@@ -103,6 +124,7 @@ class Scheduler:
                 answer()
             self._last_message = kind, self._clock()
         else:
+            self._join_run()
             self._idle_seconds = 0.0 if self._advance_run() or self._advance_self_play() else IDLE_SECONDS
             if self._idle_seconds and self._is_model_unused():
                 self._close_self_play()
@@ -117,10 +139,13 @@ class Scheduler:
             "busy_seconds": 0.0 if busy is None else round(self._clock() - busy[1], 1),
             **self.counts,
             **self._agent_status,
+            **({"problem": self.problem} if self.problem else {}),
+            **({"notice": self.service.notice} if self.service.notice else {}),
             "control": control.model_dump(exclude={"version"})
             | self._self_play_status
             | ({"paused_because": problem} if problem else {}),
             **({} if autonomous is None else {"autonomous": autonomous.describe().model_dump()}),
+            **({} if autonomous is None else {"addresses": autonomous.list_addresses()}),
         }
 
     def close(self) -> None:
@@ -191,6 +216,36 @@ class Scheduler:
             self.counts["requests"] += 1
             self._busy = None
 
+    def _refresh_data(self) -> None:
+        if (agent := self.service.agent) is not None and agent.recipe.tasks.rows:
+            try:
+                self.data.refresh(agent.recipe)
+            except Exception:
+                self._log_failure("reading the data")
+
+    def _join_run(self) -> None:
+        """Use the invitation that `symphony up --join` stored. It is deleted once it is used or rejected."""
+        path = self._device / RUN_INVITATION
+        if self._clock() < self._join_at or not path.exists():
+            return
+        with self._track_work("join"):
+            try:
+                self._close_self_play()
+                join_run(self.service, parse_invitation(path.read_text()))
+                self.service.notice = ""
+                path.unlink()
+            except Exception as error:
+                self._join_at = self._clock() + (
+                    RESUME_SECONDS if isinstance(error, JoinError) else RETRY_SECONDS
+                )
+                reason = printable(
+                    str(error) if isinstance(error, JoinError) else told(error, "'cannot join'")
+                )
+                self.service.notice = f"cannot join the run: {reason}"
+                logger.warning("cannot join the run: %s", error, exc_info=not isinstance(error, JoinError))
+                if isinstance(error, InvitationRejectedError | Malformed):
+                    path.unlink()
+
     def _advance_run(self) -> bool:
         """Advance the run without a message, and return whether the agent trained or evaluated."""
         with self._track_work(AHEAD):
@@ -201,9 +256,13 @@ class Scheduler:
                         self.service.resume(run)
                 if self.service.ahead(paused=self._read_control()[0].paused):
                     self.counts["rounds_ahead"] += 1
+                    self.record_outcome(None)
                     self._close_self_play()  # the run's adapter has changed
                     return True
-            except Exception:  # the round is repeated from the last commit
+                if self.service.autonomous is not None and self.service.autonomous.loop.phase == "finished":
+                    self.record_outcome(None)
+            except Exception as error:  # the round is repeated from the last commit
+                self.record_outcome(error)
                 self._log_failure("background training")
         return False
 
@@ -249,6 +308,7 @@ class Scheduler:
             run = find_last_run(self._device) if agent is None else service.run
             if not run:
                 return None
+            service.select_data(run)
             self._self_play = SelfPlay(service.home_of(run), service.number, self._allowed)
         is_over = is_over or self._self_play.is_run_complete
         return self._self_play if is_over and self._self_play.is_possible else None

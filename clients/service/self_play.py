@@ -1,18 +1,20 @@
 """Training between runs (the paper, section 5.4.1).
 
-The device continues its last run alone, from the adapter that it exported last. The result is only for its owner: it
-is never sent, does not answer other devices' requests, and does not seed a later run.
+The device continues its last run alone, from the adapter that it exported last. If the validation score did not fall,
+the change enters the device's next update, in that run or in one that starts from it (`agents/earlier_runs.py`).
 """
 
 from __future__ import annotations
 
 import json
+import math
 import shutil
 from logging import getLogger
 from pathlib import Path
 
 from clients.agents.agent import Agent
 from clients.agents.base_agent import START
+from clients.agents.earlier_runs import store_gain
 from clients.home.founding import found
 from clients.home.home import Home
 from clients.home.state_file import State
@@ -79,8 +81,13 @@ class SelfPlay:
         if self._evaluations and round - self._evaluations[-1]["round"] < self.recipe.tasks.evaluate_every:
             agent.train(round + 1)
             return
-        accuracy = agent.evaluate(round).averaged["accuracy"]
-        self._evaluations = [*self._evaluations[:1], {"round": round, "accuracy": accuracy}]
+        report = agent.evaluate(round)
+        accuracy = report.averaged["accuracy"]
+        score = report.metrics.get("validation/score", accuracy)
+        self._evaluations = [*self._evaluations[:1], {"round": round, "accuracy": accuracy, "score": score}]
+        first = self._evaluations[0]
+        has_gain = round > first["round"] and score >= first.get("score", math.inf)
+        store_gain(agent.home.folder, agent.state.adapter - self._start if has_gain else None)
         write_json(agent.home.folder / EVALUATIONS, {"version": 1, "evaluations": self._evaluations})
         logger.info("self-play: held-out accuracy %.3f after round %d", accuracy, round)
 
@@ -104,6 +111,7 @@ class SelfPlay:
         """Open the state directory of the run's exported adapter. The device's lock covers it."""
         source, run = self._source, self._founding["run"]
         adapter = load_adapter(source.folder / "adapter", recipe_policy(self.recipe, self._number).layout)
+        self._start = adapter
         results = made(source.identity / SELF_PLAY)
         home = Home(results / f"{run}-{digest(adapter).hex()[:8]}", source.identity)
         if home.load() is None:

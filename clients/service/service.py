@@ -12,7 +12,7 @@ launch      start an autonomous run; sync: collect its reports (`protocol/autono
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
@@ -34,7 +34,6 @@ from clients.home.inbox import Name
 from clients.protocol.autonomy import LAUNCH, SYNC
 from clients.protocol.greeting import Greeting, read_greeting
 from clients.protocol.messages import (
-    ADDRESSES,
     ARRAYS,
     CONFIG,
     OUTBOX,
@@ -47,14 +46,14 @@ from clients.protocol.messages import (
     pack_report,
     read_adapter_dtype,
     unpack_adapter,
-    unpack_address_book,
     unpack_roster,
     unpack_rotations,
 )
 from clients.protocol.report import Report
+from clients.service.checked_data import CheckedData
 from clients.service.residents import Resident, introduction_of, mail_of, newest_round, open_resident
-from clients.transport.endpoint import Endpoint
-from clients.transport.peer_to_peer import PeerToPeer, together
+from clients.transport.mailbox_only import MailboxOnly
+from clients.transport.peer_to_peer import PeerToPeer
 from symphony_fl.build.asynchrony import last_round, rounds_ahead
 from symphony_fl.build.checks import run_preflight
 from symphony_fl.build.placement import select_accelerators
@@ -72,6 +71,7 @@ from symphony_fl.config.recipe import RecipeError, recipe_from_json
 from symphony_fl.exchange.flat import digest
 from symphony_fl.learning.rl.rewards import take_reward_metrics
 from symphony_fl.learning.step_hook import Preempted
+from symphony_fl.mesh.endpoint import Endpoint
 from symphony_fl.society.actions import Work
 
 
@@ -108,6 +108,8 @@ class Service:
         self.peer_to_peer: PeerToPeer | None = None  # if the recipe uses direct transport
         self.autonomous: AutonomousRun | None = None  # once the server has launched it
         self.allowed = allowed
+        self.data: CheckedData | None = None  # on a device
+        self.notice = ""  # for the owner: why the device idles
         self._wake = wake
         self._endpoint_of = endpoint
         self._take = take
@@ -216,21 +218,36 @@ class Service:
             self.release_model()
         self._model = (recipe.model, recipe.adapter) if self.lasting else None
 
-    def _hello(self, content: RecordDict) -> RecordDict:
-        greeting = read_greeting(content, self.allowed)
-        recipe = greeting.recipe
-        if self.number >= recipe.places:  # a spare node takes no part in this run and stores nothing
-            return RecordDict({CONFIG: ConfigRecord({"agent": self.number})})
-        if recipe.exchange.transport == "iroh" and self._endpoint_of is None:
-            raise RecipeError(
-                "exchange.transport = 'iroh': must be 'superlink' in simulation, "
-                "where agents do not run between messages; for devices, see `symphony up`"
-            )
-        home = self.home_of(greeting.run)
-        home.check(greeting.recipe)
+    def select_data(self, run: str) -> None:
+        """Bind the owner's data as it was last validated for a run."""
+        if self.data is not None:
+            self.data.select(run)
+
+    def open_endpoint(self, key: bytes, relay: str) -> Endpoint:
+        """Return the device's endpoint, which outlives runs that use the same relay."""
+        assert self._endpoint_of is not None
+        if self._endpoint is not None and self._endpoint.relay != relay:
+            self._endpoint.close()
+            self._endpoint = None
+        self._endpoint = self._endpoint or self._endpoint_of(key, **({"relay": relay} if relay else {}))
+        return self._endpoint
+
+    def launch(self, assignment: Assignment) -> AutonomousRun:
+        """Start the open agent's own loop, which the device resumes after a restart."""
+        assert isinstance(self.agent, Agent) and self._endpoint is not None and self.peer_to_peer is not None
+        self.autonomous = AutonomousRun(self.agent, assignment, self._endpoint, self.peer_to_peer, self._wake)
+        write_active_run(self.agent.home.identity, self.run)
+        self.notice = ""
+        return self.autonomous
+
+    @contextmanager
+    def enter(self, greeting: Greeting) -> Iterator[None]:
+        """Bind a state directory to a checked recipe. A new directory is deleted if the block fails."""
+        recipe, home = greeting.recipe, self.home_of(greeting.run)
+        home.check(recipe)
         if self.agent is not None and self.run == greeting.run:
             if recipe != self.agent.recipe and recipe.can_resume(self.agent.recipe):
-                self.close()  # reopened below with the operator's new settings
+                self.close()  # reopened by the block with the operator's new settings
         created = home.make()
         try:
             if self.agent is None or self.run != greeting.run:
@@ -240,11 +257,40 @@ class Service:
                     self._check_data(recipe, self.allowed, resuming=not created)
                 else:  # but not the memory of an accelerator
                     check_budget(recipe, recipe.learner.max_new_tokens + 1, resolve_resources(recipe))
-            return self._build_handshake_reply(greeting, content)
+            yield
         except Exception:
             if created:  # a failed handshake must not use a run slot
                 home.discard()
             raise
+
+    @property
+    def _delivery(self) -> MailboxOnly:
+        return self.peer_to_peer or MailboxOnly()
+
+    def _hello(self, content: RecordDict) -> RecordDict:
+        self.select_data(str(content.config_records.get(CONFIG, ConfigRecord()).get("run")))
+        try:
+            return self._answer_handshake(read_greeting(content, self.allowed), content)
+        finally:
+            if self.agent is not None:  # another run's handshake may have failed
+                self.select_data(self.run)
+
+    def _answer_handshake(self, greeting: Greeting, content: RecordDict) -> RecordDict:
+        recipe = greeting.recipe
+        is_invited = recipe.autonomous and read_assignment(self.home_of(greeting.run).folder) is not None
+        if self.number >= recipe.places and not is_invited:  # a spare node takes no part and stores nothing
+            self.notice = f"run {greeting.run} has no place for number {self.number}" + (
+                "; to join it, ask its operator for a new invitation" if self.number < recipe.capacity else ""
+            )
+            return RecordDict({CONFIG: ConfigRecord({"agent": self.number})})
+        if recipe.exchange.transport == "iroh" and self._endpoint_of is None:
+            raise RecipeError(
+                "exchange.transport = 'iroh': must be 'superlink' in simulation, "
+                "where agents do not run between messages; for devices, see `symphony up`"
+            )
+        self.notice = ""
+        with self.enter(greeting):
+            return self._build_handshake_reply(greeting, content)
 
     def _check_data(self, recipe: Recipe, allowed: Allowed, *, resuming: bool) -> None:
         """Check the device's data and memory. The report may quote rows, so it goes only to the device's log."""
@@ -262,12 +308,11 @@ class Service:
         """Return the identity and the unacknowledged envelopes, which a stopped server may have lost."""
         with self._use_agent(content) as agent:
             introduction = introduction_of(agent, greeting)
-            if self.peer_to_peer is not None:
-                introduction[ADDRESSES] = self.peer_to_peer.addresses()
+            introduction.update(self._delivery.introduce())
             outbox = {
                 f"{round_number}/{label}": data
                 for round_number, envelopes in agent.state.outbox.items()
-                for label, data in self._select_for_mailbox(round_number, envelopes).items()
+                for label, data in self._delivery.left(round_number, envelopes).items()
             }
             return RecordDict({CONFIG: introduction, OUTBOX: pack_envelopes(outbox)})
 
@@ -295,15 +340,8 @@ class Service:
                     f"{LAUNCH}: strategy {agent.recipe.strategy.name!r} is driven by the server"
                 )
             assignment = accept_launch(agent, content)
-            self.autonomous = self.autonomous or self._start_loop(assignment)
-            self.autonomous.refresh(content)
-            return RecordDict({CONFIG: ConfigRecord({ADDRESSES: self.peer_to_peer.addresses()})})
-
-    def _start_loop(self, assignment: Assignment) -> AutonomousRun:
-        assert isinstance(self.agent, Agent) and self._endpoint is not None and self.peer_to_peer is not None
-        run = AutonomousRun(self.agent, assignment, self._endpoint, self.peer_to_peer, self._wake)
-        write_active_run(self.agent.home.identity, self.run)
-        return run
+            (self.autonomous or self.launch(assignment)).refresh(content)
+            return RecordDict({CONFIG: self._delivery.introduce()})
 
     def _sync(self, content: RecordDict) -> RecordDict:
         """Answer on any thread, without opening the agent."""
@@ -322,43 +360,32 @@ class Service:
             if ARRAYS not in content or round not in agent.state.reports:
                 direct_names = self._receive(agent, content, round, keep=False)
             report = agent.train(round)
-            self._discard_direct(direct_names)
+            self._delivery.forget(direct_names)
             self.fetched = round
             if ARRAYS in content:  # FedAvg: return the full adapter for the server to average
                 answer = RecordDict(pack_report(report.averaged, report.details()))
                 answer[ARRAYS] = pack_adapter(agent.give(), read_adapter_dtype(content.array_records[ARRAYS]))
                 return answer
-            answer = RecordDict()
-            if self.peer_to_peer is not None:
-                report = replace(
-                    report, metrics=report.metrics | self.peer_to_peer.send(round, report.outbox)
-                )
-                answer[CONFIG] = ConfigRecord({ADDRESSES: self.peer_to_peer.addresses()})
+            report = replace(report, metrics=report.metrics | self._delivery.send(round, report.outbox))
+            answer = RecordDict({CONFIG: config} if (config := self._delivery.introduce()) else {})
             answer.update(pack_report(report.averaged, report.details()))
-            answer[OUTBOX] = pack_envelopes(self._select_for_mailbox(round, report.outbox))
+            answer[OUTBOX] = pack_envelopes(self._delivery.left(round, report.outbox))
             return answer
 
     def _evaluate(self, content: RecordDict) -> RecordDict:
         with self._use_agent(content) as agent:
             local_adapter = agent.state.adapter
             round = config_value(content, ROUND, int)
-            self._discard_direct(self._receive(agent, content, round + 1, keep=True))
+            self._delivery.forget(self._receive(agent, content, round + 1, keep=True))
             cache_key = self.run, round, digest(agent.state.adapter)
             if cache_key != self._evaluated[0]:  # a repeated request gets the cached report
                 self._evaluated = cache_key, agent.evaluate(round)
-                if self.peer_to_peer is not None:
-                    self.peer_to_peer.evaluated()
+                self._delivery.evaluated()
             report = self._evaluated[1]
             assert report is not None
             if ARRAYS in content:  # FedAvg's global adapter is used for this evaluation only
                 agent.state.adapter = local_adapter
             return RecordDict(pack_report(report.averaged, report.details()))
-
-    def _select_for_mailbox(self, round: int, outbox: Mapping[str, bytes]) -> Mapping[str, bytes]:
-        """Return the part of a round's outbox that goes through the mailbox."""
-        if self.autonomous is not None:
-            return {}
-        return outbox if self.peer_to_peer is None else self.peer_to_peer.left(round, outbox)
 
     def _receive(self, agent: Resident, content: RecordDict, before: int, *, keep: bool) -> list[Name]:
         """Merge the updates in the message and those received directly.
@@ -374,22 +401,15 @@ class Service:
             agent.merge(mail, roster, rotations, keep=keep)
             return []
         newest = newest_round(agent, content, before)
-        if self.peer_to_peer is None:
-            agent.merge(mail, roster, rotations, keep=keep, newest=newest)
-            return []
-        direct_messages, names, transport_metrics = self.peer_to_peer.collect(newest + 1)
+        mail, names, transport_metrics = self._delivery.gather(mail, newest + 1)
         agent.metrics |= transport_metrics
-        agent.merge(together(mail, direct_messages), roster, rotations, keep=keep, newest=newest)
+        agent.merge(mail, roster, rotations, keep=keep, newest=newest)
         try:
-            self.peer_to_peer.know(unpack_address_book(content))
+            self._delivery.learn(content)
         except MessageError as error:  # without addresses, messages go through the mailbox
             log(WARNING, "agent %d: addresses rejected: %s", agent.number, error)
             agent.metrics["refused/message"] = 1.0
         return names
-
-    def _discard_direct(self, names: Sequence[Name]) -> None:
-        if self.peer_to_peer is not None:
-            self.peer_to_peer.forget(names)
 
     @contextmanager
     def _use_agent(self, content: RecordDict) -> Iterator[Resident]:
@@ -421,6 +441,7 @@ class Service:
 
     def _open(self, run: str) -> Resident:
         home = self.home_of(run)
+        self.select_data(run)
         home.acquire()
         try:
             founding = home.founding()
@@ -431,16 +452,11 @@ class Service:
             self.agent = open_resident(home, self.number, recipe, founding["run"])
             if recipe.exchange.transport == "iroh":
                 assert isinstance(self.agent, Agent)  # ensured by check_recipe
-                assert self._endpoint_of is not None  # otherwise the handshake was rejected
-                if self._endpoint is not None and self._endpoint.relay != recipe.exchange.relay:
-                    self._endpoint.close()
-                    self._endpoint = None
-                relay = {"relay": recipe.exchange.relay} if recipe.exchange.relay else {}
-                self._endpoint = self._endpoint or self._endpoint_of(home.key(), **relay)
-                self.peer_to_peer = PeerToPeer(self.agent, self._endpoint, self._take)
+                endpoint = self.open_endpoint(home.key(), recipe.exchange.relay)
+                self.peer_to_peer = PeerToPeer(self.agent, endpoint, self._take)
             self.run, self.fetched = founding["run"], 0
             if recipe.autonomous and (assignment := read_assignment(home.folder)) is not None:
-                self.autonomous = self._start_loop(assignment)
+                self.launch(assignment)
             elif self.lasting:
                 write_active_run(home.identity, "")
         except BaseException:

@@ -13,13 +13,14 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from logging import WARNING
 
+from flwr.app import ConfigRecord, RecordDict
 from flwr.common import log
 
 from clients.agents.agent import Agent
 from clients.home.inbox import INBOX_BYTES, Inbox, Name
 from clients.protocol.addressing import mail_label, mail_order, narrowed, recipients_in
-from clients.transport.endpoint import TIMED_OUT, UNREACHABLE, Endpoint
-from clients.transport.mail_handler import Destination
+from clients.protocol.messages import ADDRESSES, unpack_address_book
+from clients.transport.mailbox_only import MailboxOnly
 from clients.transport.request_service import RequestService
 from clients.transport.resource_checks import ResourceChecks
 from symphony_fl.exchange.messages.direct_message import (
@@ -30,6 +31,8 @@ from symphony_fl.exchange.messages.direct_message import (
     read_body,
     read_head,
 )
+from symphony_fl.mesh.endpoint import TIMED_OUT, UNREACHABLE, Endpoint
+from symphony_fl.mesh.mail_handler import Destination
 from symphony_fl.refusals import NoRoom, Oversized, Refusal, UnknownSender, WrongKind
 from symphony_fl.society.actions import Work
 from symphony_fl.storage.folders import write_atomically
@@ -39,7 +42,7 @@ MOST_BYTES = DELIVERY_LIMIT - 16 * MAX_PIECES  # payload limit, excluding labels
 MOST_SKIPPED = 8  # maximum backoff from an unreachable agent, in rounds
 
 
-class PeerToPeer:
+class PeerToPeer(MailboxOnly):
     """One agent's direct deliveries in one run.
 
     Parameters
@@ -102,6 +105,18 @@ class PeerToPeer:
                 self._failures.pop(agent_id, None)
         if self.requests is not None:
             self.requests.know(self._addresses)
+
+    def learn(self, content: RecordDict) -> None:
+        self.know(unpack_address_book(content))
+
+    def introduce(self) -> ConfigRecord:
+        return ConfigRecord({ADDRESSES: self.addresses()})
+
+    def gather(
+        self, mail: dict[str, bytes], before: int
+    ) -> tuple[dict[str, bytes], list[Name], dict[str, float]]:
+        direct, names, metrics = self.collect(before)
+        return together(mail, direct), names, metrics
 
     def evaluated(self) -> None:
         """Notify the request service of a new evaluation."""
@@ -203,6 +218,8 @@ class PeerToPeer:
 
     def left(self, round: int, outbox: Mapping[str, bytes]) -> dict[str, bytes]:
         """Return the undelivered part of a round's outbox, which goes through the mailbox."""
+        if self._agent.recipe.autonomous:  # replication has its own fallback
+            return {}
         neighbours, done = self._list_neighbours(round), self._delivered.get(round, [])
         rest: dict[str, bytes] = {}
         for label, data in outbox.items():

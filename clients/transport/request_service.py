@@ -15,10 +15,10 @@ from functools import partial
 
 from clients.agents.agent import Agent
 from clients.agents.answering import RequestAnswering
-from clients.transport.endpoint import Endpoint
 from clients.transport.feedback_link import FeedbackInbox
 from clients.transport.society_node import SocietyNode
 from symphony_fl.edge.society import Roster
+from symphony_fl.mesh.endpoint import Endpoint
 from symphony_fl.serving.responder import MAX_BATCH
 from symphony_fl.society.actions import Watch, Work
 from symphony_fl.society.beacons.contract import Result
@@ -77,8 +77,10 @@ class RequestService:
 
     def know(self, addresses: Mapping[int, tuple[str, ...]]) -> None:
         """Refresh the roster and its addresses, and join the network once the registries are known."""
-        roster = self._roster = {int(agent_id): did for agent_id, did in self._agent.state.roster.items()}
-        self._known = {did: addresses.get(agent_id, ()) for agent_id, did in roster.items()}
+        roster = {int(agent_id): did for agent_id, did in self._agent.state.roster.items()}
+        removed = self._agent.exchange.list_removed()
+        self._roster = {agent_id: did for agent_id, did in roster.items() if agent_id not in removed}
+        self._known = {did: addresses.get(agent_id, ()) for agent_id, did in self._roster.items()}
         first = range(min(REGISTRIES, self._agent.recipe.agents))
         if self._node is None and roster.keys() >= set(first):
             self._node = self._join([roster[agent_id] for agent_id in first])

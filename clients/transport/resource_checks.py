@@ -17,8 +17,8 @@ import torch
 from flwr.common import log
 
 from clients.agents.agent import Agent
-from clients.transport.endpoint import Endpoint
-from clients.transport.mail_handler import Destination
+from symphony_fl.mesh.endpoint import Endpoint
+from symphony_fl.mesh.mail_handler import Destination
 from symphony_fl.refusals import Crowded, Malformed
 from symphony_fl.society.ledger.challenges import NONCE_BYTES, SECONDS, solve
 

@@ -11,9 +11,9 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import TypeVar
 
-from clients.protocol.addresses import AddressError, checked_addresses
-from clients.transport.endpoint import Endpoint
 from clients.transport.feedback_link import CONFIRM_SECONDS, FEEDBACK, STORED, FeedbackInbox, FeedbackLink
+from symphony_fl.mesh.addresses import AddressError, checked_addresses
+from symphony_fl.mesh.endpoint import Endpoint
 from symphony_fl.refusals import Refusal
 from symphony_fl.society.actions import Action, Awarded, Finished, Progress, Send, Watch, Work
 from symphony_fl.society.beacons.contract import Bid, Result

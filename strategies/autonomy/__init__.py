@@ -1,1 +1,3 @@
-"""Parts of `strategies/autonomous.py`: poller.py exchanges the messages, and collector.py stores the reports."""
+"""Parts of `strategies/autonomous.py`: poller.py exchanges the messages, collector.py stores the reports, and
+members.py follows joins and revocations.
+"""

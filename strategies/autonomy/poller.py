@@ -19,7 +19,9 @@ from clients.protocol.autonomy import (
     FINAL,
     LAUNCH,
     MAX_REPORTS_BYTES,
+    PROBLEM,
     PROGRESS,
+    RECORDS,
     REPORTS,
     SYNC,
     Progress,
@@ -38,13 +40,16 @@ from clients.protocol.messages import (
     unpack_envelopes,
 )
 from strategies.autonomy.collector import CARRIED, MAILBOX, Collector
+from strategies.autonomy.members import Members
 from strategies.mailbox import Mailbox
 from strategies.members.introduction import Member
 from strategies.recorder import Report
 from strategies.roster import Roster
+from symphony_fl.edge.problems import KINDS, OTHER
 from symphony_fl.errors import printable
 from symphony_fl.exchange.replication.packets import MAX_PACKET_BYTES
 from symphony_fl.launch.failure_causes import said
+from symphony_fl.refusals import Refusal
 
 SYNC_SECONDS = 5.0  # between a reply and the next message, unless packets or reports are waiting
 REPLY_SECONDS = 60.0  # doubled after each timeout, up to 32-fold
@@ -64,6 +69,7 @@ class Link:
     due: float = -math.inf
     unanswered: Counter[str] = field(default_factory=Counter)  # consecutive messages of each kind
     sync_next: bool = False  # a failing launch must not starve the reports
+    problem: str = ""  # the kind of the device's own failure, as it reports it
 
 
 @dataclass(frozen=True)
@@ -81,6 +87,7 @@ class Poller:
     Parameters
     ----------
     build_config : returns the run's part of a message's config, given the message's kind
+    members : receives the devices' records. A revoked agent gets nothing but the records, and is not listened to.
     """
 
     def __init__(
@@ -90,7 +97,9 @@ class Poller:
         collector: Collector,
         build_config: Callable[[str], ConfigRecord],
         now: float,
+        members: Members | None = None,
     ) -> None:
+        self._members = members
         self.links = {member.agent: Link(now) for member in roster.members()}
         self._grid, self._roster, self._collector = grid, roster, collector
         self._build_config = build_config
@@ -114,23 +123,27 @@ class Poller:
                 del self._requests[name]
         busy = {request.agent for request in self._requests.values()}
         for member in self._roster.present():
-            link = self.links[member.agent]
+            link = self.links.setdefault(member.agent, Link(now))
             has_mail = link.progress is not None and not link.failure and self._mailbox.mail(member.agent)
             if member.agent not in busy and (now >= link.due or has_mail):
                 self._send(member, link, now)
         return replied
 
+    def _is_revoked(self, agent: int) -> bool:
+        return self._members is not None and agent in self._members.log.schedule.removed
+
     def _send(self, member: Member, link: Link, now: float) -> None:
         keys, introduction = tuple(m.did for m in self._roster.members()), self._roster.introduction()
-        kind = SYNC if link.keys == keys or link.sync_next else LAUNCH
+        is_revoked = self._is_revoked(member.agent)
+        kind = SYNC if link.keys == keys or link.sync_next or is_revoked else LAUNCH
         config, counts = self._build_config(kind), self._collector.counts[member.agent]
         content = RecordDict({CONFIG: config})
         if kind == LAUNCH:
             config.update(introduction)
         else:
             config[CONFIRMED] = self._collector.confirmed[member.agent]
-            config[ADDRESSES] = introduction.get(ADDRESSES, "{}")
-            if mail := self._mailbox.mail(member.agent):
+            config[ADDRESSES] = "{}" if is_revoked else introduction.get(ADDRESSES, "{}")
+            if (mail := self._mailbox.mail(member.agent)) and not is_revoked:
                 content[MAIL] = pack_envelopes(mail)
             for sender, size in self._mailbox.confirm(member.agent, mail).items():
                 counts.update({f"{MAILBOX}{sender}": size, f"{CARRIED}superlink": size})
@@ -145,6 +158,9 @@ class Poller:
     def _receive(self, request: _Request, reply: Message, now: float) -> bool:
         agent, link = request.agent, self.links[request.agent]
         link.due = now + SYNC_SECONDS
+        if self._is_revoked(agent):
+            link.unanswered.clear()
+            return False
         if reply.has_error():
             if reply.error.code == ErrorCode.CLIENT_APP_RAISED_EXCEPTION:
                 link.unanswered[request.kind] = 0
@@ -160,14 +176,17 @@ class Poller:
         try:
             if request.kind == LAUNCH:
                 link.keys, link.due = request.keys, now
-            elif reply.content.config_records.get(CONFIG):
-                self._read_sync(agent, link, reply.content, now)
             else:
-                link.keys, link.progress, link.final = (), None, None
-                return False
+                config = reply.content.config_records.get(CONFIG, ConfigRecord())
+                problem = config.pop(PROBLEM, "")
+                link.problem = str(problem) if problem in ("", *KINDS) else OTHER
+                if not config:  # its agent is closed
+                    link.keys, link.progress, link.final = (), None, None
+                    return bool(link.problem)
+                self._read_sync(agent, link, reply.content, now)
             self._roster.moved(agent, unpack_addresses(reply.content))
-        except MessageError as error:
-            self._collector.reject(agent, error)
+        except (MessageError, Refusal) as error:
+            self._collector.reject(agent, MessageError(str(error)))
             link.failure = printable(str(error))
             return False
         link.contact, link.failure = now, ""
@@ -178,6 +197,8 @@ class Poller:
         limit = max(MAX_REPORTS_BYTES, MAX_DETAILS)
         if not all(isinstance(text, str) and text for text in reports) or sum(map(len, reports)) > limit:
             raise MessageError(f"{REPORTS}: must be strings of at most {limit} characters in total")
+        if self._members is not None and RECORDS in content.config_records[CONFIG]:
+            self._members.merge(agent, config_value(content, RECORDS, bytes))
         confirmed = self._collector.confirmed[agent]
         self._collector.store(agent, reports)
         finished = progress.phase == "finished"

@@ -17,12 +17,12 @@ _ALLOWED: AllowedValues = {
     ),
     "exchange.robust.name": (("none",), _SINGLE_UPDATES),
     "ledger": ((False,), _SINGLE_UPDATES),
-    "exchange.encryption": (("none",), "a sum is rerouted when its relay fails"),
     "selfplay.share": ((0,), "agents have no fixed neighbours"),
     "adversary.ahead": ((0,), "relays sum only the current round"),
 }
 _ALLOWED_IN_STEP: AllowedValues = {
     "exchange.transport": (("superlink",), "for direct connections, set strategy=autonomous"),
+    "exchange.encryption": (("none",), "a sum is rerouted when its relay fails"),
     "topology.name": (("ring",), "the tree replaces the graph, so keep the default"),
 }
 

@@ -17,7 +17,6 @@ _ALLOWED: AllowedValues = {
     "exchange.rule.window": ((_RULE.window,), "set strategy.window instead"),
     "exchange.rule.hops": ((_RULE.hops,), "set strategy.window instead"),
     "exchange.rule.forwarding": ((_RULE.forwarding,), "agents fetch each update from any peer that has it"),
-    "exchange.encryption": (("none",), "QUIC encrypts direct traffic, and mailbox packets are only signed"),
     "adapter.ranks": (([],), "all agents share one state"),
 }
 

@@ -275,12 +275,14 @@ def _check_adapter(recipe: Recipe, local: bool) -> None:
         return
     if options.kind != "lora" or options.ranks:
         raise RecipeError("adapter.start: requires adapter.kind = 'lora' and the same rank on all agents")
+    if options.earlier_run:
+        return
     if not options.start.startswith(("/", "~")) or (
         local and not adapters_in(Path(options.start).expanduser())
     ):
         raise LocalRecipeError(
             f"adapter.start = {options.start!r}: must be an absolute path (starting with / or ~) to an "
-            "adapter or a finished run",
+            "adapter or a finished run, or on devices run:NAME",
             "adapter.start: cannot be used here",
         )
     if local:
@@ -324,9 +326,11 @@ def _check_guests(recipe: Recipe) -> None:
     if after >= recipe.rounds:
         raise RecipeError(f"guests.after = {after}: must be below rounds, {recipe.rounds}")
     exchange = recipe.exchange
+    if recipe.autonomous and not recipe.aggregates:  # its joiners fetch the state by replication
+        return
     for field, value, allowed in (
-        ("strategy", recipe.strategy.name, "gossip"),
         ("exchange.rule", exchange.rule.name, "epidemic"),
+        ("strategy", recipe.strategy.name, "gossip"),
         ("exchange.rule.combine", getattr(exchange.rule, "combine", "agents"), "agents"),
         ("exchange.robust", exchange.robust.name, "none"),
         ("exchange.encryption", exchange.encryption, "none"),

@@ -173,10 +173,10 @@ def install_sources(recipe: Recipe, agent: int | None = None) -> None:
             raise SkillError(f"{section}: {error}") from None
 
 
-def recipe_topology(recipe: Recipe) -> Topology:
-    """Return the run's topology, with slots for late joiners."""
-    graph = _agents_topology(recipe)
-    return with_guests(graph, recipe.guests.most) if recipe.guests.most else graph
+def recipe_topology(recipe: Recipe, size: int = 0) -> Topology:
+    """Return the run's topology, with slots for late joiners up to `size` nodes; by default `recipe.places`."""
+    graph, guests = _agents_topology(recipe), (size or recipe.places) - recipe.agents
+    return with_guests(graph, guests) if guests else graph
 
 
 def _agents_topology(recipe: Recipe) -> Topology:

@@ -77,6 +77,8 @@ def recipe_start(recipe: Recipe, policy: Policy, agent: int = 0) -> tuple[np.nda
     that is part of theta_0, once per machine (`common_start.py`). Training may round differently on another
     CPU, so the base is then the base model's digest with theta_0's.
     """
+    if recipe.adapter.earlier_run:  # the agent loads it from its device
+        return policy.initial(recipe.seed), policy.base.digest
     if recipe.adapter.start:
         policy.initial(recipe.seed)  # initializes the frozen factors
         folders = adapters_in(Path(recipe.adapter.start).expanduser())
@@ -157,12 +159,13 @@ def recipe_reward(recipe: Recipe, agent: int) -> SharedReward:
     options = recipe.reward if isinstance(recipe.reward, SharedRewardOptions) else SharedRewardOptions()
     return SharedReward(
         agent,
-        recipe.places,
+        max(recipe.places, agent + 1),
         [*recipe.tasks.skills, *name_reward_cells(recipe).values()],
         options.window,
         options.delay,
         options.trim,
         in_step=not recipe.asynchronous,
+        capacity=recipe.capacity,
     )
 
 

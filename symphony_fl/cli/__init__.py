@@ -2,6 +2,7 @@
 
 main.py              the list of commands, and error handling; __main__.py: `python -m symphony_fl.cli`
 runs.py              commands that start runs; results.py: that read results; devices.py: of devices and networks
+members.py           commands that start, invite, list and revoke the members of a network
 comparisons.py       runs of several recipes and seeds
 train.py             a run from a dataset and a model name
 recipes.py           commands about recipes and their options; data.py: real data for them

@@ -1,16 +1,20 @@
-"""Commands of devices and networks: `network`, `invite`, `up`, `control`, `status`, `key`."""
+"""Commands of devices and networks: `network`, `up`, `control`, `status`, `key`."""
 
 from __future__ import annotations
 
 import json
 import time
+from collections.abc import Callable
 from dataclasses import asdict
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 
 from symphony_fl.cli.arguments import ResultFile, write_result
+from symphony_fl.cli.members import invite as invite
+from symphony_fl.cli.members import network_folder as network_folder
 
 DEFAULT_PORT = 9092
 LOCK_SECONDS = 10.0  # an agent process may still be exiting
@@ -161,6 +165,9 @@ def up(
             metavar="NAME=MODEL", help="Model or URL#MODEL that writes questions about that database."
         ),
     ] = None,
+    no_server: Annotated[
+        bool, typer.Option("--no-server", help="Connect to no network, and wait for `symphony start`.")
+    ] = False,
 ) -> int:
     """Connect this device to a network and run its agent until stopped."""
     from symphony_fl.config.resources import parse_memory
@@ -178,19 +185,25 @@ def up(
     )
     folder = Path(device) if device else symphony_folder() / "device"
     root = Path(root_certificates).expanduser().resolve() if root_certificates else None
+    register = None
+    if no_server:
+        if join or superlink or root or insecure:
+            named = "--join, --superlink, --root-certificates and --insecure"
+            raise typer.BadParameter(f"cannot be combined with {named}", param_hint="--no-server")
+        number = number or 0
     if join:
         if superlink or number is not None or root or insecure:
             named = "--superlink, --number, --root-certificates and --insecure"
             raise typer.BadParameter(
                 f"cannot be combined with {named}; the invitation already sets them", param_hint="--join"
             )
-        number, superlink, root = _accept_invitation(folder, join)
-    if not superlink or number is None:
+        number, superlink, root, register = _accept_invitation(folder, join)
+    if not (superlink or join or no_server) or number is None:
         raise typer.BadParameter(
             "is required unless both --superlink and --number are given", param_hint="--join"
         )
     options = (threads or 0, longest, direct, announce, model or [], source or [], bindings, budget)
-    joined = Device(folder, number, superlink, root, insecure, *options, cpu_share, self_play)
+    joined = Device(folder, number, superlink, root, insecure, *options, cpu_share, self_play, register)
     return 128 + device_up(joined, Needs(memory, disk, accelerator), _print_line)
 
 
@@ -230,43 +243,40 @@ def control(
     return 0
 
 
-def _accept_invitation(folder: Path, text: str) -> tuple[int, str, Path]:
-    """Join with an invitation. Return the agent's number, the SuperLink's address and the authority's
-    certificate.
+def _accept_invitation(folder: Path, text: str) -> tuple[int, str, Path | None, Callable[[], object] | None]:
+    """Store a run's invitation, and register with the network. Either part of the text may be absent.
+
+    Return the agent's number, the SuperLink's address, its authority's certificate, and the registration if it has
+    to be repeated because the server is down.
     """
-    from symphony_fl.edge.invitations import join, read_invitation
+    from symphony_fl.edge.invitations import (
+        AUTHORITY,
+        RUN_INVITATION,
+        UnreachableError,
+        join,
+        split_invitation,
+    )
     from symphony_fl.edge.keys import node_key
+    from symphony_fl.environment import require_extra
+    from symphony_fl.storage.folders import write_atomically
     from symphony_fl.storage.private import private_folder
 
-    invitation = read_invitation(text)
+    to_network, to_run = split_invitation(text)
     device = private_folder(folder)
-    authority = join(invitation, device, node_key(device)[1])
-    return invitation.number, invitation.superlink, authority
-
-
-def invite(
-    number: Annotated[int, typer.Option("--number", min=0, metavar="N", help="Agent index, from 0.")],
-    server: Annotated[
-        str, typer.Option("--server", metavar="HOST:PORT", help="Address at which devices reach the network.")
-    ],
-    folder: Annotated[
-        str | None,
-        typer.Argument(
-            metavar="DIR", help="Network directory (default: ~/.symphony-fl/network).", show_default=False
-        ),
-    ] = None,
-    hours: Annotated[
-        float, typer.Option("--hours", min=0.01, max=8760, help="Lifetime of the invitation, in hours.")
-    ] = 24.0,
-) -> int:
-    """Print an invitation for one device to join this machine's network."""
-    from symphony_fl.edge.invitations import invite as new_invitation
-    from symphony_fl.edge.network import check_runs
-
-    where = network_folder(folder)
-    check_runs(where)
-    print(new_invitation(where, server, number, hours))
-    return 0
+    if to_run is not None:
+        require_extra("iroh", ["iroh"], "an autonomous run")
+        write_atomically(device / RUN_INVITATION, str(to_run).encode())
+        if to_network is None:
+            return to_run.number, "", None, None
+    assert to_network is not None
+    register = partial(join, to_network, device, node_key(device)[1])
+    try:
+        return to_network.number, to_network.superlink, register(), None
+    except UnreachableError as error:
+        if to_run is None:
+            raise
+        _print_line(f"{error}; joining the run through its members, and the network later")
+        return to_network.number, to_network.superlink, device / AUTHORITY, register
 
 
 def network(
@@ -391,13 +401,6 @@ def key(
         did = (rotate_key(path) if rotate else open_key_file(path, accept=accept)).did
     print(json.dumps(did_document(did, services), indent=2) if document else did)
     return 0
-
-
-def network_folder(named: str | None) -> Path:
-    """Return the named network directory, or the default one."""
-    from symphony_fl.storage.folders import symphony_folder
-
-    return Path(named).expanduser().resolve() if named else symphony_folder() / "network"
 
 
 def _print_line(line: str) -> None:

@@ -80,7 +80,11 @@ class Allowed:
             _check_rows_stay_local(recipe)
         feedback = getattr(recipe.feedback, "source", None)
         files = [f"feedback={feedback.path}"] if isinstance(feedback, FileOptions | RunSourceOptions) else []
-        files += [f"adapter={recipe.adapter.start}"] if recipe.adapter.start else []
+        files += (
+            [f"adapter={recipe.adapter.start}"]
+            if recipe.adapter.start and not recipe.adapter.earlier_run
+            else []
+        )
         for entry in (*recipe.tasks.sources, *recipe.tasks.tests, *files):
             if entry not in self.sources:
                 raise RecipeError(

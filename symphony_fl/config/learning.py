@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Literal
 
 from symphony_fl import registry
@@ -22,6 +23,9 @@ class ModelOptions(Options):
     device: str = option("cpu", "torch device: cpu, cuda, cuda:1 or mps; auto: the GPUs if PyTorch finds any")
 
 
+_EARLIER_RUN = re.compile(r"run:([A-Za-z0-9][A-Za-z0-9._-]{0,127})")
+
+
 class AdapterOptions(Options):
     """The trainable adapter."""
 
@@ -40,8 +44,15 @@ class AdapterOptions(Options):
     start: str = option(
         "",
         "initial adapter: absolute path of a PEFT adapter, or of a finished run whose adapters are averaged; rank, "
-        "alpha and targets are read from it; empty: a new adapter",
+        "alpha and targets are read from it; run:NAME: the adapter that the devices hold from that run; "
+        "empty: a new adapter",
     )
+
+    @property
+    def earlier_run(self) -> str:
+        """The name of the run on the devices that `start` refers to, or empty."""
+        match = _EARLIER_RUN.fullmatch(self.start)
+        return match[1] if match else ""
 
 
 class LearnerOptions(ComponentOptions):

@@ -36,6 +36,8 @@ from symphony_fl.config.tracking import EXPERIMENT as EXPERIMENT
 from symphony_fl.config.tracking import TrackingOptions as TrackingOptions
 from symphony_fl.config.versions import VERSION, dump_stable
 
+MAX_INVITED = 128
+
 
 class Recipe(Options):
     """An experiment's configuration. All random seeds derive from (seed, agent, round)."""
@@ -109,6 +111,11 @@ class Recipe(Options):
         return self.agents + self.guests.most
 
     @property
+    def capacity(self) -> int:
+        """The limit on agent numbers. An autonomous run also admits invited devices beyond `places`."""
+        return max(self.places, MAX_INVITED) if self.autonomous and not self.aggregates else self.places
+
+    @property
     def has_answers(self) -> bool:
         """Whether scores are accuracies. They are rescaled rewards if every skill has the metric `reward`."""
         return sum(rows.metric == "reward" for rows in self.tasks.rows) < len(self.tasks.skills)
@@ -168,12 +175,15 @@ class Recipe(Options):
     def skills_of(self, agent: int) -> list[str]:
         """Return the skills assigned to `agent`.
 
-        `disjoint` assigns them round-robin; with more agents than skills, several agents share a skill.
+        `disjoint` assigns them round-robin; with more agents than skills, several agents share a skill. In an
+        autonomous run, the places of late joiners take their turn too.
         """
         skills = self.tasks.skills
         if self.tasks.split == "all":
             return list(skills)
-        return skills[agent :: self.agents] or [skills[agent % len(skills)]]
+        return skills[agent :: self.places if self.autonomous else self.agents] or [
+            skills[agent % len(skills)]
+        ]
 
     def to_json(self) -> str:
         """Return canonical JSON: the same recipe gives the same bytes on every machine."""

@@ -14,6 +14,8 @@ keys.py           the device's identity and node key; a network's certificates
 society.py        requests from a device's user to the other devices
 frames.py         the socket protocol of the ClientApp, the agent process and health checks
 stop_order.py     the signed order that ends an autonomous run
+membership.py     such a run's start without a server, its invitations and revocations
+problems.py       the kinds of a device's failures; notices.py: their display by `symphony up`
 status.py         `symphony status`; refused_runs.py: counters of rejected runs
 
 Flower is run in subprocesses here and never imported.

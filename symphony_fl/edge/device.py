@@ -21,6 +21,8 @@ import shutil
 import socket
 import ssl
 import subprocess
+import threading
+import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -33,8 +35,10 @@ from symphony_fl.edge.bindings import write_bindings
 from symphony_fl.edge.control import Control, update_control
 from symphony_fl.edge.downloads import download_models
 from symphony_fl.edge.frames import HEALTH, OK, connect, receive_frame, send_frame
+from symphony_fl.edge.invitations import UnreachableError
 from symphony_fl.edge.keys import identity, node_key
 from symphony_fl.edge.node_log import Connection, last_words, why_node_ended
+from symphony_fl.edge.notices import Notices
 from symphony_fl.edge.supervisor import Program, Supervisor, Unit
 from symphony_fl.environment import APP_FOLDER, PYTHON, build_child_environment
 from symphony_fl.learning.model.free_memory import read_free_memory
@@ -43,6 +47,7 @@ from symphony_fl.storage.folders import locked
 from symphony_fl.storage.private import EdgeError, private_folder
 
 HEALTH_SECONDS = 5.0  # timeout of a health check
+REGISTER_SECONDS = 15.0  # between attempts to join a network that was down
 GIGABYTE = 1 << 30
 FLOWER = {
     "FLWR_TELEMETRY_ENABLED": "0",
@@ -61,7 +66,7 @@ class Device:
     ----------
     folder : the private device directory
     number : the agent's number in the runs it takes part in
-    superlink : host:port
+    superlink : host:port; empty for a device without a server
     root_certificates : of the SuperLink; None for those of the system
     insecure : no TLS, hence no node authentication
     threads : PyTorch threads; 0 follows the run's `limits.threads`
@@ -72,6 +77,7 @@ class Device:
     bindings : the owner's data, test files and reward functions
     memory_limit : the agent's memory budget in bytes; 0 follows the run's `limits.memory`
     cpu_share, self_play : see `control.py`; None keeps the stored setting
+    register : joins the network, if that is still to be done; it raises EdgeError while it fails
     """
 
     folder: Path
@@ -89,6 +95,7 @@ class Device:
     memory_limit: int = 0
     cpu_share: float | None = None
     self_play: bool | None = None
+    register: Callable[[], object] | None = None
 
 
 @dataclass(frozen=True)
@@ -117,9 +124,10 @@ def up(device: Device, needs: Needs, say: Callable[[str], None]) -> int:
         say(line)
     did, (_, public) = identity(folder), node_key(folder)
     say(f"agent {device.number}: {did}")
-    if not device.insecure:
+    if device.superlink and not device.insecure:
         say(f"public key for admitting this device to the network: {public}")
-    check_flower(["clients.flower_patches.internals"], environment(folder, device.threads))
+    if device.superlink:
+        check_flower(["clients.flower_patches.internals"], environment(folder, device.threads))
     with locked(folder / "up.lock", 1.0, EdgeError(f"{folder}: this device is already running")):
         logs = _create_folder(folder / "logs")
         control = update_control(folder, cpu_share=device.cpu_share, self_play=device.self_play)
@@ -137,20 +145,47 @@ def up(device: Device, needs: Needs, say: Callable[[str], None]) -> int:
             say(f"data for {name}: {path}; skipped rows and errors are reported in {logs / 'agent.log'}")
         supervisor = Supervisor(environment(folder, device.threads), APP_FOLDER, logs, say)
         agent = Unit("agent", lambda: [_agent(device, folder)])
-        node = Unit("node", lambda: _node(device, folder))
-        stopped_by = supervisor.run([agent, node], Connection(logs / "node.log", device.superlink, say).look)
+        registered = threading.Event()
+        threading.Thread(target=_register, args=(device, registered, say), daemon=True).start()
+        node = Unit("node", lambda: _node(device, folder) if registered.is_set() else [])
+        connection = Connection(logs / "node.log", device.superlink, say)
+        notices = Notices(lambda: health(folder), logs / "agent.log", say)
+
+        def report_changes() -> None:
+            if registered.is_set():
+                connection.look()
+            notices.look()
+
+        stopped_by = supervisor.run([agent, node], report_changes)
     say("stopped")
     return stopped_by
 
 
+def _register(device: Device, registered: threading.Event, say: Callable[[str], None]) -> None:
+    """Set `registered` once the device may connect to its server. Without a server, that never happens."""
+    while device.register is not None:
+        time.sleep(REGISTER_SECONDS)
+        try:
+            device.register()
+            break
+        except UnreachableError:
+            continue
+        except (EdgeError, OSError) as error:
+            say(f"{error}; the device stays in its run, without the server")
+            return
+    if device.superlink:
+        registered.set()
+
+
 def check_options(device: Device) -> None:
     """Raise EdgeError for invalid options, which would otherwise make the programs restart endlessly."""
-    check_address("--superlink", device.superlink)
+    if device.superlink:
+        check_address("--superlink", device.superlink)
     if device.direct:
         check_address("--direct", device.direct, number=True, lowest=0)
     if device.announce:
         check_address("--announce", device.announce, number=True)
-    if device.root_certificates is None:
+    if device.root_certificates is None or device.register is not None:
         return
     if device.insecure:
         raise EdgeError(f"--root-certificates {device.root_certificates}: has no effect with --insecure")

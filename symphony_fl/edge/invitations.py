@@ -4,7 +4,8 @@
 
 AUTHORITY is a digest of the CA certificate that signed the network's. The device fetches this public
 certificate, and sends the token only to a server that it certifies. A token admits one key, once; the network
-stores only its digest.
+stores only its digest. An invitation to an autonomous run (`mesh/invitations.py`) follows after another slash, or
+stands alone.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ import secrets
 import ssl
 import time
 from base64 import urlsafe_b64encode
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -23,11 +25,14 @@ import httpx
 
 from symphony_fl.edge.addresses import check_address
 from symphony_fl.edge.admitted import MAX_FILE, read_key
+from symphony_fl.mesh import invitations as run_invitations
+from symphony_fl.refusals import Refusal
 from symphony_fl.storage.folders import write_atomically
 from symphony_fl.storage.private import EdgeError, private_folder
 
 AUTHORITY_PATH, JOIN_PATH = "/v1/join/authority", "/v1/join"
 FOLDER, AUTHORITY = "invitations", "network.pem"
+RUN_INVITATION = "run-invitation"  # in a device's folder, until the agent has used it
 MAX_JOIN = 4096  # maximum bytes of a join request
 SECONDS = 30.0  # the device's timeout for the network
 _TEXT = re.compile(
@@ -37,6 +42,10 @@ _TEXT = re.compile(
 
 class NotInvited(Exception):
     """A join request was rejected. The message is the name of its counter."""
+
+
+class UnreachableError(EdgeError):
+    """The network did not answer a join request."""
 
 
 @dataclass(frozen=True)
@@ -59,6 +68,34 @@ def read_invitation(text: str) -> Invitation:
         raise EdgeError("--join: must be HOST:PORT/NUMBER/TOKEN/AUTHORITY, as `symphony invite` prints it")
     check_address("--join", match["superlink"])
     return Invitation(match["superlink"], int(match["number"]), match["token"], match["authority"])
+
+
+def split_invitation(text: str) -> tuple[Invitation | None, run_invitations.Invitation | None]:
+    """Parse a text into its invitations to a network and to a run. Raise EdgeError if it is malformed."""
+    text = "".join(text.split())
+    head, _, tail = text.rpartition("/")
+    if not tail.startswith(run_invitations.PREFIX):
+        return read_invitation(text), None
+    try:
+        to_run = run_invitations.parse_invitation(tail)
+    except Refusal as error:
+        raise EdgeError(f"--join: {error}") from None
+    if to_run.number < 0:
+        raise EdgeError(
+            "--join: this invitation is for a Flower app; use it with: python -m symphony_fl.flower APP --join"
+        )
+    return read_invitation(head) if head else None, to_run
+
+
+def remove_invited(network: Path, number: int) -> bool:
+    """Delete the keys and open invitations of a number, and return whether there were any."""
+    used = list(network.glob(f"nodes/invited-*.{number}.pub"))
+    for file in network.glob(f"{FOLDER}/{'?' * 22}"):
+        with suppress(OSError, ValueError):
+            used += [file] if json.loads(file.read_bytes())["number"] == number else []
+    for file in used:
+        file.unlink(missing_ok=True)
+    return bool(used)
 
 
 def invite(network: Path, superlink: str, number: int, hours: float) -> Invitation:
@@ -108,20 +145,20 @@ class Invitations:
         if len(key) > MAX_FILE or read_key(key) is None:
             raise NotInvited("no_key_of_a_node")
         name = _digest(token)
-        admitted, invitation = self._nodes / f"invited-{name}.pub", self._folder / name
-        if not admitted.exists():
-            self._admit(invitation, admitted, key)
+        admitted = next(self._nodes.glob(f"invited-{name}.*pub"), None)  # release 0.2 did not add the number
+        if admitted is None:
+            self._admit(self._folder / name, key)
         elif admitted.read_bytes() != key:
             raise NotInvited("invitation_used")
 
-    def _admit(self, invitation: Path, admitted: Path, key: bytes) -> None:
+    def _admit(self, invitation: Path, key: bytes) -> None:
         try:
-            until = json.loads(invitation.read_bytes())["until"]
+            terms = json.loads(invitation.read_bytes())
         except FileNotFoundError:
             raise NotInvited("not_invited") from None
-        if time.time() > until:
+        if time.time() > terms["until"]:
             raise NotInvited("invitation_expired")
-        write_atomically(admitted, key)
+        write_atomically(self._nodes / f"invited-{invitation.name}.{terms['number']}.pub", key)
         invitation.unlink()  # last, so that the same key is accepted again after a crash
 
 
@@ -148,7 +185,7 @@ def join(invitation: Invitation, device: Path, public_key: Path) -> Path:
         trusted = ssl.create_default_context(cafile=str(authority))
         response = httpx.post(url + JOIN_PATH, json=body, verify=trusted, timeout=SECONDS, trust_env=False)
     except (httpx.HTTPError, ssl.SSLError) as error:
-        raise EdgeError(f"--join: {invitation.superlink} cannot be reached ({error})") from None
+        raise UnreachableError(f"--join: {invitation.superlink} cannot be reached ({error})") from None
     if response.status_code != 200:
         raise EdgeError(f"--join: the network rejected this invitation ({response.text[:200]})")
     write_atomically(joined, str(invitation).encode())

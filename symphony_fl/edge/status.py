@@ -123,7 +123,7 @@ def run_status(folder: Path) -> list[AgentStatus]:
             agent = agents.setdefault(agent_id, AgentStatus(agent_id))
             agent.seen, agent.round = agent_state.contact or agent.seen, agent_state.round
             agent.phase, agent.backlog, agent.dropped = (
-                agent_state.phase,
+                agent_state.describe(),
                 agent_state.backlog,
                 agent_state.dropped,
             )
@@ -167,8 +167,12 @@ def _describe_autonomy(progress: dict[str, Any]) -> list[tuple[str, str]]:
         ("server contact", format_age(progress["server_seconds"])),
         ("backlog", f"{counted(progress['backlog'], 'report')} waiting, {progress['dropped']} dropped"),
     ]
+    if progress.get("rejected"):
+        rows.append(("rejected", _format_value(progress["rejected"])))
     for peer_id, peer in progress["peers"].items():
         route = peer["route"] if peer["alive"] else "unreachable"
+        if peer.get("revoked"):
+            route = f"revoked from round {peer['revoked']}"
         rows.append(
             (f"peer {peer_id}", f"{route}, round {peer['round']}, seen {format_age(peer['contact_seconds'])}")
         )
@@ -207,7 +211,12 @@ def run_table(agents: Sequence[AgentStatus], now: float) -> str:
                 ", ".join(f"{skill} {one.skills[skill]:.2f}" for skill in best) or "-",
             )
         )
-    widths = [max(len(line[column]) for line in lines) for column in range(len(head))]
+    return align_columns(lines)
+
+
+def align_columns(lines: Sequence[Sequence[str]]) -> str:
+    """Format rows of cells as an indented table."""
+    widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
     return "\n".join(
         "  " + "  ".join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)).rstrip()
         for line in lines

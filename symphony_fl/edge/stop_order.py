@@ -60,15 +60,22 @@ def issue_stop(folder: Path) -> str:
 
 def deliver_stop(device: Path, token: str) -> None:
     """Hand a token to a device on this machine, which verifies and forwards it. Raises EdgeError."""
+    send_order(device, "stop", token)
+
+
+def send_order(device: Path, kind: str, token: str, seconds: float = DEVICE_SECONDS) -> bytes:
+    """Send a hexadecimal order to a device on this machine, and return its reply. Raises EdgeError."""
     try:
         order = bytes.fromhex("".join(token.split()))
     except ValueError:
-        raise EdgeError("--token: is malformed; copy the whole token from `symphony stop RUN`") from None
+        raise EdgeError(f"--token: is malformed; copy the whole token from `symphony {kind}`") from None
     try:
-        with connect(device / "agent.sock", DEVICE_SECONDS) as connection:
-            send_frame(connection, "stop", order)
+        with connect(device / "agent.sock", seconds) as connection:
+            send_frame(connection, kind, order)
             word, body = receive_frame(connection)
     except (OSError, ValueError):
         raise EdgeError(f"{device}: the device is not running; start it with: symphony up") from None
     if word != OK:
-        raise EdgeError(f"{device}: rejected the token: {printable(body.decode(errors='replace'))}")
+        subject = "run" if kind == "found" else "token"
+        raise EdgeError(f"{device}: rejected the {subject}: {printable(body.decode(errors='replace'))}")
+    return body

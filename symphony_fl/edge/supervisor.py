@@ -55,7 +55,7 @@ class Unit:
     Attributes
     ----------
     name : shown in messages.
-    programs : called for every start, because ports and secrets can change.
+    programs : called for every start, because ports and secrets can change. It returns none while they must wait.
     patience : seconds between health checks; three failures in a row kill the program.
     grace : seconds after the start during which failed checks are ignored, until one succeeds.
     """

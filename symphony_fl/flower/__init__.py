@@ -1,4 +1,5 @@
-"""Gossip for an existing Flower app: `GossipStrategy` on the server and `gossip_mod` on the clients. Imports no torch.
+"""Gossip for an existing Flower app: `GossipStrategy` on the server and `gossip_mod` on the clients, or
+`Peer` without a server. Imports no torch.
 
 strategy.py          the strategy; settings.py: its exchange settings; defaults.py: their choice
 gossip_grid.py       the grid that swaps models for updates
@@ -8,12 +9,16 @@ arrays.py            an ArrayRecord as weights and buffers
 protocol.py          the messages; errors.py: the exception
 traffic.py           byte counters and the logger protocol; mlflow_logger.py: MLflow logging
 baseline.py          the same logging for Flower's own strategies
+serverless.py        `Peer`; terms.py: its run's terms; peer_loop.py: its rounds; replica.py: its shared model
+peer_directory.py    a peer's files
+__main__.py          a peer from the command line; app_folder.py: its app
 """
 
 from symphony_fl.flower.errors import GossipError
 from symphony_fl.flower.mlflow_logger import MlflowLogger
 from symphony_fl.flower.mod import gossip_mod
+from symphony_fl.flower.serverless import Peer
 from symphony_fl.flower.strategy import GossipStrategy
 from symphony_fl.flower.traffic import RoundLogger, Traffic
 
-__all__ = ["GossipError", "GossipStrategy", "MlflowLogger", "RoundLogger", "Traffic", "gossip_mod"]
+__all__ = ["GossipError", "GossipStrategy", "MlflowLogger", "Peer", "RoundLogger", "Traffic", "gossip_mod"]

@@ -9,7 +9,7 @@ from flwr.app import ConfigRecord, Context, Message, RecordDict
 
 from symphony_fl.exchange.codecs.floats import CodingError
 from symphony_fl.flower.errors import GossipError
-from symphony_fl.flower.peer import Peer
+from symphony_fl.flower.peer import GossipClient
 from symphony_fl.flower.protocol import (
     KEY,
     MAX_EXAMPLES,
@@ -42,7 +42,7 @@ def _handle_message(message: Message, context: Context, call_next: Handler) -> M
 
 
 def _handle_request(request: Request, message: Message, context: Context, call_next: Handler) -> Message:
-    peer = Peer.load(context.state, request, message.content)
+    peer = GossipClient.load(context.state, request, message.content)
     if peer is None:
         return _build_reply(message, Reply("lost"))
     peer.merge_deliveries(request)
@@ -55,11 +55,11 @@ def _handle_request(request: Request, message: Message, context: Context, call_n
         total = peer.sum_packets(request.inputs)
         reply = _build_reply(message, status._replace(packet=total, rejected=peer.rejected))
     else:
-        message.content = _build_content(peer, message.content)
+        message.content = build_content(peer, message.content)
         reply = call_next(message, context)
         if reply.has_error():
             return reply
-        packet = _extract_update(peer, reply.content) if request.action == "train" else None
+        packet = extract_update(peer, reply.content) if request.action == "train" else None
         reply.content[KEY] = encode_record(status._replace(packet=packet))
     peer.save(context.state)
     return reply
@@ -69,7 +69,7 @@ def _build_reply(message: Message, reply: Reply) -> Message:
     return Message(RecordDict({KEY: encode_record(reply)}), reply_to=message)
 
 
-def _build_content(peer: Peer, received: RecordDict) -> RecordDict:
+def build_content(peer: GossipClient, received: RecordDict) -> RecordDict:
     """Return the content that FedAvg would have sent."""
     settings = peer.settings
     content = RecordDict({name: record for name, record in received.items() if name != KEY})
@@ -82,7 +82,7 @@ def _build_content(peer: Peer, received: RecordDict) -> RecordDict:
     return content
 
 
-def _extract_update(peer: Peer, content: RecordDict) -> Packet:
+def extract_update(peer: GossipClient, content: RecordDict) -> Packet:
     """Remove the trained model from a reply and return its update. Other records stay."""
     key, names = peer.settings.arrayrecord_key, list(content.array_records)
     if key not in names and len(names) != 1:

@@ -58,7 +58,7 @@ class PeerState(NamedTuple):
     reports: Reports = ()
 
 
-class Peer:
+class GossipClient:
     """One client for the duration of a message. Nothing is stored before `save`."""
 
     def __init__(self, state: PeerState, arrays: dict[str, np.ndarray]) -> None:
@@ -71,7 +71,7 @@ class Peer:
         self._rule_arrays = arrays
 
     @classmethod
-    def load(cls, store: RecordDict, request: Request, content: RecordDict) -> Peer | None:
+    def load(cls, store: RecordDict, request: Request, content: RecordDict) -> GossipClient | None:
         """Restore the client, or bootstrap it from the message. Return None if the request needs a lost state."""
         state, arrays = None, {}
         with suppress(GossipError):  # no state, or that of another version
@@ -116,6 +116,20 @@ class Peer:
     @property
     def model(self) -> Model:
         return Model(self._weights, self.state.buffers)
+
+    @property
+    def residual(self) -> np.ndarray:
+        """The changes that are still to be sent, float32 [P]. Only after `seal_update`, under ``epidemic``."""
+        return self._rule_arrays["residual"]
+
+    @property
+    def max_packet_bytes(self) -> int:
+        """An upper bound on the size of a serialized update, allowing for buffers that do not compress."""
+        return self._session.max_bytes + 2 * self.format.buffer_bytes + 1024
+
+    def open_update(self, packet: Packet, round: int) -> tuple[Update, bytes]:
+        """Verify an update of a round, and return it with its buffers. Raises Refusal and GossipError."""
+        return self._open_packet(self._session, packet, round, set())
 
     def merge_deliveries(self, request: Request) -> None:
         """Merge each round's deliveries once, however often they arrive."""
@@ -169,7 +183,7 @@ class Peer:
 
     def preview_update(self, packet: Packet, round: int) -> Model:
         """Return the model that one update alone would lead to. Raises Refusal and GossipError."""
-        update, buffers = self._open_packet(self._session, packet, round, set())
+        update, buffers = self.open_update(packet, round)
         weights = self._weights.copy()
         if self.settings.rule == "average":
             weights[update.indices] = update.values

@@ -88,9 +88,14 @@ class Reply(NamedTuple):
     error: Annotated[str, Field(max_length=1000)] = ""
 
 
+def encode_value(value: tuple[Any, ...]) -> bytes:
+    """Serialize a message."""
+    return bytes([VERSION]) + bytes(msgpack.packb(value))
+
+
 def encode_record(value: tuple[Any, ...]) -> ArrayRecord:
-    """Serialize a message. Flower transfers arrays in chunks, unlike config values."""
-    data = bytes([VERSION]) + msgpack.packb(value)
+    """Wrap a message in a record. Flower transfers arrays in chunks, unlike config values."""
+    data = encode_value(value)
     return ArrayRecord({"data": Array(dtype="uint8", shape=(len(data),), stype="opaque", data=data)})
 
 
@@ -110,7 +115,11 @@ def decode_record(records: RecordDict, kind: type[T], max_bytes: int | None = No
     record = records.get(KEY)
     if not isinstance(record, ArrayRecord) or "data" not in record:
         raise GossipError(f"the record name {KEY!r} is reserved for gossip; rename your record")
-    data = record["data"].data
+    return decode_value(record["data"].data, kind, max_bytes)
+
+
+def decode_value(data: bytes, kind: type[T], max_bytes: int | None = None) -> T:
+    """Parse and validate the result of `encode_value`. Raises `GossipError` for anything else."""
     if data[:1] != bytes([VERSION]):
         raise GossipError(
             "unknown gossip protocol; install the same symphony-fl on the server and the clients"

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from flwr.app import ArrayRecord
 
 from symphony_fl.flower.arrays import Model, ModelFormat
-from symphony_fl.flower.peer import Peer, PeerState
+from symphony_fl.flower.peer import GossipClient, PeerState
 from symphony_fl.flower.protocol import Delivery, Request, Setup
 
 
@@ -39,7 +39,7 @@ class Snapshot:
         """Take another model, and keep the reports of the shared metric."""
         reports = self.peer.state.reports if hasattr(self, "peer") else ()
         state = PeerState(self._setup, b"", b"", round, model.buffers, reports=reports)
-        self.peer: Peer = Peer(state, {"weights": model.weights})
+        self.peer: GossipClient = GossipClient(state, {"weights": model.weights})
         self._record = None
 
     def merge(self, round: int, deliveries: Sequence[Delivery]) -> None:

@@ -146,8 +146,8 @@ class GossipStrategy(FedAvg):
         )
         self.topology = topology
         self.traffic = Traffic()
-        self._buffers = [buffers] if isinstance(buffers, str) else list(buffers)
-        self._logger = logger
+        self.buffers = [buffers] if isinstance(buffers, str) else list(buffers)
+        self.logger = logger
         self.fetch_every, self.proximal_mu = fetch_every, proximal_mu
         arguments = {"rule": rule, "selection": selection, "density": density, "codec": codec}
         steps = {"step_size": step_size, "residual_decay": residual_decay}
@@ -173,6 +173,16 @@ class GossipStrategy(FedAvg):
         )
 
     start = _run_with_gossip(start)
+
+    def choose_peer_settings(self, size: int, rounds: int, peers: int) -> GossipSettings:
+        """Return the exchange of a run without a server, for a model of ``size`` weights."""
+        if self._requested.rule != "epidemic" or self.topology != "full" or self.fetch_every is not None:
+            raise GossipError(
+                "rule, topology and fetch_every need a server; peers spread every update to all"
+            )
+        given = self._given | {"rule"}
+        choice = choose_exchange(self._requested, given, size=size, rounds=rounds, nodes=peers, sampled=peers)
+        return self._requested.model_copy(update=choice).resolve_defaults(size)
 
     def summary(self) -> None:
         """Log the settings."""
@@ -214,7 +224,7 @@ class GossipStrategy(FedAvg):
     def _open_run(
         self, grid: Grid, initial: ArrayRecord, rounds: int, timeout: float, *, evaluates: bool
     ) -> Iterator[GossipGrid]:
-        model_format = ModelFormat(describe_arrays(initial, self._buffers))
+        model_format = ModelFormat(describe_arrays(initial, self.buffers))
         size = model_format.layout.size
         self.settings = self._choose_settings(grid, size, rounds)
         relay = Relay(
@@ -224,8 +234,8 @@ class GossipStrategy(FedAvg):
         is_wanted = self.settings.rule != "average" or evaluates or hooks
         self._interval = self.fetch_every or (1 if is_wanted else max(rounds, 1))
         self.traffic = relay.traffic
-        if self._logger is not None:
-            self._logger.start({**self._describe(), "num_rounds": rounds, "parameters": size})
+        if self.logger is not None:
+            self.logger.start({**self._describe(), "num_rounds": rounds, "parameters": size})
         self._gossip = GossipGrid(
             grid, relay, self.settings, initial, shows_models=bool(hooks & {"start", "aggregate_train"})
         )
@@ -235,8 +245,8 @@ class GossipStrategy(FedAvg):
             failed = False
         finally:
             self._gossip = None
-            if self._logger is not None:
-                self._logger.finish(failed=failed)
+            if self.logger is not None:
+                self.logger.finish(failed=failed)
         _log.info("Bytes over all nodes: %s", self.traffic)
 
     def _choose_settings(self, grid: Grid, size: int, rounds: int) -> GossipSettings:
@@ -301,8 +311,8 @@ class GossipStrategy(FedAvg):
         return self._record(server_round, stage, aggregate([one.content for one in replies], key))
 
     def _record(self, server_round: int, stage: Stage, metrics: MetricRecord | None) -> MetricRecord | None:
-        if self._logger is not None and metrics is not None:
-            self._logger.log_round(server_round, stage, metrics, self.traffic)
+        if self.logger is not None and metrics is not None:
+            self.logger.log_round(server_round, stage, metrics, self.traffic)
         return metrics
 
     def _describe(self) -> dict[str, object]:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from pydantic import BaseModel, ValidationError
+from pydantic import BaseModel, ConfigDict, ValidationError
 
+from symphony_fl.exchange.replication.packets import Record
 from symphony_fl.storage.folders import FolderError, write_json
 from symphony_fl.storage.versions import add_version, check_file_version
 
@@ -22,17 +23,28 @@ class AgentState(BaseModel):
     round: int = 0
     backlog: int = 0
     dropped: int = 0
+    problem: str = ""  # a kind of `edge/problems.py`
+    addresses: tuple[str, ...] = ()  # for invitations
+
+    def describe(self) -> str:
+        """Return the phase, or the problem that overrides it."""
+        if not self.problem or self.phase == "revoked":
+            return self.phase
+        return f"{self.phase} ({self.problem})"
 
 
 class AutonomousState(BaseModel):
     """The facts that a restarted server and `symphony status` need."""
 
+    model_config = ConfigDict(ser_json_bytes="hex", val_json_bytes="hex")
+
     deadline: float | None = None  # Unix time
     agents: dict[int, AgentState]
+    records: list[Record] = []
 
     def save(self, folder: Path) -> None:
         """Write the state atomically. The caller holds the run's lock."""
-        write_json(folder / STATE_FILE, add_version(self.model_dump(), STATE_FILE))
+        write_json(folder / STATE_FILE, add_version(self.model_dump(mode="json"), STATE_FILE))
 
 
 def read_autonomous_state(folder: Path) -> AutonomousState | None:

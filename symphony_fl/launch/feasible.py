@@ -85,6 +85,10 @@ def check_simulated(recipe: Recipe, in_process: bool) -> None:
 
 def check_needs_no_devices(recipe: Recipe) -> None:
     """Raise RecipeError for a strategy that cannot be simulated."""
+    if recipe.adapter.earlier_run:
+        raise RecipeError(
+            f"adapter.start = {recipe.adapter.start!r}: needs --network; without it, give the run's path"
+        )
     if recipe.autonomous:
         raise RecipeError(
             "strategy = 'autonomous': needs devices; start them with `symphony network` and `symphony up`, then pass "

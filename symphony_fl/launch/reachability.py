@@ -89,7 +89,7 @@ def _list_agents(state: AutonomousState, now: float) -> list[str]:
         agent = state.agents[agent_id]
         seen = format_age(now - agent.contact if agent.contact else None)
         lines.append(
-            f"agent {agent_id}: {agent.phase}, round {agent.round}, backlog {agent.backlog}, seen {seen}"
+            f"agent {agent_id}: {agent.describe()}, round {agent.round}, backlog {agent.backlog}, seen {seen}"
         )
     if others := len(state.agents) - len(listed):
         lines.append(f"{others} more in `symphony status`")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 from symphony_fl.build.components import build_row_skill
 from symphony_fl.config.feedback import HomeSourceOptions, LessonOptions
@@ -53,12 +54,19 @@ class LiveRun(FinishedRun):
             and options.demonstrations.name != "none"
         )
 
+    def list_available(self) -> list[RunAgent]:
+        """Return the agents that hold a registration and, in an autonomous run, send heartbeats."""
+        return [agent for agent in self.agents if agent.skills and agent.number not in self._silent]
+
     def _read_status(self) -> None:
         self.agents = tuple(
             RunAgent(agent_id, did, self._home / "sent" / did.rpartition(":")[2], scores)
             for agent_id, did, scores in self._society.list_agents()
         )
-        done = (health(self._device) or {}).get("round")
+        status: dict[str, Any] = health(self._device) or {}
+        peers = status.get("autonomous", {}).get("peers", {})
+        self._silent = {int(number) for number, peer in peers.items() if not peer["alive"]}
+        done = status.get("round")
         self.rounds = done if isinstance(done, int) and done < self.recipe.rounds else None
 
 

@@ -139,6 +139,10 @@ class FinishedRun:
     def _placement(self) -> Resources:
         return plan_serving(self.recipe, self.resources)
 
+    def list_available(self) -> list[RunAgent]:
+        """Return the agents that can answer now."""
+        return list(self.agents)
+
     def policy(self, agent: RunAgent) -> Policy:
         """Load this agent's adapter into the run's base model, which is shared within the process."""
         return load_policy(self.recipe, agent.home / ADAPTER, self._placement)

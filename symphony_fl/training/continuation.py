@@ -14,6 +14,7 @@ from symphony_fl.config.rows import RowsOptions
 from symphony_fl.data.labels import fold_label
 from symphony_fl.data.tables import DataError, stream_table
 from symphony_fl.data.templates import escape, parse_template, split_template
+from symphony_fl.launch.run_directory import read_run_name
 from symphony_fl.storage.adapter_files import CONFIG, adapters_in
 from symphony_fl.storage.folders import named_run
 
@@ -29,6 +30,15 @@ class Start:
     model: str
     revision: str
     recipe: Recipe | None
+    is_on_devices: bool = False
+
+    @property
+    def adapter(self) -> dict[str, Any]:
+        """The recipe's section that starts from this adapter."""
+        if not self.is_on_devices or self.recipe is None:
+            return {"start": str(self.folder)}
+        shape = self.recipe.adapter.model_dump(include={"rank", "alpha", "targets"})
+        return shape | {"start": f"run:{read_run_name(self.folder)}"}
 
     @property
     def rows(self) -> RowsOptions | None:
@@ -36,10 +46,13 @@ class Start:
         return self.recipe.tasks.rows[0] if self.recipe and len(self.recipe.tasks.rows) == 1 else None
 
 
-def read_start(named: str) -> Start:
+def read_start(named: str, *, on_devices: bool = False) -> Start:
     """Resolve a run's directory or name, or a PEFT folder. Raises RecipeError."""
     folder = named_run(named)
     if not adapters_in(folder):
+        if on_devices and (folder / "recipe.json").is_file():
+            recipe = load_recipe(str(folder / "recipe.json"))
+            return Start(folder, recipe.model.name, recipe.model.revision, recipe, is_on_devices=True)
         if (folder / "config.json").is_file():
             raise LocalRecipeError(f"--from {named}: is a whole model; pass it as --model instead")
         problem = "has no adapter on this machine" if folder.is_dir() else "no such run or directory"

@@ -89,7 +89,7 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
         The arguments, the data or the model cannot be used.
     """
     _check_length(request)
-    start = read_start(request.start) if request.start else None
+    start = read_start(request.start, on_devices=request.on_devices) if request.start else None
     model_name = request.model or (start.model if start else "")
     if not model_name:
         raise LocalRecipeError(
@@ -101,7 +101,7 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
     if start is not None:
         given |= inherit_columns(start, given)
         values["tasks"]["rows"] = [given]
-        values["adapter"] = {"start": str(start.folder)}
+        values["adapter"] = start.adapter
         if values["model"]["name"] == start.model:
             values["model"]["revision"] = start.revision
         if "adapter.start" in _list_keys(overrides):

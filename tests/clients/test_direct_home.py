@@ -14,10 +14,12 @@ from flwr.app import RecordDict
 from clients.home.home import Home
 from clients.protocol.messages import ADDRESSES, CONFIG, OUTBOX, unpack_details, unpack_envelopes
 from clients.service.service import Service
-from clients.transport import endpoint
-from clients.transport.endpoint import Endpoint
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import load_recipe
+from symphony_fl.mesh import endpoint
+from symphony_fl.mesh.endpoint import Endpoint
+
+pytestmark = pytest.mark.quic
 
 pytest.importorskip("iroh")
 

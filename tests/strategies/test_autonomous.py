@@ -221,7 +221,7 @@ def test_silence_of_all_devices_fails_the_server(tmp_path):
         ("reports", [1]),
         ("reports", ["[]"]),
         ("reports", ['{"kind": "train", "round": 4}']),
-        ("reports", ['{"kind": "train", "round": 1, "metrics": {"direct/7": 1}}']),
+        ("reports", ['{"kind": "train", "round": 1, "metrics": {"direct/128": 1}}']),
         ("reports", ['{"kind": "evaluate", "round": 1, "metrics": {"accuracy/mean": NaN}}']),
     ],
     ids=range(6),

@@ -1,22 +1,27 @@
 """The ServerApp with real agent processes, which exchange updates over QUIC on loopback."""
 
 import json
+import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
+from device import health
 from devices_on_grid import Devices
 from mlflow import MlflowClient
 
 from strategies import autonomous, server_app
 from strategies.autonomy import poller
 from strategies.autonomy.collector import Collector
+from symphony_fl.cli.devices import _accept_invitation
 from symphony_fl.cli.main import main
 from symphony_fl.config.recipe import load_recipe
+from symphony_fl.launch.autonomous_state import read_autonomous_state
 from symphony_fl.launch.run_directory import load_resumed_recipe, prepare_folder
 from symphony_fl.metrics.history import History
 
 pytest.importorskip("iroh")
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.quic]
 SMALL = (
     "strategy.peer_timeout=6 learner.steps=1 learner.samples=4 tasks.held_out=2 tracking.plots=false".split()
 )
@@ -101,3 +106,47 @@ def test_devices_sum_their_updates_along_the_tree(tmp_path, uri):
     first = {event.adapter for event in History(tmp_path / "run" / "history.jsonl").events("evaluate", 0)}
     (last,) = set(result["adapter_digests"].values())
     assert last not in first
+
+
+@pytest.mark.integration
+def test_the_server_follows_joins_and_a_revocation(devices, uri, capsys):
+    def call(*words):
+        assert main(list(map(str, words))) == 0
+        return capsys.readouterr().out
+
+    def wait_for(condition):
+        while not ((state := read_autonomous_state(folder)) and condition(state.agents)):
+            assert not served.done(), served.result()
+            time.sleep(0.2)
+
+    folder = devices.folder / "run"
+    options = [
+        "agents=2",
+        "guests.most=1",
+        "strategy.open_ended=true",
+        "strategy.seconds=600",
+        f"tracking.uri={uri}",
+    ]
+    with ThreadPoolExecutor(1) as pool:
+        served = pool.submit(serve, devices, load_recipe("autonomous", [*SMALL, *options]))
+        try:
+            wait_for(lambda agents: agents[0].round)
+            for number in (2, 5):  # the recipe reserves a place for the first
+                devices.start(number)
+                devices.loop.join(number)
+            wait_for(lambda agents: 2 in agents and agents[2].round)
+            assert "no place for number 5" in health(devices.device(5))["notice"]
+            _accept_invitation(devices.device(5), call("invite", "--number", 5, "--run", folder))
+            wait_for(lambda agents: 5 in agents and agents[5].round)
+            call("revoke", 1, "--run", folder)
+            wait_for(lambda agents: agents[1].phase == "revoked")
+        finally:
+            call("stop", folder)
+        result = served.result()
+    assert (result["revoked_agents"], result["missing_agents"], result["states_agree"]) == ([1], [], True)
+    assert (
+        sorted(result["adapter_digests"]) == ["0", "2", "5"]
+        and len(set(result["adapter_digests"].values())) == 1
+    )
+    assert "revoked from round" in call("devices", "--run", folder)
+    assert health(devices.device(1))["autonomous"]["ended_by"] == "revoked"

@@ -15,6 +15,8 @@ from symphony_fl.launch.autonomous_state import read_autonomous_state
 from symphony_fl.launch.run_directory import load_resumed_recipe
 from symphony_fl.storage.versions import read_result
 
+pytestmark = pytest.mark.quic
+
 
 def test_a_backlog_keeps_its_reports(unpack):
     backlog = Backlog(unpack("b85a6fcd", "backlog.sqlite"), capacity=2)

@@ -1,7 +1,7 @@
 """An agent's view of the other agents, from gossiped heartbeats.
 
 An agent is alive while the counter in its signed status keeps rising, whichever path the status takes. No clocks are
-compared. For the first timeout, agents without a heartbeat are presumed alive.
+compared. For one timeout after the start or their join, agents without a heartbeat are presumed alive.
 """
 
 from __future__ import annotations
@@ -39,6 +39,7 @@ class Membership:
         self.timeout = timeout
         self.started = now
         self.heartbeats: dict[int, Heartbeat] = {}
+        self.joined: dict[int, float] = {}  # arrival of each joiner's record
         self.contacts: dict[int, float] = {}  # arrival of each agent's last packet
         self._neighbours = neighbours
 
@@ -49,8 +50,11 @@ class Membership:
 
     def list_alive(self, agents: Collection[int], now: float) -> dict[int, Status]:
         """Return the statuses of those `agents` that are alive."""
-        presumed = Heartbeat(Status(), b"", self.started)
-        beats = {agent: self.heartbeats.get(agent, presumed) for agent in agents}
+        beats = {
+            agent: self.heartbeats.get(agent)
+            or Heartbeat(Status(), b"", self.joined.get(agent, self.started))
+            for agent in agents
+        }
         return {agent: beat.status for agent, beat in beats.items() if now - beat.time < self.timeout}
 
     def is_reachable(self, agent: int, now: float) -> bool:

@@ -17,6 +17,8 @@ MAX_CHUNK_BYTES = 256 << 10
 MAX_REQUESTS = 256  # per packet
 MAX_STATUSES = 128  # per packet
 MAX_CHANGES = 4096  # inventory additions, and removals, per packet
+MAX_RECORDS = 512  # joins and revocations of a run
+MAX_RECORD_BYTES = 512
 CHECKPOINT = -1  # the author of a checkpoint's BlobId
 
 Count = Annotated[int, Field(strict=True, ge=0, lt=1 << 63)]
@@ -66,6 +68,14 @@ class Chunk(NamedTuple):
     data: StrictBytes
 
 
+class Record(NamedTuple):
+    """A signed claim or revocation (`records.py`), and the round from which it counts."""
+
+    kind: Literal["join", "revoke"]
+    round: Annotated[int, Field(strict=True, ge=1, le=1 << 32)]
+    order: Annotated[bytes, Field(strict=True, max_length=MAX_RECORD_BYTES)]
+
+
 class Packet(NamedTuple):
     """A message from one agent to another. Packets may be lost, repeated or reordered."""
 
@@ -81,6 +91,8 @@ class Packet(NamedTuple):
     budget: Count  # bytes of chunks wanted in the response
     chunks: Annotated[list[Chunk], Field(max_length=MAX_REQUESTS)]
     stop: StrictBytes
+    members: Digest = b""  # of the sender's records
+    records: Annotated[tuple[Record, ...], Field(max_length=MAX_RECORDS)] = ()  # if the recipient's differ
 
 
 _PACKET, _STATUS = TypeAdapter(Packet), TypeAdapter(Status)
@@ -98,33 +110,33 @@ def hash_inventory(blobs: Iterable[BlobId]) -> bytes:
 
 
 def seal_packet(key: bytes, run: bytes, packet: Packet) -> bytes:
-    """Sign a packet."""
-    return _seal("packet", key, run, packet)
+    """Sign a packet. Without records it has the fields of release 0.2, whose devices reject others."""
+    return seal_signed("packet", key, run, packet[:-2] if packet[-2:] == (b"", ()) else packet)
 
 
 def open_packet(data: bytes, run: bytes) -> tuple[str, Packet]:
     """Verify a packet and return it with its signer's did:key. Raises Refusal."""
-    return _open("packet", data, run, MAX_PACKET_BYTES, _PACKET)
+    return open_signed("packet", data, run, MAX_PACKET_BYTES, _PACKET)
 
 
 def seal_status(key: bytes, run: bytes, status: Status) -> bytes:
     """Sign a status."""
-    return _seal("status", key, run, status)
+    return seal_signed("status", key, run, status)
 
 
 def open_status(data: bytes, run: bytes) -> tuple[str, Status]:
     """Verify a status and return it with its signer's did:key. Raises Refusal."""
-    return _open("status", data, run, MAX_STATUS_BYTES, _STATUS)
+    return open_signed("status", data, run, MAX_STATUS_BYTES, _STATUS)
 
 
 def seal_stop(key: bytes, run: bytes) -> bytes:
     """Sign the order to end a run, given its 16-byte digest."""
-    return _seal("stop", key, run, ())
+    return seal_signed("stop", key, run, ())
 
 
 def check_stop(data: bytes, run: bytes, operator: str) -> None:
     """Raise Refusal unless the did:key `operator` signed this stop order for this run."""
-    if _open("stop", data, run, MAX_STATUS_BYTES, _STOP)[0] != operator:
+    if open_signed("stop", data, run, MAX_STATUS_BYTES, _STOP)[0] != operator:
         raise UnknownSender("the stop order was not signed by this run's operator")
 
 
@@ -132,11 +144,13 @@ def _name_domain(kind: str) -> bytes:
     return f"symphony-fl/replication/{kind}\0".encode()
 
 
-def _seal(kind: str, key: bytes, run: bytes, fields: Sequence[Any]) -> bytes:
+def seal_signed(kind: str, key: bytes, run: bytes, fields: Sequence[Any]) -> bytes:
+    """Sign a statement of some kind for a run."""
     return seal_statement(_name_domain(kind), key, [VERSION, run, *fields])
 
 
-def _open(kind: str, data: bytes, run: bytes, limit: int, schema: TypeAdapter[T]) -> tuple[str, T]:
+def open_signed(kind: str, data: bytes, run: bytes, limit: int, schema: TypeAdapter[T]) -> tuple[str, T]:
+    """Verify a statement of at most `limit` bytes, and return its signer and fields. Raises Refusal."""
     did, fields = open_statement(_name_domain(kind), data, kind, VERSION, limit)
     if fields[1:2] != [run]:
         raise WrongRun(f"the {kind} message belongs to another run")

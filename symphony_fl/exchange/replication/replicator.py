@@ -1,21 +1,30 @@
 """Anti-entropy between agents: announce the blobs held, and fetch each missing one from one peer.
 
 An agent sends its peers the changes to its inventory, with a digest that reveals a lost packet. Nothing is
-acknowledged: after a crash or a partition, the inventories differ and the difference is fetched again. Heartbeats and
-the operator's stop order travel in the same packets.
+acknowledged: after a crash or a partition, the inventories differ and the difference is fetched again. Heartbeats,
+membership records and the operator's stop order travel in the same packets.
 """
 
 from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from symphony_fl.exchange.replication import packets
 from symphony_fl.exchange.replication.downloads import Downloads
 from symphony_fl.exchange.replication.membership import Membership, elect_checkpoint
-from symphony_fl.exchange.replication.packets import CHECKPOINT, BlobId, CheckpointInfo, Chunk, Packet, Status
+from symphony_fl.exchange.replication.packets import (
+    CHECKPOINT,
+    BlobId,
+    CheckpointInfo,
+    Chunk,
+    Packet,
+    Record,
+    Status,
+)
+from symphony_fl.exchange.replication.records import MemberLog
 from symphony_fl.refusals import Misdirected, Refusal, TooMany, UnknownSender
 
 HEARTBEATS_PER_TIMEOUT = 4
@@ -32,6 +41,7 @@ class Terms:
     span: int  # rounds after the checkpoint of which updates are stored
     max_update_bytes: int
     max_checkpoint_bytes: int
+    founders: int = 0  # numbers below this need no join record; 0: all of the first roster
 
 
 @dataclass
@@ -45,6 +55,8 @@ class _Peer:
     failures: int = 0  # requests that it answered badly or not at all
     resend: bool = False
     stopped: bool = False
+    members: bytes = b""  # digest of its records
+    notified: bytes = b""  # digest of our records in the last packet to it
     requested_at: float = -math.inf
     subscribed_until: float = -math.inf
     suspended_until: float = -math.inf
@@ -61,6 +73,9 @@ class Replicator:
 
     Attributes
     ----------
+    keys : did:key by agent number, as last set; roster : those of the current members, joiners included
+    is_pinned : whether joiners count only once their key is in `keys`
+    log : the membership records
     status : this agent's own, set by the caller
     stop : the operator's verified stop order, or empty
     offers : by agent, further blobs that only this agent may fetch
@@ -78,7 +93,9 @@ class Replicator:
         counter: int,
     ) -> None:
         self.terms = terms
-        self.roster = roster
+        self.roster = self.keys = roster
+        self.is_pinned = False
+        self.log = MemberLog(terms.run, terms.operator, terms.founders or max(roster, default=0) + 1)
         self.members = members
         self.status = Status()
         self.stop = b""
@@ -103,6 +120,42 @@ class Replicator:
             self._rejected.clear()
             self._downloads.discard_before(checkpoint.round)
 
+    def set_keys(self, keys: Mapping[int, str]) -> None:
+        """Derive the roster from the known keys and the records, and forget the peers that left it."""
+        schedule, joiners = self.log.schedule, self.log.list_joiners()
+        known = keys if self.is_pinned else joiners | dict(keys)
+        removed, number = schedule.removed, self.members.number
+        self.keys = keys
+        self.roster = {
+            agent: did
+            for agent, did in known.items()
+            if agent == number
+            or (
+                (agent < schedule.founders or agent in joiners)
+                and agent not in removed
+                and number not in removed
+            )
+        }
+        self._peers = {agent: peer for agent, peer in self._peers.items() if agent in self.roster}
+
+    def add_records(
+        self, records: Iterable[Record], sender: int | None = None, now: float | None = None
+    ) -> None:
+        """Merge membership records, and apply them to the roster at once. Raises Refusal.
+
+        With `now`, new members are presumed alive from then on.
+        """
+        before, roster = self.log.digest, self.roster
+        try:
+            for record in records:
+                self.log.add(record, sender)
+        finally:
+            if self.log.digest != before:
+                self._rejected.clear()
+                self.set_keys(self.keys)
+                if now is not None:
+                    self.members.joined |= dict.fromkeys(self.roster.keys() - roster.keys(), now)
+
     def accept_stop(self, order: bytes) -> None:
         """Verify a stop order and start forwarding it. Raises Refusal."""
         packets.check_stop(order, self.terms.run, self.terms.operator)
@@ -117,8 +170,18 @@ class Replicator:
         local, alive = self.status.checkpoint, self.list_alive(now)
         if alive.keys() - self.members.heartbeats.keys():
             return local
-        infos = [status.checkpoint for status in alive.values()]
-        return elect_checkpoint(local, [info for info in infos if info.blob not in self._rejected])
+        # Newcomers do not vote, or their empty checkpoints could outvote the members that hold the state.
+        infos = [
+            status.checkpoint for agent, status in alive.items() if not self.is_newcomer(agent, status.round)
+        ]
+        infos = [info for info in infos if info.blob not in self._rejected]
+        if infos and self.is_newcomer(self.members.number, self.status.round):
+            return max(infos, key=lambda info: (infos.count(info), info))
+        return elect_checkpoint(local, infos)
+
+    def is_newcomer(self, agent: int, round: int) -> bool:
+        """Return whether an agent whose last round is `round` joined late and has not trained yet."""
+        return not round and self.log.schedule.tenures.get(agent, (1, 0))[0] > 1
 
     def list_missing(self, now: float) -> set[BlobId]:
         """Return the blobs that reachable peers offer and this agent needs."""
@@ -133,7 +196,10 @@ class Replicator:
             blob
             for blob in unknown
             if blob == elected
-            or (blob.author in self.roster and first < blob.round <= first + self.terms.span)
+            or (
+                first < blob.round <= first + self.terms.span
+                and self.log.schedule.counts(blob.author, blob.round)
+            )
         }
 
     def receive(self, data: bytes, now: float) -> int | None:
@@ -156,10 +222,12 @@ class Replicator:
             if packet.requests:
                 peer.response = self._cut_chunks(agent_ids[did], packet)
             self._read_chunks(peer, packet.chunks, now)
+            peer.members = packet.members
+            self.add_records(packet.records, agent_ids[did], now)
         except Refusal as error:
             self.rejections[error.name] += 1
             return None
-        return agent_ids[did]
+        return agent_ids[did] if agent_ids[did] in self.roster else None
 
     def poll(self, now: float) -> dict[int, bytes]:
         """Return the packets that are due, by recipient."""
@@ -177,7 +245,10 @@ class Replicator:
 
     def _read_inventory(self, peer: _Peer, packet: Packet) -> None:
         offered = (set() if packet.reset else peer.offered).difference(packet.removed).union(packet.added)
-        if len(offered) > 2 * self.terms.span * len(self.roster) + 1 + packets.MAX_CHANGES:
+        if (
+            len(offered)
+            > 2 * self.terms.span * len(self.keys.keys() | self.roster.keys()) + 1 + packets.MAX_CHANGES
+        ):
             raise TooMany(f"the inventory lists too many blobs ({len(offered)})")
         peer.offered = offered
         peer.resend = packets.hash_inventory(offered) != packet.inventory
@@ -266,6 +337,7 @@ class Replicator:
             (author, beat)
             for author, beat in self.members.heartbeats.items()
             if (author != agent if reachable else author == self.members.number)
+            and author in self.roster
             and beat.status.counter > peer.counters.get(author, 0)
             and now - beat.time < self.members.timeout
         ][: packets.MAX_STATUSES]
@@ -273,8 +345,8 @@ class Replicator:
         current = self._blobs.keys() | self.offers.get(agent, {}).keys() if reachable else announced
         added = sorted(current - announced)[: packets.MAX_CHANGES]
         removed = sorted(announced.difference(current))[: packets.MAX_CHANGES]
-        stop = bool(self.stop) and not peer.stopped
-        if not (beats or added or removed or requests or peer.response or peer.resend or reset or stop):
+        has_orders = (bool(self.stop) and not peer.stopped) or peer.notified != self.log.digest
+        if not (beats or added or removed or requests or peer.response or peer.resend or reset or has_orders):
             return None
         peer.announced = announced.difference(removed).union(added)
         peer.counters |= {author: beat.status.counter for author, beat in beats}
@@ -291,6 +363,9 @@ class Replicator:
             budget=peer.budget if requests else 0,
             chunks=peer.response,
             stop=self.stop,
+            members=self.log.digest,
+            records=tuple(self.log.list_records()) if reachable and peer.members != self.log.digest else (),
         )
+        peer.notified = self.log.digest
         peer.response, peer.resend, peer.stopped = [], False, bool(self.stop)
         return packet

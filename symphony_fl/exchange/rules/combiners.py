@@ -16,7 +16,7 @@ agents agree exactly once they have received the same updates, all within the wi
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
@@ -55,7 +55,23 @@ class Combiner(Protocol):
     def load_state(self, state: Mapping[str, np.ndarray]) -> None: ...
 
 
-class MeanOfAgents:
+class Quota:
+    """The number of agents by round, which is `agents` unless members join or leave."""
+
+    agents: int
+    count_members: Callable[[int], int] | None = None
+
+    def expect(self, round: int) -> int:
+        """Return the number of updates that complete a round."""
+        return self.agents if self.count_members is None else self.count_members(round)
+
+    def rescale(self, round: int, units: np.ndarray) -> np.ndarray:
+        """Scale int64 units so that a division by `agents` gives the mean over the round's members."""
+        members = self.expect(round)
+        return units if members == self.agents else np.rint(units * (self.agents / members)).astype(np.int64)
+
+
+class MeanOfAgents(Quota):
     """The sum of all updates, divided by N."""
 
     def __init__(self, size: int, agents: int) -> None:
@@ -63,12 +79,12 @@ class MeanOfAgents:
         self.total = np.zeros(size, dtype=np.int64)
 
     def add(self, round: int, update: Taken) -> None:
-        self.total[update.indices] += update.units
+        self.total[update.indices] += self.rescale(round, update.units)
 
     def replace(self, round: int, before: Sequence[Taken], after: Sequence[Taken]) -> None:
         for sign, updates in ((-1, before), (1, after)):
             for update in updates:
-                self.total[update.indices] += sign * update.units
+                self.total[update.indices] += sign * self.rescale(round, update.units)
 
     def close(self, before: int) -> None:
         return None

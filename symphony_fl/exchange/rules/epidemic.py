@@ -18,12 +18,12 @@ grow with N, since every agent receives every update; with the neighbour rules t
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 import numpy as np
 
 from symphony_fl.exchange.fixed_point import UNIT, Feedback, from_grid, to_grid
-from symphony_fl.exchange.rules.combiners import Combiner, Taken
+from symphony_fl.exchange.rules.combiners import Combiner, Quota, Taken
 from symphony_fl.exchange.rules.rule import MergeError, Offer, Received
 from symphony_fl.identity.replay_window import ReplayWindow
 
@@ -108,6 +108,11 @@ class Epidemic:
         self._combiner.load_state(
             {name.removeprefix(_POOL): array for name, array in state.items() if name.startswith(_POOL)}
         )
+
+    def weigh_rounds(self, count_members: Callable[[int], int]) -> None:
+        """Average each round over `count_members(round)` agents. This applies to the updates that are added later."""
+        assert isinstance(self._combiner, Quota)
+        self._combiner.count_members = count_members
 
     def shared(self) -> np.ndarray:
         """Return the shared state S, float32 [P], which is bit-identical on agents with the same updates."""

@@ -27,7 +27,7 @@ from functools import cached_property
 
 import numpy as np
 
-from symphony_fl.exchange.rules.combiners import Combiner, MeanOfAgents, MeanOfSenders, Taken
+from symphony_fl.exchange.rules.combiners import Combiner, MeanOfAgents, MeanOfSenders, Quota, Taken
 from symphony_fl.exchange.rules.rule import MergeError
 
 RECENT = 8
@@ -60,7 +60,7 @@ class _Round:
     counted: int = 0
 
 
-class _OpenRounds(ABC):
+class _OpenRounds(Quota, ABC):
     """Base class of combiners that compare a round's updates, and so buffer them until all N arrive or it closes.
 
     State: `total` int64 [P], the sum of all counted rounds. `open_sizes` int64 [n, 4], each buffered update's round,
@@ -88,7 +88,7 @@ class _OpenRounds(ABC):
         open_round = self.open.setdefault(round, _Round())
         open_round.updates.append(_Update(*update))
         self.heard.setdefault(round, set()).add(update.sender)
-        if len(open_round.updates) == self.agents:
+        if len(open_round.updates) == self.expect(round):
             self._update_total(round)
             del self.open[round]
 
@@ -215,7 +215,7 @@ class Clip(_OpenRounds):
         total = np.zeros(self.size, dtype=np.int64)
         for update, units in counted:  # rescale to make up for the dropped updates
             total[update.indices] += np.rint(units * (len(updates) / len(counted))).astype(np.int64)
-        return total
+        return self.rescale(round, total)
 
 
 class Robust(_OpenRounds):

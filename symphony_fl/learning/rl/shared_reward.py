@@ -71,6 +71,7 @@ class SharedReward:
     delay : rounds before the current one at which the window ends
     trim : share of the agents cut at each end, at least one where there are three; None for the median
     in_step : agents have rounds in common; else the window is that of each sender's own newest rounds
+    capacity : the number up to which N grows when agents join
 
     Raises
     ------
@@ -87,6 +88,7 @@ class SharedReward:
         delay: int,
         trim: float | None,
         in_step: bool = True,
+        capacity: int = 0,
     ) -> None:
         if not 0 <= number < agents:
             raise ValueError(f"number = {number}: must be in 0..{agents - 1}, there are {agents} agents")
@@ -102,6 +104,7 @@ class SharedReward:
             raise ValueError(f"trim = {trim}: must be above 0 and below 0.5, or None for the median")
         self.number = number
         self.agents = agents
+        self.capacity = max(capacity, agents)
         self.skills = tuple(skills)
         self.window = window
         self.delay = delay
@@ -195,6 +198,7 @@ class SharedReward:
         ValueError
             An array is missing, unknown, or of another shape or type: other agents, skills, window or delay.
         """
+        self._grow(len(state.get("rounds", ())))
         arrays = self._arrays()
         if sorted(state) != sorted(arrays):
             raise ValueError(f"shared reward: state has {sorted(state)}, expected {sorted(arrays)}")
@@ -207,11 +211,24 @@ class SharedReward:
         for name, array in arrays.items():
             array[:] = state[name]
 
+    def forget(self, sender: int) -> None:
+        """Drop an agent's reports."""
+        if sender < self.agents:
+            self._rounds_NK[sender], self._counts_NKS[sender] = _EMPTY, 0
+
+    def _grow(self, agents: int) -> None:
+        if self.agents < agents <= self.capacity:
+            rows = [(0, agents - self.agents), (0, 0), (0, 0)]
+            self._rounds_NK = np.pad(self._rounds_NK, rows[:2], constant_values=_EMPTY)
+            self._counts_NKS, self._means_NKS = np.pad(self._counts_NKS, rows), np.pad(self._means_NKS, rows)
+            self.agents = agents
+
     def _arrays(self) -> dict[str, np.ndarray]:
         return {"rounds": self._rounds_NK, "counts": self._counts_NKS, "means": self._means_NKS}
 
     def _find_rejection_reason(self, sender: int, round: int) -> str | None:
         """Return the reason to ignore a whole report, or None. The agent's own rounds may jump arbitrarily far."""
+        self._grow(sender + 1)
         if not 0 <= sender < self.agents:
             return "unknown_sender"
         newest = int(self._rounds_NK[sender].max())

@@ -22,6 +22,8 @@ from symphony_fl.requests.payload import Question
 from symphony_fl.society.requirements import Requirements
 from symphony_fl.storage.private import EdgeError
 
+pytestmark = pytest.mark.quic
+
 pytest.importorskip("iroh")
 SMALL = "agents=3 rounds=6 strategy.peer_timeout=6 learner.steps=1 learner.samples=4 tasks.held_out=2".split()
 
@@ -97,8 +99,10 @@ def test_devices_without_addresses_meet_through_the_mailbox(tmp_path, start):
         for sender in range(3) if number is None else [number]:
             outbox = unpack_envelopes(call(tmp_path, sender, SYNC, {CONFIRMED: 0}, mail), OUTBOX)
             for label, data in outbox.items():
+                assert run not in data  # which every packet holds in plain text
                 carry_mail(int(label.partition(">")[2]), {label: data})
 
+    run = hash_run(RUN, load_recipe("autonomous", SMALL).identity)
     for number in range(3):
         start(number)
     launch(tmp_path, "rounds=2", with_addresses=False)

@@ -9,20 +9,20 @@ from flwr.app import ConfigRecord, RecordDict
 from hypothesis import given
 from hypothesis import strategies as st
 
-from clients.protocol.addresses import (
-    MAX_ADDRESSES,
-    AddressError,
-    checked_address,
-    checked_addresses,
-    read_address_book,
-    read_addresses,
-)
 from clients.protocol.messages import (
     ADDRESSES,
     CONFIG,
     MessageError,
     unpack_address_book,
     unpack_addresses,
+)
+from symphony_fl.mesh.addresses import (
+    MAX_ADDRESSES,
+    AddressError,
+    checked_address,
+    checked_addresses,
+    read_address_book,
+    read_addresses,
 )
 
 GOOD = ("127.0.0.1:1", "10.1.2.3:65535", "[::1]:4433", "[2001:db8::7]:80")

@@ -11,9 +11,6 @@ from typing import Any
 
 import pytest
 
-from clients.transport import endpoint as module
-from clients.transport.endpoint import ALPN, Endpoint, EndpointError, open_device_endpoint
-from clients.transport.mail_handler import Destination
 from symphony_fl import refusals
 from symphony_fl.exchange.messages.direct_message import (
     ACCEPTED,
@@ -23,7 +20,12 @@ from symphony_fl.exchange.messages.direct_message import (
     read_head,
 )
 from symphony_fl.identity.did_key import did_from_public_key, public_key_of
+from symphony_fl.mesh import endpoint as module
+from symphony_fl.mesh.endpoint import ALPN, Endpoint, EndpointError, open_device_endpoint
+from symphony_fl.mesh.mail_handler import Destination
 from symphony_fl.refusals import Refusal
+
+pytestmark = pytest.mark.quic
 
 iroh = pytest.importorskip("iroh")
 RUN = bytes(16)

@@ -16,6 +16,8 @@ from symphony_fl.cli.main import main
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError, load_recipe
 
+pytestmark = pytest.mark.quic
+
 pytest.importorskip("iroh")
 AGENTS, ROUNDS = 4, 3
 

@@ -20,6 +20,8 @@ from symphony_fl.requests.payload import Question, read_answer
 from symphony_fl.society.requirements import Requirements
 from symphony_fl.storage.private import EdgeError
 
+pytestmark = pytest.mark.quic
+
 AGENTS = 3
 OPTIONS = (
     "rounds=1",

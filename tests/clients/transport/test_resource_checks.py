@@ -14,14 +14,16 @@ from device import greeting, order
 from clients.home.home import Home
 from clients.protocol.messages import ADDRESSES, CONFIG
 from clients.service.service import Service
-from clients.transport.endpoint import Endpoint
 from clients.transport.resource_checks import ResourceChecks, WeightBytes
 from symphony_fl.config.recipe import load_recipe
 from symphony_fl.identity.endorsements import open_endorsement
+from symphony_fl.mesh.endpoint import Endpoint
 from symphony_fl.refusals import Crowded, Malformed
 from symphony_fl.society.ledger.challenges import solve
 from symphony_fl.society.ledger.copies import read_copies
 from symphony_fl.society.ledger.records import EndorsementRecord, decode
+
+pytestmark = pytest.mark.quic
 
 pytest.importorskip("iroh")
 RECIPE = load_recipe("smoke", ("agents=2", "learner.steps=0", "exchange.transport=iroh", "ledger=true"))

@@ -6,16 +6,17 @@ import queue
 import threading
 import time
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from functools import partial
 
 import pytest
 
-from clients.transport.endpoint import Endpoint
-from clients.transport.links import MESSAGE_LIMIT
 from clients.transport.society_node import SocietyNode
 from symphony_fl.identity.capabilities import Resources, seal_capabilities
 from symphony_fl.identity.did_key import did_from_public_key, public_key_of
 from symphony_fl.identity.endorsements import Measurement
+from symphony_fl.mesh.endpoint import Endpoint
+from symphony_fl.mesh.links import MESSAGE_LIMIT
 from symphony_fl.society.actions import Work
 from symphony_fl.society.beacons.contract import Terms
 from symphony_fl.society.discovery import directory
@@ -26,10 +27,36 @@ from symphony_fl.society.member import Member
 from symphony_fl.society.requirements import Requirements
 from symphony_fl.society.routing.lin_ucb import LinUCB
 
+pytestmark = pytest.mark.quic
+
 pytest.importorskip("iroh")
 SKILLS = ("add", "sort", "reverse", "max", "min")
 KEYS = [bytes([number + 1]) * 32 for number in range(len(SKILLS) + 1)]  # the last one is a stranger's
 DIDS = [did_from_public_key(public_key_of(key)) for key in KEYS]
+
+
+def test_an_open_connection_delivers_to_the_current_handler():
+    class Handler(queue.SimpleQueue):
+        def admits(self, did):
+            return True
+
+        def receive(self, did, kind, data):
+            self.put(data)
+
+    with (
+        closing(Endpoint(KEYS[0], "127.0.0.1:0")) as sender,
+        closing(Endpoint(KEYS[1], "127.0.0.1:0")) as receiver,
+    ):
+        sender.links.handler = Handler()
+
+        def send(data):
+            return sender.loop.wait(sender.links.send(DIDS[1], receiver.addresses(), "kind", data), None)
+
+        for data in (b"before", b"after reopening"):
+            receiver.links.handler = handler = Handler()
+            assert send(data) and handler.get(timeout=60) == data
+        sender.blocked = frozenset([DIDS[1]])
+        assert not send(b"revoked")
 
 
 class Device:

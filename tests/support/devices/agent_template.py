@@ -48,16 +48,18 @@ class Forked:
 
 
 def fork_agent(arguments: list[str], log: Path) -> Forked:
-    """An agent process with this process's environment as it is now; what it says goes to `log`."""
-    template = _template()
+    """Fork an agent process with this process's current environment and network namespace."""
+    from namespaces import identify_namespace
+
+    template = _template(identify_namespace())
     order = {"arguments": arguments, "environment": dict(os.environ), "log": str(log)}
     template.sendall(json.dumps(order).encode() + b"\n")
     return Forked(int(template.recv(32)))
 
 
 @cache
-def _template() -> socket.socket:
-    """The one of this process, which ends with it."""
+def _template(namespace) -> socket.socket:
+    """Start the template of this process and network namespace. It ends with the process."""
     ours, theirs = socket.socketpair()
     with theirs:
         process = subprocess.Popen(

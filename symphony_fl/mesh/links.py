@@ -13,13 +13,11 @@ from __future__ import annotations
 import asyncio
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Sequence
-from logging import WARNING
+from logging import getLogger
 from typing import Any, Protocol
 
-from flwr.common import log
-
-from clients.transport.mail_handler import Destination
 from symphony_fl import refusals
+from symphony_fl.mesh.mail_handler import Destination
 from symphony_fl.refusals import Refusal
 
 SOCIETY = b"symphony-fl/society/1"
@@ -32,6 +30,8 @@ EACH = 2  # connections per peer, since both sides may dial at once
 
 Connect = Callable[[Destination], Awaitable[Any]]
 """Opens a connection to a destination, or returns None on timeout."""
+
+logger = getLogger("flwr")
 
 
 class MessageHandler(Protocol):
@@ -49,6 +49,7 @@ class Links:
     ----------
     connect : opens a connection
     failure : the exception type of a broken connection
+    is_blocked : returns whether a did:key is cut off, whatever the handler admits
 
     Attributes
     ----------
@@ -56,7 +57,13 @@ class Links:
     accepted : the number of open incoming connections.
     """
 
-    def __init__(self, connect: Connect, failure: type[Exception]) -> None:
+    def __init__(
+        self,
+        connect: Connect,
+        failure: type[Exception],
+        is_blocked: Callable[[str], bool] = lambda did: False,
+    ) -> None:
+        self._is_blocked = is_blocked
         self.handler: MessageHandler | None = None
         self.accepted = 0
         self._connect = connect
@@ -74,6 +81,9 @@ class Links:
     async def send(self, to: str, addresses: Sequence[str], kind: str, data: bytes) -> bool:
         """Send a message and return whether it was written. It may still be lost in transit."""
         message = bytes([len(kind)]) + kind.encode() + data
+        if self._is_blocked(to):
+            self.disconnect(to)
+            return False
         for _ in range(EACH):  # a connection may have died unnoticed
             connection = await self._get_connection(to, addresses)
             if connection is None:
@@ -106,9 +116,7 @@ class Links:
         Slow, Truncated, Malformed
             It sent an invalid message.
         """
-        handler = self.handler
-        if handler is None or not handler.admits(did):
-            raise refusals.UnknownSender(f"{did} may not send messages to this agent")
+        self._get_handler(did)
         connection.set_max_concurrent_bi_streams(0)
         connection.set_max_concurrent_uni_streams(64)
         connection.set_receive_window(WINDOW)
@@ -119,9 +127,17 @@ class Links:
                     stream = await connection.accept_uni()
                 except self._failure:  # the other side has closed, or is gone
                     return
-                handler.receive(did, *await self._read_message(stream))
+                message = await self._read_message(stream)
+                self._get_handler(did).receive(did, *message)
         finally:
             self._remove_connection(did, connection)
+
+    def _get_handler(self, did: str) -> MessageHandler:
+        """Return the current handler, which may have changed since the connection opened. Raises UnknownSender."""
+        handler = self.handler
+        if handler is None or self._is_blocked(did) or not handler.admits(did):
+            raise refusals.UnknownSender(f"{did} may not send messages to this agent")
+        return handler
 
     def disconnect(self, did: str) -> None:
         """Close the connections to one agent, so that the next message dials again."""
@@ -175,7 +191,7 @@ class Links:
         try:
             await self._serve(connection, did)
         except Refusal as error:
-            log(WARNING, "links: rejected: %s: %s", error.name, error)
+            logger.warning("links: rejected: %s: %s", error.name, error)
             connection.close(1, error.name.encode())
 
     def _add_connection(self, did: str, connection: Any) -> None:

@@ -4,8 +4,8 @@ iroh authenticates an Ed25519 key in the TLS handshake, and an agent's did:key i
 before any data is read. The endpoint runs on its own thread, since neighbours deliver while the agent trains.
 
 Defences against strangers: no state is allocated before their address is validated (QUIC's retry), handshakes are
-limited in number and duration, and keys other than the neighbours' are rejected. A neighbour gets one connection at a
-time, and is held to the size in its header and to a deadline.
+limited in number and duration, and keys other than the neighbours' may only present an invitation. A neighbour gets one
+connection at a time, and is held to the size in its header and to a deadline.
 """
 
 from __future__ import annotations
@@ -13,26 +13,26 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
-from collections.abc import Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Mapping
 from functools import partial
-from logging import WARNING
+from logging import getLogger
 from pathlib import Path
 from typing import Any, TypeVar
 
-from flwr.common import log
-
-from clients.protocol.addresses import MAX_ADDRESSES, AddressError, checked_address
-from clients.transport.links import REPLICATION, SOCIETY, Links
-from clients.transport.loop_thread import LoopThread
-from clients.transport.mail_handler import Destination, MailHandler
 from symphony_fl import refusal_order, refusals
 from symphony_fl.exchange.messages.direct_message import ACCEPTED, HEAD_BYTES
 from symphony_fl.identity.did_key import IdentityError, did_from_public_key, public_key_from_did
+from symphony_fl.mesh.addresses import MAX_ADDRESSES, AddressError, checked_address
+from symphony_fl.mesh.links import REPLICATION, SOCIETY, Links
+from symphony_fl.mesh.loop_thread import LoopThread
+from symphony_fl.mesh.mail_handler import Destination, MailHandler
 from symphony_fl.refusals import Refusal
 from symphony_fl.storage.folders import write_atomically
 
 ALPN = b"symphony-fl/delivery/1"
 CHALLENGE = b"symphony-fl/challenge/1"  # the protocol of challenges, which are answered immediately
+JOIN = b"symphony-fl/join/1"  # the protocol of `joining.py`, the only one open to strangers
+JOIN_REQUEST_BYTES, JOIN_REPLY_BYTES = 1024, 4 << 20
 PORT_FILE = "direct-port"
 HANDSHAKES = 16  # maximum concurrent handshakes
 DELIVERIES = 8  # maximum concurrent outgoing deliveries
@@ -48,6 +48,8 @@ _NAMES = {refusal.name for refusal in refusal_order.DIRECT_MESSAGE_REFUSALS}
 
 T = TypeVar("T")
 
+logger = getLogger("flwr")
+
 
 class EndpointError(RuntimeError):
     """The endpoint cannot be opened or does not respond."""
@@ -62,6 +64,11 @@ class Endpoint:
     bind : ip:port to listen on, port 0 for any; empty for all interfaces
     announce : ip:port under which others reach this one, as behind a router that forwards a port; empty for none
     relay : URL of the iroh relay that all peers use; empty to contact none
+
+    Attributes
+    ----------
+    sponsor : answers a joiner's did:key and request, on a worker thread; None rejects joiners
+    blocked : the did:keys of removed members, which neither send nor receive anything
 
     Raises
     ------
@@ -83,8 +90,16 @@ class Endpoint:
         self._busy: set[str] = set()  # neighbours that are delivering now
         self._tasks: set[asyncio.Task[None]] = set()
         self.loop = LoopThread("endpoint")
-        self.links = Links(partial(self._connect, protocol=SOCIETY), self._iroh.IrohError)
-        self.replication = Links(partial(self._connect, protocol=REPLICATION), self._iroh.IrohError)
+        self.sponsor: Callable[[str, bytes], bytes] | None = None
+        self.blocked: frozenset[str] = frozenset()
+        self.links, self.replication = (
+            Links(
+                partial(self._connect, protocol=protocol),
+                self._iroh.IrohError,
+                lambda did: did in self.blocked,
+            )
+            for protocol in (SOCIETY, REPLICATION)
+        )
         try:
             self._endpoint = self._wait(self._bind(key, bind), STEP_SECONDS)
         except BaseException:
@@ -122,13 +137,19 @@ class Endpoint:
         """Return a neighbour's answer to a challenge: empty after `seconds`, None if it rejects or is unreachable."""
         return self._wait(self._ask(question, seconds), None)
 
+    def call(self, request: Destination) -> bytes | None:
+        """Return a sponsor's answer to a joiner's request: empty after a timeout, None if it is unreachable."""
+        return self._wait(
+            self._ask(request, _compute_timeout(JOIN_REPLY_BYTES), JOIN, JOIN_REPLY_BYTES), None
+        )
+
     def close(self) -> None:
         """Close the socket, aborting any deliveries in progress."""
         self._handler = None
         try:
             self._wait(self._close(), 2 * STEP_SECONDS)
         except EndpointError as error:
-            log(WARNING, "endpoint: not closed cleanly: %s", error)
+            logger.warning("endpoint: not closed cleanly: %s", error)
         self.loop.stop(STEP_SECONDS)
 
     # --- sending
@@ -150,6 +171,8 @@ class Endpoint:
 
     async def _connect(self, to: Destination, protocol: bytes) -> Any:
         """Connect to a peer, or return None on failure or timeout."""
+        if to.did in self.blocked:
+            return None
         try:
             key = self._iroh.EndpointId.from_bytes(public_key_from_did(to.did))
             address = self._iroh.EndpointAddr(key, self.relay or None, list(to.addresses))
@@ -158,8 +181,10 @@ class Endpoint:
         except (self._iroh.IrohError, IdentityError, TimeoutError):
             return None
 
-    async def _ask(self, question: Destination, seconds: float) -> bytes | None:
-        connection = await self._connect(question, CHALLENGE)
+    async def _ask(
+        self, question: Destination, seconds: float, protocol: bytes = CHALLENGE, limit: int = ANSWER_BYTES
+    ) -> bytes | None:
+        connection = await self._connect(question, protocol)
         if connection is None:
             return None
         try:
@@ -167,7 +192,7 @@ class Endpoint:
                 stream = await connection.open_bi()
                 await stream.send().write_all(question.delivery)
                 await stream.send().finish()
-                return bytes(await stream.recv().read_to_end(ANSWER_BYTES))
+                return bytes(await stream.recv().read_to_end(limit))
         except TimeoutError:
             return b""
         except self._iroh.IrohError:
@@ -220,7 +245,7 @@ class Endpoint:
             else:
                 await self._receive(incoming)
         except self._iroh.IrohError as error:  # the peer disconnected, or does not speak this protocol
-            log(WARNING, "endpoint: a connection failed: %s", _summarize_error(error))
+            logger.warning("endpoint: a connection failed: %s", _summarize_error(error))
 
     async def _receive(self, incoming: Any) -> None:
         if not await incoming.remote_addr_validated():
@@ -236,17 +261,36 @@ class Endpoint:
         connection.set_max_concurrent_bi_streams(1)
         connection.set_receive_window(WINDOW)
         links = {SOCIETY: self.links, REPLICATION: self.replication}.get(connection.alpn())
-        take = self._deliver if links is None else links.accept
+        take = self._admit if connection.alpn() == JOIN else self._deliver if links is None else links.accept
         try:
             await take(connection, did_from_public_key(connection.remote_id().to_bytes()))
         except Refusal as error:
             self._record_rejection(error)
             connection.close(1, error.name.encode())
 
+    async def _admit(self, connection: Any, did: str) -> None:
+        """Answer one request of a joiner. Raises Refusal."""
+        sponsor = self.sponsor
+        if sponsor is None:
+            raise refusals.UnknownSender(f"{did} asked to join, but this device is in no autonomous run")
+        try:
+            async with asyncio.timeout(STEP_SECONDS):
+                stream = await connection.accept_bi()
+                request = bytes(await stream.recv().read_to_end(JOIN_REQUEST_BYTES))
+            reply = await asyncio.to_thread(sponsor, did, request)
+            async with asyncio.timeout(_compute_timeout(len(reply))):
+                await stream.send().write_all(reply)
+                await stream.send().finish()
+                await connection.closed()
+        except TimeoutError:
+            raise refusals.Slow(f"a join request from {did} timed out") from None
+        except OSError as error:
+            raise refusals.NoRoom(f"cannot record a join: {error.strerror}") from None
+
     async def _deliver(self, connection: Any, did: str) -> None:
         """Receive a delivery or answer a challenge. Raises Refusal if it is rejected."""
         handler = self._handler
-        if handler is None or not handler.admits(did):
+        if handler is None or did in self.blocked or not handler.admits(did):
             raise refusals.UnknownSender(f"{did} is not a neighbour of this agent")
         if did in self._busy:
             raise refusals.Crowded(f"{did} already has a delivery in progress")
@@ -305,7 +349,7 @@ class Endpoint:
         return bytes(data)
 
     def _record_rejection(self, error: Refusal) -> None:
-        log(WARNING, "endpoint: rejected: %s: %s", error.name, error)
+        logger.warning("endpoint: rejected: %s: %s", error.name, error)
         if self._handler is not None:
             self._handler.refused(error)
 
@@ -320,7 +364,7 @@ class Endpoint:
                 if self.relay
                 else iroh.RelayMode.disabled(),
                 secret_key=key,
-                alpns=[ALPN, CHALLENGE, SOCIETY, REPLICATION],
+                alpns=[ALPN, CHALLENGE, SOCIETY, REPLICATION, JOIN],
                 bind_addr=bind or None,
             )
             return await iroh.Endpoint.bind(options)

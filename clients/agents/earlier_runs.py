@@ -1,0 +1,63 @@
+"""The results of a device's earlier runs that a run builds on: their adapters, and the gains of idle self-play."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import numpy as np
+from safetensors.numpy import load_file, save
+
+from clients.home.founding import read_founding
+from clients.protocol.report import AgentError
+from symphony_fl.config.options import Recipe
+from symphony_fl.config.received import read_plain
+from symphony_fl.edge.control import SELF_PLAY
+from symphony_fl.exchange.flat import Layout
+from symphony_fl.learning.saved_adapter import CONFIG, load_adapter
+from symphony_fl.storage.folders import write_atomically
+
+GAIN = "gain.safetensors"
+SPENT = "idle/spent"  # the state's array with the name of the last result that entered an update, uint8
+
+
+def load_earlier_adapter(device: Path, recipe: Recipe, layout: Layout) -> np.ndarray | None:
+    """Return the adapter of the run that `adapter.start` names, float32 [P]; None if the device has none.
+
+    Raises
+    ------
+    AgentError
+        That run had another model, or never shared its adapter.
+    """
+    home = device / "homes" / recipe.adapter.earlier_run
+    if not (home / "adapter" / CONFIG).is_file():
+        return None
+    earlier = read_plain(read_founding(home)["recipe_json"], Recipe)
+    prefix = f"adapter.start = {recipe.adapter.start!r}: that run"
+    if earlier.strategy.name == "isolated":
+        raise AgentError(f"{prefix} was isolated, so its adapter stays on the device")
+    if (earlier.model.name, earlier.model.revision) != (recipe.model.name, recipe.model.revision):
+        raise AgentError(f"{prefix} trained another model or revision")
+    for key in ("rank", "alpha", "targets"):
+        if (value := getattr(earlier.adapter, key)) != getattr(recipe.adapter, key):
+            raise AgentError(f"{prefix} had adapter.{key} = {value}; set the same")
+    return load_adapter(home / "adapter", layout)
+
+
+def store_gain(result: Path, gain: np.ndarray | None) -> None:
+    """Offer a self-play result's change of the adapter to the next update, or withdraw it."""
+    if gain is None:
+        (result / GAIN).unlink(missing_ok=True)
+    else:
+        write_atomically(result / GAIN, save({"gain": gain}))
+
+
+def take_gain(device: Path, runs: list[str], arrays: dict[str, np.ndarray]) -> np.ndarray | None:
+    """Return the newest gain of self-play after any of these runs, unless `arrays` mark it as used, and mark it."""
+    files = [
+        file for run in runs if run for file in device.glob(f"{SELF_PLAY}/{run}-{'[0-9a-f]' * 8}/{GAIN}")
+    ]
+    newest = max(files, key=lambda file: file.stat().st_mtime, default=None)
+    if newest is None or bytes(arrays.get(SPENT, b"")) == newest.parent.name.encode():
+        return None
+    arrays[SPENT] = np.frombuffer(newest.parent.name.encode(), np.uint8)
+    return np.asarray(load_file(newest)["gain"])

@@ -1,0 +1,128 @@
+"""The optional layers between an agent's exchange and its transport.
+
+    update -> shared tasks -> ledger -> encryption -> transport
+
+A round's outbox passes the layers in this order, and received messages pass them in reverse. Each layer removes the
+messages that are its own. The order is the same under every strategy.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from clients.agents.agent_ledger import AgentLedger
+from clients.agents.base_agent import BaseAgent
+from clients.agents.task_sharing import TaskSharing, sort_mail
+from clients.exchange.edge_encryption import EdgeEncryption
+from clients.exchange.exchange import Exchange
+from symphony_fl.learning.tasks.task_sharing import Proposal
+
+Messages = Mapping[str, bytes]
+
+
+class RoundWork(NamedTuple):
+    """A round's tasks to share, and each skill's mean reward and attempts."""
+
+    round: int
+    proposals: Sequence[Proposal]
+    rewards: Mapping[str, tuple[float, int]]
+
+
+@dataclass
+class Layer:
+    """A layer that changes nothing. Subclasses override the events that concern them."""
+
+    agent: BaseAgent
+
+    def seal(self, outbox: Messages, work: RoundWork) -> Messages:
+        """Return the outbox for the next layer."""
+        return outbox
+
+    def open(self, mail: Messages, newest: int) -> Messages:
+        """Return the messages for the next layer. `newest` is the highest round that a sender can have finished."""
+        return mail
+
+    def record_merge(self, sender: int, round: int) -> None:
+        """Note that the exchange merged an update."""
+
+    def record_evaluation(self, metrics: Mapping[str, float], solved: str) -> None:
+        """Note an evaluation's results."""
+
+    def record_commit(self) -> None:
+        """Note that the agent's state is on disk."""
+
+    def close(self) -> None:
+        """Close any open files."""
+
+
+@dataclass
+class TaskLayer(Layer):
+    """Send the round's proposals along with its update, and queue the neighbours' for the next round."""
+
+    sharing: TaskSharing
+    exchange: Exchange
+
+    def seal(self, outbox: Messages, work: RoundWork) -> Messages:
+        messages = self.sharing.seal(work.round, work.proposals) if outbox else {}
+        if messages:
+            self.agent.metrics["letter_bytes"] = float(sum(map(len, messages.values())))
+        return {**outbox, **messages}
+
+    def open(self, mail: Messages, newest: int) -> Messages:
+        agent, (envelopes, task_messages) = self.agent, sort_mail(mail)
+        if task_messages:
+            with agent.timed("letters"):
+                senders = self.exchange.heeded(agent.state)
+                agent.metrics |= self.sharing.open(agent.state, task_messages, senders, newest)
+        return envelopes
+
+
+@dataclass
+class LedgerLayer(Layer):
+    """Record contributions and evaluations, and gossip the records."""
+
+    ledger: AgentLedger
+
+    def seal(self, outbox: Messages, work: RoundWork) -> Messages:
+        with self.agent.timed("ledger"):
+            messages, metrics = self.ledger.seal(self.agent.state, work.round, outbox, work.rewards)
+        self.agent.count(metrics)
+        return {**outbox, **messages}
+
+    def open(self, mail: Messages, newest: int) -> Messages:
+        rest, rejections = self.ledger.open(self.agent.state, mail)
+        self.agent.count(rejections)
+        return rest
+
+    def record_merge(self, sender: int, round: int) -> None:
+        self.ledger.merged(self.agent.state, sender, round)
+
+    def record_evaluation(self, metrics: Mapping[str, float], solved: str) -> None:
+        self.ledger.evaluated(self.agent.state, metrics, solved)
+
+    def record_commit(self) -> None:
+        self.ledger.settle(self.agent.state)
+
+    def close(self) -> None:
+        self.ledger.close()
+
+
+@dataclass
+class EncryptionLayer(Layer):
+    """Put each neighbour's messages into a sealed box."""
+
+    encryption: EdgeEncryption
+
+    def seal(self, outbox: Messages, work: RoundWork) -> Messages:
+        with self.agent.timed("encrypt"):
+            boxes, metrics = self.encryption.seal(self.agent.state, outbox, work.round)
+        self.agent.count(metrics)
+        return boxes
+
+    def open(self, mail: Messages, newest: int) -> Messages:
+        with self.agent.timed("decrypt"):
+            messages, rejections = self.encryption.open(self.agent.state, mail, newest)
+        self.agent.count(rejections)
+        return messages

@@ -1,0 +1,106 @@
+"""Entry into an autonomous run without the server: by an invitation, or as the run's first device."""
+
+from __future__ import annotations
+
+import json
+import time
+
+import numpy as np
+
+from clients.agents.agent import Agent
+from clients.autonomy.assignment import read_assignment
+from clients.protocol.greeting import Greeting, check_run_name
+from clients.service.service import Service
+from symphony_fl.build.checks import check_recipe
+from symphony_fl.config.recipe import RecipeError, recipe_from_json
+from symphony_fl.exchange.flat import digest
+from symphony_fl.exchange.messages.session import hash_run
+from symphony_fl.identity.did_key import did_from_public_key, public_key_of
+from symphony_fl.mesh.assignment import Assignment
+from symphony_fl.mesh.invitations import Invitation, open_manifest
+from symphony_fl.mesh.joining import InvitationRejectedError, Joiner
+
+
+def join_run(service: Service, invitation: Invitation) -> None:
+    """Join through a member, unless the device has joined this run before.
+
+    The invitation is used only after the device has accepted the recipe and loaded the model.
+
+    Raises
+    ------
+    JoinError, RecipeError, HomeError
+    """
+    home = service.home_of(invitation.name)
+    if read_assignment(home.folder) is not None:
+        return
+    if invitation.number != service.number:
+        raise InvitationRejectedError(
+            f"the invitation is for number {invitation.number}, not {service.number}"
+        )
+    key = home.key()
+    if service.autonomous is not None and not service.autonomous.loop.ended_by:
+        raise InvitationRejectedError(f"this device still trains in run {service.run}; stop that run first")
+    if service.run != invitation.name:
+        service.close()
+    joiner = Joiner(
+        service.open_endpoint(key, invitation.relay), invitation, did_from_public_key(public_key_of(key))
+    )
+    manifest = joiner.fetch_manifest()
+    agent = _open_agent(service, manifest.name, manifest.settings)
+    if hash_run(manifest.name, agent.recipe.identity) != invitation.run:
+        raise InvitationRejectedError("the run's manifest does not match the invitation")
+    if digest(agent.initial) != manifest.start:
+        data = joiner.fetch_start(
+            4 * agent.initial.size, lambda data: digest(_decode(data)) == manifest.start
+        )
+        agent.begin_with(_decode(data))
+        service.close()  # an agent reads its theta_0 when it is opened
+        agent = _open_agent(service, manifest.name, manifest.settings)
+    assignment, welcome = joiner.join(time.time())
+    newest = max(record.round for record in assignment.records)
+    agent.admit(dict(manifest.keys), welcome.rotations, newest)
+    service.launch(assignment)
+    # The sponsor's word counts only for keys that a signed rotation leads to.
+    rotated = {number: did for number, did in welcome.keys if str(number) in agent.state.roster}
+    agent.admit(rotated, welcome.rotations, newest)
+    assert service.autonomous is not None
+    service.autonomous.loop.publish()
+
+
+def found_run(service: Service, body: bytes) -> bytes:
+    """Answer the owner's `symphony start`: open a run, and launch it if the request has its signed manifest."""
+    request = json.loads(body)
+    if service.autonomous is not None and not service.autonomous.loop.ended_by:
+        raise RecipeError(f"this device still trains in run {service.run}; stop that run first")
+    agent = _open_agent(service, request["run"], request["recipe"])
+    if agent.lacks_start:
+        raise RecipeError(
+            f"adapter.start = {agent.recipe.adapter.start!r}: this device has no adapter of that run"
+        )
+    if "manifest" in request:
+        manifest, operator = bytes.fromhex(request["manifest"]), request["operator"]
+        open_manifest(manifest, agent.exchange.session.run, operator)
+        service.launch(Assignment(operator=operator, deadline=request["deadline"], manifest=manifest))
+    assert service.peer_to_peer is not None
+    addresses = json.loads(service.peer_to_peer.addresses())
+    identity = {"did": agent.did, "base": agent.base_digest, "start": digest(agent.initial).hex()}
+    return json.dumps(identity | {"number": agent.number, "addresses": addresses}).encode()
+
+
+def _open_agent(service: Service, run: str, recipe_json: str) -> Agent:
+    """Check a recipe as a server's handshake would, and open its agent."""
+    service.select_data(check_run_name(run))
+    recipe = recipe_from_json(recipe_json, files=False)
+    if service.allowed is not None:
+        service.allowed.check(recipe)
+    if not check_recipe(recipe).autonomous or service.number >= recipe.capacity:
+        raise RecipeError(f"run {run}: is not autonomous, or has no place for number {service.number}")
+    with service.enter(Greeting(run, recipe, b"")):
+        if service.agent is None or service.run != run:
+            service.resume(run)
+    assert isinstance(service.agent, Agent)
+    return service.agent
+
+
+def _decode(data: bytes) -> np.ndarray:
+    return np.frombuffer(data, "<f4").astype(np.float32)

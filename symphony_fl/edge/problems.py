@@ -1,0 +1,47 @@
+"""The kinds of a device's failures. They hold no private text, so they may be sent to the server."""
+
+from __future__ import annotations
+
+import errno
+import sqlite3
+
+DISK, FILES, MEMORY = "the disk is full", "a file cannot be read or written", "out of memory"
+DATA, MODEL, STATE = (
+    "its data or reward code cannot be used",
+    "the model fails",
+    "its stored state cannot be used",
+)
+SETTINGS, OTHER = "it rejects the run's settings", "an unexpected error"
+STALE_DATA = "a changed data file is invalid, so the last good rows are used"
+KINDS = (DISK, FILES, MEMORY, DATA, MODEL, STATE, SETTINGS, OTHER, STALE_DATA)
+
+_BY_CLASS = {  # by name, so that this module imports neither torch nor `clients`
+    "MemoryError": MEMORY,
+    "OutOfMemoryError": MEMORY,
+    "InsufficientMemoryError": MEMORY,
+    "SkillError": DATA,
+    "DataError": DATA,
+    "ModelError": MODEL,
+    "FloatingPointError": MODEL,
+    "HomeError": STATE,
+    "KeyFileError": STATE,
+    "PinsError": SETTINGS,
+    "RecipeError": SETTINGS,
+    "OSError": FILES,
+}
+
+
+def classify_failure(error: BaseException) -> str:
+    """Return the kind of the innermost cause that has one."""
+    kind, cause = OTHER, error
+    for _ in range(16):
+        if isinstance(cause, OSError) and cause.errno in (errno.ENOSPC, errno.EDQUOT):
+            return DISK
+        if isinstance(cause, sqlite3.Error) and getattr(cause, "sqlite_errorcode", 0) == sqlite3.SQLITE_FULL:
+            return DISK
+        known = (_BY_CLASS[base.__name__] for base in type(cause).__mro__ if base.__name__ in _BY_CLASS)
+        kind = next(known, kind)
+        if (inner := cause.__cause__ or cause.__context__) is None:
+            break
+        cause = inner
+    return kind

@@ -1,0 +1,41 @@
+"""The stored updates of a replicated state, by the key "round/author/digest".
+
+Two different updates of one author for one round are both stored and forwarded, and neither counts.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Mapping, MutableMapping
+
+from symphony_fl.exchange.replication.packets import BlobId
+
+
+def format_key(blob: BlobId) -> str:
+    """Return the key under which an update is stored."""
+    return f"{blob.round}/{blob.author}/{blob.digest.hex()}"
+
+
+def parse_updates(stored: Mapping[str, bytes]) -> dict[BlobId, bytes]:
+    """Return the stored updates by identifier."""
+    parts = ((name.split("/"), data) for name, data in stored.items())
+    return {
+        BlobId(int(round), int(author), bytes.fromhex(digest)): data
+        for (round, author, digest), data in parts
+    }
+
+
+def add_update(stored: MutableMapping[str, bytes], blob: BlobId, data: bytes) -> bool:
+    """Store an update; return False if its author signed another for that round. The two lowest digests stay."""
+    stored[format_key(blob)] = data
+    prefix = f"{blob.round}/{blob.author}/"
+    variants = sorted(name for name in stored if name.startswith(prefix))
+    for name in variants[2:]:
+        del stored[name]
+    return len(variants) == 1
+
+
+def select_unambiguous(blobs: Collection[BlobId]) -> list[BlobId]:
+    """Return, ordered by round, the updates that are their author's only one in their round."""
+    variants = Counter(blob[:2] for blob in blobs)
+    return [blob for blob in sorted(blobs) if variants[blob[:2]] == 1]

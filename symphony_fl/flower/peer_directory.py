@@ -1,0 +1,104 @@
+"""A peer's directory, from which it resumes.
+
+key, assignment.json   its identity; the manifest, the membership records and the peers' addresses
+operator.key           the founder's key for invitations
+invitation             the run's invitation, with the current members' addresses
+initial, checkpoint    the initial model, and the sum of the updates that are no longer stored
+updates/               the updates since then, which are verified again when they are read
+progress               its last round, with that round's update, the residual and the metrics
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import NamedTuple
+
+import msgpack
+from pydantic import TypeAdapter, ValidationError
+
+from symphony_fl.exchange.replication.packets import hash_blob
+from symphony_fl.flower.errors import GossipError
+from symphony_fl.mesh.assignment import ASSIGNMENT, Assignment
+from symphony_fl.storage.folders import made, write_atomically
+
+VERSION = 1
+_CHECKSUM_BYTES = 20
+
+Metrics = dict[str, dict[int, dict[str, int | float | list[int] | list[float]]]]
+"""Stage -> round -> metrics."""
+
+
+class Progress(NamedTuple):
+    """A peer's own state after a round. One write commits the round with its update, so it never signs two."""
+
+    round: int
+    update: bytes
+    residual: bytes
+    metrics: Metrics
+
+
+_PROGRESS = TypeAdapter(Progress)
+
+
+class PeerDirectory:
+    """The files of one peer. The caller holds the directory's lock."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self._updates = made(folder / "updates")
+
+    def read_assignment(self) -> Assignment | None:
+        """Return the assignment, or None before the peer has entered a run. Raises GossipError."""
+        path = self.folder / ASSIGNMENT
+        try:
+            return Assignment.model_validate_json(path.read_bytes()) if path.exists() else None
+        except ValidationError:
+            raise self.build_error(ASSIGNMENT) from None
+
+    def write(self, name: str, data: bytes) -> None:
+        """Write a file atomically, with a version and a checksum."""
+        write_atomically(self.folder / name, bytes([VERSION]) + hash_blob(data) + data)
+
+    def read(self, name: str) -> bytes:
+        """Return the content of a file that `write` wrote; empty if it is missing. Raises GossipError."""
+        if not (self.folder / name).exists():
+            return b""
+        stored = (self.folder / name).read_bytes()
+        data = stored[1 + _CHECKSUM_BYTES :]
+        if stored[: 1 + _CHECKSUM_BYTES] != bytes([VERSION]) + hash_blob(data):
+            raise self.build_error(name)
+        return data
+
+    def write_progress(self, progress: Progress) -> None:
+        """Commit a round."""
+        self.write("progress", msgpack.packb(progress))
+
+    def read_progress(self) -> Progress:
+        """Return the last commit. Raises GossipError."""
+        data = self.read("progress")
+        return (
+            _PROGRESS.validate_python(msgpack.unpackb(data, strict_map_key=False))
+            if data
+            else Progress(0, b"", b"", {})
+        )
+
+    def write_updates(self, stored: Mapping[str, bytes]) -> None:
+        """Make the folder of updates hold exactly these."""
+        wanted = {key.replace("/", "_"): data for key, data in stored.items()}
+        present = {file.name for file in self._updates.iterdir()}
+        for name in wanted.keys() - present:
+            write_atomically(self._updates / name, wanted[name])
+        for name in present - wanted.keys():
+            (self._updates / name).unlink(missing_ok=True)
+
+    def read_updates(self) -> list[bytes]:
+        """Return the stored updates, unverified."""
+        return [file.read_bytes() for file in sorted(self._updates.iterdir())]
+
+    def build_error(self, name: str) -> GossipError:
+        """Return the error for a file that cannot be used."""
+        return GossipError(
+            f"{self.folder / name}: is missing, corrupt or from a newer release; upgrade symphony-fl, "
+            "or join again with a new directory"
+        )

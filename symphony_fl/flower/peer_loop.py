@@ -1,0 +1,226 @@
+"""A Flower app's work in the loop of `mesh/loop.py`: it calls the ClientApp with the messages that FedAvg sends.
+
+A peer waits for every live peer's update before its next round, as a FedAvg server does. One that was absent skips to
+the others' round.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from logging import getLogger
+from typing import Any
+
+import numpy as np
+from flwr.app import ArrayRecord, ConfigRecord, Context, Message, MetricRecord, RecordDict
+
+from symphony_fl.exchange.replication.checkpoint import MAX_HEADER_BYTES, Checkpoint
+from symphony_fl.exchange.replication.packets import BlobId
+from symphony_fl.exchange.replication.records import Schedule
+from symphony_fl.exchange.replication.replicator import Terms
+from symphony_fl.exchange.replication.updates import parse_updates
+from symphony_fl.flower.errors import GossipError
+from symphony_fl.flower.mod import build_content, extract_update
+from symphony_fl.flower.peer import GossipClient
+from symphony_fl.flower.peer_directory import PeerDirectory, Progress
+from symphony_fl.flower.protocol import encode_value
+from symphony_fl.flower.replica import Replica
+from symphony_fl.flower.traffic import Stage
+from symphony_fl.mesh.assignment import Assignment
+from symphony_fl.mesh.loop import RoundLoop
+from symphony_fl.refusals import FromTheFuture
+
+NEIGHBOURS = 3  # on each side of a ring, so that up to seven peers are fully connected
+_log = getLogger("flwr")
+
+
+@dataclass(frozen=True)
+class Timing:
+    """The timeouts in seconds, and the window in rounds."""
+
+    max_wait: float
+    peer_timeout: float
+    window: int
+
+
+@dataclass(frozen=True)
+class LocalApp:
+    """The user's code. `report` receives each stage's metrics."""
+
+    handle: Callable[[Message, Context], Message]
+    context: Context
+    evaluate_fn: Callable[[int, ArrayRecord], MetricRecord | None] | None
+    report: Callable[[int, Stage, MetricRecord], None]
+
+
+def set_task_identity() -> None:
+    """Let this process create messages. From 1.38 on, Flower expects its own runtime to have done that."""
+    with contextlib.suppress(ImportError):
+        from flwr.supercore.task_identity import TaskIdentity
+
+        TaskIdentity.run_id = TaskIdentity.node_id = TaskIdentity.task_id = 1
+
+
+class PeerLoop(RoundLoop[int]):
+    """Advance a peer. A step's report is the round that it trained or evaluated.
+
+    Attributes
+    ----------
+    progress : the peer's last commit, with the metrics so far
+    """
+
+    def __init__(
+        self,
+        number: int,
+        key: bytes,
+        run: bytes,
+        replica: Replica,
+        directory: PeerDirectory,
+        assignment: Assignment,
+        timing: Timing,
+        app: LocalApp,
+    ) -> None:
+        self.replica, self._directory, self._app = replica, directory, app
+        self.progress = directory.read_progress()
+        self._start = memoryview(replica.initial.weights.astype("<f4").tobytes() + replica.initial.buffers)
+        self._evaluates = replica.terms.evaluates
+        self._evaluated = -1
+        if data := directory.read("checkpoint"):
+            replica.load_checkpoint(self._parse_checkpoint(data))
+        self._saved = replica.checkpoint.info
+        limits = replica.max_update_bytes, MAX_HEADER_BYTES + 8 * replica.format.layout.size
+        terms = Terms(run, assignment.operator, 3 * replica.window, *limits, founders=1)
+        super().__init__(number, key, directory.folder, terms, timing, assignment)
+        self.quorum, self.max_lag = replica.terms.peers, 0
+        replica.merge([*directory.read_updates(), self.progress.update])
+        self.publish()
+
+    @property
+    def round(self) -> int:
+        return self.progress.round
+
+    @property
+    def last_round(self) -> int:
+        return self.replica.terms.num_rounds
+
+    @property
+    def checkpoint(self) -> Checkpoint:
+        return self.replica.checkpoint
+
+    def is_complete(self) -> bool:
+        """Return whether the final model is evaluated and no live peer needs anything more from this one."""
+        with self.lock:
+            return self.final is not None and not self.replicator.received
+
+    def merge(self, messages: Mapping[str, bytes]) -> None:
+        self.count(self.replica.merge(messages.values()))
+
+    def read_start(self) -> memoryview:
+        return self._start
+
+    def _list_keys(self) -> dict[int, str]:
+        return dict(self.replica.keys)
+
+    def _list_neighbours(self, number: int) -> Sequence[int]:
+        ring = sorted({number, *self.replicator.roster})
+        index = ring.index(number)
+        return [ring[(index + offset) % len(ring)] for offset in range(-NEIGHBOURS, NEIGHBOURS + 1)]
+
+    def _list_updates(self) -> dict[BlobId, bytes]:
+        return parse_updates(self.replica.stored)
+
+    def _change_members(self, schedule: Schedule, joiners: Mapping[int, str]) -> None:
+        self.replica.keys |= joiners
+        self.replica.reschedule(schedule)
+
+    def _fold(self, rounds: int) -> None:
+        self.replica.fold(rounds)
+
+    def _parse_checkpoint(self, data: bytes) -> Checkpoint:
+        return Checkpoint.parse(data, self.replica.format.layout.size)
+
+    def _load_checkpoint(self, checkpoint: Checkpoint) -> None:
+        if checkpoint.info.round > self.last_round:
+            raise FromTheFuture(f"the checkpoint is for round {checkpoint.info.round}")
+        self.replica.load_checkpoint(checkpoint)
+
+    def _commit(self) -> None:
+        if self.checkpoint.info != self._saved:  # before the updates that it replaces are deleted
+            self._directory.write("checkpoint", self.checkpoint.data)
+            self._saved = self.checkpoint.info
+        self._directory.write_updates(self.replica.stored)
+
+    def _is_finishing(self, agent: int) -> bool:
+        round = self._own_round
+        return self._newest.get(agent, 0) < round and self.replica.schedule.counts(agent, round)
+
+    @property
+    def _settle_seconds(self) -> float:
+        return self.options.max_wait
+
+    def _advance(self, round: int) -> int:
+        if self._evaluated < round - 1:
+            self._evaluate(round - 1)
+            return round - 1
+        residual = np.frombuffer(self.progress.residual, "<f4") if self.progress.residual else None
+        client = self.replica.build_client(round, residual)
+        content = self._call_app("train", round, client)
+        update = encode_value((round, extract_update(client, content)))
+        self._record(round, "train", content)
+        progress = Progress(round, update, client.residual.astype("<f4").tobytes(), self.progress.metrics)
+        self._directory.write_progress(progress)
+        self.progress = progress
+        self.merge({"own": update})
+        self._commit()
+        self.publish()
+        self._idle_since = self.clock()
+        return round
+
+    def _evaluate_final(self, round: int) -> tuple[int, dict[str, Any]]:
+        self._evaluate(round)
+        self._commit()
+        self._directory.write_progress(self.progress)
+        return round, {"round": round}
+
+    def _evaluate(self, round: int) -> None:
+        """Evaluate the current model as that after `round`. Clients do not evaluate the initial one."""
+        self._evaluated = round
+        if round and self._evaluates:
+            try:
+                self._record(
+                    round, "evaluate", self._call_app("evaluate", round, self.replica.build_client(round + 1))
+                )
+            except ValueError as error:
+                if not str(error).startswith("No evaluate function registered"):
+                    raise
+                self._evaluates = False
+        if self._app.evaluate_fn is not None:
+            if (metrics := self._app.evaluate_fn(round, self.replica.build_arrays(round))) is not None:
+                self._record(round, "server", RecordDict({"metrics": metrics}))
+
+    def _call_app(self, stage: Stage, round: int, client: GossipClient) -> RecordDict:
+        terms = self.replica.terms
+        values: dict[str, Any] = terms.train_config if stage == "train" else terms.evaluate_config
+        config = RecordDict({terms.settings.configrecord_key: ConfigRecord(values | {"server-round": round})})
+        message = Message(
+            build_content(client, config), self._app.context.node_id, stage, group_id=str(round)
+        )
+        reply = self._app.handle(message, self._app.context)
+        if reply.has_error():
+            raise GossipError(f"the app's {stage} handler failed in round {round}: {reply.error.reason}")
+        return reply.content
+
+    def _record(self, round: int, stage: Stage, content: RecordDict) -> None:
+        metrics = {
+            name: value for record in content.metric_records.values() for name, value in record.items()
+        }
+        metrics.pop(self.replica.terms.settings.weighted_by_key, None)
+        self.progress.metrics.setdefault(stage, {})[round] = metrics
+        self._app.report(round, stage, MetricRecord(metrics))
+        if rejected := {
+            name: int(count) for name, count in self._total_counts().items() if name.startswith("refused/")
+        }:
+            _log.warning("Rejected messages: %s", rejected)
+        with self.lock:
+            self.counts.clear()

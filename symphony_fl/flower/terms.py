@@ -1,0 +1,102 @@
+"""The terms of a run without a server, which its founder chooses and signs in the manifest."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Mapping
+from logging import getLogger
+from typing import Any
+
+import msgpack
+from flwr.app import ArrayRecord
+from flwr.serverapp.strategy import FedAvg, FedProx
+from pydantic import BaseModel, ConfigDict, Field, StrictBool, StrictBytes, StrictFloat, StrictInt, StrictStr
+
+from symphony_fl.exchange.replication.records import MAX_MEMBERS
+from symphony_fl.flower.arrays import ArraySpec, ModelFormat, describe_arrays
+from symphony_fl.flower.errors import GossipError
+from symphony_fl.flower.settings import GossipSettings
+from symphony_fl.flower.strategy import GossipStrategy
+
+VERSION = 1
+MAX_ROUNDS = 1_000_000
+
+Scalar = StrictBool | StrictInt | StrictFloat | StrictStr | StrictBytes
+Config = dict[str, Scalar | list[Scalar]]
+_log = getLogger("flwr")
+
+
+class RunTerms(BaseModel):
+    """Everything that peers must agree on, besides the initial weights. `peers` is the first round's quorum."""
+
+    model_config = ConfigDict(frozen=True, extra="forbid")
+
+    settings: GossipSettings
+    arrays: list[ArraySpec]
+    num_rounds: int = Field(ge=1, le=MAX_ROUNDS)
+    peers: int = Field(ge=1, le=MAX_MEMBERS)
+    run_config: dict[str, Scalar]
+    train_config: Config
+    evaluate_config: Config
+    evaluates: bool
+
+    def encode(self) -> str:
+        """Serialize the terms as text."""
+        return base64.b64encode(bytes([VERSION]) + msgpack.packb(self.model_dump())).decode()
+
+    @classmethod
+    def decode(cls, text: str) -> RunTerms:
+        """Parse the result of `encode`. Raises GossipError."""
+        try:
+            data = base64.b64decode(text, validate=True)
+            if data[:1] == bytes([VERSION]):
+                return cls.model_validate(msgpack.unpackb(data[1:], max_ext_len=0))
+        except (ValueError, TypeError, msgpack.UnpackException):
+            pass
+        raise GossipError("the run is not that of a Flower app, or needs a newer symphony-fl")
+
+
+def convert_strategy(strategy: object) -> GossipStrategy:
+    """Return the `GossipStrategy` that peers can follow in place of a strategy. Raises GossipError."""
+    if strategy is None:
+        return GossipStrategy()
+    if not isinstance(strategy, FedAvg) or type(strategy) not in (FedAvg, FedProx, GossipStrategy):
+        raise GossipError(
+            f"strategy {type(strategy).__name__}: its code needs a server; use FedAvg, FedProx or GossipStrategy"
+        )
+    if 0 < strategy.fraction_evaluate < 1 or strategy.fraction_train < 1:
+        _log.warning("Without a server nobody samples clients, so every peer takes part in every round")
+    if isinstance(strategy, GossipStrategy):
+        return strategy
+    names = ("weighted_by_key", "arrayrecord_key", "configrecord_key", "fraction_evaluate")
+    arguments = {name: getattr(strategy, name) for name in names}
+    return GossipStrategy(proximal_mu=getattr(strategy, "proximal_mu", None), **arguments)
+
+
+def choose_terms(
+    strategy: GossipStrategy,
+    initial: ArrayRecord,
+    num_rounds: int,
+    peers: int,
+    configs: tuple[Mapping[str, Any], Mapping[str, Any], Mapping[str, Any]],
+) -> RunTerms:
+    """Return a run's terms, given its run, train and evaluate configs. Raises GossipError."""
+    for name, value, limit in (("num_rounds", num_rounds, MAX_ROUNDS), ("peers", peers, MAX_MEMBERS)):
+        if type(value) is not int or not 1 <= value <= limit:
+            raise GossipError(f"{name}={value!r}: must be a whole number from 1 to {limit:,}")
+    specs = describe_arrays(initial, strategy.buffers)
+    run_config, train_config, evaluate_config = map(dict, configs)
+    if strategy.proximal_mu is not None:
+        train_config["proximal-mu"] = strategy.proximal_mu
+    if odd := [key for key, value in run_config.items() if not isinstance(value, bool | int | float | str)]:
+        raise GossipError(f"run_config[{odd[0]!r}]: must be a string, a number or a boolean")
+    return RunTerms(
+        settings=strategy.choose_peer_settings(ModelFormat(specs).layout.size, num_rounds, peers),
+        arrays=specs,
+        num_rounds=num_rounds,
+        peers=peers,
+        run_config=run_config,
+        train_config=train_config,
+        evaluate_config=evaluate_config,
+        evaluates=strategy.fraction_evaluate > 0,
+    )

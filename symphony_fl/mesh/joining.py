@@ -1,0 +1,175 @@
+"""Admission to a running network through any member, the sponsor.
+
+Every request carries the joiner's claim, and QUIC proves that the joiner holds the claimed key.
+
+    manifest   the run's signed description, so that the joiner can check and load it first
+    start      a chunk of the initial weights
+    join       records the claim, and returns the records and addresses. The state follows by replication.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from logging import getLogger
+from typing import Annotated, Any, Literal, NamedTuple, TypeVar
+
+from pydantic import Field, StrictBytes, StrictStr, TypeAdapter
+
+from symphony_fl.errors import PublicError
+from symphony_fl.exchange.replication.packets import MAX_RECORDS, Count, Record
+from symphony_fl.exchange.replication.records import MemberLog
+from symphony_fl.identity.canonical import pack, unpack
+from symphony_fl.mesh.addresses import checked_addresses
+from symphony_fl.mesh.assignment import Assignment
+from symphony_fl.mesh.endpoint import Endpoint
+from symphony_fl.mesh.invitations import Invitation, Manifest, open_manifest
+from symphony_fl.mesh.loop import RoundLoop
+from symphony_fl.mesh.mail_handler import Destination
+from symphony_fl.refusals import Expired, Malformed, Refusal, Replayed, Revoked, TooMany, WrongState
+
+CHUNK_BYTES = 2 << 20
+_VERSION = 1
+_REASONS = {
+    Expired.name: "it has expired",
+    Replayed.name: "it was already used, or this key is already a member under another number",
+    Revoked.name: "its number was revoked",
+    TooMany.name: "the run admits no further members",
+}
+
+T = TypeVar("T")
+logger = getLogger("flwr")
+
+
+class JoinError(PublicError, RuntimeError):
+    """No member of the run could be reached, or answered properly. A later attempt may succeed."""
+
+
+class InvitationRejectedError(JoinError):
+    """The members that were reached rejected the invitation."""
+
+
+class Welcome(NamedTuple):
+    """A sponsor's answer to a join. `seconds` is the remaining training time plus one, or 0 without a limit."""
+
+    records: Annotated[list[Record], Field(max_length=MAX_RECORDS)]
+    addresses: list[tuple[Count, list[StrictStr]]]
+    keys: list[tuple[Count, StrictStr]]  # current ones, which `rotations` must lead to
+    rotations: StrictBytes
+    seconds: Count
+
+
+Action = Literal["manifest", "start", "join"]
+_REQUEST: TypeAdapter[tuple[int, Action, bytes, int]] = TypeAdapter(tuple[int, Action, StrictBytes, Count])
+_WELCOME, _BYTES = TypeAdapter(Welcome), TypeAdapter(StrictBytes)
+
+
+def answer_joiner(loop: RoundLoop[Any], addresses: list[str], did: str, request: bytes) -> bytes:
+    """Answer a request from the holder of the key `did`. Rejections are counted. `addresses` are the sponsor's."""
+    try:
+        try:
+            _, action, claim, offset = _REQUEST.validate_python(unpack(request, "join request", _VERSION))
+        except ValueError:
+            raise Malformed("the join request is malformed") from None
+        loop.check_claim(claim, did)
+        if action == "manifest":
+            return pack([_VERSION, "", loop.assignment.manifest])
+        if action == "start":
+            return pack([_VERSION, "", bytes(loop.read_start()[offset : offset + CHUNK_BYTES])])
+        with loop.lock:
+            loop.admit(claim, did)
+            book = {**loop.assignment.addresses, loop.number: tuple(addresses)}
+            welcome = Welcome(
+                loop.replicator.log.list_records(),
+                [(number, list(book[number])) for number in book if number in loop.replicator.roster],
+                list(loop.replicator.keys.items()),
+                loop.read_rotations(),
+                0 if loop.seconds_left is None else 1 + round(loop.seconds_left),
+            )
+        return pack([_VERSION, "", welcome])
+    except Refusal as error:
+        loop.count_rejection("invitation", error)
+        logger.warning("rejected an invitation: %s", error)
+        return pack([_VERSION, error.name, b""])
+
+
+class Joiner:
+    """The requests of an invitation's holder. Each tries the sponsors in turn, and raises JoinError.
+
+    Parameters
+    ----------
+    did : the key of `endpoint`
+    """
+
+    def __init__(self, endpoint: Endpoint, invitation: Invitation, did: str) -> None:
+        self._endpoint, self._invitation, self._did = endpoint, invitation, did
+        self._sponsors = list(invitation.sponsors)
+        self._manifest = b""
+
+    def fetch_manifest(self) -> Manifest:
+        """Fetch and verify the run's manifest."""
+
+        def read(data: object) -> Manifest:
+            self._manifest = _BYTES.validate_python(data)
+            return open_manifest(self._manifest, self._invitation.run, self._invitation.operator)
+
+        return self._ask("manifest", read)
+
+    def fetch_start(self, size: int, is_valid: Callable[[bytes], bool]) -> bytes:
+        """Download the initial weights, which have `size` bytes."""
+        data = bytearray()
+
+        def read(chunk: object) -> None:
+            if len(chunk := _BYTES.validate_python(chunk)) != min(CHUNK_BYTES, size - len(data)):
+                raise WrongState("a chunk of the initial weights has the wrong size")
+            data.extend(chunk)
+
+        for _ in self._invitation.sponsors:
+            while len(data) < size:
+                self._ask("start", read, len(data))
+            if is_valid(bytes(data)):
+                return bytes(data)
+            data.clear()
+            self._sponsors.append(self._sponsors.pop(0))
+        raise JoinError("the members' initial weights do not match the run's manifest")
+
+    def join(self, now: float) -> tuple[Assignment, Welcome]:
+        """Become a member, and return the assignment to store. Call `fetch_manifest` first. `now` is Unix time."""
+        run, operator = self._invitation.run, self._invitation.operator
+
+        def read(fields: object) -> tuple[Assignment, Welcome]:
+            welcome = _WELCOME.validate_python(fields)
+            log = MemberLog(run, operator, 0, welcome.records)
+            if self._invitation.claim(self._did) not in {record.order for record in welcome.records}:
+                if self._did not in log.list_joiners().values():
+                    raise WrongState("the sponsor did not record the join")
+            assignment = Assignment(
+                operator=operator,
+                deadline=now + welcome.seconds - 1 if welcome.seconds else None,
+                addresses={number: checked_addresses(addresses) for number, addresses in welcome.addresses},
+                manifest=self._manifest,
+                records=log.list_records(),
+            )
+            return assignment, welcome
+
+        return self._ask("join", read)
+
+    def _ask(self, action: Action, read: Callable[[object], T], offset: int = 0) -> T:
+        request, rejection = pack([_VERSION, action, self._invitation.claim(self._did), offset]), ""
+        for sponsor in list(self._sponsors):
+            reply = self._endpoint.call(Destination(sponsor[0], tuple(sponsor[1]), request))
+            try:
+                _, error, value = unpack(reply or b"", "join reply", _VERSION)
+                if not error:
+                    return read(value)
+                rejection = _REASONS.get(str(error), "it is not valid for the run that they are in")
+            except ValueError:  # unreachable, or an invalid answer
+                pass
+            self._sponsors.append(self._sponsors.pop(0))
+        if rejection:
+            raise InvitationRejectedError(
+                f"the members rejected the invitation: {rejection}; ask for a new one"
+            )
+        listed = ", ".join(address for _, addresses in self._sponsors for address in addresses[:2])
+        raise JoinError(
+            f"no member of the run answered at {listed or 'the relay'}; check the firewall for UDP"
+        )

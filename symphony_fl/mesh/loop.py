@@ -1,0 +1,459 @@
+"""The loop of a member without a coordinator (the paper, sections 3 and 5.1).
+
+The loop decides whether to merge, train or evaluate next, and a subclass does the work. Members number their rounds
+alike, so that a round's updates can be compared. A member waits briefly for live peers that are one round behind, and
+skips rounds when it is far behind the median.
+"""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from abc import ABC, abstractmethod
+from collections import Counter, defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from logging import getLogger
+from pathlib import Path
+from statistics import median_high
+from typing import Any, Generic, Protocol, TypeVar
+
+from symphony_fl.exchange.replication.checkpoint import Checkpoint
+from symphony_fl.exchange.replication.downloads import Downloads
+from symphony_fl.exchange.replication.membership import Membership
+from symphony_fl.exchange.replication.packets import (
+    CHECKPOINT,
+    BlobId,
+    CheckpointInfo,
+    Record,
+    Status,
+    hash_blob,
+    hash_inventory,
+)
+from symphony_fl.exchange.replication.records import MAX_MEMBERS, Schedule, open_claim, open_revocation
+from symphony_fl.exchange.replication.replicator import Replicator, Terms
+from symphony_fl.mesh.assignment import Assignment
+from symphony_fl.mesh.progress import EndReason, RunPhase
+from symphony_fl.refusals import Expired, Refusal, Replayed, Revoked, TooMany, WrongPeer, WrongState
+
+SETTLE_TIMEOUTS = 4
+
+R = TypeVar("R")
+logger = getLogger("flwr")
+
+
+class Pacing(Protocol):
+    """The timing of a loop; see the options of the `autonomous` strategy."""
+
+    @property
+    def max_wait(self) -> float: ...
+
+    @property
+    def peer_timeout(self) -> float: ...
+
+    @property
+    def window(self) -> int: ...
+
+
+class RoundLoop(ABC, Generic[R]):
+    """Advance a member one step at a time. `R` is the report of a round or an evaluation.
+
+    Parameters
+    ----------
+    key : the member's private key
+    folder : holds the assignment and partial downloads
+    clock, wall_clock : monotonic and Unix time, in seconds
+
+    Attributes
+    ----------
+    replicator : the caller delivers its packets
+    lock : guards `replicator`, `assignment` and the counters against the thread that delivers packets
+    counts : metrics accumulated for the next report
+    rejected : invitations and revocations that were rejected since the start, by reason
+    final : the evaluation of the current state, once training has ended and the live members agree
+    quorum : the number of members that the first round waits for
+    max_lag : rounds behind the median from which rounds are skipped
+    """
+
+    def __init__(
+        self,
+        number: int,
+        key: bytes,
+        folder: Path,
+        terms: Terms,
+        options: Pacing,
+        assignment: Assignment,
+        clock: Callable[[], float] = time.monotonic,
+        wall_clock: Callable[[], float] = time.time,
+    ) -> None:
+        self.number, self.folder, self.options, self.assignment = number, folder, options, assignment
+        self.clock, self._wall_clock = clock, wall_clock
+        self.lock = threading.RLock()
+        self.counts: defaultdict[str, float] = defaultdict(float)
+        self.rejected: Counter[str] = Counter()
+        self.phase: RunPhase = "waiting"
+        self.final: dict[str, Any] | None = None
+        self.inventory = b""
+        self.quorum, self.max_lag = terms.founders, options.window // 2
+        assignment.starts = max(assignment.starts + 1, int(wall_clock()) // 60)
+        assignment.save(folder)
+        members = Membership(number, self._list_neighbours, options.peer_timeout, clock())
+        self.replicator = Replicator(
+            key, terms, self._list_keys(), members, Downloads(folder / "downloads"), assignment.starts << 32
+        )
+        self.replicator.stop = bytes.fromhex(assignment.stop)
+        self.replicator.add_records(assignment.records)
+        self._applied: bytes | None = None  # digest of the records that the state reflects
+        self._first_round = 1
+        self._idle_since = clock()
+        self._newest: dict[int, int] = {}  # round of each author's newest stored update
+        self._apply_records()
+        self.replicator.status = self.replicator.status._replace(round=self.round)
+        if self.is_newcomer:  # its sponsor knows who is alive, so it presumes nothing
+            members.started = -math.inf
+
+    @property
+    @abstractmethod
+    def round(self) -> int:
+        """The last round that this member has committed."""
+
+    @property
+    @abstractmethod
+    def last_round(self) -> int:
+        """The run's last round."""
+
+    @property
+    @abstractmethod
+    def checkpoint(self) -> Checkpoint:
+        """The combined updates of the rounds that are no longer stored."""
+
+    @abstractmethod
+    def merge(self, messages: Mapping[str, bytes]) -> None:
+        """Merge messages in memory. Updates that a crash loses before the next commit are fetched again."""
+
+    @abstractmethod
+    def read_start(self) -> memoryview:
+        """Return the bytes of the initial weights, for a joiner. Thread-safe."""
+
+    def read_rotations(self) -> bytes:
+        """Return the key rotations that lead to the members' current keys, for a joiner. Thread-safe."""
+        return b""
+
+    @abstractmethod
+    def _list_keys(self) -> dict[int, str]:
+        """Return the known did:keys by number, those of removed members included."""
+
+    @abstractmethod
+    def _list_neighbours(self, number: int) -> Sequence[int]:
+        """Return a member's neighbours in the graph."""
+
+    @abstractmethod
+    def _list_updates(self) -> dict[BlobId, bytes]:
+        """Return the stored updates."""
+
+    @abstractmethod
+    def _change_members(self, schedule: Schedule, joiners: Mapping[int, str]) -> None:
+        """Admit the joiners' keys, and recompute and persist the state under a schedule."""
+
+    @abstractmethod
+    def _fold(self, rounds: int) -> None:
+        """Move the updates of the oldest `rounds` rounds into the checkpoint."""
+
+    @abstractmethod
+    def _load_checkpoint(self, checkpoint: Checkpoint) -> None:
+        """Replace the checkpoint with the network's. Raises Refusal."""
+
+    @abstractmethod
+    def _parse_checkpoint(self, data: bytes) -> Checkpoint:
+        """Validate a serialized checkpoint. Raises Refusal."""
+
+    @abstractmethod
+    def _commit(self) -> None:
+        """Persist the state."""
+
+    @abstractmethod
+    def _advance(self, round: int) -> R:
+        """Evaluate the previous round if that is due. Otherwise train `round`, commit, and call `publish`."""
+
+    @abstractmethod
+    def _evaluate_final(self, round: int) -> tuple[R, dict[str, Any]]:
+        """Persist and evaluate the final state. Return the report and the value of `final`."""
+
+    @property
+    def ended_by(self) -> EndReason:
+        """The reason why this member trains no further round, or empty."""
+        if self.number in self.replicator.log.schedule.removed:
+            return "revoked"
+        if self._own_round >= self.last_round:
+            return "rounds"
+        if self.replicator.stop:
+            return "stop"
+        return "time" if self.seconds_left == 0 else ""
+
+    @property
+    def seconds_left(self) -> float | None:
+        """The time in which rounds may still start; None without a limit."""
+        deadline = self.assignment.deadline
+        return None if deadline is None else max(0.0, deadline - self._wall_clock())
+
+    @property
+    def _own_round(self) -> int:
+        """The last round that this member must not sign again; peers may hold more than a restored backup."""
+        return max(self.round, self._newest.get(self.number, 0), min(self._first_round - 1, self.last_round))
+
+    @property
+    def is_newcomer(self) -> bool:
+        """Whether this member joined late and has not trained yet."""
+        return self.replicator.is_newcomer(self.number, self.round)
+
+    def step(self, *, paused: bool = False) -> R | None:
+        """Merge the received updates, then train or evaluate if one is due and return its report."""
+        with self.lock:
+            now = self.clock()
+            received, missing = dict(self.replicator.received), self.replicator.list_missing(now)
+            alive, elected = self.replicator.list_alive(now), self.replicator.elect(now)
+        self._apply_records()  # after the snapshot, so that they cover every received update
+        self._reconcile(received, alive, elected)
+        self.announce(paused=paused)
+        if paused:
+            return None
+        if self.is_newcomer and self.ended_by != "revoked" and not self._has_caught_up(elected):
+            self.phase, self._idle_since = "waiting", now
+            return None
+        if self.ended_by:
+            return self._settle(alive)
+        checkpoint, round = self.checkpoint.info, self._choose_round(alive)
+        if not (self._newest or checkpoint.round) and self._count_joined() < self.quorum:
+            round, self._idle_since = None, now
+        expecting = missing or self._expects_peers(alive)
+        if (
+            round is None
+            or elected > checkpoint  # its download is under way
+            or round > min(checkpoint.round + self.replicator.terms.span, self.last_round)
+            or (expecting and now - self._idle_since < self.options.max_wait)
+        ):
+            self.phase = "waiting"
+            return None
+        self.phase = "training"
+        return self._advance(round)
+
+    def count(self, metrics: Mapping[str, float]) -> None:
+        """Add to the metrics of the next report."""
+        with self.lock:
+            for name, value in metrics.items():
+                self.counts[name] += value
+
+    def count_rejection(self, kind: str, error: Refusal) -> None:
+        """Count a rejected invitation or revocation. Thread-safe."""
+        with self.lock:
+            self.rejected[f"{kind} {error.name}"] += 1
+            self.count({f"refused/{error.name}": 1})
+
+    def publish(self, merged: Mapping[BlobId, bytes] | None = None) -> None:
+        """Offer the stored updates and the checkpoint to the peers. The member's own updates are committed by now."""
+        blobs, checkpoint = self._list_updates(), self.checkpoint
+        self._newest = {blob.author: blob.round for blob in sorted(blobs)}
+        if checkpoint.data:
+            blobs[checkpoint.info.blob] = checkpoint.data
+        inventory = hash_inventory(blobs)
+        if self._applied:
+            inventory = hash_blob(inventory + self._applied)[: len(inventory)]
+        with self.lock:
+            if inventory != self.inventory:
+                self.inventory, self.final = inventory, None
+                if self.phase == "finished":
+                    self.phase = "settling"
+            self.replicator.set_keys(self._list_keys())
+            self.replicator.publish(blobs, checkpoint.info, set(merged or ()))
+
+    def announce(self, *, paused: bool) -> None:
+        """Update the status in this member's heartbeats, and persist the operator's orders. Thread-safe."""
+        with self.lock:
+            done = bool(self.ended_by)
+            self.replicator.status = self.replicator.status._replace(
+                round=self.round,
+                phase="paused" if paused else "done" if done else "training",
+                inventory=self.inventory if done else b"",
+            )
+            if paused and self.final is None:
+                self.phase = "paused"
+            elif self.phase == "paused":
+                self.phase = "training"
+            self.save_orders()
+
+    def save_orders(self) -> None:
+        """Persist new records and a new stop order. Thread-safe."""
+        with self.lock:
+            orders = {"stop": self.replicator.stop.hex(), "records": self.replicator.log.list_records()}
+            if any(getattr(self.assignment, name) != value for name, value in orders.items()):
+                self.assignment.model_copy(update=orders).save(self.folder)
+                for name, value in orders.items():
+                    setattr(self.assignment, name, value)
+
+    def check_claim(self, data: bytes, did: str) -> None:
+        """Raise Refusal unless the holder of `did` may join with this claim, or already has. Thread-safe."""
+        with self.lock:
+            replicator = self.replicator
+            claim = open_claim(data, replicator.terms.run, self.assignment.operator)
+            if claim.did != did:
+                raise Replayed("the claim was made for another key")
+            if claim.number in replicator.log.schedule.removed:
+                raise Revoked(f"number {claim.number} was revoked")
+            keys = replicator.log.list_joiners() | dict(replicator.keys)
+            if keys.get(claim.number) == did:
+                return
+            if claim.number in keys or did in keys.values():
+                raise Replayed(f"number {claim.number} or the key {did} is already a member")
+            if self._wall_clock() > claim.expires:
+                raise Expired(f"the invitation for number {claim.number} has expired")
+            if len(keys) >= MAX_MEMBERS or not self._has_place(claim.number):
+                raise TooMany(f"the run has no place for number {claim.number}")
+            if replicator.is_pinned and claim.number not in replicator.keys:
+                raise WrongPeer(f"this device's owner has not pinned a key for number {claim.number}")
+
+    def admit(self, claim: bytes, did: str) -> None:
+        """Record a join from the next round on. Thread-safe. Raises Refusal."""
+        with self.lock:
+            self.check_claim(claim, did)
+            if did not in self.replicator.log.list_joiners().values():
+                self._add_record(Record("join", self._find_next_round(), claim))
+
+    def revoke(self, order: bytes) -> tuple[int, int]:
+        """Record a revocation from the next round on, and return its number and round. Thread-safe. Raises Refusal."""
+        with self.lock:
+            log = self.replicator.log
+            try:
+                number = open_revocation(order, log.run, log.operator)
+                if number == self.number:
+                    raise WrongPeer(
+                        "a device cannot record its own revocation; give the order to another one"
+                    )
+                if number in log.schedule.removed:
+                    raise Replayed(
+                        f"number {number} is already revoked, from round {log.schedule.removed[number]}"
+                    )
+                self._add_record(Record("revoke", self._find_next_round(), order))
+            except Refusal as error:
+                self.count_rejection("revocation", error)
+                raise
+            return number, log.schedule.removed[number]
+
+    def _has_place(self, number: int) -> bool:
+        return True
+
+    def _add_record(self, record: Record) -> None:
+        self.replicator.add_records([record], now=self.clock())
+        self.save_orders()
+
+    def _find_next_round(self) -> int:
+        frontier = self._find_frontier(self.replicator.list_alive(self.clock()))
+        return max(self._own_round, frontier, self.replicator.status.checkpoint.round) + 1
+
+    def _apply_records(self) -> None:
+        with self.lock:
+            log = self.replicator.log
+            if log.digest == self._applied:
+                return
+            self.save_orders()
+            digest, schedule, joiners = log.digest, log.schedule, log.list_joiners()
+        self._change_members(schedule, joiners)
+        self._applied, self._first_round = digest, schedule.tenures.get(self.number, (1, 0))[0]
+        self.publish()
+
+    def _count_joined(self) -> int:
+        with self.lock:
+            return len(self.replicator.roster.keys() | self.replicator.log.schedule.removed.keys())
+
+    def _has_caught_up(self, elected: CheckpointInfo) -> bool:
+        """Return whether a newcomer holds the state of the round in which it was admitted."""
+        newest = max([self.checkpoint.info.round, *self._newest.values()])
+        return newest >= self._own_round and elected <= self.checkpoint.info
+
+    def _reconcile(
+        self, received: Mapping[BlobId, bytes], alive: Mapping[int, Status], elected: CheckpointInfo
+    ) -> None:
+        """Merge updates, and advance or replace the checkpoint."""
+        before, window = self.checkpoint.info, self.options.window
+        if elected != before and (elected.blob in received or not elected.round):
+            self._adopt(elected, received.get(elected.blob, b""))
+        if received:
+            updates = sorted(blob for blob in received if blob.author != CHECKPOINT)
+            self.merge({str(index): received[blob] for index, blob in enumerate(updates)})
+            self.publish(received)
+        if self.checkpoint.info == before:
+            follows = elected.round == before.round + window and elected.parent == before.digest
+            if self.is_newcomer:  # it may lack updates that the others have folded
+                return
+            if not follows and (elected != before or self._find_frontier(alive) < before.round + 2 * window):
+                return
+            self._fold(window)
+        self._commit()
+        self.publish()
+
+    def _adopt(self, elected: CheckpointInfo, data: bytes) -> None:
+        try:
+            checkpoint = self._parse_checkpoint(data) if data else Checkpoint()
+            if checkpoint.info != elected:
+                raise WrongState("the checkpoint differs from its announcement")
+            self._load_checkpoint(checkpoint)
+        except Refusal as error:
+            self.count({f"refused/{error.name}": 1})
+            return
+        self.count({"checkpoints_adopted": 1})
+        logger.warning("adopted the network's checkpoint of round %d", elected.round)
+
+    def _find_frontier(self, alive: Mapping[int, Status]) -> int:
+        """Return the median round of the live members that train. A minority cannot raise it."""
+        members = [number for number, status in alive.items() if status.phase != "paused"]
+        rounds = {number: self._newest.get(number, 0) for number in [self.number, *members]}
+        voting = [round for number, round in rounds.items() if not self.replicator.is_newcomer(number, round)]
+        return median_high(voting or [0])
+
+    def _expects_peers(self, alive: Mapping[int, Status]) -> bool:
+        """Return whether a peer is about to finish this member's last round, or none has sent a heartbeat yet."""
+        if alive and not any(status.counter for status in alive.values()):
+            return True
+        return any(
+            status.phase != "paused" and self._is_finishing(number) for number, status in alive.items()
+        )
+
+    def _is_finishing(self, agent: int) -> bool:
+        return self._newest.get(agent, 0) == self._own_round - 1 and self.replicator.log.schedule.counts(
+            agent, self._own_round
+        )
+
+    def _choose_round(self, alive: Mapping[int, Status]) -> int | None:
+        """Return the round to train next, or None to wait."""
+        behind = self._find_frontier(alive) - (0 if self.is_newcomer else self.max_lag)
+        return max(self._own_round + 1, self.checkpoint.info.round + 1, behind)
+
+    def _settle(self, alive: Mapping[int, Status]) -> R | None:
+        """Evaluate once the live members hold the same updates, and again if more arrive.
+
+        Peers that keep training or disagree delay this only until the member has been idle for a while.
+        """
+        if self.final is not None:
+            return None
+        self.phase = "settling"
+        if not self._is_agreed(alive) and self.clock() - self._idle_since < self._settle_seconds:
+            return None
+        report, final = self._evaluate_final(self._own_round)
+        with self.lock:
+            self.final, self.phase = final, "finished"
+        self._idle_since = self.clock()
+        return report
+
+    @property
+    def _settle_seconds(self) -> float:
+        return SETTLE_TIMEOUTS * self.options.peer_timeout
+
+    def _is_agreed(self, alive: Mapping[int, Status]) -> bool:
+        return all(
+            status.inventory == self.inventory for status in alive.values() if status.phase != "paused"
+        )
+
+    def _total_counts(self) -> dict[str, float]:
+        with self.lock:
+            self.count({f"refused/{name}": count for name, count in self.replicator.rejections.items()})
+            self.replicator.rejections.clear()
+            return dict(self.counts)

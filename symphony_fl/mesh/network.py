@@ -1,0 +1,199 @@
+"""Delivery of a loop's packets over QUIC, and of its answers to joiners."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections import defaultdict, deque
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from logging import getLogger
+from typing import Any
+
+from symphony_fl.mesh.addresses import AddressError, checked_addresses
+from symphony_fl.mesh.endpoint import Endpoint
+from symphony_fl.mesh.joining import answer_joiner
+from symphony_fl.mesh.loop import RoundLoop
+from symphony_fl.mesh.progress import PeerProgress
+
+KIND = "p"
+IDLE_SECONDS = 0.5  # between polls without an event
+BATCH_SECONDS = 0.02  # events within this time share a packet
+MAX_QUEUED = 32  # packets per peer and route; the protocol recovers dropped ones
+
+logger = getLogger("flwr")
+
+
+class DirectNetwork:
+    """Exchange packets on the endpoint's thread, also while the member trains.
+
+    Parameters
+    ----------
+    wake : called when updates, records or changed statuses have arrived
+
+    Attributes
+    ----------
+    sent, received : bytes of the packets over QUIC
+    """
+
+    def __init__(self, loop: RoundLoop[Any], endpoint: Endpoint, wake: Callable[[], None]) -> None:
+        self._loop = loop
+        self._replicator = loop.replicator
+        self._endpoint = endpoint
+        self._wake = wake
+        self._event = asyncio.Event()
+        self._direct: dict[int, float] = {}  # arrival of each peer's last direct packet
+        self._queues: defaultdict[int, deque[bytes]] = defaultdict(lambda: deque(maxlen=MAX_QUEUED))
+        self.sent = self.received = 0
+        self._senders: dict[int, asyncio.Task[None]] = {}
+        self._redialled: dict[int, float] = {}
+        self._block_removed()
+        endpoint.replication.handler, endpoint.sponsor = self, self._answer_joiner
+        self._task = endpoint.loop.start(self._run())
+
+    def close(self) -> None:
+        """Stop sending, and close the connections."""
+
+        async def disconnect() -> None:
+            self._endpoint.replication.close()
+            self._endpoint.sponsor, self._endpoint.blocked = None, frozenset()
+            for sender in self._senders.values():
+                sender.cancel()
+
+        self._task.cancel()
+        self._endpoint.loop.wait(disconnect(), None)
+
+    def flush(self) -> None:
+        """Send the packets that are due without waiting for the next poll."""
+        self._endpoint.loop.call(self._event.set)
+
+    def admits(self, did: str) -> bool:
+        return did in self._replicator.roster.values()
+
+    def receive(self, did: str, kind: str, data: bytes) -> None:
+        with self._loop.lock:
+            self.received += len(data)
+            sender = self._process(data)
+            if sender is not None and self._replicator.roster[sender] == did:
+                self._direct[sender] = self._loop.clock()
+                self._loop.count({f"direct/{sender}": len(data)})
+        self._event.set()
+
+    def learn_addresses(self, addresses: Mapping[int, tuple[str, ...]]) -> None:
+        """Persist the peers' addresses. Those in a live peer's signed heartbeat override the server's."""
+        with self._loop.lock:
+            assignment = self._loop.assignment
+            merged = assignment.addresses | {
+                peer: peer_addresses
+                for peer, peer_addresses in addresses.items()
+                if peer_addresses and peer in self._replicator.roster
+            }
+            for peer, status in self._replicator.list_alive(self._loop.clock()).items():
+                if status.addresses and status.addresses != merged.get(peer):
+                    with suppress(AddressError):
+                        merged[peer] = checked_addresses(list(status.addresses))
+            if merged != assignment.addresses:
+                assignment.addresses = merged
+                assignment.save(self._loop.folder)
+
+    def describe_peers(self) -> dict[int, PeerProgress]:
+        """Return each other agent's round, last contact and route. The caller holds the loop's lock."""
+        now, members, peers = self._loop.clock(), self._replicator.members, {}
+        log, roster = self._replicator.log, self._replicator.roster
+        keys = log.list_joiners() | dict(self._replicator.keys)
+        for peer in sorted((roster.keys() | (log.schedule.removed.keys() & keys.keys())) - {members.number}):
+            beat = members.heartbeats.get(peer)
+            alive = peer in roster and beat is not None and now - beat.time < members.timeout
+            progress = PeerProgress(
+                round=0 if beat is None else beat.status.round,
+                alive=alive,
+                contact_seconds=None if beat is None else round(now - beat.time, 1),
+                route="gossip" if alive else "none",
+                did=keys[peer],
+                joined=log.schedule.tenures.get(peer, (1, 0))[0],
+                revoked=log.schedule.removed.get(peer, 0),
+            )
+            if peer in roster and peer in members.contacts and members.is_reachable(peer, now):
+                by_server = members.contacts[peer] > self._direct.get(
+                    peer, -math.inf
+                ) and not self._is_direct(peer)
+                progress.route = "mailbox" if by_server else "direct"
+            peers[peer] = progress
+        return peers
+
+    def _is_direct(self, peer: int) -> bool:
+        return self._loop.clock() - self._direct.get(peer, -math.inf) < self._replicator.members.timeout / 2
+
+    def _answer_joiner(self, did: str, request: bytes) -> bytes:
+        reply = answer_joiner(self._loop, self._endpoint.addresses(), did, request)
+        self.flush()
+        self._wake()
+        return reply
+
+    def _process(self, data: bytes) -> int | None:
+        replicator = self._replicator
+        before = len(replicator.received), replicator.log.digest, self._list_phases()
+        sender = replicator.receive(data, self._loop.clock())
+        if (len(replicator.received), replicator.log.digest, self._list_phases()) != before:
+            self._wake()
+        return sender
+
+    def _list_phases(self) -> list[tuple[str, bytes]]:
+        return [
+            (beat.status.phase, beat.status.inventory)
+            for beat in self._replicator.members.heartbeats.values()
+        ]
+
+    def _poll(self) -> None:
+        self._block_removed()
+        for peer, data in self._replicator.poll(self._loop.clock()).items():
+            self._enqueue(peer, data)
+
+    def _enqueue(self, peer: int, data: bytes) -> None:
+        self._queues[peer].append(data)
+
+    def _block_removed(self) -> None:
+        """Cut off removed members on all of the endpoint's protocols, without waiting for a round to end."""
+        log, keys = self._replicator.log, self._replicator.keys
+        removed = log.schedule.removed
+        if self._loop.number in removed:
+            removed = dict.fromkeys(keys, 0)
+        known = [*log.list_joiners().items(), *keys.items()] if removed else []
+        self._endpoint.blocked = frozenset(did for number, did in known if number in removed)
+
+    async def _run(self) -> None:
+        while True:
+            self._event.clear()
+            try:
+                addresses = tuple(self._endpoint.addresses())
+                with self._loop.lock:
+                    self._replicator.status = self._replicator.status._replace(addresses=addresses)
+                    self._poll()
+                    for peer, queue in self._queues.items():
+                        if queue and (peer not in self._senders or self._senders[peer].done()):
+                            self._senders[peer] = asyncio.create_task(self._send(peer, queue))
+                self.learn_addresses({})
+                self._loop.save_orders()
+            except OSError as error:  # a full disk must not silence the heartbeats
+                logger.warning("replication: %s", error)
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._event.wait(), IDLE_SECONDS)
+            await asyncio.sleep(BATCH_SECONDS)
+
+    async def _send(self, peer: int, queue: deque[bytes]) -> None:
+        """Send a peer's packets in order."""
+        did, links, now = self._replicator.roster.get(peer), self._endpoint.replication, self._loop.clock()
+        if did is None:
+            queue.clear()
+            return
+        # Writes to a connection whose peer has died keep succeeding for a while.
+        silent_since = max(self._direct.get(peer, -math.inf), self._redialled.setdefault(peer, now))
+        if now - silent_since > self._replicator.members.timeout:
+            links.disconnect(did)
+            self._redialled[peer] = now
+        while queue:
+            data = queue.popleft()
+            if await links.send(did, self._loop.assignment.addresses.get(peer, ()), KIND, data):
+                self.sent += len(data)
+            else:
+                queue.clear()
