@@ -2,6 +2,7 @@
 
     python scripts/bench_drop_in.py accuracy      # scikit-learn's digits: accuracy and bytes
     python scripts/bench_drop_in.py accuracy --models lora --clients 20:0.1 --snips snips.csv snips_test.csv
+    python scripts/bench_drop_in.py accuracy --clients 4 --peers    # `Peer` over QUIC on loopback, in threads
     python scripts/bench_drop_in.py cost          # CPU time and peak memory per round, without training
 
 `--gossip '{"topology": "ring"}' ...` sets the strategy's arguments, one JSON object per row. Both strategies sample
@@ -13,11 +14,15 @@ from __future__ import annotations
 import argparse
 import json
 import logging
+import queue
 import random
 import sys
+import tempfile
+import threading
 import time
 import tracemalloc
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from itertools import product
 from pathlib import Path
 from typing import Any
@@ -31,7 +36,7 @@ from sklearn.datasets import load_digits
 from sklearn.model_selection import train_test_split
 from torch import nn
 
-from symphony_fl.flower import GossipStrategy, gossip_mod
+from symphony_fl.flower import GossipStrategy, Peer, gossip_mod
 from symphony_fl.flower.baseline import CountingGrid
 from symphony_fl.metrics.statistics import estimate, worded
 
@@ -159,17 +164,25 @@ class Intents:
 
 
 def measure_accuracy(
-    task: Digits | Intents, options: Options, seed: int, clients: str, rounds: list[int]
+    task: Digits | Intents,
+    options: Options,
+    seed: int,
+    clients: str,
+    rounds: list[int],
+    as_peers: bool = False,
 ) -> list[tuple[float, int, int]]:
     """Return the test accuracy, all bytes, and the bytes of the clients' first models, for each length of run."""
     count, _, fraction = clients.partition(":")
     partitions = split_dirichlet(task.y.numpy(), int(count), seed)
 
+    model_lock = threading.Lock()
+
     def train(message: Message, context: Context) -> Message:
         client = context.node_config["partition-id"]
         rng = np.random.default_rng([seed, client, message.content["config"]["server-round"]])
         rows = rng.permutation(partitions[client])
-        return _build_reply(message, task.train(message.content["arrays"], rows), len(rows))
+        with model_lock:
+            return _build_reply(message, task.train(message.content["arrays"], rows), len(rows))
 
     def run(length: int, checkpoints: list[int]) -> list[tuple[float, int, int]]:
         strategy, app = _build_run(options, train, float(fraction or 1))
@@ -187,7 +200,31 @@ def measure_accuracy(
 
     if options is None:  # a shorter run of FedAvg is the start of a longer one
         return run(max(rounds), rounds)
+    if as_peers:
+        return [run_peers(task, *_build_run(options, train), int(count), length) for length in rounds]
     return [run(length, [length])[0] for length in rounds]
+
+
+def run_peers(
+    task: Digits | Intents, strategy: Any, app: ClientApp, count: int, rounds: int
+) -> tuple[float, int, int]:
+    """Return the accuracy, the bytes of all packets and initial models, and those of the models."""
+    invitations: queue.Queue[str] = queue.Queue()
+    with tempfile.TemporaryDirectory() as folder, ThreadPoolExecutor(count) as pool:
+        peers = [
+            Peer(
+                app,
+                node_config={"partition-id": n},
+                directory=Path(folder, str(n)),
+                on_invitation=invitations.put,
+            )
+            for n in range(count)
+        ]
+        first = pool.submit(peers[0].start, task.initial, rounds, peers=count, strategy=strategy)
+        results = [*pool.map(Peer.join, peers[1:], [invitations.get(timeout=60)] * count), first.result()]
+    assert len({b"".join(array.data for array in result.arrays.values()) for result in results}) == 1
+    bootstrap = sum(peer.traffic.bootstrap for peer in peers)
+    return task.test(results[0].arrays), bootstrap + sum(peer.traffic.sent for peer in peers), bootstrap
 
 
 class MeteredGrid(LocalGrid):
@@ -281,7 +318,9 @@ def _report_accuracy(args: argparse.Namespace) -> None:
         runs = []
         for seed in args.seeds:
             task = Intents(args.snips, seed) if name == "lora" else Digits(name, seed)
-            runs.append([measure_accuracy(task, options, seed, clients, rounds) for options in strategies])
+            runs.append(
+                [measure_accuracy(task, options, seed, clients, rounds, args.peers) for options in strategies]
+            )
             print(f"{name}, {clients} clients, seed {seed}: {runs[-1]}", file=sys.stderr, flush=True)
         for length, by_strategy in zip(rounds, np.transpose(runs, (2, 1, 3, 0)), strict=True):
             baseline, total, first = by_strategy[0]
@@ -319,6 +358,7 @@ def main() -> None:
         command.add_argument("--gossip", nargs="+", type=json.loads, metavar="JSON")
         command.set_defaults(report=report)
     accuracy.add_argument("--models", nargs="+", choices=[*MODELS, "lora"], default=list(MODELS))
+    accuracy.add_argument("--peers", action="store_true", help="Gossip without a server.")
     accuracy.add_argument("--seeds", nargs="+", type=int, default=[0, 1, 2])
     accuracy.add_argument("--rounds", nargs="+", type=int, default=[3, 10, 30])
     accuracy.add_argument("--clients", nargs="+", default=["4", "20:0.25"], metavar="COUNT[:SAMPLED]")

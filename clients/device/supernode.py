@@ -27,6 +27,7 @@ from typing import Any
 from flwr.app import Context, Error, Message, RecordDict, UserConfig
 from flwr.common import log
 
+from clients.device.doorbell import ring
 from clients.device.run_admission import RunRefused, admit_run
 from clients.flower_patches import internals as flower_internals
 from clients.flower_patches.pinned_device import (
@@ -91,6 +92,7 @@ class InstalledAppOnly:
         received = receive()
         if received is None:
             return None
+        ring(_locate_device(node_config))
         message = received[0]
         run_id = message.metadata.run_id
         try:

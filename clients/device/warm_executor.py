@@ -31,6 +31,7 @@ from flwr.app import Error, Message
 from flwr.clientapp import ClientApp
 from flwr.common import log
 
+from clients.device.doorbell import Doorbell
 from clients.device.run_admission import admit_run
 from clients.flower_patches import internals as flower_internals
 from clients.flower_patches.pinned_device import (
@@ -51,7 +52,9 @@ from clients.flower_patches.portable import ErrorCode
 from symphony_fl.launch.prctl import end_with_parent
 from symphony_fl.launch.processes import can_fork, spawn_module
 
-POLL_SECONDS = 0.1
+POLL_SECONDS = 0.1  # for ALERT_SECONDS after the doorbell rang
+ALERT_SECONDS = 3.0
+IDLE_POLL_SECONDS = 3.0
 PULL_SECONDS = 0.05  # initial backoff for pulling a message's missing parts
 
 
@@ -83,18 +86,27 @@ def main() -> int:
     if options.task:
         answer_task(options.runtime_api_address, sys.stdin.read(), app, os.getppid())
     else:
-        serve(options.runtime_api_address, options.secret_file.read_bytes(), app)
+        serve(
+            options.runtime_api_address,
+            options.secret_file.read_bytes(),
+            app,
+            Doorbell(options.secret_file.parent),
+        )
     return 0
 
 
-def serve(address: str, secret: bytes, app: ClientApp) -> None:
+def serve(address: str, secret: bytes, app: ClientApp, doorbell: Doorbell | None = None) -> None:
     """Start a child for every task of the node at `address`, forever. Starts no threads, which forks would lose."""
     acquire = _build_task_source(address, secret)
     log(INFO, "executor: polling %s for messages", address)
+    alert_until = time.monotonic() + ALERT_SECONDS
     while True:
         answer = acquire()
         if not (answer.HasField("task") and answer.token):
-            time.sleep(POLL_SECONDS)
+            if doorbell is None or time.monotonic() < alert_until:
+                time.sleep(POLL_SECONDS)
+            elif doorbell.wait(IDLE_POLL_SECONDS):
+                alert_until = time.monotonic() + ALERT_SECONDS
         elif can_fork():
             _fork(partial(answer_task, address, answer.token, app, os.getpid()))
         else:

@@ -28,7 +28,7 @@ from symphony_fl.edge.invitations import RUN_INVITATION
 from symphony_fl.edge.problems import STALE_DATA, classify_failure
 from symphony_fl.errors import printable, told
 from symphony_fl.learning.step_hook import Preempted, use_step_hook
-from symphony_fl.mesh.endpoint import Endpoint
+from symphony_fl.mesh.endpoint import PORT_MAPPING_NOTICE, Endpoint
 from symphony_fl.mesh.invitations import parse_invitation
 from symphony_fl.mesh.joining import InvitationRejectedError, JoinError
 from symphony_fl.refusals import Malformed
@@ -140,6 +140,7 @@ class Scheduler:
             **self.counts,
             **self._agent_status,
             **({"problem": self.problem} if self.problem else {}),
+            **({"port_mapping": PORT_MAPPING_NOTICE} if self.service.has_endpoint else {}),
             **({"notice": self.service.notice} if self.service.notice else {}),
             "control": control.model_dump(exclude={"version"})
             | self._self_play_status

@@ -264,6 +264,11 @@ class Service:
             raise
 
     @property
+    def has_endpoint(self) -> bool:
+        """Whether a run has opened the device's UDP port."""
+        return self._endpoint is not None
+
+    @property
     def _delivery(self) -> MailboxOnly:
         return self.peer_to_peer or MailboxOnly()
 

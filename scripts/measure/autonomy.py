@@ -6,6 +6,8 @@ undisturbed   the server stays up
 serverless    the server is killed after round 2 and restarted after the devices have finished
 faults        as serverless, with a reboot, a 2+2 partition that heals, and a device lost for good; run it last
 long          as serverless for ten times the rounds, printing device 0's memory and disk use
+members       three devices without the server; a fourth joins with its own skill, and one is revoked; run it alone
+idle          the share of a core that each of a device's programs uses after a run of one round, over a minute
 """
 
 import argparse
@@ -37,7 +39,25 @@ def read_cpu_seconds(network: AutonomousNetwork) -> float:
     return sum(sum(process.cpu_times()[:2]) for process in agents)
 
 
+def measure_idle(network: AutonomousNetwork, seconds: float = 60.0) -> dict[str, Any]:
+    """Return the percentage of a core that each process of device 0 uses."""
+    parent = psutil.Process(network.commands["d0"].pid)
+    processes = [parent, *parent.children(recursive=True)]
+    time.sleep(10)
+    before = [sum(process.cpu_times()[:2]) for process in processes]
+    time.sleep(seconds)
+    names = [next((word for word in one.cmdline() if word.startswith("clients.")), "up") for one in processes]
+    used = [sum(process.cpu_times()[:2]) - start for process, start in zip(processes, before, strict=True)]
+    return {name: round(100 * cpu / seconds, 2) for name, cpu in zip(names, used, strict=True)}
+
+
 def run_scenario(network: AutonomousNetwork, name: str, overrides: list[str]) -> dict[str, Any]:
+    if name == "members":
+        return dict(network.change_members(join_after=10, revoke_after=20, rounds=40))
+    if name == "idle":
+        network.start_run(name, "autonomous", *overrides, "rounds=1")
+        network.read_result()
+        return measure_idle(network)
     rounds = load_recipe("autonomous", overrides).rounds * (10 if name == "long" else 1)
     network.start_run(name, "autonomous", *overrides, f"rounds={rounds}")
     network.wait_for_round(2)
@@ -69,11 +89,15 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("folder", type=Path)
-    parser.add_argument("scenarios", nargs="+", choices=["undisturbed", "serverless", "faults", "long"])
+    parser.add_argument(
+        "scenarios", nargs="+", choices=["undisturbed", "serverless", "faults", "long", "members", "idle"]
+    )
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="Recipe override.")
     options = parser.parse_args()
     options.folder.mkdir(parents=True)
-    with AutonomousNetwork(options.folder.resolve(), isolated=True) as network:
+    with AutonomousNetwork(
+        options.folder.resolve(), 3 if "members" in options.scenarios else 4, isolated=True
+    ) as network:
         for name in options.scenarios:
             print(json.dumps(run_scenario(network, name, options.set)), flush=True)
 

@@ -38,6 +38,7 @@ class Notices:
         lines = {
             "problem": f"warning: {problem}; see {self._log}" if problem else "",
             "notice": health.get("notice", ""),
+            "port_mapping": health.get("port_mapping", ""),
             "run": self._shown.get("run", ""),
         }
         if progress and health.get("run"):

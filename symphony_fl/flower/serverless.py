@@ -31,7 +31,7 @@ from symphony_fl.flower.traffic import RoundLogger, Stage, Traffic
 from symphony_fl.identity.did_key import did_from_public_key, generate_private_key, public_key_of
 from symphony_fl.mesh.addresses import AddressError, checked_address
 from symphony_fl.mesh.assignment import Assignment
-from symphony_fl.mesh.endpoint import Endpoint, EndpointError, open_device_endpoint
+from symphony_fl.mesh.endpoint import PORT_MAPPING_NOTICE, Endpoint, EndpointError, open_device_endpoint
 from symphony_fl.mesh.invitations import (
     MAX_SPONSORS,
     Invitation,
@@ -189,6 +189,7 @@ class Peer:
         try:
             with locked(private_folder(folder) / "peer.lock", 5.0, busy):
                 _log.info("Peer directory: %s", folder)
+                _log.info("Note: %s", PORT_MAPPING_NOTICE)
                 key = private_file(folder / "key", generate_private_key())
                 with closing(
                     open_device_endpoint(folder, key, self._listen, self._announce, relay)

@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
+import socket
 from collections.abc import Callable, Coroutine, Mapping
 from functools import partial
 from logging import getLogger
@@ -33,6 +34,11 @@ ALPN = b"symphony-fl/delivery/1"
 CHALLENGE = b"symphony-fl/challenge/1"  # the protocol of challenges, which are answered immediately
 JOIN = b"symphony-fl/join/1"  # the protocol of `joining.py`, the only one open to strangers
 JOIN_REQUEST_BYTES, JOIN_REPLY_BYTES = 1024, 4 << 20
+PORT_MAPPING_NOTICE = (
+    "iroh asks the router to forward its UDP port (UPnP, PCP, NAT-PMP); "
+    "to prevent that, turn these off in the router"
+)
+"""The Python binding has no switch for this."""
 PORT_FILE = "direct-port"
 HANDSHAKES = 16  # maximum concurrent handshakes
 DELIVERIES = 8  # maximum concurrent outgoing deliveries
@@ -356,22 +362,29 @@ class Endpoint:
     # --- the loop
 
     async def _bind(self, key: bytes, bind: str) -> Any:
-        iroh = self._iroh
+        """Bind the sockets. iroh opens all interfaces of a family that has no address, so loopback names both."""
+        other = "[::1]:0" if bind.startswith("127.") else "127.0.0.1:0" if bind.startswith("[::1]") else ""
         try:
-            options = iroh.EndpointOptions(
-                preset=iroh.preset_minimal(),
-                relay_mode=iroh.RelayMode.custom_from_urls([self.relay])
-                if self.relay
-                else iroh.RelayMode.disabled(),
-                secret_key=key,
-                alpns=[ALPN, CHALLENGE, SOCIETY, REPLICATION, JOIN],
-                bind_addr=bind or None,
-            )
-            return await iroh.Endpoint.bind(options)
-        except iroh.IrohError as error:
+            try:
+                return await self._build(key, [bind, other]).bind()
+            except self._iroh.IrohError:
+                if not other or _can_bind(other):
+                    raise
+                return await self._build(key, [bind]).bind()  # the machine lacks the other family
+        except self._iroh.IrohError as error:
             raise EndpointError(
                 f"endpoint: cannot bind {bind or 'any port'}: {_summarize_error(error)}"
             ) from None
+
+    def _build(self, key: bytes, addresses: list[str]) -> Any:
+        builder, modes = self._iroh.EndpointBuilder(), self._iroh.RelayMode
+        builder.apply_minimal()
+        builder.relay_mode(modes.custom_from_urls([self.relay]) if self.relay else modes.disabled())
+        builder.secret_key(key)
+        builder.alpns([ALPN, CHALLENGE, SOCIETY, REPLICATION, JOIN])
+        for address in filter(None, addresses):
+            builder.bind_addr(address)
+        return builder
 
     async def _close(self) -> None:
         self.links.close()
@@ -400,6 +413,16 @@ def open_device_endpoint(
     endpoint = Endpoint(key, bind, announce, relay)
     write_atomically(device / PORT_FILE, str(endpoint.find_port(ipv6=host.startswith("["))).encode())
     return endpoint
+
+
+def _can_bind(address: str) -> bool:
+    host = address.rpartition(":")[0].strip("[]")
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_DGRAM) as probe:
+            probe.bind((host, 0))
+    except OSError:
+        return False
+    return True
 
 
 def _compute_timeout(size: int) -> float:

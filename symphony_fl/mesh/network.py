@@ -17,7 +17,8 @@ from symphony_fl.mesh.loop import RoundLoop
 from symphony_fl.mesh.progress import PeerProgress
 
 KIND = "p"
-IDLE_SECONDS = 0.5  # between polls without an event
+IDLE_SECONDS = 0.5  # between polls without an event, or a share of the peers' timeout if that is longer
+POLLS_PER_TIMEOUT = 16
 BATCH_SECONDS = 0.02  # events within this time share a packet
 MAX_QUEUED = 32  # packets per peer and route; the protocol recovers dropped ones
 
@@ -177,7 +178,8 @@ class DirectNetwork:
             except OSError as error:  # a full disk must not silence the heartbeats
                 logger.warning("replication: %s", error)
             with suppress(TimeoutError):
-                await asyncio.wait_for(self._event.wait(), IDLE_SECONDS)
+                pause = max(IDLE_SECONDS, self._replicator.members.timeout / POLLS_PER_TIMEOUT)
+                await asyncio.wait_for(self._event.wait(), pause)
             await asyncio.sleep(BATCH_SECONDS)
 
     async def _send(self, peer: int, queue: deque[bytes]) -> None:

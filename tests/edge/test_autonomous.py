@@ -36,6 +36,14 @@ def test_devices_finish_without_the_server(tmp_path):
     assert [read_logged_rounds(result, agent) for agent in range(4)] == [list(range(1, 13))] * 4
 
 
+def test_a_joiner_teaches_its_skill_and_a_revoked_device_is_left_out(tmp_path):
+    with AutonomousNetwork(tmp_path, agents=3) as network:
+        outcome = network.change_members(join_after=6, revoke_after=16, rounds=30)
+    assert outcome["distinct_adapters"] == 1 and outcome["revoked_agents"] == [2]
+    assert outcome["last_update_of_revoked"] < outcome["revoked"]
+    assert outcome["fourth_skill"][2] > outcome["fourth_skill"][1] + 0.2
+
+
 def test_survivors_agree_after_a_reboot_a_partition_and_a_loss(tmp_path):
     if not can_partition():
         pytest.skip("needs root and iproute2")

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import numpy as np
 import peer_app
+import psutil
 import pytest
 from empty_store import empty_store
 from flwr.app import MetricRecord
@@ -87,7 +88,8 @@ def test_only_the_invitation_admits_a_peer(tmp_path):
             build_peer(tmp_path, 7).join(str(invitation._replace(secret=bytes(32))))
         with pytest.raises(GossipError, match="incomplete or altered"):
             build_peer(tmp_path, 7).join(text[:-9])
-        assert all(address.startswith("127.0.0.1:") for address in invitation.sponsors[0][1][:1])
+        bound = {connection.laddr.ip for connection in psutil.Process().net_connections("udp")}
+        assert "::" not in bound and "127.0.0.1" in bound
 
     first, second = run_peers(tmp_path, 2, 2, try_others)
     assert read_bytes(first) == read_bytes(second)

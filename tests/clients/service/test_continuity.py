@@ -53,8 +53,8 @@ def count_rows(device):
 
 @pytest.mark.parametrize(
     "bad",
-    ["", "other,columns\n1,2\n", ROWS + f"{'secret' * 500},a\n", None],
-    ids=["empty", "columns", "long", "deleted"],
+    ["", "other,columns\n1,2\n", ROWS + "<reverse>xy=,yx\n", None],
+    ids=["empty", "columns", "untokenizable", "deleted"],
 )
 def test_a_bad_change_of_the_data_keeps_the_last_good_rows(start, tmp_path, caplog, bad):
     file = tmp_path / "rows.csv"
@@ -142,4 +142,5 @@ def test_a_full_disk_is_reported_without_its_path_until_a_round_succeeds(start, 
     device.service.autonomous.loop.quorum = 1
     device.scheduler.run_next()
     notices.report(device.describe())
-    assert lines[:2] == [f"warning: the disk is full; see {tmp_path / 'agent.log'}", "the device works again"]
+    assert lines.count(f"warning: the disk is full; see {tmp_path / 'agent.log'}") == 1
+    assert "the device works again" in lines and any("UPnP" in line for line in lines)

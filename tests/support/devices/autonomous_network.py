@@ -9,7 +9,15 @@ import time
 from edge_processes import Loopback
 from kill_all import kill_all
 
+from clients.home.home import Home
+from symphony_fl.edge.control import update_control
 from symphony_fl.edge.device import health
+from symphony_fl.metrics.history import History
+
+FOUR_SKILLS = """
+    strategy=autonomous exchange.transport=iroh strategy.peer_timeout=8 agents=3 guests.most=1
+    tasks.skills=[reverse,sort,duplicate,swap]
+""".split()
 
 
 def can_partition():
@@ -116,6 +124,54 @@ class AutonomousNetwork(Loopback):
         self.wait(lambda: self.parts("network", "fleet_proxy"), 180)
         self.symphony("run", "resume", str(self.run), "--network", str(self.network))
         return self.read_result()
+
+    def call(self, *arguments):
+        """Run a command to its end, and return its last word."""
+        assert self.symphony("call", *arguments).wait(600) == 0, self.said()
+        return (self.folder / "call.txt").read_text().split()[-1]
+
+    def change_members(self, join_after, revoke_after, rounds):
+        """With the server down, let a device with a fourth skill join three others, and revoke device 2."""
+        self.start_run(
+            "members", "given_tasks", *FOUR_SKILLS, f"rounds={rounds}", f"tasks.evaluate_every={join_after}"
+        )
+        self.kill_server()
+        server = f"--server=127.0.0.1:{self.port}"
+        invitation = self.call("invite", str(self.network), "--number=3", server)
+        options = "--memory=0.1", "--disk=0.01", "--direct=127.0.0.1:0", f"--device={self.device(3)}"
+        self.wait_for_round(join_after)
+        for number in range(3):  # the toy's rounds are shorter than a device's start
+            update_control(self.device(number), cpu_share=0.03)
+        self.symphony("d3", "up", "--join", invitation, *options)
+        self.agents = 4
+        self.wait_for(lambda _: True, [3])
+        for number in range(3):
+            update_control(self.device(number), cpu_share=1.0)
+        self.wait_for_round(revoke_after)
+        token = self.call("revoke", "2", f"--network={self.network}")
+        self.call("revoke", f"--device={self.device(0)}", "--token", token)
+        self.wait_for_round(rounds, [2])  # it trains on, alone
+        self.power_off("d2")
+        self.wait_until_finished()
+        peers, held = self.read_progress(1)["peers"], Home(self.device(1) / "homes" / "members").load().held
+        adapters = self.read_adapters()
+        (self.network / "nodes" / "2.pub").unlink()
+        self.start_network()
+        self.wait(lambda: "connected to" in (self.folder / "d3.txt").read_text(), 300)
+        self.symphony("run", "resume", str(self.run), "--network", str(self.network))
+        result, history = self.read_result(), History(self.run / "history.jsonl")
+        rounds_of = {n: [int(name.split("/")[0]) for name in held if name.split("/")[1] == n] for n in "23"}
+        return {
+            "joined": peers["3"]["joined"],
+            "first_update": min(rounds_of["3"]),
+            "revoked": peers["2"]["revoked"],
+            "last_update_of_revoked": max(rounds_of["2"]),
+            "distinct_adapters": len(adapters),
+            "fourth_skill": [
+                history.metrics("evaluate", round, 0)["accuracy/swap"] for round in (0, join_after, rounds)
+            ],
+            **{key: result.get(key) for key in ("accuracy_after", "revoked_agents", "states_agree")},
+        }
 
     def inject_faults(self, rounds):
         """Reboot device 1, split the devices 2+2 until both sides notice, heal, and kill device 3 for good."""
