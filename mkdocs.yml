@@ -24,6 +24,7 @@ nav:
       - Self-play: self-play.md
       - Use a trained model: use.md
       - Use in your Flower app: flower.md
+      - Flower apps without a server: peers.md
       - Run on devices: devices.md
       - Run without the server: autonomous.md
       - Scale to many agents: scaling.md
