@@ -13,6 +13,7 @@ import time
 from abc import ABC, abstractmethod
 from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from logging import getLogger
 from pathlib import Path
 from statistics import median_high
@@ -99,7 +100,12 @@ class RoundLoop(ABC, Generic[R]):
         assignment.save(folder)
         members = Membership(number, self._list_neighbours, options.peer_timeout, clock())
         self.replicator = Replicator(
-            key, terms, self._list_keys(), members, Downloads(folder / "downloads"), assignment.starts << 32
+            key,
+            replace(terms, window=options.window),
+            self._list_keys(),
+            members,
+            Downloads(folder / "downloads"),
+            assignment.starts << 32,
         )
         self.replicator.stop = bytes.fromhex(assignment.stop)
         self.replicator.add_records(assignment.records)
@@ -381,10 +387,10 @@ class RoundLoop(ABC, Generic[R]):
             self.merge({str(index): received[blob] for index, blob in enumerate(updates)})
             self.publish(received)
         if self.checkpoint.info == before:
-            follows = elected.round == before.round + window and elected.parent == before.digest
             if self.is_newcomer:  # it may lack updates that the others have folded
                 return
-            if not follows and (elected != before or self._find_frontier(alive) < before.round + 2 * window):
+            is_due = elected == before and self._find_frontier(alive) >= before.round + 2 * window
+            if not (is_due or self.replicator.can_derive(elected)):
                 return
             self._fold(window)
         self._commit()

@@ -12,7 +12,7 @@ from symphony_fl.identity.did_key import did_from_public_key, public_key_of
 
 KEYS = [bytes([number + 1]) * 32 for number in range(4)]
 ROSTER = {number: did_from_public_key(public_key_of(key)) for number, key in enumerate(KEYS[:3])}
-TERMS = Terms(bytes(16), "", span=6, max_update_bytes=4 << 20, max_checkpoint_bytes=4 << 20)
+TERMS = Terms(bytes(16), "", span=6, max_update_bytes=4 << 20, max_checkpoint_bytes=4 << 20, window=2)
 DATA = random.Random(0).randbytes(3 << 20)
 BLOB = BlobId(1, 1, hash_blob(DATA))
 
@@ -67,6 +67,17 @@ def test_invalid_blob_is_fetched_once(tmp_path):
     exchange(nodes, range(20))
     nodes[0].publish({}, CheckpointInfo(), {BLOB})
     assert exchange(nodes, range(20, 40)) < 10_000
+
+
+@pytest.mark.parametrize(("round", "is_fetched"), [(2, False), (4, True)])
+def test_the_next_checkpoint_is_not_downloaded(tmp_path, round, is_fetched):
+    nodes = {number: build_node(tmp_path, number) for number in ROSTER}
+    checkpoint = CheckpointInfo(round, 6, hash_blob(DATA))
+    for number in (1, 2):
+        nodes[number].publish({checkpoint.blob: DATA}, checkpoint, set())
+    exchange(nodes, range(30))
+    assert nodes[0].elect(29) == checkpoint
+    assert (checkpoint.blob in nodes[0].received) == is_fetched
 
 
 def test_foreign_packets_are_rejected(tmp_path):

@@ -140,7 +140,7 @@ class Schedule:
 
     def counts(self, number: int, round: int) -> bool:
         """Return whether a member's update of a round counts."""
-        first, end = self.tenures.get(number, (1, NEVER if number < self.founders else 0))
+        first, end = self.tenures.get(number, (1, NEVER if 0 <= number < self.founders else 0))
         return first <= round < end
 
     def count_members(self, round: int) -> int:

@@ -42,6 +42,7 @@ class Terms:
     max_update_bytes: int
     max_checkpoint_bytes: int
     founders: int = 0  # numbers below this need no join record; 0: all of the first roster
+    window: int = 0  # rounds from one checkpoint to the next
 
 
 @dataclass
@@ -183,6 +184,15 @@ class Replicator:
         """Return whether an agent whose last round is `round` joined late and has not trained yet."""
         return not round and self.log.schedule.tenures.get(agent, (1, 0))[0] > 1
 
+    def can_derive(self, checkpoint: CheckpointInfo) -> bool:
+        """Return whether a checkpoint is the successor of this agent's, which it computes instead of downloading.
+
+        A newcomer cannot, since it may lack updates that the others have folded.
+        """
+        local = self.status.checkpoint
+        follows = (checkpoint.round, checkpoint.parent) == (local.round + self.terms.window, local.digest)
+        return follows and not self.is_newcomer(self.members.number, self.status.round)
+
     def list_missing(self, now: float) -> set[BlobId]:
         """Return the blobs that reachable peers offer and this agent needs."""
         offers = [
@@ -191,11 +201,11 @@ class Replicator:
         unknown = set().union(*offers).difference(self._blobs, self.received, self._rejected)
         if not unknown:
             return unknown
-        first, elected = self.status.checkpoint.round, self.elect(now).blob
+        first, elected = self.status.checkpoint.round, self.elect(now)
         return {
             blob
             for blob in unknown
-            if blob == elected
+            if (blob == elected.blob and not self.can_derive(elected))
             or (
                 first < blob.round <= first + self.terms.span
                 and self.log.schedule.counts(blob.author, blob.round)
