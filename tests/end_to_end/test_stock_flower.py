@@ -48,7 +48,7 @@ def test_supernodes_serve_one_run_after_another(flower: StockFlower, tmp_path: P
             "--insecure",
             f"--port={free_port()}",
             "--superlink",
-            f"127.0.0.1:{flower.port}",
+            flower.fleet_address,
             *config,
         )
 

@@ -10,17 +10,23 @@ import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from importlib.metadata import version
 from pathlib import Path
 
 import httpx
 import psutil
+from packaging.version import Version
 
 from symphony_fl.edge.device import FLOWER, free_port
+
+# Before 1.40, SuperNodes connect to a second port, which is open on all interfaces by default.
+HAS_GRPC_FLEET = Version(version("flwr")) < Version("1.40")
 
 
 class StockFlower:
     def __init__(self, home: Path) -> None:
         self.home, self.port = home, free_port()
+        self.fleet_address = f"127.0.0.1:{free_port() if HAS_GRPC_FLEET else self.port}"
         self.processes: list[psutil.Popen] = []
         self.environment = {name: value for name, value in os.environ.items() if not name.startswith("RAY_")}
         self.environment |= FLOWER | dict.fromkeys(["HOME", "FLWR_HOME", "RAY_TMPDIR", "TMPDIR"], str(home))
@@ -46,6 +52,8 @@ class StockFlower:
         return self.processes[-1]
 
     def start_superlink(self, *options: str) -> None:
+        if HAS_GRPC_FLEET:
+            options = (*options, f"--fleet-api-address={self.fleet_address}")
         process = self.start(
             "flower-superlink", "--insecure", "--host=127.0.0.1", f"--port={self.port}", *options
         )
