@@ -84,7 +84,7 @@ class ModelSpec:
     can_read : tells whether the tokenizer covers a text; None if it covers every text.
     pretrained : False rejects chat prompts and self-play on rows, and disables the learning-rate warning.
     parameters : the number of weights, for the memory check of simulated devices.
-    shipped : a folder of packed cache entries (`model_cache.pack`), which are unpacked instead of being built.
+    shipped : a folder of packed cached models (`model_cache.pack`), which are unpacked instead of being built.
     """
 
     locate: Callable[[], str | Path]

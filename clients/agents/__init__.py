@@ -9,7 +9,7 @@ task_sharing.py     tasks sent to and received from neighbours; executor_credit.
 agent_ledger.py     the agent's signed records and its neighbours' (`ledger`)
 answering.py        bids and answers for other agents' requests (`requests`)
 common_start.py     adopting a neighbour's theta_0 when the local CPU rounded it differently
-joining.py          state transfer to a late joiner (`guests`)
+joining.py          state transfer to a late joiner
 evaluation.py       held-out accuracy; validation.py: the validation curve and the best adapter
 greedy_answers.py   the answers behind both; shared_work.py: their division among simulated agents
 trace.py            the agent's own updates, stored for comparison

@@ -53,13 +53,7 @@ _EXCHANGES: dict[tuple[bool, bool], type[Exchange]] = {  # by (autonomous, aggre
 
 
 class Agent(BaseAgent):
-    """An agent that trains locally.
-
-    Parameters
-    ----------
-    home, number, recipe : as for `BaseAgent`
-    run : the run's name, part of every envelope
-    """
+    """An agent that trains locally. `run` is the run's name, part of every envelope."""
 
     def __init__(self, home: Home, number: int, recipe: Recipe, run: str) -> None:
         super().__init__(home, number, recipe, kept_outboxes(recipe))

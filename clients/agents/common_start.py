@@ -49,14 +49,12 @@ def show_start(agent: Agent) -> bytes:
 def take_start(agent: Agent, data: bytes, roster: dict[int, str]) -> np.ndarray:
     """Adopt and return the theta_0 in a neighbour's message, float32 [P].
 
-    It is persisted before this returns, and takes effect when the agent is reopened.
+    It is persisted before this returns, and takes effect when the agent is reopened. `open_start`'s errors pass through.
 
     Raises
     ------
     AgentError
         The agent has already finished a round, or the adapter is too far away.
-    Refusal
-        See `open_start`.
     """
     if agent.state.round:
         raise AgentError(f"cannot replace the initial adapter: round {agent.state.round} is already finished")

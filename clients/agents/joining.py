@@ -1,4 +1,4 @@
-"""State transfer to an agent that joins a running network (`guests`).
+"""State transfer to an agent that joins a running network.
 
 The server only relays messages. Each agent signs the digest of the shared state
 (`clients/exchange/joining.py`), and one of them sends the state itself. The late joiner requires signatures
@@ -62,7 +62,7 @@ def answer_state(agent: BaseAgent, content: RecordDict) -> RecordDict:
     ------
     AgentError
         The run allows no late joiners, or the agent is not at the requested round.
-    Refusal
+    WrongState, TooLarge
         See `take_state`.
     """
     if not isinstance(agent, Agent) or not agent.recipe.guests.most:
@@ -130,8 +130,8 @@ def take_state(agent: Agent, brought: Mapping[str, bytes], round: int) -> None:
     ------
     AgentError
         The agent is one of the recipe's initial agents, whose progress is never overwritten.
-    Refusal
-        WrongState: no majority signed it. TooLarge, or the bytes are corrupt; see `read_digest`.
+    WrongState, TooLarge
+        No majority signed the state, or it is too large. Corrupt bytes raise the errors of `read_digest`.
     """
     agents = agent.recipe.agents
     if agent.number < agents:

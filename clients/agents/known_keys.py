@@ -2,7 +2,7 @@
 agent.
 
 The SuperLink's operator sends the roster with every message. A key that differs from the known one is
-rejected and counted as `refused/wrong_peer`, unless the known key signed a rotation to it
+rejected with `WrongPeer` and counted, unless the known key signed a rotation to it
 (`identity/rotation.py`). The old key is then valid for earlier rounds only. Accepted rotations are persisted,
 so that a rotation back to an earlier key is rejected and pins of an agent's earlier key stay valid.
 """

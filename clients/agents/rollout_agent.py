@@ -31,13 +31,7 @@ from symphony_fl.refusals import Refusal
 
 
 class RolloutAgent(BaseAgent):
-    """A member of a centralized run; its rounds are steps.
-
-    Parameters
-    ----------
-    home, number, recipe : as for `BaseAgent`
-    run : the run's name, part of everything that is signed
-    """
+    """A member of a centralized run; its rounds are steps. The name `run` is part of everything that it signs."""
 
     unit = "step"
 

@@ -3,7 +3,7 @@
 
 A task message is sent along with the envelope, to direct neighbours only, and its bytes are counted in the
 same way. Accepted tasks are validated and persisted until the next round. Rejections do not stop the round.
-They are counted as `letters_refused/<name>` (`symphony_fl/refusals.py`) and `tasks_refused/<reason>`
+They are counted as `letters_refused/<name>` and `tasks_refused/<reason>`
 (`learning/tasks/task_sharing.py`). This module adds these reasons:
 
     too_many      more tasks in one message than the run's agents share

@@ -24,13 +24,7 @@ from symphony_fl.storage.folders import write_atomically
 
 
 class Trace:
-    """The trace of one agent.
-
-    Parameters
-    ----------
-    home : the agent's state directory.
-    wanted : False disables storing and reporting (`tracking.trace`).
-    """
+    """The trace in an agent's state directory. Unless `wanted` (`tracking.trace`), nothing is stored or reported."""
 
     def __init__(self, home: Path, wanted: bool) -> None:
         self.folder = home / "trace"

@@ -49,7 +49,7 @@ def validate_adapter(policy: Policy, recipe: Recipe, round: int, folder: Path) -
     best, rows = read_best_adapter(folder), hash_tasks(tasks)
     has_feedback = (
         recipe.feedback.name != "none"
-    )  # the rows do not measure its gain, so the last adapter is kept
+    )  # the rows do not measure its gain, so the last adapter is used
     if best is None or best.rows != rows or has_feedback or criterion >= best.criterion:
         best = BestAdapter(policy.get(), round, criterion, rows)
         best.save(folder)
@@ -63,7 +63,7 @@ def validate_adapter(policy: Policy, recipe: Recipe, round: int, folder: Path) -
 
 
 def read_selfplay_share(recipe: Recipe, round: int, folder: Path) -> float | None:
-    """Return the gate's factor on self-play in a round, or None if there is no self-play or no validation."""
+    """Return the gate's factor on self-play in a round, or None without self-play or validation."""
     if recipe.selfplay.name == "none" or not recipe.tasks.validation:
         return None
     stored = read_validation_scores(folder)

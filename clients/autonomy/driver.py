@@ -81,6 +81,8 @@ def _read_records(content: RecordDict) -> list[Record]:
 class AutonomousRun:
     """Connect an agent's loop to its peers and the server. Only `step`, `refresh` and `close` need the agent's thread.
 
+    An invalid launch message, stop order or revocation raises `Refusal`.
+
     Parameters
     ----------
     direct : delivers shared tasks and ledger messages, which are best-effort, and serves requests
@@ -98,8 +100,8 @@ class AutonomousRun:
         self.loop: AgentLoop = (TreeLoop if agent.recipe.aggregates else AgentLoop)(agent, assignment)
         self._network = PeerNetwork(self.loop, endpoint, wake)
         self._direct = direct
-        self._known: object = None  # the addresses, keys and schedule that `direct` was last told of
-        self._flushed = b""  # the inventory that the peers were last told of
+        self._known: object = None  # the addresses, keys and schedule last passed to `direct`
+        self._flushed = b""  # the inventory last sent to the peers
         self._server_contact: float | None = None
 
     def close(self) -> None:
@@ -107,7 +109,7 @@ class AutonomousRun:
         self._network.close()
 
     def refresh(self, content: RecordDict) -> None:
-        """Apply the roster, manifest, records and addresses of a launch message. Raises Refusal."""
+        """Apply the roster, manifest, records and addresses of a launch message."""
         loop = self.loop
         self._server_contact = loop.clock()
         loop.publish()
@@ -146,14 +148,14 @@ class AutonomousRun:
         return True
 
     def stop(self, order: bytes) -> None:
-        """End the run on the operator's signed order, and forward the order. Raises Refusal."""
+        """End the run on the operator's signed order, and forward the order."""
         with self.loop.lock:
             self.loop.replicator.accept_stop(order)
             self.loop.announce(paused=self.loop.phase == "paused")
         self._network.flush()
 
     def revoke(self, order: bytes) -> tuple[int, int]:
-        """Record and forward the operator's revocation, and return its number and round. Raises Refusal."""
+        """Record and forward the operator's revocation, and return its number and round."""
         recorded = self.loop.revoke(order)
         self._network.flush()
         return recorded
@@ -205,15 +207,15 @@ class AutonomousRun:
             log = self.loop.replicator.log
             self.loop.replicator.add_records(_read_records(content))
             for order in orders[:MAX_RECORDS]:
-                number = open_revocation(bytes(order), log.run, log.operator)
-                if number != self.loop.number and number not in log.schedule.removed:
+                member = open_revocation(bytes(order), log.run, log.operator)
+                if member != self.loop.number and member not in log.schedule.removed:
                     self.loop.revoke(order)
 
     def _update_peers(self) -> None:
         loop = self.loop
-        known = loop.assignment.addresses, dict(loop.agent.state.roster), loop.exchange.schedule
-        if known != self._known:
-            self._known = known
+        peers = loop.assignment.addresses, dict(loop.agent.state.roster), loop.exchange.schedule
+        if peers != self._known:
+            self._known = peers
             self._direct.know(loop.assignment.addresses)
 
     def _send_side_messages(self, report: Report) -> None:

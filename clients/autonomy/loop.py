@@ -72,7 +72,7 @@ class AgentLoop(RoundLoop[Report]):
         return self.agent.list_rotations()
 
     def _list_keys(self) -> dict[int, str]:
-        return {int(number): did for number, did in self.agent.state.roster.items()}
+        return {int(member): did for member, did in self.agent.state.roster.items()}
 
     def _list_neighbours(self, number: int) -> Sequence[int]:
         assert self.exchange.topology is not None
@@ -88,12 +88,12 @@ class AgentLoop(RoundLoop[Report]):
 
     def _change_members(self, schedule: Schedule, joiners: Mapping[int, str]) -> None:
         agent, state = self.agent, self.agent.state
-        agent.admit({number: did for number, did in joiners.items() if str(number) not in state.roster}, b"")
+        agent.admit({member: did for member, did in joiners.items() if str(member) not in state.roster}, b"")
         if schedule == self.exchange.schedule:
             return
         self.exchange.reschedule(state, schedule)
-        for number in schedule.removed:
-            agent.reward.forget(number)
+        for member in schedule.removed:
+            agent.reward.forget(member)
         agent.commit()
 
     def _fold(self, rounds: int) -> None:

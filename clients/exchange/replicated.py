@@ -55,11 +55,11 @@ class ReplicatedExchange(Exchange):
         data = arrays[CHECKPOINT_ARRAY].tobytes() if CHECKPOINT_ARRAY in arrays else b""
         self.checkpoint = Checkpoint.parse(data, self.layout.size) if data else Checkpoint()
         tenures = arrays[SCHEDULE_ARRAY].tolist() if SCHEDULE_ARRAY in arrays else []
-        self.schedule = Schedule(self.recipe.agents, {number: (first, end) for number, first, end in tenures})
+        self.schedule = Schedule(self.recipe.agents, {member: (first, end) for member, first, end in tenures})
         self._weigh_rounds(self.rule)
 
     def arrays(self) -> dict[str, np.ndarray]:
-        tenures = [(number, *tenure) for number, tenure in self.schedule.tenures.items()]
+        tenures = [(member, *tenure) for member, tenure in self.schedule.tenures.items()]
         return super().arrays() | {
             CHECKPOINT_ARRAY: np.frombuffer(self.checkpoint.data, np.uint8),
             SCHEDULE_ARRAY: np.array(tenures, np.int64).reshape(-1, 3),

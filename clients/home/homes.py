@@ -46,7 +46,7 @@ class Homes:
         self._trained: set[str] = set()  # cache of directories with a finished round, which never lose it
 
     def home_of(self, run: str) -> Home:
-        """Return a run's state directory, which is not created before `Home.make`.
+        """Return a run's state directory, which is not created before its `make` is called.
 
         Raises
         ------

@@ -1,6 +1,6 @@
 """Directly delivered messages, stored on disk from their acceptance until they are merged.
 
-    home/inbox/<agent>-<round>      the body of one delivery (`symphony_fl/exchange/messages/direct_message.py`)
+    inbox/<agent>-<round>      the body of one delivery (`symphony_fl/exchange/messages/direct_message.py`)
 
 Accepted messages must survive a kill, because the sender has its acknowledgement and will not resend them. Each
 sender has its own quota, so a flood displaces only that sender's messages. The endpoint's thread writes, and the

@@ -137,11 +137,10 @@ def read_state(path: Path) -> tuple[State, str]:
 
 @dataclass(frozen=True)
 class KeptMail:
-    """A journal of received messages.
+    """A journal of received envelopes, by label.
 
     Attributes
     ----------
-    mail : label -> envelope
     newest : the highest acceptable round on arrival; for None see `Exchange.merge`
     """
 

@@ -36,13 +36,7 @@ def on_device(context: Context) -> bool:
 
 
 def refusing(message: Message, context: Context, call_next: Handler) -> Message:
-    """Log a device's errors in full and re-raise only their public text. This is a ClientApp mod.
-
-    Raises
-    ------
-    Refused
-        In place of any error, on a device.
-    """
+    """Log a device's errors in full and re-raise only their public text. This is a ClientApp mod."""
     try:
         return call_next(message, context)
     except Exception as error:

@@ -4,8 +4,8 @@
                                                                        round, outbox
     train     server -> node: run, round, roster, mail  node -> server: metrics, details, outbox (or arrays)
     evaluate  server -> node: the same                  node -> server: metrics, details
-    sum       server -> node: run, round, roster, mail  node -> server: details, outbox
-    state     server -> node: run, round, roster, mail  node -> server: outbox, or the digest of an adapter
+    sum       server -> node: the same                  node -> server: details, outbox
+    state     server -> node: the same                  node -> server: outbox, or the digest of an adapter
 
 Key rotations and addresses come with the roster where there are any; a train reply has the agent's own
 addresses as of now.

@@ -72,8 +72,8 @@ class CheckedData:
                 continue
             self._checked[key] = version
             self._replace_copy(recipe, key, file, self._locate(key, file) / version / file.name)
-            kept = {self._locate(*entry) for entry in files.items()}
-            for stale in (*set(self._folder.glob("*")) - kept, *self._locate(key, file).glob("*/")):
+            in_use = {self._locate(*entry) for entry in files.items()}
+            for stale in (*set(self._folder.glob("*")) - in_use, *self._locate(key, file).glob("*/")):
                 if stale not in (copy.parent for copy in self._copies.values()):
                     shutil.rmtree(stale, ignore_errors=True)
 

@@ -61,7 +61,7 @@ def join_run(service: Service, invitation: Invitation) -> None:
     agent.admit(dict(manifest.keys), welcome.rotations, newest)
     service.launch(assignment)
     # The sponsor's word counts only for keys that a signed rotation leads to.
-    rotated = {number: did for number, did in welcome.keys if str(number) in agent.state.roster}
+    rotated = {member: did for member, did in welcome.keys if str(member) in agent.state.roster}
     agent.admit(rotated, welcome.rotations, newest)
     assert service.autonomous is not None
     service.autonomous.loop.publish()

@@ -233,11 +233,11 @@ def _choose_local_memory(recipe: Recipe, device: str, at_once: int) -> int:
     if not is_cpu(device):
         # Loading the model reports an unusable device.
         with suppress(RuntimeError, AssertionError, AttributeError, ValueError):
-            free, own = read_free_memory(device), read_allocated_memory(device)
+            free, allocated = read_free_memory(device), read_allocated_memory(device)
             share = (
-                free // at_once + own
+                free // at_once + allocated
                 if is_unified(device)
-                else min(free + own, read_total_memory(device) // at_once)
+                else min(free + allocated, read_total_memory(device) // at_once)
             )
             return choose_memory(recipe, share, ACCELERATOR_BITS)
     usage = psutil.Process().memory_info()

@@ -102,8 +102,8 @@ def check_proposal_rewards(recipe: Recipe, skill: PromptAnswer, task: Task, text
     ):
         raise SkillError(f"{problem}, which a reward takes as an argument; set selfplay=none")
     try:
-        given, written = skill.score([task, replace(task, example=example)], [text] * 2, [[0]] * 2)[0]
+        original, written = skill.score([task, replace(task, example=example)], [text] * 2, [[0]] * 2)[0]
     except SkillError as error:
         raise SkillError(f"{problem}, which a reward needs; set selfplay=none. {error}") from None
-    if lacking and math.isnan(written) and not math.isnan(given):
+    if lacking and math.isnan(written) and not math.isnan(original):
         raise SkillError(f"{problem}, without which no reward applies; set selfplay=none")

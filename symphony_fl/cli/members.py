@@ -76,8 +76,8 @@ def start(
     print(
         f"folder {folder}\nTraining starts when {checked.agents} devices have joined. On each other device, run one of:"
     )
-    for number in sorted(set(range(checked.agents)) - run.keys.keys()):
-        print(f"symphony up --join {run.invite(number, hours)}")
+    for agent_id in sorted(set(range(checked.agents)) - run.keys.keys()):
+        print(f"symphony up --join {run.invite(agent_id, hours)}")
     print(
         f"End the run with: symphony stop {quote_path(folder)} --device {quote_path(_locate_device(device))}"
     )

@@ -36,18 +36,18 @@ def runs(
 
     for folder in folders or ():
         print(f"{folder}: found {add_runs(folder.expanduser())} runs")
-    known = list_runs()
-    write_result(json_file, {"runs": [asdict(run) | {"folder": str(run.folder)} for run in known]})
-    if not known:
+    listed_runs = list_runs()
+    write_result(json_file, {"runs": [asdict(run) | {"folder": str(run.folder)} for run in listed_runs]})
+    if not listed_runs:
         print("no runs yet; start one with: symphony train, or symphony run")
         return 0
-    default = next((run for run in known if (run.folder / ENDED).is_file()), None)
-    shown = known if show_all else known[:LISTED]
+    default = next((run for run in listed_runs if (run.folder / ENDED).is_file()), None)
+    shown = listed_runs if show_all else listed_runs[:LISTED]
     rows = tuple(("*" * (run is default), *_format_run(run)) for run in shown)
     print(Table("runs", "", ("", "time", "status", "model", "data", "held-out", "folder"), rows).text())
     print("\n  * is the default of other commands; --run takes a folder or its last name.")
-    if len(shown) < len(known):
-        print(f"  --all also lists {len(known) - len(shown):,} older runs.")
+    if len(shown) < len(listed_runs):
+        print(f"  --all also lists {len(listed_runs) - len(shown):,} older runs.")
     return 0
 
 

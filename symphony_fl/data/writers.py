@@ -78,10 +78,10 @@ def merge_types(types: dict[str, Any], rows: Sequence[Row]) -> None:
     import pyarrow as pa
 
     for name in dict.fromkeys(name for row in rows for name in row):
-        if (known := types.get(name, pa.null())) is None:
+        if (previous := types.get(name, pa.null())) is None:
             continue
         try:
-            kinds = known, pa.array([row.get(name) for row in rows]).type
+            kinds = previous, pa.array([row.get(name) for row in rows]).type
             schemas = [pa.schema([("cell", kind)]) for kind in kinds]
             kind = pa.unify_schemas(schemas, promote_options="permissive").types[0]
             types[name] = None if "struct<>" in str(kind) else kind  # Parquet has no empty objects

@@ -53,7 +53,9 @@ class OperatedRun:
             hash_run(self.name, self.recipe.identity), operator, self.recipe.agents, state.records
         )
         identities = json.loads((folder / AGENTS).read_bytes())
-        self.keys = self.log.list_joiners() | {int(number): one["did"] for number, one in identities.items()}
+        self.keys = self.log.list_joiners() | {
+            int(agent_id): one["did"] for agent_id, one in identities.items()
+        }
 
     @property
     def revoked(self) -> set[int]:
@@ -96,13 +98,13 @@ class OperatedRun:
         if status.get("run") != self.name or "autonomous" not in status:
             raise EdgeError(f"--device {device}: is not in run {self.name}")
         assignment = Assignment.model_validate_json((device / "homes" / self.name / ASSIGNMENT).read_bytes())
-        peers = {int(number): peer for number, peer in status["autonomous"]["peers"].items()}
-        self.keys |= {number: peer["did"] for number, peer in peers.items()} | {
+        peers = {int(agent_id): peer for agent_id, peer in status["autonomous"]["peers"].items()}
+        self.keys |= {agent_id: peer["did"] for agent_id, peer in peers.items()} | {
             status["agent"]: status["did"]
         }
         alive = {
-            peer["did"]: assignment.addresses.get(number, ())
-            for number, peer in peers.items()
+            peer["did"]: assignment.addresses.get(agent_id, ())
+            for agent_id, peer in peers.items()
             if peer["alive"]
         }
         return {status["did"]: tuple(status["addresses"])} | alive
@@ -127,16 +129,16 @@ def list_revocations(folder: Path) -> list[bytes]:
 
 def deliver_revocation(device: Path, token: str) -> tuple[int, int]:
     """Hand a token to a device on this machine. Return the revoked number and round. Raises EdgeError."""
-    number, round = json.loads(send_order(device, REVOKE, token))
-    return number, round
+    agent_id, round = json.loads(send_order(device, REVOKE, token))
+    return agent_id, round
 
 
 def start_run(recipe: Recipe, folder: Path, device: Path) -> OperatedRun:
     """Create an autonomous run with a device of this machine as its first member. Raises EdgeError."""
     assert isinstance(recipe.strategy, AutonomousOptions)
-    if (number := device_status(device)["agent"]) >= recipe.agents:
+    if (agent_id := device_status(device)["agent"]) >= recipe.agents:
         raise EdgeError(
-            f"--device {device}: has number {number}, but the recipe's agents are 0 to {recipe.agents - 1}"
+            f"--device {device}: has number {agent_id}, but the recipe's agents are 0 to {recipe.agents - 1}"
         )
     name = read_run_name(folder)
     request: dict[str, Any] = {"run": name, "recipe": recipe.to_json()}
@@ -146,13 +148,13 @@ def start_run(recipe: Recipe, folder: Path, device: Path) -> OperatedRun:
         load_operator_key(folder),
         time.time() + recipe.strategy.seconds if recipe.strategy.seconds else None,
     )
-    manifest = Manifest(name, recipe.to_json(), [(number, first["did"])], bytes.fromhex(first["start"]))
+    manifest = Manifest(name, recipe.to_json(), [(agent_id, first["did"])], bytes.fromhex(first["start"]))
     write_json(
         folder / AGENTS,
-        {str(number): {"did": first["did"], "node": "", "base": first["base"], "version": ""}},
+        {str(agent_id): {"did": first["did"], "node": "", "base": first["base"], "version": ""}},
     )
     state = AgentState(start=first["start"], contact=time.time(), addresses=first["addresses"])
-    AutonomousState(deadline=deadline, agents={number: state}).save(folder)
+    AutonomousState(deadline=deadline, agents={agent_id: state}).save(folder)
     signed = seal_manifest(key, hash_run(name, recipe.identity), manifest)
     operator = did_from_public_key(public_key_of(key))
     _ask_founder(device, request | {"manifest": signed.hex(), "operator": operator, "deadline": deadline})
@@ -169,17 +171,17 @@ def list_run_devices(folder: Path, now: float) -> list[DeviceEntry]:
             entries[agent.agent] = DeviceEntry(
                 agent.agent, agent.did, agent.phase or f"round {agent.round}", seen
             )
-    for number in sorted(run.keys.keys() | run.revoked) if run else ():
+    for agent_id in sorted(run.keys.keys() | run.revoked) if run else ():
         assert run is not None
         entry = entries.get(
-            number, DeviceEntry(number, run.keys.get(number, "-"), "not connected to a server", None)
+            agent_id, DeviceEntry(agent_id, run.keys.get(agent_id, "-"), "not connected to a server", None)
         )
         state = entry.state
-        if number in run.revoked:
-            round = run.log.schedule.removed.get(number)
+        if agent_id in run.revoked:
+            round = run.log.schedule.removed.get(agent_id)
             state = f"revoked from round {round}" if round else "revocation signed, not confirmed"
-        entries[number] = DeviceEntry(number, entry.key, state, entry.contact_seconds)
-    return [entries[number] for number in sorted(entries)]
+        entries[agent_id] = DeviceEntry(agent_id, entry.key, state, entry.contact_seconds)
+    return [entries[agent_id] for agent_id in sorted(entries)]
 
 
 def list_peer_devices(device: Path) -> list[DeviceEntry]:
@@ -190,13 +192,13 @@ def list_peer_devices(device: Path) -> list[DeviceEntry]:
     entries = [
         DeviceEntry(status["agent"], status["did"], f"this device, {status['autonomous']['phase']}", 0.0)
     ]
-    for number, peer in status["autonomous"]["peers"].items():
+    for agent_id, peer in status["autonomous"]["peers"].items():
         state = f"round {peer['round']}" if peer["alive"] else "unreachable"
         if peer["joined"] > 1:
             state += f", joined in round {peer['joined']}"
         if peer["revoked"]:
             state = f"revoked from round {peer['revoked']}"
-        entries.append(DeviceEntry(int(number), peer["did"], state, peer["contact_seconds"]))
+        entries.append(DeviceEntry(int(agent_id), peer["did"], state, peer["contact_seconds"]))
     return sorted(entries, key=lambda entry: entry.number)
 
 

@@ -39,8 +39,8 @@ def classify_failure(error: BaseException) -> str:
             return DISK
         if isinstance(cause, sqlite3.Error) and getattr(cause, "sqlite_errorcode", 0) == sqlite3.SQLITE_FULL:
             return DISK
-        known = (_BY_CLASS[base.__name__] for base in type(cause).__mro__ if base.__name__ in _BY_CLASS)
-        kind = next(known, kind)
+        kinds = (_BY_CLASS[base.__name__] for base in type(cause).__mro__ if base.__name__ in _BY_CLASS)
+        kind = next(kinds, kind)
         if (inner := cause.__cause__ or cause.__context__) is None:
             break
         cause = inner

@@ -61,7 +61,7 @@ class Replica:
     def merge(self, messages: Iterable[bytes]) -> Counter[str]:
         """Verify and store updates. Return the rejections by reason."""
         rejections: Counter[str] = Counter()
-        numbers = {did: number for number, did in self.keys.items()}
+        numbers = {did: agent_id for agent_id, did in self.keys.items()}
         for data in messages:
             try:
                 round, packet = self._decode(data)
@@ -80,18 +80,18 @@ class Replica:
 
     def build_client(self, round: int, residual: np.ndarray | None = None) -> GossipClient:
         """Return a client that holds the model of the rounds before `round`, and seals the update of `round`."""
-        rounds = {number: updates for number, updates in self._group_rounds().items() if number < round}
+        rounds = {earlier: updates for earlier, updates in self._group_rounds().items() if earlier < round}
         self._update_total(rounds)
         change = self._total * (UNIT * (self.terms.settings.step_size or 1.0))
         arrays = {"weights": (self.initial.weights + change).astype(np.float32)}
         if residual is not None:
             arrays["residual"] = residual
-        recent = [number for number in rounds if number >= round - self.terms.settings.window]
+        recent = [earlier for earlier in rounds if earlier >= round - self.terms.settings.window]
         reports = [
-            (number, report.mean, packet.examples)
-            for number in (recent if self.terms.settings.shared_metric else ())
-            for _, packet in rounds[number]
-            for report in self._open(number, packet)[0].rewards[:1]
+            (earlier, report.mean, packet.examples)
+            for earlier in (recent if self.terms.settings.shared_metric else ())
+            for _, packet in rounds[earlier]
+            for report in self._open(earlier, packet)[0].rewards[:1]
         ]
         state = self._state._replace(
             merged=round - 1, buffers=self._average_buffers(rounds), reports=tuple(reports)

@@ -228,7 +228,7 @@ class Peer:
             raise directory.build_error("initial")
         replica = Replica(terms, invitation.run, key, ModelFormat(terms.arrays).read_bytes(initial))
         replica.keys = dict(manifest.keys)
-        number = 0 if replica.keys[0] == did else derive_number(did)
+        agent_id = 0 if replica.keys[0] == did else derive_number(did)
 
         def report(round: int, stage: Stage, metrics: MetricRecord) -> None:
             self.traffic.sent, self.traffic.received = network.sent, network.received
@@ -239,17 +239,17 @@ class Peer:
         set_task_identity()
         run_config: dict[str, Any] = terms.run_config | self.run_config
         context = Context(
-            1, number + 2, self.node_config, RecordDict(), run_config
+            1, agent_id + 2, self.node_config, RecordDict(), run_config
         )  # node 1 is Flower's server
         timing, app = (
             Timing(*self._timeouts, replica.window),
             LocalApp(self._app, context, evaluate_fn, report),
         )
         loop, wakeup = (
-            PeerLoop(number, key, invitation.run, replica, directory, assignment, timing, app),
+            PeerLoop(agent_id, key, invitation.run, replica, directory, assignment, timing, app),
             threading.Event(),
         )
-        if number not in loop.replicator.roster or replica.keys[number] != did:
+        if agent_id not in loop.replicator.roster or replica.keys[agent_id] != did:
             raise directory.build_error("key")
         with ExitStack() as stack:
             if logger is not None:
@@ -306,7 +306,9 @@ class Peer:
         """Address the invitation to this peer and the live ones, so that it outlives the founder."""
         with loop.lock:
             roster, book = loop.replicator.roster, loop.assignment.addresses
-            alive = [number for number in sorted(loop.replicator.list_alive(loop.clock())) if number in book]
+            alive = [
+                agent_id for agent_id in sorted(loop.replicator.list_alive(loop.clock())) if agent_id in book
+            ]
             sponsors = [
                 (roster[loop.number], endpoint.addresses()),
                 *((roster[n], list(book[n])) for n in alive),
@@ -339,14 +341,14 @@ def _derive_did(key: bytes) -> str:
 def _check_addresses(listen: str, announce: str) -> None:
     host, _, port = listen.rpartition(":")
     reachable = {"0.0.0.0": "127.0.0.1", "[::]": "[::1]"}.get(host, host)
-    for name, given, address in (
+    for name, value, address in (
         ("listen", listen, f"{reachable}:{1 if port == '0' else port}"),
         ("announce", announce, announce),
     ):
         try:
-            if given or name == "listen":
+            if value or name == "listen":
                 checked_address(address)
         except AddressError:
             raise GossipError(
-                f"{name}={given!r}: must be IP:PORT, with an IPv6 address in brackets"
+                f"{name}={value!r}: must be IP:PORT, with an IPv6 address in brackets"
             ) from None

@@ -180,8 +180,10 @@ class GossipStrategy(FedAvg):
             raise GossipError(
                 "rule, topology and fetch_every need a server; peers spread every update to all"
             )
-        given = self._given | {"rule"}
-        choice = choose_exchange(self._requested, given, size=size, rounds=rounds, nodes=peers, sampled=peers)
+        explicit = self._given | {"rule"}
+        choice = choose_exchange(
+            self._requested, explicit, size=size, rounds=rounds, nodes=peers, sampled=peers
+        )
         return self._requested.model_copy(update=choice).resolve_defaults(size)
 
     def summary(self) -> None:
@@ -256,9 +258,9 @@ class GossipStrategy(FedAvg):
             _log.info("Waiting for nodes to connect: %d connected (minimum required: %d).", nodes, required)
             time.sleep(1)
         sampled = max(int(nodes * self.fraction_train), self.min_train_nodes, 1)
-        given = self._given | ({"topology"} if self.topology != "full" else set())
+        explicit = self._given | ({"topology"} if self.topology != "full" else set())
         choice = choose_exchange(
-            self._requested, given, size=size, rounds=rounds, nodes=nodes, sampled=sampled
+            self._requested, explicit, size=size, rounds=rounds, nodes=nodes, sampled=sampled
         )
         settings = self._requested.model_copy(update=choice).resolve_defaults(size)
         _log.info(

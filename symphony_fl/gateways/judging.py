@@ -145,10 +145,7 @@ class Judging:
     ) -> None:
         """Store an answer's reward (0 to 1), with optional errors and a correction.
 
-        Raises
-        ------
-        Refused
-            The request has no such answer, or this rater has already scored it.
+        Fail with 404 if the request has no such answer, and with 409 if this rater has already scored it.
         """
         step, answer = _find_answer(entry, answer_id)
         prompt = prompt_of(entry.request, step)
@@ -163,13 +160,7 @@ class Judging:
             self._reward_router(answer, reward)
 
     def prefer(self, judge: str, role: str, pair: Pair, first: bool, rationale: str) -> None:
-        """Store a preference with both answering agents.
-
-        Raises
-        ------
-        Refused
-            This rater has already compared the pair.
-        """
+        """Store a preference with both answering agents. Fail with 409 if this rater has compared the pair."""
         better, worse = (pair.first, pair.second) if first else (pair.second, pair.first)
         with self._rate_once(pair.id, judge):
             self._store_preference(judge, role, pair.entry.request, pair.step, better, worse, rationale)
@@ -198,11 +189,7 @@ class Judging:
         """Run a block that stores feedback, then mark the subject as rated.
 
         After a crash the rating can be repeated, and the feedback store deduplicates it.
-
-        Raises
-        ------
-        Refused
-            This rater has already rated the subject.
+        Fail with 409 if this rater has already rated the subject.
         """
         with self._rating_lock:
             if self._store.judged_by(judge, [subject]):

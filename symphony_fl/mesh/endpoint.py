@@ -275,7 +275,7 @@ class Endpoint:
             connection.close(1, error.name.encode())
 
     async def _admit(self, connection: Any, did: str) -> None:
-        """Answer one request of a joiner. Raises Refusal."""
+        """Answer one request of a joiner."""
         sponsor = self.sponsor
         if sponsor is None:
             raise refusals.UnknownSender(f"{did} asked to join, but this device is in no autonomous run")

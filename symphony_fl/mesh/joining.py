@@ -80,7 +80,7 @@ def answer_joiner(loop: RoundLoop[Any], addresses: list[str], did: str, request:
             book = {**loop.assignment.addresses, loop.number: tuple(addresses)}
             welcome = Welcome(
                 loop.replicator.log.list_records(),
-                [(number, list(book[number])) for number in book if number in loop.replicator.roster],
+                [(member, list(book[member])) for member in book if member in loop.replicator.roster],
                 list(loop.replicator.keys.items()),
                 loop.read_rotations(),
                 0 if loop.seconds_left is None else 1 + round(loop.seconds_left),
@@ -145,7 +145,7 @@ class Joiner:
             assignment = Assignment(
                 operator=operator,
                 deadline=now + welcome.seconds - 1 if welcome.seconds else None,
-                addresses={number: checked_addresses(addresses) for number, addresses in welcome.addresses},
+                addresses={member: checked_addresses(addresses) for member, addresses in welcome.addresses},
                 manifest=self._manifest,
                 records=log.list_records(),
             )

@@ -2,7 +2,7 @@
 
 The loop decides whether to merge, train or evaluate next, and a subclass does the work. Members number their rounds
 alike, so that a round's updates can be compared. A member waits briefly for live peers that are one round behind, and
-skips rounds when it is far behind the median.
+skips rounds when it is far behind the median. An invalid checkpoint, claim or revocation raises `Refusal`.
 """
 
 from __future__ import annotations
@@ -167,11 +167,11 @@ class RoundLoop(ABC, Generic[R]):
 
     @abstractmethod
     def _load_checkpoint(self, checkpoint: Checkpoint) -> None:
-        """Replace the checkpoint with the network's. Raises Refusal."""
+        """Replace the checkpoint with the network's."""
 
     @abstractmethod
     def _parse_checkpoint(self, data: bytes) -> Checkpoint:
-        """Validate a serialized checkpoint. Raises Refusal."""
+        """Validate a serialized checkpoint."""
 
     @abstractmethod
     def _commit(self) -> None:
@@ -273,7 +273,7 @@ class RoundLoop(ABC, Generic[R]):
             self.replicator.publish(blobs, checkpoint.info, set(merged or ()))
 
     def announce(self, *, paused: bool) -> None:
-        """Update the status in this member's heartbeats, and persist the operator's orders. Thread-safe."""
+        """Update the status in this member's heartbeats, and persist the records and a stop order. Thread-safe."""
         with self.lock:
             done = bool(self.ended_by)
             self.replicator.status = self.replicator.status._replace(
@@ -297,7 +297,7 @@ class RoundLoop(ABC, Generic[R]):
                     setattr(self.assignment, name, value)
 
     def check_claim(self, data: bytes, did: str) -> None:
-        """Raise Refusal unless the holder of `did` may join with this claim, or already has. Thread-safe."""
+        """Verify that the holder of `did` may join with this claim, or already has. Thread-safe."""
         with self.lock:
             replicator = self.replicator
             claim = open_claim(data, replicator.terms.run, self.assignment.operator)
@@ -318,31 +318,31 @@ class RoundLoop(ABC, Generic[R]):
                 raise WrongPeer(f"this device's owner has not pinned a key for number {claim.number}")
 
     def admit(self, claim: bytes, did: str) -> None:
-        """Record a join from the next round on. Thread-safe. Raises Refusal."""
+        """Record a join from the next round on. Thread-safe."""
         with self.lock:
             self.check_claim(claim, did)
             if did not in self.replicator.log.list_joiners().values():
                 self._add_record(Record("join", self._find_next_round(), claim))
 
     def revoke(self, order: bytes) -> tuple[int, int]:
-        """Record a revocation from the next round on, and return its number and round. Thread-safe. Raises Refusal."""
+        """Record a revocation from the next round on, and return its number and round. Thread-safe."""
         with self.lock:
             log = self.replicator.log
             try:
-                number = open_revocation(order, log.run, log.operator)
-                if number == self.number:
+                member = open_revocation(order, log.run, log.operator)
+                if member == self.number:
                     raise WrongPeer(
                         "a device cannot record its own revocation; give the order to another one"
                     )
-                if number in log.schedule.removed:
+                if member in log.schedule.removed:
                     raise Replayed(
-                        f"number {number} is already revoked, from round {log.schedule.removed[number]}"
+                        f"number {member} is already revoked, from round {log.schedule.removed[member]}"
                     )
                 self._add_record(Record("revoke", self._find_next_round(), order))
             except Refusal as error:
                 self.count_rejection("revocation", error)
                 raise
-            return number, log.schedule.removed[number]
+            return member, log.schedule.removed[member]
 
     def _has_place(self, number: int) -> bool:
         return True
@@ -410,9 +410,9 @@ class RoundLoop(ABC, Generic[R]):
 
     def _find_frontier(self, alive: Mapping[int, Status]) -> int:
         """Return the median round of the live members that train. A minority cannot raise it."""
-        members = [number for number, status in alive.items() if status.phase != "paused"]
-        rounds = {number: self._newest.get(number, 0) for number in [self.number, *members]}
-        voting = [round for number, round in rounds.items() if not self.replicator.is_newcomer(number, round)]
+        members = [member for member, status in alive.items() if status.phase != "paused"]
+        rounds = {member: self._newest.get(member, 0) for member in [self.number, *members]}
+        voting = [round for member, round in rounds.items() if not self.replicator.is_newcomer(member, round)]
         return median_high(voting or [0])
 
     def _expects_peers(self, alive: Mapping[int, Status]) -> bool:
@@ -420,7 +420,7 @@ class RoundLoop(ABC, Generic[R]):
         if alive and not any(status.counter for status in alive.values()):
             return True
         return any(
-            status.phase != "paused" and self._is_finishing(number) for number, status in alive.items()
+            status.phase != "paused" and self._is_finishing(member) for member, status in alive.items()
         )
 
     def _is_finishing(self, agent: int) -> bool:

@@ -159,8 +159,8 @@ class DirectNetwork:
         removed = log.schedule.removed
         if self._loop.number in removed:
             removed = dict.fromkeys(keys, 0)
-        known = [*log.list_joiners().items(), *keys.items()] if removed else []
-        self._endpoint.blocked = frozenset(did for number, did in known if number in removed)
+        members = [*log.list_joiners().items(), *keys.items()] if removed else []
+        self._endpoint.blocked = frozenset(did for member, did in members if member in removed)
 
     async def _run(self) -> None:
         while True:

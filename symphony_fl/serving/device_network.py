@@ -65,7 +65,7 @@ class LiveRun(FinishedRun):
         )
         status: dict[str, Any] = health(self._device) or {}
         peers = status.get("autonomous", {}).get("peers", {})
-        self._silent = {int(number) for number, peer in peers.items() if not peer["alive"]}
+        self._silent = {int(member) for member, peer in peers.items() if not peer["alive"]}
         done = status.get("round")
         self.rounds = done if isinstance(done, int) and done < self.recipe.rounds else None
 

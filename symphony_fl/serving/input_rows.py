@@ -87,12 +87,12 @@ class RowRenderer:
     def _choose_columns(self, names: Sequence[str], sample: Sequence[Row], column: str) -> Columns:
         skill = self._skill if isinstance(self._skill, PromptAnswer) and self._reads_rows else None
         expected = list_input_columns(self._skill)
-        known = [*names, *list_nested_names(sample)]
-        missing = [name for name in expected if not select_names(known, normalize_name(name))]
+        available = [*names, *list_nested_names(sample)]
+        missing = [name for name in expected if not select_names(available, normalize_name(name))]
         if missing and not column:
             column = _find_substitute(names, missing, is_only_input=len(expected) == 1)
         prompt, template = column or next(iter(expected), ""), skill.template if skill else ""
-        if column and not select_names(known, normalize_name(column)):
+        if column and not select_names(available, normalize_name(column)):
             raise DataError(f"--prompt: no column {column!r}; the columns are {list_names(names)}")
         if any(is_conversation(get_cell(row, prompt)) for row in sample):
             template = ""

@@ -169,19 +169,19 @@ def _is_list_of_lines(file: Path, expected: Sequence[str]) -> bool:
 
 
 def _survey_rows(rows: Iterator[SourceRow], source: str, suffix: str) -> Survey:
-    survey, known = Survey(), set[str]()
+    survey, seen_names = Survey(), set[str]()
     while chunk := list(islice(rows, BATCH_ROWS)):
         for location, cells in chunk:
             survey.rows += 1
             if isinstance(cells, RowError):
                 survey.unreadable += 1
                 continue
-            if not known.issuperset(cells):
+            if not seen_names.issuperset(cells):
                 _merge_names(survey.names, list(cells))
-                known.update(cells)
+                seen_names.update(cells)
             if len(survey.sample) < SAMPLE_ROWS:
                 survey.sample.append(cells)
-            if survey.rows > MAX_ROWS or len(known) > MAX_COLUMNS:
+            if survey.rows > MAX_ROWS or len(seen_names) > MAX_COLUMNS:
                 raise DataError(
                     f"{source}: exceeds the limit of {MAX_ROWS:,} rows or {MAX_COLUMNS:,} columns"
                 )

@@ -40,7 +40,7 @@ class BestAdapter:
 
 
 def read_best_adapter(folder: Path) -> BestAdapter | None:
-    """Return an agent's best adapter, or None if there is no intact one. Raises FormatError if it is too new."""
+    """Return an agent's best adapter, or None if it is missing or corrupt. Raises FormatError if it is too new."""
     path = folder / FILE
     if not path.is_file():
         return None

@@ -101,7 +101,7 @@ def record_run(folder: Path) -> None:
 
 
 def list_run_folders(name: str, runs: Path | None = None) -> list[Path]:
-    """Return the run directories that hold the file `name`: those in `runs`, and those linked beside it."""
+    """Return the run directories that hold the file `name`: those in `runs`, and those linked in `run-links`."""
     runs = runs or symphony_folder() / "runs"
     links = [link for link in (runs.parent / RUN_LINKS).glob("*") if link.is_symlink()]
     folders = {*runs.glob("*"), *(link.readlink() for link in links)}

@@ -43,8 +43,12 @@ def list_datasets(recipe: Recipe) -> list[Dataset]:
 def hash_task(recipe: Recipe) -> str:
     """Return a digest of the skills, the evaluated data and its scoring. Runs with equal digests are comparable."""
     tasks = recipe.tasks
-    own = {rows.name for rows in tasks.rows}
-    parts = [sorted(set(tasks.skills) - own), sorted(tasks.tests), sorted(map(_describe_rows, tasks.rows))]
+    row_skills = {rows.name for rows in tasks.rows}
+    parts = [
+        sorted(set(tasks.skills) - row_skills),
+        sorted(tasks.tests),
+        sorted(map(_describe_rows, tasks.rows)),
+    ]
     return hashlib.sha256(json.dumps(parts).encode()).hexdigest()[:DIGEST_CHARACTERS]
 
 

@@ -112,7 +112,7 @@ class SpoolDelivery:
             self._retry_at = time.monotonic() + PAUSE_SECONDS
             waiting = self._spool.pending
             LOG.warning(
-                "symphony: tracking store unavailable, %d entries queued: %s", waiting, str(error)[:300]
+                "symphony: tracking store unavailable, %d records queued: %s", waiting, str(error)[:300]
             )
 
     def _open_store(self) -> Store:

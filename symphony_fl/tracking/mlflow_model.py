@@ -15,7 +15,7 @@ LOADER = "symphony_fl.serving.pyfunc"
 
 
 def write_model_files(folder: Path, recipe: Path, *, agent: int, run_id: str, model_id: str) -> None:
-    """Write MLmodel, the recipe and the requirements, which belong beside the adapter's own files."""
+    """Write MLmodel, the recipe and the requirements, which belong in the adapter's folder."""
     from mlflow.models import Model
 
     shutil.copyfile(recipe, folder / "recipe.json")

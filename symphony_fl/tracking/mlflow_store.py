@@ -59,7 +59,7 @@ class MLflowStore:
         self._user_timeout = os.environ.get(TIMEOUT)  # the user's setting, if any
 
     def reach(self, patience: int) -> None:
-        """Connect to the store, and set the request timeout to `patience` seconds.
+        """Connect to the store, and set the request timeout in seconds.
 
         MLflow would ask seven times, for two minutes each.
         """

@@ -80,7 +80,7 @@ def _replay(folder: Path, uri: str | None) -> int:
         Its files are corrupt.
     """
     busy = RecipeError(
-        f"{folder}: another process is using this directory and will deliver the entries itself"
+        f"{folder}: another process is using this directory and will deliver the records itself"
     )
     with locked(folder / "run.lock", CLAIM_SECONDS, busy):
         spool, before = _close_and_deliver(folder, uri)

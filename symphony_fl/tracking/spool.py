@@ -100,7 +100,7 @@ class Spool:
         self.count, self._next = self._repair()
         if self._delivered > self.count:
             raise SpoolError(
-                f"{self._state_path}: records {self._delivered} delivered entries, but {self.path} has only "
+                f"{self._state_path}: counts {self._delivered} delivered records, but {self.path} has only "
                 f"{self.count}"
             )
         self._file = open(self.path, "ab", opener=private_opener)

@@ -20,7 +20,7 @@ class Store(Protocol):
     """A destination that applies a spool's records idempotently."""
 
     def reach(self, patience: int) -> None:
-        """Connect before a delivery, and set the request timeout to `patience` seconds."""
+        """Connect before a delivery, and set the request timeout in seconds."""
 
     def apply(self, entries: Sequence[Entry], folder: Path) -> None:
         """Apply one record, or a batch of metric records. `folder` is the run directory.

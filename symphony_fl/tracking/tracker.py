@@ -251,7 +251,7 @@ class Tracker:
         self._deliverer.close(patient=status != KILLED)
         if self.pending:
             LOG.warning(
-                "symphony: %d tracking entries are queued in %s; when %s is available again, run: symphony replay %s",
+                "symphony: %d tracking records are queued in %s; when %s is available again, run: symphony replay %s",
                 self.pending,
                 self._spool.path,
                 self.uri,

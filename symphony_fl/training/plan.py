@@ -95,18 +95,18 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
         raise LocalRecipeError(
             "train: name a model with --model, such as HuggingFaceTB/SmolLM2-135M-Instruct"
         )
-    given = _collect_row_options(request)
+    explicit = _collect_row_options(request)
     overrides = [item for item in request.overrides if not item.startswith(_ROW_KEY)]
-    values = build_defaults(model_name, request.agents, given)
+    values = build_defaults(model_name, request.agents, explicit)
     if start is not None:
-        given |= inherit_columns(start, given)
-        values["tasks"]["rows"] = [given]
+        explicit |= inherit_columns(start, explicit)
+        values["tasks"]["rows"] = [explicit]
         values["adapter"] = start.adapter
         if values["model"]["name"] == start.model:
             values["model"]["revision"] = start.revision
         if "adapter.start" in _list_keys(overrides):
             raise LocalRecipeError("--from and adapter.start both name an adapter; give one of them")
-    overrides = _name_selfplay(overrides, given)
+    overrides = _name_selfplay(overrides, explicit)
     draft = _load(values, overrides)
     if _needs_tree(draft, overrides):
         del values["topology"]
@@ -139,7 +139,7 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
     )
     if profile and profile.first.conversational and not chat:
         raise LocalRecipeError("the rows are lists of messages, which need a model with a chat template")
-    chosen = rows.model_dump(include=set(given))
+    chosen = rows.model_dump(include=set(explicit))
     if rows.is_database:
         system, options = "", {"max_new_tokens": QUERY_TOKENS} | chosen
     elif profile is None:
@@ -157,7 +157,7 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
         system = system or start.recipe.tasks.system
     if "learner.max_new_tokens" in keys:
         options["max_new_tokens"] = min(options["max_new_tokens"], draft.learner.max_new_tokens)
-    elif rows.rewards and "max_new_tokens" not in given and model.context:  # leave room for the prompt
+    elif rows.rewards and "max_new_tokens" not in explicit and model.context:  # leave room for the prompt
         options["max_new_tokens"] = min(options["max_new_tokens"], model.context // 4)
     values["tasks"] |= {"prompt": "chat" if chat else "few_shot", "system": system, "rows": [options]}
     has_reasoning = profile is not None and profile.has_reasoning and not rows.rewards

@@ -1,4 +1,7 @@
-"""Wire formats of the replication protocol. Each is a signed statement (`identity/signatures.py`) bound to a run."""
+"""Wire formats of the replication protocol. Each is a signed statement (`identity/signatures.py`) bound to a run.
+
+Every function that verifies input raises `Refusal` if it is invalid.
+"""
 
 import hashlib
 from collections.abc import Iterable, Sequence
@@ -115,7 +118,7 @@ def seal_packet(key: bytes, run: bytes, packet: Packet) -> bytes:
 
 
 def open_packet(data: bytes, run: bytes) -> tuple[str, Packet]:
-    """Verify a packet and return it with its signer's did:key. Raises Refusal."""
+    """Verify a packet and return it with its signer's did:key."""
     return open_signed("packet", data, run, MAX_PACKET_BYTES, _PACKET)
 
 
@@ -125,7 +128,7 @@ def seal_status(key: bytes, run: bytes, status: Status) -> bytes:
 
 
 def open_status(data: bytes, run: bytes) -> tuple[str, Status]:
-    """Verify a status and return it with its signer's did:key. Raises Refusal."""
+    """Verify a status and return it with its signer's did:key."""
     return open_signed("status", data, run, MAX_STATUS_BYTES, _STATUS)
 
 
@@ -135,7 +138,7 @@ def seal_stop(key: bytes, run: bytes) -> bytes:
 
 
 def check_stop(data: bytes, run: bytes, operator: str) -> None:
-    """Raise Refusal unless the did:key `operator` signed this stop order for this run."""
+    """Verify that the did:key `operator` signed this stop order for this run."""
     if open_signed("stop", data, run, MAX_STATUS_BYTES, _STOP)[0] != operator:
         raise UnknownSender("the stop order was not signed by this run's operator")
 
@@ -150,7 +153,7 @@ def seal_signed(kind: str, key: bytes, run: bytes, fields: Sequence[Any]) -> byt
 
 
 def open_signed(kind: str, data: bytes, run: bytes, limit: int, schema: TypeAdapter[T]) -> tuple[str, T]:
-    """Verify a statement of at most `limit` bytes, and return its signer and fields. Raises Refusal."""
+    """Verify a statement of at most `limit` bytes, and return its signer and fields."""
     did, fields = open_statement(_name_domain(kind), data, kind, VERSION, limit)
     if fields[1:2] != [run]:
         raise WrongRun(f"the {kind} message belongs to another run")

@@ -7,6 +7,8 @@
 The first member to receive a claim or a revocation adds its next round, and gossips the record. If several do, the
 lowest round wins. A log is thus a function of the set of records, and members agree once they have exchanged them.
 Only that first member checks the expiry, so no clocks are compared. Records name numbers, which key rotations keep.
+
+Every function that parses or verifies a record raises `Refusal` if it is invalid.
 """
 
 from __future__ import annotations
@@ -65,7 +67,7 @@ def seal_grant(operator_key: bytes, run: bytes, grant: Grant) -> bytes:
 
 
 def open_grant(data: bytes, run: bytes) -> tuple[str, Grant]:
-    """Verify an invitation and return it with its signer's did:key. Raises Refusal."""
+    """Verify an invitation and return it with its signer's did:key."""
     return open_signed("invitation", data, run, MAX_RECORD_BYTES, _GRANT)
 
 
@@ -75,7 +77,7 @@ def seal_claim(invitation_key: bytes, run: bytes, grant: bytes, did: str) -> byt
 
 
 def open_claim(data: bytes, run: bytes, operator: str) -> Claim:
-    """Verify both signatures of a claim. Raises Refusal."""
+    """Verify both signatures of a claim."""
     holder, (signed, did) = open_signed("claim", data, run, MAX_RECORD_BYTES, _CLAIM)
     signer, grant = open_grant(signed, run)
     if signer != operator or holder != grant.key:
@@ -98,11 +100,11 @@ def seal_revocation(operator_key: bytes, run: bytes, number: int) -> bytes:
 
 
 def open_revocation(data: bytes, run: bytes, operator: str) -> int:
-    """Verify a revocation and return its number. Raises Refusal."""
-    signer, (number,) = open_signed("revocation", data, run, MAX_RECORD_BYTES, _REVOCATION)
+    """Verify a revocation and return its number."""
+    signer, (agent_id,) = open_signed("revocation", data, run, MAX_RECORD_BYTES, _REVOCATION)
     if signer != operator:
         raise BadSignature("the revocation was not signed by this run's operator")
-    return number
+    return agent_id
 
 
 def pack_records(records: Iterable[Record]) -> bytes:
@@ -111,7 +113,7 @@ def pack_records(records: Iterable[Record]) -> bytes:
 
 
 def unpack_records(data: bytes) -> list[Record]:
-    """Parse records without verifying them. Raises Refusal."""
+    """Parse records without verifying them."""
     if len(data) > MAX_RECORDS * (MAX_RECORD_BYTES + 32):
         raise Oversized(f"the membership records have {len(data)} bytes")
     try:
@@ -136,7 +138,7 @@ class Schedule:
     @property
     def removed(self) -> dict[int, int]:
         """The round from which each removed member no longer counts."""
-        return {number: end for number, (_, end) in self.tenures.items() if end < NEVER}
+        return {agent_id: end for agent_id, (_, end) in self.tenures.items() if end < NEVER}
 
     def counts(self, number: int, round: int) -> bool:
         """Return whether a member's update of a round counts."""
@@ -145,14 +147,14 @@ class Schedule:
 
     def count_members(self, round: int) -> int:
         """Return the number of members in a round, at least 1."""
-        changes = sum(self.counts(number, round) - (number < self.founders) for number in self.tenures)
+        changes = sum(self.counts(agent_id, round) - (agent_id < self.founders) for agent_id in self.tenures)
         return max(1, self.founders + changes)
 
 
 class MemberLog:
     """The verified records of a run. Not thread-safe.
 
-    If one invitation was used by two keys, at members that had not heard from each other, neither key counts.
+    If one invitation was used by two keys, at members that were not in contact, neither key counts.
 
     Attributes
     ----------
@@ -175,18 +177,18 @@ class MemberLog:
 
     def list_joiners(self) -> dict[int, str]:
         """Return the did:key with which each number joined."""
-        return {number: min(by_key) for number, by_key in self._joins.items()}
+        return {agent_id: min(by_key) for agent_id, by_key in self._joins.items()}
 
     def add(self, record: Record, sender: int | None = None) -> None:
-        """Verify and merge a record. A member cannot choose the round of its own revocation. Raises Refusal."""
+        """Verify and merge a record. A member cannot choose the round of its own revocation."""
         records = self.list_records()
         if record in records:
             return
         if record.kind == "revoke":
-            number = open_revocation(record.order, self.run, self.operator)
-            if number != sender:
-                self._check_capacity(records, is_new=number not in self._revocations)
-                self._revocations[number] = min(record, self._revocations.get(number, record))
+            agent_id = open_revocation(record.order, self.run, self.operator)
+            if agent_id != sender:
+                self._check_capacity(records, is_new=agent_id not in self._revocations)
+                self._revocations[agent_id] = min(record, self._revocations.get(agent_id, record))
         else:
             claim = open_claim(record.order, self.run, self.operator)
             by_key = dict(self._joins.get(claim.number, {}))
@@ -198,7 +200,7 @@ class MemberLog:
         self.digest = hash_blob(pack(records))[:8] if records else b""
         numbers = sorted(self._joins.keys() | self._revocations.keys())
         self.schedule = Schedule(
-            self.schedule.founders, {number: self._find_tenure(number) for number in numbers}
+            self.schedule.founders, {agent_id: self._find_tenure(agent_id) for agent_id in numbers}
         )
 
     def _check_capacity(self, records: list[Record], *, is_new: bool) -> None:

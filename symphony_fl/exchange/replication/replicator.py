@@ -124,17 +124,17 @@ class Replicator:
     def set_keys(self, keys: Mapping[int, str]) -> None:
         """Derive the roster from the known keys and the records, and forget the peers that left it."""
         schedule, joiners = self.log.schedule, self.log.list_joiners()
-        known = keys if self.is_pinned else joiners | dict(keys)
-        removed, number = schedule.removed, self.members.number
+        candidates = keys if self.is_pinned else joiners | dict(keys)
+        removed, agent_id = schedule.removed, self.members.number
         self.keys = keys
         self.roster = {
             agent: did
-            for agent, did in known.items()
-            if agent == number
+            for agent, did in candidates.items()
+            if agent == agent_id
             or (
                 (agent < schedule.founders or agent in joiners)
                 and agent not in removed
-                and number not in removed
+                and agent_id not in removed
             )
         }
         self._peers = {agent: peer for agent, peer in self._peers.items() if agent in self.roster}

@@ -31,9 +31,9 @@ def download_weights(name: str, revision: str, report: Callable[[str], None]) ->
 
     try:
         files = _list_weight_files(name, revision)
-        for number, file in enumerate(files, 1):
+        for index, file in enumerate(files, 1):
             if not find_snapshot(name, revision, [file]):
-                label = f"downloading {name}" + (f", file {number} of {len(files)}" if len(files) > 1 else "")
+                label = f"downloading {name}" + (f", file {index} of {len(files)}" if len(files) > 1 else "")
                 hf_hub_download(name, file, revision=revision or None, tqdm_class=_build_bar(label, report))
     except errors.RemoteEntryNotFoundError:
         raise NotDownloaded(f"model.name = {name!r}: has no weights in safetensors format") from None

@@ -120,8 +120,8 @@ class GRPO:
         if self.supervision is None:
             return tasks, []
         taught = list(proposals[::-1][: self.places.targets])
-        given = self.supervision.sampler.sample(self.supervision.rows - len(taught), round, step)
-        return tasks, [task for task in given if task.answer] + taught
+        sampled = self.supervision.sampler.sample(self.supervision.rows - len(taught), round, step)
+        return tasks, [task for task in sampled if task.answer] + taught
 
     def state(self) -> dict[str, np.ndarray]:
         """Return the optimizer's state; see `PolicyGradient.state`."""

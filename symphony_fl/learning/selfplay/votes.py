@@ -99,7 +99,8 @@ def score_labels(gradient: PolicyGradient, tasks: Sequence[Task], labels: Sequen
     targets = [format_target(base.tokenizer, prompts[0], label) for label in labels]
     ids = encoded(base.tokenizer, [(prompts[0], one) for one in targets], base.device).completion_ids.tolist()
     shared = [
-        max((len(commonprefix([own, other])) for other in ids if other is not own), default=0) for own in ids
+        max((len(commonprefix([label_ids, other])) for other in ids if other is not label_ids), default=0)
+        for label_ids in ids
     ]
     readers: list[int] = []  # the labels that are read; each covers those whose shared tokens it starts with
     slots = {}
@@ -120,8 +121,10 @@ def score_labels(gradient: PolicyGradient, tasks: Sequence[Task], labels: Sequen
         for slot, position in dict.fromkeys((slots[one], n) for one in slots for n in range(shared[one] + 1)):
             indices_N = (firsts_N + slot) * tokens.widths[1] + position
             logprobs_NV = read_logits(indices_N.to(base.device)).float().log_softmax(dim=1).cpu()
-            own = [label for label in slots if slots[label] == slot and position <= shared[label]]
-            scores_NL[start : start + size, own] += logprobs_NV[:, [ids[label][position] for label in own]]
+            label_ids = [label for label in slots if slots[label] == slot and position <= shared[label]]
+            scores_NL[start : start + size, label_ids] += logprobs_NV[
+                :, [ids[label][position] for label in label_ids]
+            ]
     return scores_NL
 
 

@@ -188,12 +188,12 @@ def extract_number(text: str, *, strict: bool = False) -> Fraction | None:
     marked = find_marked_answer(text)
     if marked is not None:
         return read_number(marked if strict else _CONCLUSION.split(marked)[-1].rpartition("=")[2])
-    number = read_lone_number(first_line(text))
-    if number is not None or strict:
-        return number
+    value = read_lone_number(first_line(text))
+    if value is not None or strict:
+        return value
     *before, conclusion = _CONCLUSION.split(text)
-    number = read_number(first_line(conclusion)) if before else None
-    return read_last_number(text) if number is None else number
+    value = read_number(first_line(conclusion)) if before else None
+    return read_last_number(text) if value is None else value
 
 
 def _is_quantity(text: str) -> bool:

@@ -147,14 +147,14 @@ def check_hop(beacon: Beacon, hop: Hop) -> None:
 
 def _parse_beacon(author: str, fields: list[Any], data: bytes) -> Beacon:
     try:
-        _, number, request, deadline, scope, anchor, addresses, *requirement_fields = fields
+        _, sequence, request, deadline, scope, anchor, addresses, *requirement_fields = fields
         kind, urgency, skills, encoder, vector = requirement_fields
         if not isinstance(skills, list):
             raise ValueError("skills: must be a list")
         requirements = Requirements(tuple(skills), kind, urgency, encoder, vector)
-        _check_number("number", number, 0, _NUMBER_LIMIT)
-        _check_number("request", request, 0, number)
-        _check_number("deadline", deadline, number, number + round(LONGEST * 1000))
+        _check_number("number", sequence, 0, _NUMBER_LIMIT)
+        _check_number("request", request, 0, sequence)
+        _check_number("deadline", deadline, sequence, sequence + round(LONGEST * 1000))
         _check_number("scope", scope, 1, MAX_SCOPE)
         if type(anchor) is not bytes or len(anchor) != PROOF_BYTES:
             raise ValueError(f"anchor: must be {PROOF_BYTES} bytes")
@@ -163,7 +163,7 @@ def _parse_beacon(author: str, fields: list[Any], data: bytes) -> Beacon:
         raise refusals.Malformed(f"beacon: {error}") from None
     author_addresses = tuple(addresses)
     return Beacon(
-        author, number, request, deadline / 1000, scope, anchor, author_addresses, requirements, data
+        author, sequence, request, deadline / 1000, scope, anchor, author_addresses, requirements, data
     )
 
 

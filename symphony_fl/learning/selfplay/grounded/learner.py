@@ -133,8 +133,8 @@ def judge_questions(
     rates = confirm_labels(gradient, clean, agreement, seed, meter, MATCH)
     faults |= {task: ROUND_TRIP for task in clean if task not in rates}
     blind = {task: build_task(task.skill, questions[task]._replace(context=NO_CONTEXT)) for task in rates}
-    known = confirm_labels(gradient, list(blind.values()), agreement, seed, meter, MATCH)
-    faults |= {task: "needs_no_passage" for task in rates if blind[task] in known}
+    guessable = confirm_labels(gradient, list(blind.values()), agreement, seed, meter, MATCH)
+    faults |= {task: "needs_no_passage" for task in rates if blind[task] in guessable}
     return {task: rate for task, rate in rates.items() if not faults[task]}, faults
 
 

@@ -66,8 +66,8 @@ class QueryProposer:
         for shape in LEVELS if targets else ():
             meter.add(f"shapes/{shape}", sum(draft.shape == shape for _, draft in targets), len(targets))
         for skill in self.skills:
-            own = [index for index, (owner, _) in enumerate(targets) if owner is skill]
-            chosen = rng.permutation(own)[: int(self.written * len(own))].tolist()
+            indices = [index for index, (owner, _) in enumerate(targets) if owner is skill]
+            chosen = rng.permutation(indices)[: int(self.written * len(indices))].tolist()
             if skill.name in self.writers and chosen:
                 drafts = [targets[index][1] for index in chosen]
                 for index, task in zip(

@@ -88,7 +88,7 @@ class Link:
         child, parent = quote_name(self.child), quote_name(self.parent)
         pairs = zip(self.columns, self.targets, strict=True)
         return " AND ".join(
-            f"{child}.{quote_name(own)} = {parent}.{quote_name(other)}" for own, other in pairs
+            f"{child}.{quote_name(source)} = {parent}.{quote_name(other)}" for source, other in pairs
         )
 
 
@@ -224,9 +224,9 @@ def _read_entry(connection: sqlite3.Connection, name: str) -> _Entry:
     columns = connection.execute("SELECT name, pk FROM pragma_table_xinfo(?)", [name]).fetchall()
     keys: dict[int, tuple[str, list[str], list[str | None]]] = {}
     listed = 'SELECT id, "table", "from", "to" FROM pragma_foreign_key_list(?) ORDER BY id DESC, seq'
-    for key, parent, own, target in connection.execute(listed, [name]):
+    for key, parent, source, target in connection.execute(listed, [name]):
         _, owns, targets = keys.setdefault(key, (parent, [], []))
-        owns.append(own)
+        owns.append(source)
         targets.append(target)
     primary = [column for column, position in sorted(columns, key=lambda pair: pair[1]) if position]
     return _Entry([column for column, _ in columns], primary, list(keys.values()))

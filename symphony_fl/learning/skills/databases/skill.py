@@ -92,8 +92,8 @@ class DatabaseSkill(PromptAnswer):
         owners = {str(Path(file).expanduser()): agent for agent, file in enumerate(self.files)}
         databases = self._rows.list_values("database")
         owner_R = np.array([owners.get(databases[row], index % agents) for index, row in enumerate(rows)])
-        own: np.ndarray = rows[owner_R == self.agent % agents]
-        return own
+        share: np.ndarray = rows[owner_R == self.agent % agents]
+        return share
 
     @cached_property
     def validation_tasks(self) -> tuple[Task, ...]:

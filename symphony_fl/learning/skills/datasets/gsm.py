@@ -140,11 +140,11 @@ class ExpressionProposals:
 
     def prompt(self, examples: Sequence[tuple[str, str]], difficulty: int) -> str:
         shown = "".join(f"- {question.removeprefix('Q: ')}\n" for question, _ in examples)
-        known = f"Some questions:\n{shown}\n" if shown else ""
+        examples_text = f"Some questions:\n{shown}\n" if shown else ""
         shots = "".join(
             f"Q: {q}\nE: {e}\n\n" for q, e, operations in self.shots if level_of(operations) == difficulty
         )
-        return f"{known}A new question, and the arithmetic that answers it:\n\n{shots}Q:"
+        return f"{examples_text}A new question, and the arithmetic that answers it:\n\n{shots}Q:"
 
     def parse(self, text: str, difficulty: int) -> tuple[str, str]:
         question, expression = read_fields(text, ("Q", "E"))

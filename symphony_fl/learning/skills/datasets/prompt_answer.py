@@ -254,13 +254,13 @@ class PromptAnswer:
                     Partition("iid", agents=len(self.files)) if self.files else self.partition,
                 )
             )
-        own = []
+        local_parts = []
         for path, only_blank, partition in parts:
             with self._naming_errors():
                 rows = load_unlabelled(self._describe_source(path, self.split, True), only_blank=only_blank)
                 shares = split_unlabelled(rows, partition)
-            own.append((rows, shares[self.agent % len(shares)]))
-        return own
+            local_parts.append((rows, shares[self.agent % len(shares)]))
+        return local_parts
 
     def count_unlabelled(self) -> int:
         """Return the number of this agent's rows without answers."""

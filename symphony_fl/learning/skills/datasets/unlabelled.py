@@ -64,14 +64,16 @@ def _read_inputs(source: RowSource) -> Table:
         table = Table(source.path)
         lines = [line.strip() for line in read_lines(path, detect_encoding(path, table.notes))]
         if normalize_name(name) not in map(normalize_name, re.split(r"[,;|\t]", "".join(lines[:1]))):
-            table.extend((number, {name: line}) for number, line in enumerate(lines, start=1) if line)
+            table.extend(
+                (line_number, {name: line}) for line_number, line in enumerate(lines, start=1) if line
+            )
             return table
     table = read_table(source.path, split=source.split, config=source.config)
     if not name or len(table.column_names) != 1 or table.column_names == [name]:
         return table
-    (own,) = table.column_names
-    table.notes.append(f"Reading the column {own!r:.60} as {name!r}; its header is not a row")
-    return table.map_rows(lambda row: {name: row.get(own)})
+    (text_column,) = table.column_names
+    table.notes.append(f"Reading the column {text_column!r:.60} as {name!r}; its header is not a row")
+    return table.map_rows(lambda row: {name: row.get(text_column)})
 
 
 @lru_cache(maxsize=32)
