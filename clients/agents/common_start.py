@@ -49,7 +49,7 @@ def show_start(agent: Agent) -> bytes:
 def take_start(agent: Agent, data: bytes, roster: dict[int, str]) -> np.ndarray:
     """Adopt and return the theta_0 in a neighbour's message, float32 [P].
 
-    It is persisted before this returns, and takes effect when the agent is reopened. `open_start`'s errors pass through.
+    It is persisted before this returns, and takes effect when the agent is reopened. `open_start` validates it.
 
     Raises
     ------

@@ -57,7 +57,7 @@ class Judging:
     homes : each agent's state directory, which holds its feedback store, by did:key.
     did : the gateway's did:key, the author of automatically verified rewards.
     panels : builds panels of agents that judge answers; without it only users compare.
-    send : sends (agent, award, records) to a device, or raises EdgeError. `homes` then hold copies.
+    send : sends (agent, award, records) to a device, or raises EdgeError. The directories then hold copies.
     """
 
     def __init__(

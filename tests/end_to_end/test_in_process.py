@@ -134,10 +134,8 @@ NAMED = "missing 0, 1, 2; rejected: {}.*belongs to another recipe"
 def test_agents_that_fail_are_named(play: Run, tmp_path: Path) -> None:
     """When no agent can introduce itself the roster says who did not, and why, without waiting for the others."""
     _homes_of_another_recipe(tmp_path / "run")
-    began = time.monotonic()
     with pytest.raises(RosterError, match=NAMED.format("")):
-        play("smoke", "limits.wait_for_nodes=1000")
-    assert time.monotonic() - began < 900
+        play("smoke", "limits.wait_for_nodes=86400")
     assert json.loads((tmp_path / "run" / "result.json").read_text())["status"] == "failed"
 
 

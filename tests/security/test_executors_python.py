@@ -119,7 +119,6 @@ def test_calls_that_hang_are_refused() -> None:
 
 @pytest.mark.slow
 def test_six_calls_that_hang_cost_one() -> None:
-    """A proposal was run to the end of six deadlines, twice (14.8 s); a judged program of six."""
     assert isinstance(INDUCTION, ProposingSkill)
     with in_time(1.0), pytest.raises(ProposalError):
         INDUCTION.parse_proposal(ENDLESS_PROPOSAL, 1)

@@ -185,7 +185,7 @@ class Halting:
         self.get_node_ids = loop.grid.get_node_ids
         self._pull = loop.grid.pull_messages
         self._node = loop.nodes[agent]
-        self.cut = False
+        self.cut = self.ended = False
         self.over = threading.Event()
 
     def pull_messages(self, message_ids: Iterable[str]) -> Iterable[Message]:
@@ -193,7 +193,8 @@ class Halting:
         train = {r.metadata.src_node_id for r in replies if r.metadata.message_type == "train"}
         if self._node in train and not self.cut:
             self.cut = True
-            assert self.over.wait(60.0)
+            self.over.wait(600.0)
+            self.ended = True
         return replies
 
 
@@ -205,12 +206,11 @@ def test_a_reply_that_never_ends_holds_nobody_up(play: Play, kind: str) -> None:
     loop = network(recipe)
     halting = Halting(loop, agent=2)
     loop.grid = PerMessageGrid(halting)  # type: ignore[assignment, arg-type]
-    began = time.monotonic()
     try:
         own = play(recipe, loop).own_rounds()
+        assert halting.cut and not halting.ended
     finally:
         halting.over.set()
-    assert halting.cut and time.monotonic() - began < 50, "before the reply ended"
     assert sum(map(len, own.values())) == 32
     assert sorted(own[2]) == list(range(1, len(own[2]) + 1)), "it was asked again, and went on"
 

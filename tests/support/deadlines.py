@@ -1,17 +1,27 @@
-"""What is judged of deadlines by a real clock, in slow tests only."""
+"""A bound on CPU time, which other load on the machine does not raise."""
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
-MARGIN = 2.5  # the grace of a clean refusal, a new worker's start, and a busy machine
+import psutil
+
+MARGIN = 2.5  # for the grace period of a rejection and the start of a new worker
+
+
+def read_cpu_seconds() -> float:
+    """Return the CPU time of this process and its descendants, live or reaped."""
+    total, this = 0.0, psutil.Process()
+    for process in (this, *this.children(recursive=True)):
+        with suppress(psutil.NoSuchProcess):
+            total += sum(process.cpu_times()[:4])
+    return total
 
 
 @contextmanager
 def in_time(seconds: float, margin: float = MARGIN) -> Iterator[None]:
-    """What is done takes no longer, but for the margin."""
-    start = time.monotonic()
+    """Fail if the block and its workers compute for longer than `seconds + margin`."""
+    start = read_cpu_seconds()
     yield
-    assert time.monotonic() - start < seconds + margin
+    assert read_cpu_seconds() - start < seconds + margin

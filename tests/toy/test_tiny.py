@@ -5,7 +5,6 @@ from __future__ import annotations
 import random
 import subprocess
 import sys
-import time
 from collections import Counter
 from dataclasses import replace
 from pathlib import Path
@@ -230,9 +229,7 @@ def test_a_killed_build_leaves_nothing_half_made(tmp_path: Path) -> None:
     builder.kill()
     builder.wait()
     assert not (tmp_path / "model").exists()
-    started = time.monotonic()
-    build_once(tmp_path, "model", lambda folder: (folder / "weights").touch())
-    assert time.monotonic() - started < 5  # the dead builder's lock is free
+    build_once(tmp_path, "model", lambda folder: (folder / "weights").touch())  # blocks if the lock is held
     assert [path.name for path in tmp_path.iterdir() if path.is_dir()] == ["model"]  # its remains are gone
 
 

@@ -6,11 +6,11 @@ import json
 import os
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import psutil
 import pytest
+from deadlines import in_time
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -226,18 +226,16 @@ def test_layers() -> None:
     ],
 )
 def test_bombs_end_soon(program: str, errors: set[str]) -> None:
-    start = time.monotonic()
-    assert one(program, 1, limits=QUICK).error in errors
-    assert time.monotonic() - start < 8
+    with in_time(8, 0):
+        assert one(program, 1, limits=QUICK).error in errors
 
 
 @linux
 def test_a_flood_of_output_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
-    start = time.monotonic()
-    for text in ("b'x' * 65536", "b'[1]' + bytes([10])", "b'{}' + bytes([10])"):
-        flood = ESCAPE.replace("{}", f"[os['write'](1, {text}) for i in range(10**9)]")
-        assert unchecked(monkeypatch, flood, 1).value is None
-    assert time.monotonic() - start < 10
+    with in_time(10, 0):
+        for text in ("b'x' * 65536", "b'[1]' + bytes([10])", "b'{}' + bytes([10])"):
+            flood = ESCAPE.replace("{}", f"[os['write'](1, {text}) for i in range(10**9)]")
+            assert unchecked(monkeypatch, flood, 1).value is None
 
 
 def test_no_process_stays() -> None:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import sqlite3
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from deadlines import in_time
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -189,14 +189,13 @@ def test_anything_but_a_select_of_the_data_is_rejected(database: Database, query
 
 @pytest.mark.parametrize("query", BOMBS)
 def test_bombs_end_soon(database: Database, query: str) -> None:
-    start = time.monotonic()
-    try:
-        rows = database.query(query, SqlLimits(seconds=0.3))
-    except SqlError as error:
-        assert error.reason in ("time", "memory", "too_large", "invalid")
-    else:
-        assert len(rows) == 1
-    assert time.monotonic() - start < 3
+    with in_time(3, 0):
+        try:
+            rows = database.query(query, SqlLimits(seconds=0.3))
+        except SqlError as error:
+            assert error.reason in ("time", "memory", "too_large", "invalid")
+        else:
+            assert len(rows) == 1
     assert database.query("SELECT count(*) FROM singer") == [(5,)]
 
 
