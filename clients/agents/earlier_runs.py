@@ -16,7 +16,7 @@ from symphony_fl.exchange.flat import Layout
 from symphony_fl.learning.saved_adapter import CONFIG, load_adapter
 from symphony_fl.storage.folders import write_atomically
 
-GAIN = "gain.safetensors"
+GAIN, TAKER = "gain.safetensors", "gain-taken-by"
 SPENT = "idle/spent"  # the state's array with the name of the last result that entered an update, uint8
 
 
@@ -52,12 +52,21 @@ def store_gain(result: Path, gain: np.ndarray | None) -> None:
 
 
 def take_gain(device: Path, runs: list[str], arrays: dict[str, np.ndarray]) -> np.ndarray | None:
-    """Return the newest gain of self-play after any of these runs, unless `arrays` mark it as used, and mark it."""
-    files = [
-        file for run in runs if run for file in device.glob(f"{SELF_PLAY}/{run}-{'[0-9a-f]' * 8}/{GAIN}")
-    ]
-    newest = max(files, key=lambda file: file.stat().st_mtime, default=None)
-    if newest is None or bytes(arrays.get(SPENT, b"")) == newest.parent.name.encode():
+    """Return the gain of the newest self-play after any of these runs, for one update of the first run.
+
+    A file reserves it for that run. `arrays` mark it as used, so that a round that was not committed gets it again.
+    """
+    results = [one for run in runs if run for one in device.glob(f"{SELF_PLAY}/{run}-{'[0-9a-f]' * 8}/")]
+    newest = max(results, key=lambda result: result.stat().st_mtime, default=None)
+    if (
+        newest is None
+        or not (newest / GAIN).exists()
+        or bytes(arrays.get(SPENT, b"")) == newest.name.encode()
+    ):
         return None
-    arrays[SPENT] = np.frombuffer(newest.parent.name.encode(), np.uint8)
-    return np.asarray(load_file(newest)["gain"])
+    if not (newest / TAKER).exists():
+        write_atomically(newest / TAKER, runs[0].encode())
+    if (newest / TAKER).read_text() != runs[0]:
+        return None
+    arrays[SPENT] = np.frombuffer(newest.name.encode(), np.uint8)
+    return np.asarray(load_file(newest / GAIN)["gain"])

@@ -40,7 +40,7 @@ class KnownKeys:
     Raises
     ------
     PinsError
-        The pins name another key for this agent.
+        The pins name another key for this agent, or its state another number.
     """
 
     def __init__(
@@ -50,6 +50,11 @@ class KnownKeys:
         self.did = did
         self.agents = agents
         self.pins = pins
+        for other, key in state.roster.items():
+            if key == did and other != str(number):
+                raise PinsError(
+                    f"this device is agent {other} of the run, not {number}; pass --number {other}"
+                )
         if pins is not None:
             pinned_did = pins.agents.get(number, "none")
             if did not in (pinned_did, *(step.new for step in follow(pinned_did, read_rotations(rotations)))):

@@ -1,7 +1,7 @@
 """Detection and exclusion of equivocation: an author signing two different updates for one round.
 
 Both envelopes are signed, so any agent can verify them and none can forge them. They are persisted as evidence and
-forwarded. From that round on, nothing signed by the key counts. Every agent reverts the same updates, so the shared
+forwarded. From that round on, nothing signed by the author counts. Every agent reverts the same updates, so the shared
 states become bit-identical again. Earlier updates stay, since others built on them. A key that was rotated since is
 still detected (`authors.py`), and an author that signs one update with its old key and another with its new key loses
 both keys.
@@ -10,8 +10,8 @@ Two updates that are withheld and then sent late to different agents are also de
 all agents receive both or neither.
 
 Equivocation can be accidental, when a key is used on two devices or a device's directory is restored from a backup.
-The remedy is a new key: `symphony key DIR --rotate`. It counts once the evidence can have reached all agents,
-`settled` rounds after the round in question. Until then the agent trains but sends no updates.
+The exclusion still lasts for the run, since an attacker could rotate its key as well. The agent keeps training and
+receiving, but sends no updates.
 """
 
 from __future__ import annotations
@@ -28,27 +28,19 @@ def contradict(one: bytes, other: bytes) -> bool:
     return one[:-SIGNATURE_BYTES] != other[:-SIGNATURE_BYTES]
 
 
-def counts(state: State, author: int, round: int, signer: bytes, settled: int) -> bool:
-    """Return whether an author's update for a round counts, given the recorded exclusions.
+def is_excluded(state: State, author: int, round: int) -> bool:
+    """Return whether an author's updates no longer count in a round, under any key."""
+    return any(agent_id == author and round >= first for agent_id, first in state.excluded.values())
 
-    Parameters
-    ----------
-    signer : the hint of the key that signed it
-    settled : rounds after which evidence has reached all agents
-    """
-    for did, (agent_id, first) in state.excluded.items():
-        if agent_id != author or round < first:
-            continue
-        keys = keys_of(state, author)
-        excluded_keys = keys[: keys.index(did) + 1] if did in keys else [did]
-        if round < first + settled or signer in map(_compute_hint, excluded_keys):
-            return False
-    return True
+
+def counts(state: State, author: int, round: int, signer: bytes, settled: int) -> bool:
+    """Negate `is_excluded`, for programs of earlier releases. Neither `signer` nor `settled` matters."""
+    return not is_excluded(state, author, round)
 
 
 def held_counts(state: State, author: int, round: int, data: bytes, settled: int) -> bool:
-    """Apply `counts` to a verified envelope."""
-    return not state.excluded or counts(state, author, round, said_by(data)[0], settled)
+    """Negate `is_excluded`, for programs of earlier releases. Neither `data` nor `settled` matters."""
+    return not is_excluded(state, author, round)
 
 
 def exclude(state: State, author: int, round: int, both: tuple[bytes, bytes]) -> bool:

@@ -32,7 +32,7 @@ from contextlib import suppress
 from logging import ERROR, WARNING, getLogger
 from typing import NamedTuple
 
-from clients.exchange.equivocation import contradict, counts, exclude, held_counts
+from clients.exchange.equivocation import contradict, exclude, is_excluded
 from clients.home.state_file import State
 from clients.protocol.addressing import handed_over_by, label_for, mail_order, recipients_in
 from clients.protocol.report import AgentError
@@ -97,7 +97,7 @@ class Forwarding:
 
     def may_speak(self, state: State, round: int, signer: bytes) -> bool:
         """Return whether other agents would count this agent's update; see `equivocation.py`."""
-        return counts(state, self.number, round, signer, self.settled)
+        return not is_excluded(state, self.number, round)
 
     def hold(self, state: State, author: int, round: int, data: bytes) -> None:
         """Store an envelope, which may be the agent's own, and evict expired ones."""
@@ -121,7 +121,7 @@ class Forwarding:
         """
         self._check_deadline(state, author, round, came)
         contradictions.see(author, round, came)
-        if not held_counts(state, author, round, came.envelope, self.settled):
+        if is_excluded(state, author, round):
             raise Equivocation(f"agent {author} is excluded; ignoring its update for round {round}")
         if contradict(state.held.get(_format_key(round, author), came.envelope), came.envelope):
             raise Equivocation(f"agent {author} signed conflicting updates for round {round}")
@@ -260,7 +260,7 @@ class Forwarding:
         return {
             author: data
             for author, data in stored.items()
-            if data is not None and held_counts(state, author, round, data, self.settled)
+            if data is not None and not is_excluded(state, author, round)
         }
 
     def _decode_updates(self, round: int, held: Mapping[int, bytes]) -> list[Received]:

@@ -6,7 +6,7 @@ sent as signed envelopes, which the late joiner verifies and merges as usual.
 
 from __future__ import annotations
 
-from clients.exchange.equivocation import held_counts
+from clients.exchange.equivocation import is_excluded
 from clients.exchange.exchange import Exchange
 from clients.home.state_file import State
 from symphony_fl.exchange.fixed_point import UNIT
@@ -26,19 +26,14 @@ def shared_state(exchange: Exchange, state: State) -> tuple[SharedState, list[by
         round, author = map(int, name.split("/"))
         if round > settled:
             later.append(data)
-            if held_counts(state, author, round, data, exchange.forwarding.settled):
+            if not is_excluded(state, author, round):
                 counted.append(Received(author, 0.0, round, *read_again(data, exchange.session)))
     excluded = tuple(sorted((author, did, first) for did, (author, first) in state.excluded.items()))
-    silent = {
-        (author, round)  # these rounds count for no agent, received or not
-        for author, _, first in excluded
-        for round in range(first, first + exchange.forwarding.settled)
-    }
     missing = tuple(
         (author, round)
         for author in range(exchange.forwarding.topology.agents)
         for round in range(max(1, state.round - rule.seen.window), settled + 1)
-        if rule.seen.is_new(author, round) and (author, round) not in silent
+        if rule.seen.is_new(author, round) and not is_excluded(state, author, round)
     )
     return SharedState(settled, excluded, missing, rule.total(counted)), later
 

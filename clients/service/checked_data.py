@@ -19,11 +19,13 @@ from symphony_fl.build.local_data import localize_rows, set_bindings
 from symphony_fl.build.preflight import preflight
 from symphony_fl.config.bindings import Bindings
 from symphony_fl.config.options import Recipe
+from symphony_fl.edge.problems import DISK, classify_failure
 from symphony_fl.learning.skills.datasets.row_sets import read_stamp
 from symphony_fl.storage.folders import made, write_atomically
 
 FOLDER = "data"
 MAX_COPY_BYTES = 1 << 30
+SPARE_BYTES = 1 << 20  # left free by a copy
 _KINDS = ("data", "test", "unlabelled")
 _CURRENT = "current"  # in a binding's folder: the name of the subfolder with the validated copy
 
@@ -37,6 +39,7 @@ class CheckedData:
     Attributes
     ----------
     invalid : the bindings whose changed file is not used
+    lacks_space : whether a copy waits for space on the disk
     """
 
     def __init__(self, device: Path, bindings: Bindings) -> None:
@@ -45,6 +48,7 @@ class CheckedData:
         self._copies: dict[Key, Path] = {}
         self._checked: dict[Key, str] = {}  # the version of each file that was last examined
         self.invalid: set[Key] = set()
+        self.lacks_space = False
 
     def select(self, run: str) -> None:
         """Use the run's validated copies, and the owner's files where it has none."""
@@ -60,6 +64,7 @@ class CheckedData:
 
     def refresh(self, recipe: Recipe) -> None:
         """Validate the files that have changed, and use those that pass."""
+        self.lacks_space = False
         tables = {rows.name for rows in recipe.tasks.rows if not localize_rows(rows).is_database}
         files = {key: file for key, file in self._list_files().items() if key[1] in tables}
         for key, file in files.items():
@@ -70,14 +75,16 @@ class CheckedData:
                 or not (file.exists() or key in self._copies)
             ):
                 continue
-            self._checked[key] = version
-            self._replace_copy(recipe, key, file, self._locate(key, file) / version / file.name)
+            if self._replace_copy(recipe, key, file, self._locate(key, file) / version / file.name):
+                self._checked[key] = version
             in_use = {self._locate(*entry) for entry in files.items()}
             for stale in (*set(self._folder.glob("*")) - in_use, *self._locate(key, file).glob("*/")):
                 if stale not in (copy.parent for copy in self._copies.values()):
                     shutil.rmtree(stale, ignore_errors=True)
 
-    def _replace_copy(self, recipe: Recipe, key: Key, file: Path, copy: Path) -> None:
+    def _replace_copy(self, recipe: Recipe, key: Key, file: Path, copy: Path) -> bool:
+        """Copy and validate a file. Return False if the disk lacks the space, so that it is examined again."""
+
         def report(line: str) -> None:
             logger.info("%s", line.replace(str(copy), str(file)))
 
@@ -86,7 +93,10 @@ class CheckedData:
             if file.stat().st_size > MAX_COPY_BYTES:
                 copy.parents[1].joinpath(_CURRENT).unlink(missing_ok=True)
                 self._copies.pop(key, None)
-                return
+                return True
+            if shutil.disk_usage(self._folder.parent).free < file.stat().st_size + SPARE_BYTES:
+                self.lacks_space = True
+                return False
             shutil.copyfile(
                 file, made(made(made(self._folder) / copy.parents[1].name) / copy.parent.name) / file.name
             )
@@ -94,6 +104,9 @@ class CheckedData:
             preflight(check_recipe(recipe), report if is_change else lambda line: None, local=True)
             write_atomically(copy.parents[1] / _CURRENT, copy.parent.name.encode())
         except Exception as error:  # whatever fails here would fail the rounds
+            if classify_failure(error) == DISK:
+                self.lacks_space = True
+                return False
             if is_change:
                 self.invalid.add(key)
                 problem = str(error).replace(str(copy), str(file))
@@ -107,6 +120,7 @@ class CheckedData:
             self._bind(self._copies)
             if key in self._copies:
                 install_sources(recipe)
+        return True
 
     def _list_files(self) -> dict[Key, Path]:
         return {

@@ -25,7 +25,7 @@ from clients.transport.request_service import RequestService
 from symphony_fl.config.allowed import Allowed
 from symphony_fl.edge.control import SELF_PLAY, Control, read_control
 from symphony_fl.edge.invitations import RUN_INVITATION
-from symphony_fl.edge.problems import STALE_DATA, classify_failure
+from symphony_fl.edge.problems import DISK, STALE_DATA, classify_failure
 from symphony_fl.errors import printable, told
 from symphony_fl.learning.step_hook import Preempted, use_step_hook
 from symphony_fl.mesh.endpoint import PORT_MAPPING_NOTICE, Endpoint
@@ -99,7 +99,7 @@ class Scheduler:
     @property
     def problem(self) -> str:
         """The kind of the device's current problem, or empty. It holds no private text."""
-        return self._failure or (STALE_DATA if self.data.invalid else "")
+        return self._failure or (DISK if self.data.lacks_space else STALE_DATA if self.data.invalid else "")
 
     def record_outcome(self, error: Exception | None) -> None:
         """Note whether a round or an evaluation failed."""

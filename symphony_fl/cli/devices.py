@@ -190,7 +190,7 @@ def up(
         if join or superlink or root or insecure:
             named = "--join, --superlink, --root-certificates and --insecure"
             raise typer.BadParameter(f"cannot be combined with {named}", param_hint="--no-server")
-        number = number or 0
+        number = _read_number(folder) if number is None else number
     if join:
         if superlink or number is not None or root or insecure:
             named = "--superlink, --number, --root-certificates and --insecure"
@@ -243,6 +243,14 @@ def control(
     return 0
 
 
+def _read_number(device: Path) -> int:
+    """Return the number that a device was invited with, or 0."""
+    from symphony_fl.edge.invitations import NUMBER
+
+    file = device.expanduser() / NUMBER
+    return int(file.read_text()) if file.is_file() else 0
+
+
 def _accept_invitation(folder: Path, text: str) -> tuple[int, str, Path | None, Callable[[], object] | None]:
     """Store a run's invitation, and register with the network. Either part of the text may be absent.
 
@@ -251,6 +259,7 @@ def _accept_invitation(folder: Path, text: str) -> tuple[int, str, Path | None, 
     """
     from symphony_fl.edge.invitations import (
         AUTHORITY,
+        NUMBER,
         RUN_INVITATION,
         UnreachableError,
         join,
@@ -265,6 +274,7 @@ def _accept_invitation(folder: Path, text: str) -> tuple[int, str, Path | None, 
     device = private_folder(folder)
     if to_run is not None:
         require_extra("iroh", ["iroh"], "an autonomous run")
+        write_atomically(device / NUMBER, str(to_run.number).encode())
         write_atomically(device / RUN_INVITATION, str(to_run).encode())
         if to_network is None:
             return to_run.number, "", None, None

@@ -153,13 +153,15 @@ def revoke(
 ) -> int:
     """Remove a device from this machine's network and its autonomous run, for good."""
     from symphony_fl.edge.invitations import remove_invited
-    from symphony_fl.edge.membership import OperatedRun, deliver_revocation
+    from symphony_fl.edge.membership import OperatedRun, deliver_revocation, find_last_run
+    from symphony_fl.storage.folders import named_run
     from symphony_fl.storage.private import EdgeError
 
     if (number is None) == (token is None) or (token and (run or network)):
         raise typer.BadParameter("give either a device's number, or --token and at most --device")
     if number is not None:
-        where, folder = network_folder(network), _find_run(network, run)
+        where = network_folder(network)
+        folder = named_run(run) if run else find_last_run(where)
         if folder is None and device:
             raise typer.BadParameter("needs --run", param_hint="--device")
         token = None if folder is None else OperatedRun(folder).revoke(number)

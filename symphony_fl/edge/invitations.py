@@ -32,6 +32,7 @@ from symphony_fl.storage.private import EdgeError, private_folder
 
 AUTHORITY_PATH, JOIN_PATH = "/v1/join/authority", "/v1/join"
 FOLDER, AUTHORITY = "invitations", "network.pem"
+NUMBER = "number"  # in a device's folder: that of its last invitation to a run
 RUN_INVITATION = "run-invitation"  # in a device's folder, until the agent has used it
 MAX_JOIN = 4096  # maximum bytes of a join request
 SECONDS = 30.0  # the device's timeout for the network

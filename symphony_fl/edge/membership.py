@@ -110,11 +110,17 @@ class OperatedRun:
         return {status["did"]: tuple(status["addresses"])} | alive
 
 
-def find_active_run(network: Path) -> Path | None:
-    """Return the directory of the network's autonomous run, unless that has ended."""
+def find_last_run(network: Path) -> Path | None:
+    """Return the directory of the network's last autonomous run. Its devices serve requests even after its end."""
     marker = network / ACTIVE_RUN
     folder = Path(marker.read_text()) if marker.exists() else None
-    if folder is None or read_autonomous_state(folder) is None or (folder / STOP_FILE).exists():
+    return None if folder is None or read_autonomous_state(folder) is None else folder
+
+
+def find_active_run(network: Path) -> Path | None:
+    """Return the directory of the network's autonomous run, unless that has ended."""
+    folder = find_last_run(network)
+    if folder is None or (folder / STOP_FILE).exists():
         return None
     is_complete = (folder / RESULT).exists() and json.loads((folder / RESULT).read_bytes()).get(
         "status"

@@ -31,6 +31,12 @@ def build_parser() -> argparse.ArgumentParser:
     add("--announce", default="", metavar="IP:PORT", help="Public address, if a router forwards the port.")
     add("--to", type=Path, metavar="FILE.npz", help="Save the final arrays.")
     add("--mlflow", metavar="NAME", help="Log this peer to MLflow under this run name.")
+    add(
+        "--timeout",
+        type=float,
+        metavar="S",
+        help="Wait for a live peer's update (default: 3600, or on the founder the app's).",
+    )
     add("--peer-timeout", type=float, default=30.0, metavar="S", help="Silence after which a peer is absent.")
     add(
         "--peers",
@@ -64,10 +70,11 @@ def run_peer(options: argparse.Namespace) -> None:
         listen=options.listen,
         announce=options.announce,
         logger=None if options.mlflow is None else MlflowLogger(options.mlflow),
+        timeout=3600.0 if options.timeout is None else options.timeout,
         peer_timeout=options.peer_timeout,
     )
     result = (
-        run_server_app(app.load("serverapp"), peer, **founding)
+        run_server_app(app.load("serverapp"), peer, keeps_timeout=options.timeout is not None, **founding)
         if options.join is None
         else peer.join(options.join)
     )

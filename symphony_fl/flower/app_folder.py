@@ -75,8 +75,13 @@ def parse_config(option: str, text: str) -> dict[str, Any]:
         ) from None
 
 
-def run_server_app(server_app: Callable[[Any, Context], None], peer: Peer, **options: Any) -> Result:
-    """Run a ServerApp with the peer in place of its strategy's loop. `options` go to `Peer.start`."""
+def run_server_app(
+    server_app: Callable[[Any, Context], None], peer: Peer, *, keeps_timeout: bool = False, **options: Any
+) -> Result:
+    """Run a ServerApp with the peer in place of its strategy's loop. `options` go to `Peer.start`.
+
+    A `timeout` that the ServerApp passes becomes the peer's, unless `keeps_timeout`.
+    """
     results: list[Result] = []
 
     def start(
@@ -84,13 +89,15 @@ def run_server_app(server_app: Callable[[Any, Context], None], peer: Peer, **opt
         grid: object,
         initial_arrays: ArrayRecord,
         num_rounds: int = 3,
-        timeout: float = 0,
+        timeout: float | None = None,
         train_config: ConfigRecord | None = None,
         evaluate_config: ConfigRecord | None = None,
         evaluate_fn: EvaluateFn | None = None,
     ) -> Result:
         if results:
             raise GossipError("the ServerApp starts a second strategy, but an invitation is for one run")
+        if timeout and not keeps_timeout:
+            peer.timeout = timeout
         configs: dict[str, Any] = {
             "train_config": train_config,
             "evaluate_config": evaluate_config,

@@ -58,7 +58,8 @@ class Peer:
     """Run a ``ClientApp`` as one peer of a network without a server.
 
     One peer calls `start`, and the others `join` with the invitation that it prints. Both calls return when the run
-    ends, with the same arrays on all peers that stayed connected. Calling either again resumes from the directory.
+    ends, with the same arrays on all peers that stayed connected. After a crash, `join` resumes any peer from its
+    directory, and so does `start` if you name the ``directory``.
 
     Parameters
     ----------
@@ -76,6 +77,7 @@ class Peer:
     Attributes
     ----------
     invitation : the run's invitation with the current members' addresses, which is also in the directory.
+    timeout : the argument; a change applies to the next call.
     traffic : this peer's bytes since it was last started.
     """
 
@@ -104,7 +106,7 @@ class Peer:
         self.directory = None if directory is None else Path(directory).expanduser().resolve()
         self.invitation, self.traffic = "", Traffic(nodes=1)
         self._app, self._listen, self._announce, self._logger = app, listen, announce, logger
-        self._timeouts = timeout, peer_timeout
+        self.timeout, self._peer_timeout = timeout, peer_timeout
         self._on_invitation = on_invitation or (lambda text: print(f"Invitation: {text}", flush=True))
 
     def start(
@@ -242,7 +244,7 @@ class Peer:
             1, agent_id + 2, self.node_config, RecordDict(), run_config
         )  # node 1 is Flower's server
         timing, app = (
-            Timing(*self._timeouts, replica.window),
+            Timing(self.timeout, self._peer_timeout, replica.window),
             LocalApp(self._app, context, evaluate_fn, report),
         )
         loop, wakeup = (

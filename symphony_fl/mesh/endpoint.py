@@ -145,9 +145,11 @@ class Endpoint:
 
     def call(self, request: Destination) -> bytes | None:
         """Return a sponsor's answer to a joiner's request: empty after a timeout, None if it is unreachable."""
-        return self._wait(
-            self._ask(request, _compute_timeout(JOIN_REPLY_BYTES), JOIN, JOIN_REPLY_BYTES), None
-        )
+        return self._wait(self.call_async(request), None)
+
+    async def call_async(self, request: Destination) -> bytes | None:
+        """Do the same as `call` on the endpoint's own thread."""
+        return await self._ask(request, _compute_timeout(JOIN_REPLY_BYTES), JOIN, JOIN_REPLY_BYTES)
 
     def close(self) -> None:
         """Close the socket, aborting any deliveries in progress."""

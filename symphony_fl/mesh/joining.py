@@ -5,11 +5,14 @@ Every request carries the joiner's claim, and QUIC proves that the joiner holds 
     manifest   the run's signed description, so that the joiner can check and load it first
     start      a chunk of the initial weights
     join       records the claim, and returns the records and addresses. The state follows by replication.
+
+A joiner repeats `join`, with the round of its record, at members that may have missed that record.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from logging import getLogger
 from typing import Annotated, Any, Literal, NamedTuple, TypeVar
 
@@ -17,7 +20,7 @@ from pydantic import Field, StrictBytes, StrictStr, TypeAdapter
 
 from symphony_fl.errors import PublicError
 from symphony_fl.exchange.replication.packets import MAX_RECORDS, Count, Record
-from symphony_fl.exchange.replication.records import MemberLog
+from symphony_fl.exchange.replication.records import MemberLog, open_claim
 from symphony_fl.identity.canonical import pack, unpack
 from symphony_fl.mesh.addresses import checked_addresses
 from symphony_fl.mesh.assignment import Assignment
@@ -76,7 +79,7 @@ def answer_joiner(loop: RoundLoop[Any], addresses: list[str], did: str, request:
         if action == "start":
             return pack([_VERSION, "", bytes(loop.read_start()[offset : offset + CHUNK_BYTES])])
         with loop.lock:
-            loop.admit(claim, did)
+            loop.admit(claim, did, offset)
             book = {**loop.assignment.addresses, loop.number: tuple(addresses)}
             welcome = Welcome(
                 loop.replicator.log.list_records(),
@@ -90,6 +93,19 @@ def answer_joiner(loop: RoundLoop[Any], addresses: list[str], did: str, request:
         loop.count_rejection("invitation", error)
         logger.warning("rejected an invitation: %s", error)
         return pack([_VERSION, error.name, b""])
+
+
+def build_introduction(loop: RoundLoop[Any]) -> bytes | None:
+    """Return the request that repeats a member's join, or None if its current key has no join record."""
+    record = loop.replicator.log.find_join(loop.number, loop.replicator.roster[loop.number])
+    return None if record is None else pack([_VERSION, "join", record.order, record.round])
+
+
+def merge_welcome(loop: RoundLoop[Any], sponsor: int, reply: bytes) -> None:
+    """Merge the records in a member's answer to `build_introduction`. Rejections and invalid answers are ignored."""
+    with suppress(ValueError), loop.lock:
+        _, _, fields = unpack(reply, "join reply", _VERSION)
+        loop.replicator.add_records(_WELCOME.validate_python(fields).records, sponsor, loop.clock())
 
 
 class Joiner:
@@ -139,9 +155,8 @@ class Joiner:
         def read(fields: object) -> tuple[Assignment, Welcome]:
             welcome = _WELCOME.validate_python(fields)
             log = MemberLog(run, operator, 0, welcome.records)
-            if self._invitation.claim(self._did) not in {record.order for record in welcome.records}:
-                if self._did not in log.list_joiners().values():
-                    raise WrongState("the sponsor did not record the join")
+            if not any(map(self._is_own, log.list_records())):
+                raise WrongState("the sponsor did not record the join")
             assignment = Assignment(
                 operator=operator,
                 deadline=now + welcome.seconds - 1 if welcome.seconds else None,
@@ -151,7 +166,22 @@ class Joiner:
             )
             return assignment, welcome
 
-        return self._ask("join", read)
+        assignment, welcome = self._ask("join", read)
+        # A revoked sponsor may not know of its revocation, or hide it, so the others are asked too.
+        first = min(record.round for record in assignment.records if self._is_own(record))
+        for sponsor in self._sponsors[1:]:
+            self._sponsors = [sponsor]
+            with suppress(JoinError, Refusal):
+                other, _ = self._ask("join", read, first)
+                assignment.records = MemberLog(
+                    run, operator, 0, assignment.records + other.records
+                ).list_records()
+                assignment.addresses = other.addresses | assignment.addresses
+        return assignment, welcome
+
+    def _is_own(self, record: Record) -> bool:
+        run, operator = self._invitation.run, self._invitation.operator
+        return record.kind == "join" and open_claim(record.order, run, operator).did == self._did
 
     def _ask(self, action: Action, read: Callable[[object], T], offset: int = 0) -> T:
         request, rejection = pack([_VERSION, action, self._invitation.claim(self._did), offset]), ""

@@ -24,6 +24,7 @@ from symphony_fl.exchange.replication.downloads import Downloads
 from symphony_fl.exchange.replication.membership import Membership
 from symphony_fl.exchange.replication.packets import (
     CHECKPOINT,
+    MAX_ROUND,
     BlobId,
     CheckpointInfo,
     Record,
@@ -306,8 +307,10 @@ class RoundLoop(ABC, Generic[R]):
             if claim.number in replicator.log.schedule.removed:
                 raise Revoked(f"number {claim.number} was revoked")
             keys = replicator.log.list_joiners() | dict(replicator.keys)
-            if keys.get(claim.number) == did:
+            if replicator.log.find_join(claim.number, did) is not None:
                 return
+            if keys.get(claim.number) == did:  # pinned, or named by the server
+                del keys[claim.number]
             if claim.number in keys or did in keys.values():
                 raise Replayed(f"number {claim.number} or the key {did} is already a member")
             if self._wall_clock() > claim.expires:
@@ -317,12 +320,14 @@ class RoundLoop(ABC, Generic[R]):
             if replicator.is_pinned and claim.number not in replicator.keys:
                 raise WrongPeer(f"this device's owner has not pinned a key for number {claim.number}")
 
-    def admit(self, claim: bytes, did: str) -> None:
-        """Record a join from the next round on. Thread-safe."""
+    def admit(self, claim: bytes, did: str, earliest: int = 0) -> None:
+        """Record a join from the next round on, or from `earliest` if that is later. Thread-safe."""
         with self.lock:
             self.check_claim(claim, did)
             if did not in self.replicator.log.list_joiners().values():
-                self._add_record(Record("join", self._find_next_round(), claim))
+                self._add_record(
+                    Record("join", max(self._find_next_round(), min(earliest, MAX_ROUND)), claim)
+                )
 
     def revoke(self, order: bytes) -> tuple[int, int]:
         """Record a revocation from the next round on, and return its number and round. Thread-safe."""
@@ -420,8 +425,14 @@ class RoundLoop(ABC, Generic[R]):
         if alive and not any(status.counter for status in alive.values()):
             return True
         return any(
-            status.phase != "paused" and self._is_finishing(member) for member, status in alive.items()
+            status.phase != "paused" and self._is_finishing(member) and not self._has_passed(status)
+            for member, status in alive.items()
         )
+
+    def _has_passed(self, peer: Status) -> bool:
+        """Return whether a peer is beyond this member's last round, and an update of it is no longer in transit."""
+        lead = peer.round - self._own_round
+        return lead > 1 or (lead >= 0 and self.clock() - self._idle_since > self.options.peer_timeout)
 
     def _is_finishing(self, agent: int) -> bool:
         return self._newest.get(agent, 0) == self._own_round - 1 and self.replicator.log.schedule.counts(

@@ -12,8 +12,9 @@ from typing import Any
 
 from symphony_fl.mesh.addresses import AddressError, checked_addresses
 from symphony_fl.mesh.endpoint import Endpoint
-from symphony_fl.mesh.joining import answer_joiner
+from symphony_fl.mesh.joining import answer_joiner, build_introduction, merge_welcome
 from symphony_fl.mesh.loop import RoundLoop
+from symphony_fl.mesh.mail_handler import Destination
 from symphony_fl.mesh.progress import PeerProgress
 
 KIND = "p"
@@ -48,6 +49,7 @@ class DirectNetwork:
         self.sent = self.received = 0
         self._senders: dict[int, asyncio.Task[None]] = {}
         self._redialled: dict[int, float] = {}
+        self._introduce_at: dict[int, float] = {}
         self._block_removed()
         endpoint.replication.handler, endpoint.sponsor = self, self._answer_joiner
         self._task = endpoint.loop.start(self._run())
@@ -182,6 +184,19 @@ class DirectNetwork:
                 await asyncio.wait_for(self._event.wait(), pause)
             await asyncio.sleep(BATCH_SECONDS)
 
+    async def _introduce(self, peer: int, did: str) -> None:
+        """Repeat this member's join at a silent peer, which rejects its packets if it missed the record."""
+        with self._loop.lock:
+            now, timeout = self._loop.clock(), self._replicator.members.timeout
+            if self._is_direct(peer) or now < self._introduce_at.setdefault(peer, now + timeout / 8):
+                return
+            self._introduce_at[peer], request = now + timeout / 4, build_introduction(self._loop)
+        addresses = self._loop.assignment.addresses.get(peer, ())
+        if request and (reply := await self._endpoint.call_async(Destination(did, addresses, request))):
+            self._introduce_at[peer] = math.inf  # it has answered for good
+            merge_welcome(self._loop, peer, reply)
+            self._wake()
+
     async def _send(self, peer: int, queue: deque[bytes]) -> None:
         """Send a peer's packets in order."""
         did, links, now = self._replicator.roster.get(peer), self._endpoint.replication, self._loop.clock()
@@ -193,6 +208,7 @@ class DirectNetwork:
         if now - silent_since > self._replicator.members.timeout:
             links.disconnect(did)
             self._redialled[peer] = now
+        await self._introduce(peer, did)
         while queue:
             data = queue.popleft()
             if await links.send(did, self._loop.assignment.addresses.get(peer, ()), KIND, data):

@@ -7,6 +7,7 @@ import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 
 import numpy as np
@@ -143,34 +144,35 @@ def test_bad_options_are_named(app, capsys, monkeypatch, words, message):
     assert message in capsys.readouterr().err
 
 
+def start_process(stack, app, folder, partition, *words, die=10**9):
+    command = [sys.executable, "-m", "symphony_fl.flower", app, "--node-config", f"partition-id={partition}"]
+    command += ["--directory", folder / str(partition), "--to", folder / f"{partition}.npz", *words]
+    environment = os.environ | {"PYTHONPATH": str(ROOT), "DIE_IN_ROUND": str(die)}
+    process = subprocess.Popen([*map(str, command)], env=environment, stdout=subprocess.PIPE, text=True)
+    stack.callback(process.kill)
+    return process, process.stdout.readline().split()[-1]
+
+
+@pytest.mark.slow
+@pytest.mark.integration
+def test_a_peer_that_missed_a_join_and_the_founders_death_meets_the_joiner(app, tmp_path):
+    with ExitStack() as stack:
+        start = partial(start_process, stack, app, tmp_path)
+        founder, invitation = start(0, "--run-config", "num-server-rounds=8", "--peer-timeout", "3600")
+        assert start(1, "--join", invitation, die=3)[0].wait() == -9
+        joiner, _ = start(2, "--join", invitation, "--peer-timeout", "20")
+        founder.kill()
+        restarted, _ = start(1, "--join", invitation, "--peer-timeout", "20")
+        assert joiner.wait(600) == restarted.wait(600) == 0
+    first, second = (np.load(tmp_path / f"{n}.npz")["weight"] for n in (1, 2))
+    np.testing.assert_array_equal(first, second)
+
+
 @pytest.mark.slow
 @pytest.mark.integration
 def test_survivors_agree_after_the_founder_dies_one_restarts_and_one_joins_late(app, tmp_path):
     with ExitStack() as stack:
-
-        def start(partition, *words, die=10**9):
-            command = [
-                sys.executable,
-                "-m",
-                "symphony_fl.flower",
-                app,
-                "--node-config",
-                f"partition-id={partition}",
-            ]
-            command += [
-                "--directory",
-                tmp_path / str(partition),
-                "--to",
-                tmp_path / f"{partition}.npz",
-                *words,
-            ]
-            environment = os.environ | {"PYTHONPATH": str(ROOT), "DIE_IN_ROUND": str(die)}
-            process = subprocess.Popen(
-                [*map(str, command)], env=environment, stdout=subprocess.PIPE, text=True
-            )
-            stack.callback(process.kill)
-            return process, process.stdout.readline().split()[-1]
-
+        start = partial(start_process, stack, app, tmp_path)
         founder, invitation = start(0, "--peers", "4", "--run-config", "num-server-rounds=24", die=3)
         # The others wait for a silent peer until their timeout, which leaves time for the restart and the join.
         peers = {

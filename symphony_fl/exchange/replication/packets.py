@@ -14,6 +14,7 @@ from symphony_fl.identity.signatures import open_statement, seal_statement
 from symphony_fl.refusals import Malformed, UnknownSender, WrongRun
 
 VERSION = 1
+MAX_ROUND = 1 << 32
 MAX_PACKET_BYTES = 1 << 20
 MAX_STATUS_BYTES = 2048
 MAX_CHUNK_BYTES = 256 << 10
@@ -75,7 +76,7 @@ class Record(NamedTuple):
     """A signed claim or revocation (`records.py`), and the round from which it counts."""
 
     kind: Literal["join", "revoke"]
-    round: Annotated[int, Field(strict=True, ge=1, le=1 << 32)]
+    round: Annotated[int, Field(strict=True, ge=1, le=MAX_ROUND)]
     order: Annotated[bytes, Field(strict=True, max_length=MAX_RECORD_BYTES)]
 
 

@@ -179,6 +179,10 @@ class MemberLog:
         """Return the did:key with which each number joined."""
         return {agent_id: min(by_key) for agent_id, by_key in self._joins.items()}
 
+    def find_join(self, number: int, did: str) -> Record | None:
+        """Return the record of a key's join under a number."""
+        return self._joins.get(number, {}).get(did)
+
     def add(self, record: Record, sender: int | None = None) -> None:
         """Verify and merge a record. A member cannot choose the round of its own revocation."""
         records = self.list_records()

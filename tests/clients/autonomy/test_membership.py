@@ -4,13 +4,16 @@ import numpy as np
 import pytest
 from simulated_loops import OPERATOR_KEY, Network
 
+from clients.agents.agent import Agent
+from clients.home.home import Home
+from clients.home.pins import PinsError
 from symphony_fl.exchange.replication.packets import Record
 from symphony_fl.exchange.replication.records import seal_revocation
 from symphony_fl.identity.canonical import pack, unpack
 from symphony_fl.identity.did_key import did_from_public_key, public_key_of
 from symphony_fl.identity.key_file import KEY_FILE, rotate_key
-from symphony_fl.mesh.joining import answer_joiner
-from symphony_fl.refusals import Refusal
+from symphony_fl.mesh.joining import answer_joiner, build_introduction, merge_welcome
+from symphony_fl.refusals import Expired, Refusal
 
 TREE = "exchange.rule=tree exchange.selection=dense exchange.codec=float32 exchange.robust=none".split()
 
@@ -147,6 +150,49 @@ def test_bad_invitations_and_revocations_are_rejected_and_counted(tmp_path):
         "revocation replayed": 1,
     }
     assert loop.replicator.roster.keys() == {0, 1, 2}
+
+
+def test_a_member_that_missed_a_join_learns_it_from_the_joiner(tmp_path):
+    network = Network(tmp_path, "agents=3", "rounds=6")
+    network.run_to_round(1)
+    network.kill(1)
+    network.run_to_round(3)
+    first = network.join(3, sponsor=0)
+    network.run_until(lambda: network.loops[3].round)
+    network.kill(0)
+    network.kill(2)
+    network.start(1)
+    joiner, member = network.loops[3], network.loops[1]
+    end = network.revoke(0, at=1)
+    merge_welcome(joiner, 1, answer_joiner(member, [], joiner.agent.did, build_introduction(joiner)))
+    network.finish()
+    assert member.exchange.schedule == joiner.exchange.schedule
+    assert member.exchange.schedule.tenures[3][0] == first and joiner.exchange.schedule.removed == {0: end}
+
+
+def test_a_known_key_cannot_use_an_expired_invitation(tmp_path):
+    network = Network(tmp_path, "agents=2")
+    network.now, did = 1000.0, network.roster[1]
+    with pytest.raises(Expired):
+        network.loops[0].admit(network.invite(1, seconds=-10).claim(did), did)
+
+
+def test_a_directory_cannot_resume_under_another_number(tmp_path):
+    network = Network(tmp_path, "agents=2")
+    network.run_to_round(1)
+    network.kill(0)
+    with pytest.raises(PinsError, match="is agent 0 of the run, not 1"):
+        Agent(Home(tmp_path / "0"), 1, network.recipe, "run")
+
+
+def test_a_peer_that_is_ahead_is_not_awaited(tmp_path):
+    network = Network(tmp_path, "agents=3", "rounds=12", "strategy.window=2", "strategy.max_wait=3000")
+    network.run_to_round(1)
+    network.sides, network.paused = {2: "alone"}, {0, 1}
+    network.run_until(lambda: network.loops[2].round >= 9)
+    network.sides, network.paused = {}, set()
+    network.finish()
+    assert network.loops[0].round == 12
 
 
 def test_gossiped_records_are_verified(tmp_path):

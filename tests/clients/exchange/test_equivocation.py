@@ -81,7 +81,7 @@ def test_an_update_sent_to_one_neighbour_too_late_is_rejected(tmp_path: Path) ->
 
 
 @pytest.mark.slow
-def test_a_key_used_twice_by_accident_is_replaced_and_counts_again(tmp_path: Path) -> None:
+def test_a_rotation_does_not_undo_an_exclusion(tmp_path: Path) -> None:
     """A copy of agent 4 sent agent 3 a different update. Agent 4 learns of it, falls silent, and rotates its key."""
     network = Neighbourhood(tmp_path, "given_tasks", *RING)
     network.play(2)
@@ -91,6 +91,6 @@ def test_a_key_used_twice_by_accident_is_replaced_and_counts_again(tmp_path: Pat
     fresh = rotate_key(tmp_path / "4" / "key")
     network.roster[4], network.rotations = fresh.did, fresh.rotations
     network.play(3)
-    assert "excluded" not in network.metrics[4] and network.metrics[0]["merged"] == 4
+    assert network.metrics[4]["excluded"] == 1 and network.metrics[0]["merged"] == 3
     network.drain()
     assert states(network, *range(5)) == 1

@@ -7,7 +7,7 @@ import pytest
 from device import RUN, greeting
 from scheduled_device import SMALL, Device
 
-from clients.agents.earlier_runs import GAIN
+from clients.agents.earlier_runs import GAIN, take_gain
 from clients.home.home import Home
 from clients.protocol.messages import CONFIG
 from clients.protocol.report import AgentError
@@ -122,6 +122,21 @@ def test_idle_self_play_enters_the_next_update_once_unless_the_score_fell(start,
     device.ask("train", 2)
     reports = device.service.agent.state.reports
     assert ["idle_gain" in reports[round]["metrics"] for round in (1, 2)] == [has_gain, False]
+    assert take_gain(device.folder, ["another", RUN], {}) is None
+
+
+def test_a_change_waits_for_disk_space(start, tmp_path, monkeypatch):
+    file = tmp_path / "rows.csv"
+    file.write_text(ROWS)
+    device = start(bindings=Bindings(data={"mine": str(file)})).greet(*PRIVATE)
+    device.ask("train", 1)
+    file.write_text(ROWS + "<reverse>ba=,ab\n")
+    with monkeypatch.context() as patch:
+        patch.setattr("clients.service.checked_data.SPARE_BYTES", 1 << 62)
+        device.ask("train", 2)
+    assert count_rows(device) == 42 and device.describe()["problem"] == problems.DISK
+    device.ask("train", 3)
+    assert count_rows(device) == 43 and "problem" not in device.describe()
 
 
 def test_a_full_disk_is_reported_without_its_path_until_a_round_succeeds(start, monkeypatch, tmp_path):
