@@ -115,6 +115,8 @@ class RequestService:
             for work, answer in zip(works, answers, strict=True):
                 self._answering.waiting.discard(work.award.digest)
                 node.answer(work, answer, adapter)
+        if not awards:
+            return
         with self._settlement_lock:
             for award in awards:
                 self._settlements.worked(award.author, price(self._settlements.unit, self._answering.took))

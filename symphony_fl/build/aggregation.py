@@ -6,11 +6,12 @@ from symphony_fl.build.allowed_values import AllowedValues, check_allowed_values
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.config.strategy import AutonomousOptions
+from symphony_fl.exchange.aggregation.tree import SHARED_MASKS
 
 _SINGLE_UPDATES = "agents receive sums, not single updates"
 _ALLOWED: AllowedValues = {
     "strategy.name": (("gossip", "autonomous"), "agents must share their rounds"),
-    "exchange.selection.name": (("cyclic", "random", "dense"), "sums stay sparse only on a shared mask"),
+    "exchange.selection.name": (SHARED_MASKS, "sums stay sparse only on a shared mask"),
     "exchange.selection.schedule.name": (
         ("constant", "linear", "exponential", "budget"),
         "all agents must select the same parameters",

@@ -3,12 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import NoReturn
 
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
 
 AllowedValues = Mapping[str, tuple[tuple[object, ...], str]]
 """The allowed values of each dotted key, and the reason for the restriction."""
+
+
+def reject_value(strategy: str, field: str, value: object, allowed: str) -> NoReturn:
+    """Raise RecipeError for a value that a strategy does not support."""
+    raise RecipeError(f"{field} = {value!r}: must be {allowed} (strategy {strategy!r})")
 
 
 def check_allowed_values(recipe: Recipe, table: AllowedValues, component: str) -> None:

@@ -5,9 +5,11 @@ Agents count their own rounds. A run is over when all of them together have done
 
 from __future__ import annotations
 
+from functools import partial
+
+from symphony_fl.build.allowed_values import reject_value
 from symphony_fl.config.exchange import EpidemicOptions
 from symphony_fl.config.options import Recipe
-from symphony_fl.config.recipe import RecipeError
 from symphony_fl.config.strategy import AutonomousOptions, VirtualClockOptions
 from symphony_fl.exchange.messages.header import ROUND_LIMIT
 from symphony_fl.exchange.topology import Topology
@@ -83,5 +85,4 @@ def check_asynchronous(recipe: Recipe, topology: Topology) -> None:
         )
 
 
-def _reject(field: str, value: object, allowed: str) -> None:
-    raise RecipeError(f"{field} = {value!r}: must be {allowed} (strategy 'async_gossip')")
+_reject = partial(reject_value, "async_gossip")

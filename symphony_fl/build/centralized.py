@@ -7,10 +7,12 @@ step. The tasks of a step, and the parts they are dealt out in, are the same how
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from functools import partial
 from typing import TypeVar
 
 import numpy as np
 
+from symphony_fl.build.allowed_values import reject_value
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.config.strategy import CentralizedOptions
@@ -144,5 +146,4 @@ def _heap_children(agent: int, agents: int, fanout: int) -> range:
     return range(min(first, agents), min(first + fanout, agents))
 
 
-def _reject(field: str, value: object, allowed: str) -> None:
-    raise RecipeError(f"{field} = {value!r}: must be {allowed} (strategy 'centralized')")
+_reject = partial(reject_value, "centralized")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -74,7 +75,6 @@ def measure_longest_sequence(recipe: Recipe) -> int:
         return limit + 1
     from symphony_fl.build.learners import task_form
     from symphony_fl.learning.model.text_model import load_text_model
-    from symphony_fl.learning.prompts.context import prompt_tokens
 
     model, form = load_text_model(recipe.model.name, recipe.model.revision), task_form(recipe)
     lengths: list[int] = []
@@ -83,9 +83,17 @@ def measure_longest_sequence(recipe: Recipe) -> int:
             skill = build_row_skill(recipe, options)
             for agent in range(len(skill.files) or 1):
                 prompts = [form.prompt(model, task) for task in _sample_tasks(replace(skill, agent=agent))]
-                rows = prompt_tokens(model.tokenizer, [(prompt.text, prompt.whole) for prompt in prompts])
-                lengths += [len(row) + limit for row in rows]
+                texts = tuple((prompt.text, prompt.whole) for prompt in prompts)
+                lengths += [length + limit for length in _count_tokens(model, texts)]
     return max((n for n in lengths if model.context is None or n <= model.context), default=limit + 1)
+
+
+@lru_cache(maxsize=16)
+def _count_tokens(model: TextModel, texts: tuple[tuple[str, bool], ...]) -> tuple[int, ...]:
+    """Return the lengths of (text, whole) pairs. Several checks of a launch need those of the same sample."""
+    from symphony_fl.learning.prompts.context import prompt_tokens
+
+    return tuple(map(len, prompt_tokens(model.tokenizer, texts)))
 
 
 def _check_all_rows(recipe: Recipe, report: Report) -> None:
@@ -175,7 +183,6 @@ def _report_rows(recipe: Recipe, skill: PromptAnswer, report: Report) -> None:
 
 def _check_rows(recipe: Recipe, skill: PromptAnswer, model: TextModel, report: Report) -> None:
     from symphony_fl.build.learners import task_form
-    from symphony_fl.learning.prompts.context import readable
     from symphony_fl.learning.prompts.markers import encode_completions
     from symphony_fl.learning.prompts.stop_strings import before_stop
     from symphony_fl.learning.prompts.targets import format_target
@@ -192,9 +199,9 @@ def _check_rows(recipe: Recipe, skill: PromptAnswer, model: TextModel, report: R
                 raise SkillError(message)
             report(f"warning: {message}")
 
-    fitting = set(readable(prompts, model.tokenizer, model.context, limit))
+    prompt_lengths = _count_tokens(model, tuple((prompt.text, prompt.whole) for prompt in prompts))
     flag(
-        [index not in fitting for index in range(len(tasks))],
+        [model.context is not None and length + limit > model.context for length in prompt_lengths],
         f"exceed the model's context of {model.context} tokens; shorten them or lower learner.max_new_tokens",
         fatal=True,
     )

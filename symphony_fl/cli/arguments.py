@@ -14,8 +14,9 @@ import typer
 from typer.core import TyperArgument, TyperCommand
 from typer.models import ArgumentInfo
 
+from symphony_fl.storage.folders import EXPERIMENT as EXPERIMENT
+
 SEVERAL = "..."  # ends the metavar of an option that takes several words
-EXPERIMENT = "symphony-fl"  # `config.options.EXPERIMENT`, which loads pydantic
 
 
 class Command(TyperCommand):

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from symphony_fl.config.option import Options, option
-
-EXPERIMENT = "symphony-fl"
+from symphony_fl.storage.folders import EXPERIMENT as EXPERIMENT
 
 
 class TrackingOptions(Options):

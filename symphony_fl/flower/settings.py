@@ -7,6 +7,7 @@ from typing import Literal
 
 from pydantic import BaseModel, ConfigDict, Field
 
+from symphony_fl.exchange.aggregation.tree import SHARED_MASKS
 from symphony_fl.exchange.codecs.codec import build_codec
 from symphony_fl.exchange.flat import Layout
 from symphony_fl.exchange.messages.header import MAX_REPORT_NAME
@@ -64,7 +65,7 @@ class GossipSettings(BaseModel):
         codec = self.codec or ("float32" if density == 1 or averages else "sign")
         step = 1.0
         if sums:
-            if selection not in ("cyclic", "random", "dense"):
+            if selection not in SHARED_MASKS:
                 raise GossipError(f"selection={selection!r}: rule='tree' needs 'cyclic', 'random' or 'dense'")
             step = derive_outer_step(
                 density, build_codec(codec).bits, self.residual_decay, shared_mask=True, summed=True

@@ -11,7 +11,7 @@ class Unusable(RuntimeError):
     name = "unusable"
 
 
-class NotFinite(Unusable):
+class StepNotFinite(Unusable):
     """A reward, the loss or a gradient is infinite or not a number."""
 
     name = "not_finite"
@@ -23,7 +23,11 @@ class LogitsNotFinite(Unusable):
     name = "logits"
 
 
-class TooLong(Unusable):
+class PromptTooLong(Unusable):
     """A prompt that leaves no space for an answer in the model's context."""
 
     name = "too_long"
+
+
+# The released names, which `symphony_fl.refusals` uses for other errors.
+NotFinite, TooLong = StepNotFinite, PromptTooLong

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Literal, get_args
+from typing import Literal
 
 from symphony_fl import registry
 from symphony_fl.environment import require_extra
@@ -18,7 +18,6 @@ from symphony_fl.requests.skill_cards import SkillCard, cards_of, is_open_ended
 from symphony_fl.requests.skill_classifier import LAYERS, SkillClassifier
 
 ReaderName = Literal["auto", "model", "phrases"]
-READERS: tuple[ReaderName, ...] = get_args(ReaderName)
 
 logger = logging.getLogger(__name__)
 

@@ -20,6 +20,7 @@ from typing import Any
 
 from filelock import FileLock, Timeout
 
+EXPERIMENT = "symphony-fl"  # the default in a tracking store
 SQLITE = "sqlite:///"  # URI prefix of a SQLite tracking store
 EVALUATIONS = "evaluations"  # in a simulation's directory: results that its agents share while it runs
 RUN_LINKS = "run-links"  # in the Symphony directory: symbolic links to runs in other places

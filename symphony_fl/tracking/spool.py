@@ -14,11 +14,11 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any, BinaryIO
 
+from symphony_fl.storage.folders import EXPERIMENT as EXPERIMENT
 from symphony_fl.storage.folders import private_opener, write_atomically
 from symphony_fl.storage.versions import add_version, check_file_version, check_version
 
 ENTRIES, STATE = "tracking.jsonl", "tracking.json"
-EXPERIMENT = "symphony-fl"  # the default, as in `config.options`, which the light distribution lacks
 MAX_PARAM = 500  # characters every MLflow store accepts
 PARENT = "parent"  # the parent run's name in records; agents' runs use their numbers
 KILLED = "KILLED"  # MLflow's word for a run that was stopped from outside

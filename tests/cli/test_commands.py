@@ -249,12 +249,12 @@ def test_shell_completion(typed: str, offered: str) -> None:
 
 
 def test_duplicated_defaults_agree() -> None:
-    from symphony_fl.cli import arguments as words
     from symphony_fl.cli import experiment
-    from symphony_fl.config.options import EXPERIMENT
+    from symphony_fl.config.exchange import TreeOptions
     from symphony_fl.experiment.paradigms import TINY
+    from symphony_fl.flower.strategy import FAN_IN
 
-    assert words.EXPERIMENT == EXPERIMENT and experiment.TINY == TINY
+    assert experiment.TINY == TINY and TreeOptions().fan_in == FAN_IN
 
 
 @pytest.mark.parametrize(

@@ -9,6 +9,9 @@ from functools import cached_property
 from itertools import count
 from typing import TypeVar
 
+SHARED_MASKS = ("cyclic", "random", "dense")
+"""The selections whose sums stay sparse, because all agents send the same parameters."""
+
 T = TypeVar("T")
 ROOT_ATTEMPTS = 3
 

@@ -30,7 +30,7 @@ from symphony_fl.learning.feedback.rendering import extract_content
 from symphony_fl.learning.feedback.store import FeedbackStore
 from symphony_fl.learning.report import Learner, LearnReport, Meter
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
-from symphony_fl.learning.skipped import TooLong
+from symphony_fl.learning.skipped import PromptTooLong
 from symphony_fl.learning.tasks.task_sampler import Sampler
 
 _STREAM = 0x4642  # separates this learner's random stream from others drawn from the same seed
@@ -188,7 +188,7 @@ class TaughtLearner:
         )  # fmt: skip
         settings = self.gradient.settings
         contents = readable_contents(drawn, self.gradient.policy.base, settings.form, settings.max_new_tokens)
-        meter.skips[TooLong.name] += len(drawn) - len(contents)
+        meter.skips[PromptTooLong.name] += len(drawn) - len(contents)
         if not contents:
             return 0
         with meter.skipping():

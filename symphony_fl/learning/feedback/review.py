@@ -29,7 +29,7 @@ from symphony_fl.learning.prompts.context import readable
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.prompts.task_form import TaskForm
 from symphony_fl.learning.rl.sampling import generate
-from symphony_fl.learning.skipped import TooLong
+from symphony_fl.learning.skipped import PromptTooLong
 
 logger = logging.getLogger(__name__)
 
@@ -42,14 +42,14 @@ Ask = Callable[[Pair], Choice | None]
 
 
 class JudgeGeneration(PolicyGeneration):
-    """Raises `TooLong` for a prompt beyond the model's context, where a choice would mean nothing."""
+    """Raises `PromptTooLong` for a prompt beyond the model's context, where a choice would mean nothing."""
 
     def _choose(self, prompts: Sequence[str], choices: Sequence[str]) -> list[Generated]:
         base = self.policy.base
         if len(readable(list(map(Prompt, prompts)), base.tokenizer, base.context, CHOICE_TOKENS)) < len(
             prompts
         ):
-            raise TooLong(f"a prompt exceeds the judge's context of {base.context} tokens")
+            raise PromptTooLong(f"a prompt exceeds the judge's context of {base.context} tokens")
         return super()._choose(prompts, choices)
 
 
@@ -138,7 +138,7 @@ def screen_judge(store: FeedbackStore, judge: PairwiseJudge) -> None:
     pairs, truth = build_known_pairs(ideals(record.content for record in records[:QUESTIONS]))
     verdicts, sides = [], []
     for pair, side in zip(pairs, truth, strict=True):
-        with suppress(TooLong):
+        with suppress(PromptTooLong):
             verdicts += judge.compare([pair])
             sides.append(side)
     if len(sides) < FEWEST:
@@ -179,7 +179,7 @@ def judge_answers(
             contents = (
                 evaluate(ideal.prompt, answers, ideal.completion, comparing, grading) if answers else []
             )
-        except TooLong:
+        except PromptTooLong:
             logger.warning("skipped a prompt that exceeds the judge's context")
             contents = []
         provenance = Provenance(role="judge", time=int(time.time()), domain=domain)

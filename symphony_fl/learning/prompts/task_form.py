@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from weakref import WeakKeyDictionary
 
 from jinja2 import TemplateError
 
@@ -161,6 +162,7 @@ class TaskForm:
 
 
 FEW_SHOT = TaskForm()
+_TURN_ENDS: WeakKeyDictionary[Base, tuple[int, ...]] = WeakKeyDictionary()
 
 
 def find_reply_end(base: Base, form: TaskForm) -> tuple[int, ...]:
@@ -169,9 +171,15 @@ def find_reply_end(base: Base, form: TaskForm) -> tuple[int, ...]:
     Templates such as Gemma's end a turn with another token than the tokenizer's end of sequence. If sampling does not
     stop at that token, the end of sequence follows it.
     """
-    eos = base.tokenizer.eos_token_id
     if not form.chat:
-        return (eos,)
+        return (base.tokenizer.eos_token_id,)
+    if base not in _TURN_ENDS:
+        _TURN_ENDS[base] = _find_turn_end(base)
+    return _TURN_ENDS[base]
+
+
+def _find_turn_end(base: Base) -> tuple[int, ...]:
+    eos = base.tokenizer.eos_token_id
     tokenizer = base.transformers_tokenizer()
     turns = [{"role": "user", "content": "Hello"}, {"role": "assistant", "content": _PROBE}]
     tail = str(tokenizer.apply_chat_template(turns, tokenize=False)).rpartition(_PROBE)[2]

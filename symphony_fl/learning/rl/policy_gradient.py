@@ -27,7 +27,7 @@ from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 from symphony_fl.learning.rl.sampling import Rollout, generate
 from symphony_fl.learning.rl.shared_prompts import completion_logprobs
 from symphony_fl.learning.skills import Task
-from symphony_fl.learning.skipped import NotFinite, TooLong
+from symphony_fl.learning.skipped import PromptTooLong, StepNotFinite
 from symphony_fl.learning.step_hook import run_step_hook
 
 _Metric = tuple[str, float, int]  # arguments of `Meter.add`
@@ -93,7 +93,7 @@ class PolicyGradient:
         settings = self.settings
         fitting = readable_tasks(tasks, self.policy.base, settings.form, settings.max_new_tokens)
         if len(fitting) < len(tasks):
-            meter.skips[TooLong.name] += len(tasks) - len(fitting)
+            meter.skips[PromptTooLong.name] += len(tasks) - len(fitting)
         return fitting
 
     def imitate(self, pairs: Sequence[tuple[Prompt | str, str]], end_ids: Sequence[int] = ()) -> float:
@@ -105,7 +105,7 @@ class PolicyGradient:
 
         Raises
         ------
-        NotFinite
+        StepNotFinite
             The gradient is not finite; the adapter is unchanged.
         """
         rows = encoded(self.policy.base.tokenizer, pairs, self.policy.parameters()[0].device, end_ids=end_ids)
@@ -128,7 +128,7 @@ class PolicyGradient:
 
         Raises
         ------
-        NotFinite
+        StepNotFinite
             A loss or the gradient is not finite. The step is skipped, because one infinite value would corrupt the
             adapter and the optimizer's moments.
         """
@@ -136,14 +136,14 @@ class PolicyGradient:
             self.optimizer.zero_grad()
             for loss in losses:
                 if not loss.isfinite():
-                    raise NotFinite(f"the loss is {float(loss.detach())}")
+                    raise StepNotFinite(f"the loss is {float(loss.detach())}")
                 loss.backward()  # type: ignore[no-untyped-call]
         with meter.clock("optimizer"):
             norm = float(
                 torch.nn.utils.clip_grad_norm_(self.policy.parameters(), self.settings.max_grad_norm)
             )
             if not math.isfinite(norm):
-                raise NotFinite(f"the gradient's norm is {norm}")
+                raise StepNotFinite(f"the gradient's norm is {norm}")
             self.optimizer.step()
         meter.add("grad_norm", norm)
         run_step_hook()

@@ -14,7 +14,7 @@ import torch
 
 from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
-from symphony_fl.learning.skipped import NotFinite
+from symphony_fl.learning.skipped import StepNotFinite
 
 
 def score_completions(
@@ -44,13 +44,13 @@ def score_groups(
 
     Raises
     ------
-    NotFinite
+    StepNotFinite
         A skill returned a reward that is not finite.
     """
     repeated = [task for task in tasks for _ in range(len(texts) // len(tasks))]
     rewards, scores = score_completions(repeated, texts, ids, step)
     if np.isnan(scores).any():
-        raise NotFinite(
+        raise StepNotFinite(
             f"skill {repeated[np.isnan(scores).argmax()].skill!r} returned a reward that is not a number"
         )
     rewards_NG = torch.tensor(rewards, dtype=torch.float32).reshape(len(tasks), -1)

@@ -40,7 +40,7 @@ from symphony_fl.learning.rl.rewards import score_completions
 from symphony_fl.learning.rl.shared_prompts import read_prompts
 from symphony_fl.learning.skills import Task
 from symphony_fl.learning.skills.text import reopen_thoughts
-from symphony_fl.learning.skipped import LogitsNotFinite, TooLong
+from symphony_fl.learning.skipped import LogitsNotFinite, PromptTooLong
 from symphony_fl.learning.step_hook import run_step_hook
 
 logger = logging.getLogger(__name__)
@@ -107,7 +107,7 @@ def generate(
     ------
     ValueError
         No prompts, fewer than 1 token asked for, a negative temperature, or sampling without a seed.
-    TooLong
+    PromptTooLong
         A prompt and ``max_new_tokens`` are more than the model can read.
     LogitsNotFinite
         The model's logits are not finite, so there is nothing to draw from.
@@ -159,7 +159,7 @@ def decode_completions(tokenizer: Tokenizer, prompts: Sequence[Prompt], ids: tor
 
 def _check_length(prompt: int, new: int, context: int | None) -> None:
     if context is not None and prompt + new > context:
-        raise TooLong(
+        raise PromptTooLong(
             f"a prompt of {prompt} tokens plus {new} new tokens exceeds the model's context length of {context}"
         )
 
@@ -204,7 +204,7 @@ def complete_greedily(
     Prompts that are too long or whose logits are not finite are left out and counted in ``skips``.
     """
     indices = readable(prompts, tokenizer, forward.context, max_new_tokens)
-    skips[TooLong.name] += len(prompts) - len(indices)
+    skips[PromptTooLong.name] += len(prompts) - len(indices)
     indices.sort(key=lengths.__getitem__)
     while indices:
         run_step_hook()

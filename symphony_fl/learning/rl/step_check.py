@@ -9,7 +9,7 @@ from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.rl.shared_prompts import completion_logprobs
-from symphony_fl.learning.skipped import LogitsNotFinite, NotFinite
+from symphony_fl.learning.skipped import LogitsNotFinite, StepNotFinite
 
 PROMPTS = ("rain", "12+30=")
 SETTINGS = GRPOSettings(prompts=len(PROMPTS), samples=4, learning_rate=2e-4, max_new_tokens=8)
@@ -32,7 +32,7 @@ def check_training_step(policy: Policy, tolerance: float) -> list[tuple[bool, st
 
         before = score()
         gradient.step([-before.mean()], Meter())
-    except (LogitsNotFinite, NotFinite) as error:
+    except (LogitsNotFinite, StepNotFinite) as error:
         return [(False, str(error))]
     with torch.no_grad():
         mismatch = float((before - rollout.logprobs[mask.bool()]).abs().mean())

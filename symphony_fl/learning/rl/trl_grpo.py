@@ -47,7 +47,7 @@ from symphony_fl.learning.rl.rewards import score_groups
 from symphony_fl.learning.rl.sampling import generate
 from symphony_fl.learning.rl.trl_memory import MicroBatch, checkpoint_layers, plan_micro_batch
 from symphony_fl.learning.skills import Task
-from symphony_fl.learning.skipped import NotFinite, TooLong
+from symphony_fl.learning.skipped import PromptTooLong, StepNotFinite
 from symphony_fl.learning.step_hook import run_step_hook
 from symphony_fl.learning.tasks.task_sampler import Sampler
 
@@ -174,9 +174,9 @@ class TRLGRPO:
         settings = self.settings
         tasks = self.sampler.sample(settings.prompts, round, step)
         fitting = readable_tasks(tasks, self.policy.base, settings.form, settings.max_new_tokens)
-        self._meter.skips[TooLong.name] += len(tasks) - len(fitting)
+        self._meter.skips[PromptTooLong.name] += len(tasks) - len(fitting)
         if not fitting:
-            raise TooLong(
+            raise PromptTooLong(
                 "no task in this step fits the model's context; shorten the prompts or lower learner.max_new_tokens"
             )
         return repeated(fitting, len(tasks))
@@ -185,7 +185,7 @@ class TRLGRPO:
         """Drop non-finite gradients before the optimizer's step, which then does nothing."""
         gradients = [parameter.grad for parameter in self.policy.parameters() if parameter.grad is not None]
         if not all(bool(gradient.isfinite().all()) for gradient in gradients):
-            self._meter.skips[NotFinite.name] += 1
+            self._meter.skips[StepNotFinite.name] += 1
             for parameter in self.policy.parameters():
                 parameter.grad = None
 
@@ -282,8 +282,8 @@ class TRLGRPO:
         step = self._first_step + task[0] // self.settings.prompts
         try:
             rewards_NG, scores_NG = score_groups(tasks, self._texts, completion_ids, step)
-        except NotFinite:  # equal rewards leave this step without advantages, and the round continues
-            self._meter.skips[NotFinite.name] += 1
+        except StepNotFinite:  # equal rewards leave this step without advantages, and the round continues
+            self._meter.skips[StepNotFinite.name] += 1
             return [0.0] * len(task)
         skills = [one.skill for one in tasks]
         advantages_NG = group_advantages(rewards_NG, self.settings.scale_rewards)

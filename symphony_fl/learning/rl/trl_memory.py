@@ -6,7 +6,6 @@ from dataclasses import dataclass
 from functools import partial
 
 import torch
-from transformers import GradientCheckpointingLayer
 
 from symphony_fl.learning.model.heap import checkpoint_layer
 from symphony_fl.learning.model.memory_budget import (
@@ -17,6 +16,7 @@ from symphony_fl.learning.model.memory_budget import (
     estimate_pass_bytes,
     plan_memory,
 )
+from symphony_fl.learning.model.modules.module_forward import list_layers
 
 _IMPORT_BYTES = 200_000_000  # TRL, datasets and pyarrow
 _OVERHEAD = 1.6  # measured on CPU: peak growth per token, relative to `estimate_pass_bytes`
@@ -68,7 +68,7 @@ def checkpoint_layers(model: torch.nn.Module) -> None:
 
     Transformers' own switch needs training mode, which would enable the base model's dropout.
     """
-    layers = [module for module in model.modules() if isinstance(module, GradientCheckpointingLayer)]
+    layers = list_layers(model)
     if not layers:
         raise MemoryBudgetError(
             "the model does not support gradient checkpointing; raise limits.memory and leave "

@@ -33,7 +33,7 @@ from symphony_fl.learning.selfplay.proposal_stats import ProposalStats
 from symphony_fl.learning.selfplay.proposers import proposal_rewards
 from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
-from symphony_fl.learning.skipped import TooLong
+from symphony_fl.learning.skipped import PromptTooLong
 from symphony_fl.learning.tasks.task_sampler import Sampler, draw_training_task
 
 DEFAULT_EXAMPLES = 4
@@ -117,7 +117,7 @@ def write_inputs(
 
     Raises
     ------
-    TooLong
+    PromptTooLong
         No list fits the model's context.
     """
     base = gradient.policy.base
@@ -126,7 +126,7 @@ def write_inputs(
     prompts = list(map(build_proposal_prompt, shots))
     fitting = readable(prompts, base.tokenizer, base.context, limit)
     if not fitting:
-        raise TooLong("the proposer's examples exceed the model's context; lower selfplay.examples")
+        raise PromptTooLong("the proposer's examples exceed the model's context; lower selfplay.examples")
     with meter.clock("generate"):
         rollout = gradient.sample([prompts[index] for index in fitting], group, seed, limit)
     seeds = [shots[index][-1] for index in fitting for _ in range(group)]

@@ -20,7 +20,7 @@ from symphony_fl.learning.rl.grpo_loss import group_advantages
 from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 from symphony_fl.learning.rl.sampling import generate, greedy_rewards
 from symphony_fl.learning.skills import SKILLS, Task
-from symphony_fl.learning.skipped import LogitsNotFinite, TooLong
+from symphony_fl.learning.skipped import LogitsNotFinite, PromptTooLong
 from symphony_fl.learning.tasks.task_sampler import TaskSampler
 
 SETTINGS = GRPOSettings(prompts=2, samples=4, learning_rate=0.01, max_new_tokens=4)
@@ -67,7 +67,7 @@ def test_a_prompt_beyond_the_context_is_rejected_with_both_lengths(policy: Polic
     base = policy.base
     for prompt, new in (("a" * 200, 4), ("a" * POSITIONS, 1), ("a" * (POSITIONS - 3), 4)):
         with pytest.raises(
-            TooLong,
+            PromptTooLong,
             match=f"{len(prompt)} tokens plus {new} new tokens exceeds the model's context length of 64",
         ):
             generate(

@@ -27,6 +27,11 @@ _ADAPTER = "default"
 _ROPE_TYPES = ("default", "linear", "llama3", "yarn")
 
 
+def list_layers(model: torch.nn.Module) -> list[torch.nn.Module]:
+    """Return the layers whose activations can be recomputed."""
+    return [module for module in model.modules() if isinstance(module, GradientCheckpointingLayer)]
+
+
 class ModuleForward(BudgetedForward):
     """A forward pass through the model's own modules."""
 
@@ -39,7 +44,7 @@ class ModuleForward(BudgetedForward):
             (name for name in ("cache", "cache_params") if name in arguments), "past_key_values"
         )
         self._transforms_logits = False  # by scaling or soft-capping; detected in `states`
-        self._layers = [one for one in model.modules() if isinstance(one, GradientCheckpointingLayer)]
+        self._layers = list_layers(model)
         self.device = next(model.parameters()).device
         self.context = context_of(model)
         self.forks_cache = can_fork_cache(_unwrap_peft(model))

@@ -36,7 +36,7 @@ from symphony_fl.learning.selfplay.grounded.questions import (
 from symphony_fl.learning.selfplay.label_check import ROUND_TRIP, confirm_labels
 from symphony_fl.learning.selfplay.proposal_stats import ProposalStats
 from symphony_fl.learning.skills import Task
-from symphony_fl.learning.skipped import TooLong
+from symphony_fl.learning.skipped import PromptTooLong
 from symphony_fl.learning.tasks.task_sampler import Sampler
 
 MATCH = 0.8  # F1 from which a sample counts as the proposed answer
@@ -79,7 +79,7 @@ class GroundedProposer:
         prompts = [build_proposer_prompt(base, gradient.settings.form, context) for _, context in sources]
         fitting = readable(prompts, base.tokenizer, base.context, MAX_PROPOSAL_TOKENS)
         if not fitting:
-            raise TooLong("the passages exceed the model's context; lower tasks.rows.passage_words")
+            raise PromptTooLong("the passages exceed the model's context; lower tasks.rows.passage_words")
         with meter.clock("generate"):
             rollout = gradient.sample(
                 [prompts[i] for i in fitting], self.group, write_seed, MAX_PROPOSAL_TOKENS
