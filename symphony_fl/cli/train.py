@@ -164,16 +164,16 @@ def train(
         "writer": writer,
     }
     report = partial(print, flush=True)
+    # `symphony start` runs such a recipe on devices, without a network.
+    on_devices = network is not None or (dry_run and "strategy=autonomous" in overrides)
     recipe = plan_training(
-        TrainRequest(
-            data, model, agents, partition, rows, overrides, network is not None, epochs, minutes, start
-        ),
+        TrainRequest(data, model, agents, partition, rows, overrides, on_devices, epochs, minutes, start),
         report,
     )
     folder = folder or new_run_folder(recipe)
     if dry_run:
-        if network is None:
+        if not on_devices:
             report_resources(recipe, plan_resources(recipe, in_process=in_process), report)
-        preflight(recipe, report, local=network is None)
+        preflight(recipe, report, local=not on_devices)
     report(f"recipe saved to {save_recipe(recipe, folder)}")
     return 0 if dry_run else _run_one(recipe, folder, network, in_process, json_file)

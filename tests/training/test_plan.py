@@ -194,3 +194,16 @@ def test_the_exchange_follows_the_network_size(plan, write_tickets, tmp_path, ov
     recipe = plan(write_tickets(), *overrides, report=lines.append)
     assert recipe.exchange.rule.name == rule and any(line.startswith(f"exchange   {rule}:") for line in lines)
     assert sf.load_recipe(save_recipe(recipe, tmp_path / "run")) == recipe
+
+
+def test_a_dry_run_plans_an_autonomous_run_without_a_network(chat_model, write_tickets, tmp_path):
+    words = [
+        write_tickets(),
+        "--model",
+        chat_model,
+        "--run-dir",
+        str(tmp_path / "run"),
+        "strategy=autonomous",
+    ]
+    assert main(["train", *words, "--dry-run"]) == 0
+    assert sf.load_recipe(str(tmp_path / "run" / "recipe.yaml")).autonomous

@@ -145,7 +145,6 @@ def test_a_full_disk_is_reported_without_its_path_until_a_round_succeeds(start, 
 
     device, lines = start().launch(), []
     notices = Notices(device.describe, tmp_path / "agent.log", lines.append)
-    device.service.autonomous.loop.quorum = 1
     with monkeypatch.context() as patch:
         patch.setattr(Home, "commit", fail)
         device.scheduler.run_next()

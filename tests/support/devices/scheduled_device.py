@@ -77,4 +77,5 @@ class Device(threading.Event):
         }
         self.submit(LAUNCH, RecordDict({CONFIG: ConfigRecord(config)}))
         self.run()
+        self.service.autonomous.loop.quorum = 1  # the other agents never come
         return self
