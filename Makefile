@@ -11,7 +11,7 @@ export OMP_NUM_THREADS := 1
 # Set in many containers. A run and the tests start many processes, and each would compile all it imports.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: install run demo test test-integration test-all lint docs dashboard interpreters constraints audit clean
+.PHONY: install run demo test test-integration test-slow test-all lint docs dashboard interpreters constraints audit clean
 
 run: $(RUNTIME)  ## train four agents with the default recipe
 	$(BIN)/symphony run default
@@ -28,8 +28,12 @@ test-integration: $(READY)  ## run the slow tests that CI requires; a skipped te
 	bash scripts/install_chromium.sh
 	$(BIN)/python -m pytest -m integration -n 2 --dist loadfile --fail-on-skip --durations 20
 
+test-slow: $(READY)  ## run the remaining slow tests, as the weekly workflow does
+	$(BIN)/python -m pytest -m "slow and not integration" -n 2 --dist loadfile --durations 20
+
 test-all: $(READY)  ## run every test, with many examples per property
-	SYMPHONY_TESTS=thorough $(BIN)/python -m pytest
+	bash scripts/install_chromium.sh
+	SYMPHONY_TESTS=thorough $(BIN)/python -m pytest -n 2 --dist loadfile
 
 lint: $(READY)
 	$(BIN)/ruff check .

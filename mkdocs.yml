@@ -53,17 +53,18 @@ nav:
   - API reference:
       - Overview: reference/index.md
       - Public API: reference/api.md
-      - symphony_fl.config: reference/config.md
-      - symphony_fl.exchange: reference/exchange.md
-      - symphony_fl.learning: reference/learning.md
-      - symphony_fl.identity: reference/identity.md
-      - symphony_fl.build: reference/build.md
-      - symphony_fl.metrics: reference/metrics.md
-      - symphony_fl.simulation: reference/simulation.md
-      - symphony_fl.society: reference/society.md
-      - symphony_fl.tracking: reference/tracking.md
-      - strategies: reference/strategies.md
-      - clients: reference/clients.md
+      - Internals:
+          - symphony_fl.config: reference/config.md
+          - symphony_fl.exchange: reference/exchange.md
+          - symphony_fl.learning: reference/learning.md
+          - symphony_fl.identity: reference/identity.md
+          - symphony_fl.build: reference/build.md
+          - symphony_fl.metrics: reference/metrics.md
+          - symphony_fl.simulation: reference/simulation.md
+          - symphony_fl.society: reference/society.md
+          - symphony_fl.tracking: reference/tracking.md
+          - strategies: reference/strategies.md
+          - clients: reference/clients.md
 markdown_extensions:
   - admonition
   - attr_list

@@ -28,6 +28,7 @@ PACKAGES = (
     "clients",
 )
 """What the API reference covers, one page each; `mkdocs.yml` lists the same pages."""
+INTERNAL = "Internal. New programs should use the [public API](api.md).\n\n"
 GENERATED = "<!-- Written by scripts/write_docs.py; do not edit. -->\n\n"
 
 
@@ -37,7 +38,7 @@ def main() -> None:
     (DOCS / "reference" / "api.md").write_text(GENERATED + render_public_api(), encoding="utf-8")
     for package in PACKAGES:
         page = DOCS / "reference" / f"{package.rpartition('.')[2]}.md"
-        page.write_text(f"{GENERATED}# {package}\n\n::: {package}\n", encoding="utf-8")
+        page.write_text(f"{GENERATED}# {package}\n\n{INTERNAL}::: {package}\n", encoding="utf-8")
 
 
 def render_public_api() -> str:

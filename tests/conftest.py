@@ -29,6 +29,8 @@ LONG = """
     test_adapters
 """.split()
 
+ALWAYS_IN_CI = ("security", "end_to_end")  # folders whose slow tests are integration tests
+
 IN_MEMORY = Path("/dev/shm")
 ROOM = 4 << 30  # bytes; all tests together write a tenth of that
 
@@ -87,7 +89,11 @@ def pytest_collection(session: pytest.Session) -> Iterator[None]:
         gc.enable()
 
 
+@pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Files that take long come first: begun last, one would leave the other worker without work."""
-    places = {name: place for place, name in enumerate(LONG)}
-    items.sort(key=lambda item: places.get(item.path.stem, len(LONG)))
+    """Derive the tiers before `-m` selects by them, and start with the long files, so that no worker idles."""
+    for item in items:
+        if item.get_closest_marker("slow") and item.path.parent.name in ALWAYS_IN_CI:
+            item.add_marker(pytest.mark.integration)
+    positions = {name: index for index, name in enumerate(LONG)}
+    items.sort(key=lambda item: positions.get(item.path.stem, len(LONG)))

@@ -29,7 +29,8 @@ def read_adapter(folder):
     return file.read_bytes()
 
 
-@pytest.mark.parametrize("in_process", [True, pytest.param(False, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("in_process", [pytest.param(True, marks=pytest.mark.integration), False])
+@pytest.mark.slow
 def test_spawned_workers_train_the_same_adapter(tmp_path, in_process):
     sf.run("smoke", SMALL, in_process=in_process, folder=tmp_path / "spawned")
     run_here("smoke", SMALL, tmp_path / "here")

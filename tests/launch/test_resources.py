@@ -190,7 +190,8 @@ def test_a_device_rejects_the_handshake_without_revealing_its_budget(tmp_path: P
 
 
 @pytest.mark.skipif(count_cores() < 2, reason="needs two CPUs")
-@pytest.mark.parametrize("in_process", [True, pytest.param(False, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("in_process", [pytest.param(True, marks=pytest.mark.integration), False])
+@pytest.mark.slow
 def test_limits_reach_the_agents_and_are_recorded(tmp_path: Path, wide: str, in_process: bool) -> None:
     folder, uri = tmp_path / "run", f"sqlite:///{tmp_path}/mlflow.db"
     overrides = """limits.threads=2 limits.memory=1GB limits.wait_for_nodes=900 tracking.plots=false tasks.held_out=1

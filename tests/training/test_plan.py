@@ -5,9 +5,11 @@ import json
 import pytest
 
 import symphony_fl as sf
+from symphony_fl.build.checks import check_recipe
 from symphony_fl.build.components import held_out_tasks
 from symphony_fl.build.preflight import preflight
 from symphony_fl.cli.main import main
+from symphony_fl.config.recipe import load_recipe
 from symphony_fl.training.plan import TrainRequest, plan_training, save_recipe
 
 
@@ -157,6 +159,8 @@ def test_a_dry_run_saves_the_recipe_and_never_overwrites_one(chat_model, write_t
     assert sf.load_recipe(tmp_path / "run" / "recipe.yaml").rounds == 3
 
 
+@pytest.mark.slow
+@pytest.mark.integration
 def test_a_dataset_without_answers_trains_on_a_callable_reward(chat_model, tmp_path):
     from datasets import Dataset
 
@@ -206,4 +210,4 @@ def test_a_dry_run_plans_an_autonomous_run_without_a_network(chat_model, write_t
         "strategy=autonomous",
     ]
     assert main(["train", *words, "--dry-run"]) == 0
-    assert sf.load_recipe(str(tmp_path / "run" / "recipe.yaml")).autonomous
+    assert check_recipe(load_recipe(str(tmp_path / "run" / "recipe.yaml")), local=False).autonomous

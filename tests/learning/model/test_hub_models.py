@@ -125,6 +125,8 @@ def test_hub_failures_are_told_apart(run_python) -> None:
         assert line.startswith(f"model.name = 'owner/{name}'") and message in line
 
 
+@pytest.mark.slow
+@pytest.mark.integration
 def test_the_named_revision_is_loaded_and_saved(run_python, tmp_path: Path) -> None:
     names = ("model model.revision=v1", "model", "locked model.revision=v1")
     tagged, default, locked = run_python(LOAD, tmp_path, *(f"model.name=owner/{name}" for name in names))
@@ -145,6 +147,8 @@ for words in sys.argv[1:]:
 """
 
 
+@pytest.mark.slow
+@pytest.mark.integration
 def test_the_launcher_downloads_a_model_only_if_it_fits(run_python, tmp_path: Path) -> None:
     run = "run smoke rounds=1 agents=2 tracking.plots=false --in-process model.revision=v1 model.name=owner/"
     up = f"up --superlink 127.0.0.1:9 --number 0 --insecure --device {tmp_path}/device --model owner/model@v1"
@@ -172,6 +176,8 @@ for attempt in ("downloaded", "cached"):
 
 
 @pytest.mark.parametrize("quantization", ["none", "nf4"])
+@pytest.mark.slow
+@pytest.mark.integration
 def test_a_cached_model_equals_the_downloaded_one(quantization: str, run_python, tmp_path: Path) -> None:
     if quantization == "nf4":
         pytest.importorskip("bitsandbytes")
