@@ -1,6 +1,7 @@
 """A device whose data changes, that builds on earlier runs, and that fails."""
 
 import errno
+import shutil
 
 import numpy as np
 import pytest
@@ -21,6 +22,7 @@ from symphony_fl.edge.control import update_control
 from symphony_fl.edge.notices import Notices
 from symphony_fl.edge.status import device_lines
 from symphony_fl.learning.skills import SKILLS
+from symphony_fl.storage.best_adapter import LAST_ADAPTER
 
 pytestmark = pytest.mark.quic
 PRIVATE = [
@@ -92,6 +94,17 @@ def test_a_run_starts_from_the_adapter_of_an_earlier_one(start):
     with pytest.raises(AgentError, match=r"had adapter\.alpha"):
         recipe = load_recipe("smoke", [*SMALL, f"adapter.start=run:{RUN}", "adapter.alpha=3"])
         device.service.answer("hello", greeting(recipe, "third"))
+
+
+def test_a_run_continues_from_the_last_adapter_instead_of_the_devices_best(start):
+    device = start().greet()
+    device.complete_round()
+    agent = device.service.agent
+    last, folder = agent.state.adapter.copy(), agent.home.folder
+    shutil.copytree(folder / "adapter", folder / LAST_ADAPTER)
+    (folder / "adapter" / "adapter_model.safetensors").unlink()
+    device.greet(f"adapter.start=run:{RUN}", run="next")
+    np.testing.assert_array_equal(device.service.agent.initial, last)
 
 
 def test_an_isolated_runs_adapter_stays_on_the_device(start):
