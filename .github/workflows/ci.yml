@@ -8,7 +8,7 @@ concurrency: {group: "${{ github.workflow }}-${{ github.ref }}", cancel-in-progr
 jobs:
   test:
     runs-on: ubuntu-latest
-    timeout-minutes: 60
+    timeout-minutes: 90
     strategy:
       fail-fast: false
       matrix: {python: ["3.11", "3.13"]}
