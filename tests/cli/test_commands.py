@@ -251,10 +251,13 @@ def test_shell_completion(typed: str, offered: str) -> None:
 def test_duplicated_defaults_agree() -> None:
     from symphony_fl.cli import experiment
     from symphony_fl.config.exchange import TreeOptions
+    from symphony_fl.exchange.aggregation import sums
     from symphony_fl.experiment.paradigms import TINY
     from symphony_fl.flower.strategy import FAN_IN
+    from symphony_fl.learning.rl import shared_reward
 
     assert experiment.TINY == TINY and TreeOptions().fan_in == FAN_IN
+    assert sums.MAX_COUNT == shared_reward.MAX_COUNT
 
 
 @pytest.mark.parametrize(

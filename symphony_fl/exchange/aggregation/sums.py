@@ -20,13 +20,14 @@ import numpy as np
 from symphony_fl.exchange.codecs.quantised import Int4
 from symphony_fl.exchange.flat import DIGEST_BYTES, Indices, Vector
 from symphony_fl.exchange.messages.envelope import open_envelope, read_again, seal
-from symphony_fl.exchange.messages.header import MAX_COUNT, MAX_REPORTS, RewardReport
+from symphony_fl.exchange.messages.header import MAX_REPORTS, RewardReport
 from symphony_fl.exchange.messages.session import Expectation, Session, Update
 from symphony_fl.identity.canonical import pack, unpack
 from symphony_fl.identity.signatures import Signers
 from symphony_fl.refusals import BadSignature, Malformed, Oversized
 
 VERSION = 1
+MAX_COUNT = 1 << 20  # tasks behind one reward report
 _FRAMING_BYTES = 16
 _RESULT_PREFIX = pack([VERSION, True, b"", b""])[:3]
 

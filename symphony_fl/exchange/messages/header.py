@@ -26,8 +26,6 @@ HEADER_LIMIT = 4096
 """The maximum header size in bytes, enough for `MAX_REPORTS` reports."""
 MAX_REPORTS = 64
 MAX_REPORT_NAME = 32
-MAX_COUNT = 1 << 20
-"""The most tasks per report, so that sums of counts stay exact in float64."""
 ROUND_LIMIT = 1 << 31
 
 KINDS = {"values": 0, "deltas": 1, "difference": 2}

@@ -37,12 +37,12 @@ from typing import Protocol
 
 import numpy as np
 
-from symphony_fl.exchange.messages.header import MAX_COUNT
-
 AHEAD = 1000
 """The most rounds by which a report may be ahead of both its sender's and this agent's newest round."""
 SWAY = 0.1
 """The most that one other agent can move the value when only it and this agent have reported."""
+MAX_COUNT = 1 << 20
+"""The most tasks per report, so that sums of counts stay exact in float64."""
 _EMPTY = -1  # the round of an empty slot
 
 
