@@ -151,11 +151,12 @@ class Joiner:
     def join(self, now: float) -> tuple[Assignment, Welcome]:
         """Become a member, and return the assignment to store. Call `fetch_manifest` first. `now` is Unix time."""
         run, operator = self._invitation.run, self._invitation.operator
+        agent_id = open_claim(self._invitation.claim(self._did), run, operator).number
 
-        def read(fields: object) -> tuple[Assignment, Welcome]:
+        def read(fields: object) -> tuple[Assignment, Welcome, int]:
             welcome = _WELCOME.validate_python(fields)
             log = MemberLog(run, operator, 0, welcome.records)
-            if not any(map(self._is_own, log.list_records())):
+            if (record := log.find_join(agent_id, self._did)) is None:
                 raise WrongState("the sponsor did not record the join")
             assignment = Assignment(
                 operator=operator,
@@ -164,24 +165,19 @@ class Joiner:
                 manifest=self._manifest,
                 records=log.list_records(),
             )
-            return assignment, welcome
+            return assignment, welcome, record.round
 
-        assignment, welcome = self._ask("join", read)
+        assignment, welcome, first = self._ask("join", read)
         # A revoked sponsor may not know of its revocation, or hide it, so the others are asked too.
-        first = min(record.round for record in assignment.records if self._is_own(record))
         for sponsor in self._sponsors[1:]:
             self._sponsors = [sponsor]
             with suppress(JoinError, Refusal):
-                other, _ = self._ask("join", read, first)
+                other, _, _ = self._ask("join", read, first)
                 assignment.records = MemberLog(
                     run, operator, 0, assignment.records + other.records
                 ).list_records()
                 assignment.addresses = other.addresses | assignment.addresses
         return assignment, welcome
-
-    def _is_own(self, record: Record) -> bool:
-        run, operator = self._invitation.run, self._invitation.operator
-        return record.kind == "join" and open_claim(record.order, run, operator).did == self._did
 
     def _ask(self, action: Action, read: Callable[[object], T], offset: int = 0) -> T:
         request, rejection = pack([_VERSION, action, self._invitation.claim(self._did), offset]), ""
