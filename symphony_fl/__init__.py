@@ -49,7 +49,7 @@ if TYPE_CHECKING:
     from symphony_fl.serving.predictor import Prediction, Predictor, load
     from symphony_fl.training.api import train
 
-__version__ = "0.2.0"
+__version__ = "0.3.0"
 
 install_import_hook()
 
