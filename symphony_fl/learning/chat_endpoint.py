@@ -74,6 +74,10 @@ class ChatEndpoint:
         return content
 
     async def _post(self, body: Mapping[str, Any], timeout: float) -> bytes:
+        """POST a JSON body and return the raw response, within `timeout` seconds in total.
+
+        Raises EndpointError for a status other than 200, or a response above `MAX_RESPONSE_BYTES`.
+        """
         async with (
             asyncio.timeout(timeout),
             httpx.AsyncClient(timeout=None, trust_env=not self._is_loopback) as client,

@@ -40,7 +40,10 @@ def is_repetitive(completion: str) -> bool:
 
 
 def find_signs(prompts: Sequence[str], texts: Sequence[str]) -> dict[str, list[bool]]:
-    """Return, for each sign, the texts that show it. A text is `constant` if it equals the most frequent one."""
+    """Flag each text under the keys `constant`, `repetitive` and `copied` (from its prompt).
+
+    A text is `constant` if it equals the most frequent text, ignoring case and spacing, and that occurs twice or more.
+    """
     forms = list(map(_normalize, texts))
     ((most_frequent, count),) = Counter(forms).most_common(1)
     return {
@@ -53,7 +56,10 @@ def find_signs(prompts: Sequence[str], texts: Sequence[str]) -> dict[str, list[b
 def measure_degeneration(
     prompts: Sequence[str], completions: Sequence[str], answers: Sequence[str]
 ) -> dict[str, float]:
-    """Return the share of distinct completions, and each sign's share beyond that among the `answers`, if any."""
+    """Return the share of `distinct` completions, and the share that shows each sign of `find_signs`.
+
+    If every prompt has a gold answer, the sign's share among `answers` is subtracted, down to 0.
+    """
     expected = find_signs(prompts, answers) if all(answers) else {}
     excess = {
         sign: max(0.0, fmean(flags) - fmean(expected.get(sign, [False])))
@@ -63,8 +69,10 @@ def measure_degeneration(
 
 
 def _split_words(text: str) -> list[str]:
+    """Return the first `MAX_WORDS` case-folded words. In scripts without spaces, each character is a word."""
     return _WORD.findall(text.casefold())[:MAX_WORDS]
 
 
 def _normalize(text: str) -> str:
+    """Fold case and collapse whitespace."""
     return " ".join(text.casefold().split())

@@ -99,11 +99,17 @@ def average_scores(scores: Iterable[tuple[str, float]]) -> dict[str, tuple[float
 class Learner(Protocol):
     """A training algorithm that improves an adapter for one round."""
 
-    def improve(self, round: int, steps: int) -> LearnReport: ...
+    def improve(self, round: int, steps: int) -> LearnReport:
+        """Train the adapter in place for `steps` steps of this round, and return the round's metrics."""
+        ...
 
-    def state(self) -> dict[str, np.ndarray]: ...
+    def state(self) -> dict[str, np.ndarray]:
+        """Return the arrays needed to resume training, such as optimizer moments, without the agent's adapter."""
+        ...
 
-    def load_state(self, state: dict[str, np.ndarray]) -> None: ...
+    def load_state(self, state: dict[str, np.ndarray]) -> None:
+        """Restore the arrays returned by `state`."""
+        ...
 
 
 class Meter:
@@ -123,6 +129,7 @@ class Meter:
 
     @contextmanager
     def clock(self, phase: str) -> Iterator[None]:
+        """Add the block's wall-clock and CPU seconds to one of `PHASES`, unless the block raises."""
         start, cpu = time.perf_counter(), time.process_time()
         yield
         self.seconds[phase] += time.perf_counter() - start
@@ -130,7 +137,7 @@ class Meter:
 
     @contextmanager
     def skipping(self) -> Iterator[None]:
-        """Catch an unusable step, log it and count it as skipped."""
+        """Suppress an `Unusable` error from the block, log it and count it as a skipped step."""
         try:
             yield
         except Unusable as error:
@@ -146,7 +153,7 @@ class Meter:
         self.counts[name] += count
 
     def record_verdict(self, prompt: str, answer: str, fault: str) -> None:
-        """Record a checked proposal. `fault` names the reason for its rejection, and is empty if it was accepted."""
+        """Record a checked self-play task proposal. `fault` names the reason for its rejection; empty if accepted."""
         self.verdicts.append(Verdict(prompt, answer, fault))
         self.add("proposals/accepted", float(not fault))
 
@@ -162,7 +169,10 @@ class Meter:
     def measure_lengths(
         self, tasks: Sequence[Task], completions: Sequence[Sequence[int]], limit: int, end_ids: Sequence[int]
     ) -> None:
-        """Record the mean length of a step's completions of a user's rows, and the share cut off at `limit`."""
+        """Record the mean completion length in tokens, and the share cut off at `limit`.
+
+        Do nothing unless at least one task comes from a user's dataset.
+        """
         if any(task.example is not None for task in tasks):
             self.add("sampled/length", sum(map(len, completions)), len(completions))
             self.add("sampled/truncated", sum(find_truncated(completions, limit, end_ids)), len(completions))
@@ -182,6 +192,10 @@ class Meter:
         shared: tuple[Proposal, ...] = (),
         probed: dict[str, tuple[float, int]] | None = None,
     ) -> LearnReport:
+        """Build the round's report from the accumulated metrics; a mean without samples is 0.
+
+        The second argument adds or overrides named metrics. `steps`, `shared` and `probed` are passed to `LearnReport`.
+        """
         all_rewards = [reward for values in self.rewards.values() for reward in values]
         metrics = self.metrics | {name: self._mean(name) for name in self.sums if "/" in name}
         faults = Counter(verdict.fault for verdict in self.verdicts if verdict.fault)

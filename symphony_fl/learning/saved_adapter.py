@@ -48,6 +48,10 @@ def load_adapter(folder: Path, layout: Layout) -> np.ndarray:
 
 
 def _read_tensors(file: Path) -> dict[str, np.ndarray]:
+    """Read a safetensors file without torch, widening bfloat16 to float32.
+
+    Raises ModelError if the file is corrupt or a tensor is not a float of 16, 32 or 64 bits.
+    """
     from safetensors import SafetensorError, deserialize
 
     try:
