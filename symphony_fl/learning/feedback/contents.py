@@ -38,7 +38,10 @@ class RecordError(FeedbackError):
 
 
 def check_text(name: str, value: object, *, empty: bool = False, most: int = MAX_TEXT) -> None:
-    """Raise `RecordError` unless the value is a UTF-8 encodable string of at most ``most`` characters."""
+    """Raise `RecordError` unless the value is a UTF-8 encodable string of at most ``most`` characters.
+
+    ``name`` is the field named in the error. The empty string is valid only with ``empty``.
+    """
     if not isinstance(value, str) or (not value and not empty):
         raise RecordError(f"{name} = {shown(value)}: must be text{'' if empty else ', and not empty'}")
     if len(value) > most:

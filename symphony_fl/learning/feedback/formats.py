@@ -36,14 +36,14 @@ _LISTS = ("completions", "errors", "required")
 
 
 def read(values: object, provenance: Provenance) -> list[Record]:
-    """Return the records of one row; see `read_row`."""
+    """Parse one JSON row of any supported format into records, as `read_row` does, without the ignored columns."""
     return read_row(values, provenance)[0]
 
 
 def read_row(
     values: object, provenance: Provenance, columns: Mapping[str, str] | None = None
 ) -> tuple[list[Record], list[str]]:
-    """Return the records of one row and the columns that they ignore.
+    """Parse one JSON row of any supported format; return its records and the names of unread, non-empty columns.
 
     Parameters
     ----------
@@ -68,6 +68,10 @@ def read_row(
 
 
 def _read_native(values: Mapping[str, Any], provenance: Provenance) -> Record:
+    """Parse a row of the `symphony` format strictly, verifying any signature. Raises `RecordError`.
+
+    ``provenance`` applies only if the row has neither provenance fields nor a signature.
+    """
     kind = CONTENTS.get(values["kind"]) if isinstance(values["kind"], str) else None
     if kind is None:
         raise RecordError(f"kind = {shown(values['kind'])}: must be one of {', '.join(CONTENTS)}")
@@ -94,6 +98,7 @@ def _read_native(values: Mapping[str, Any], provenance: Provenance) -> Record:
 
 
 def _is_list(name: str, value: object) -> bool:
+    """Return whether the named field is a list field; raise `RecordError` if so and the value is not a list."""
     if name in _LISTS and not isinstance(value, list):
         raise RecordError(f"{name} = {shown(value)}: must be a list of strings")
     return name in _LISTS

@@ -45,7 +45,10 @@ class Impact:
 def impacts(
     policy: Policy, start: np.ndarray, records: Iterable[Record], form: TaskForm, skills: Sequence[str] = ()
 ) -> list[Impact]:
-    """Compare the policy's adapter with ``start`` (float32 [P]) for each domain, author and role."""
+    """Measure preference accuracy under the initial adapter ``start`` (float32 [P]) and under the current one.
+
+    Return one result per domain, author and role, in that sort order. Pairs that do not fit the model are skipped.
+    """
     groups: dict[tuple[str, str, str], list[Preference]] = defaultdict(list)
     for record in records:
         provenance = record.provenance

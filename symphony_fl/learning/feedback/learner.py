@@ -41,7 +41,9 @@ class Algorithm(Protocol):
     """A training algorithm for certain kinds of feedback records."""
 
     @property
-    def kinds(self) -> tuple[str, ...]: ...
+    def kinds(self) -> tuple[str, ...]:
+        """The kinds of records (keys of `CONTENTS`) that the algorithm trains on."""
+        ...
 
     def learn(self, student: Student, contents: Sequence[Content]) -> None:
         """Train for one round on these records."""
@@ -164,7 +166,10 @@ class TaughtLearner:
     def _run_algorithm(
         self, algorithm: Algorithm, store: FeedbackStore, round: int, index: int, meter: Meter
     ) -> int:
-        """Run one algorithm's steps and return the number of records it received."""
+        """Draw training records for the round's ``index``-th algorithm, run its steps and return the number used.
+
+        Records that do not fit the model are dropped and counted as skipped.
+        """
         sequence = np.random.SeedSequence([self.seed, _STREAM, round, index])
         seeds = sequence.generate_state(2)
         plan = self.lessons
@@ -196,6 +201,7 @@ class TaughtLearner:
         return len(contents)
 
     def _build_rehearsal(self, reference: np.ndarray, round: int, index: int, seed: int) -> Rehearsal | None:
+        """Sample the reference policy's answers for the KL penalty; return None if it is disabled or no task fits."""
         plan = self.lessons
         rows = math.ceil(plan.replay * plan.batch)
         if not rows or not plan.kl:

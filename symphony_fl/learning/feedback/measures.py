@@ -48,6 +48,7 @@ def liked(
 def _sample_and_score(
     policy: Policy, prompts: Sequence[str], judge: Callable[[str, str], float], length: int
 ) -> np.ndarray:
+    """Sample one answer per prompt at temperature 1 with a fixed seed, and return the judge's scores [B]."""
     texts = generate(
         policy.forward(train=False),
         policy.base.tokenizer,

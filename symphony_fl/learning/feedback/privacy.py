@@ -93,6 +93,7 @@ class RandomizedLabels:
         return _list_preferences(self._randomize(records))
 
     def _randomize(self, records: Iterable[Record]) -> list[Record]:
+        """Return the preference records, unsigned, with randomized labels and in a label-independent order."""
         labelled = [
             (*self._randomize_label(record.content, record.provenance), record.provenance)
             for record in records

@@ -26,6 +26,7 @@ def readable_contents(contents: Sequence[C], base: Base, form: TaskForm, answer:
 
 
 def _fits_model(content: Content, base: Base, form: TaskForm, answer: int) -> bool:
+    """Return whether a content is tokenizable and fits the context (see `readable_contents`); False for a guide."""
     if isinstance(content, Document | Guide):
         return isinstance(content, Document) and None not in _count_tokens(base.tokenizer, [content.text])
     completions = _list_completions(content)

@@ -112,6 +112,7 @@ def signed(
 
 
 def _build_signed_message(content: Content, provenance: Provenance) -> bytes:
+    """Return the canonical bytes that an author signs: domain separator, schema version, content and provenance."""
     return signed_message(
         _DOMAIN, b"", pack([VERSION, *_list_field_values(content), *_list_field_values(provenance)])
     )

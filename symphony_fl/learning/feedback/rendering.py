@@ -29,7 +29,11 @@ class SkillText(str):
 
 
 def attach_skill(text: str, domain: str, skills: Sequence[str]) -> str:
-    """Mark a prompt with the skill that its domain names, or else with the run's only skill if it takes any text."""
+    """Return the prompt as a `SkillText` that names the skill whose template renders it.
+
+    That skill is ``domain`` if it is in ``skills``, or else the only skill if it accepts free text. Otherwise the
+    text is returned unchanged.
+    """
     if domain not in skills:
         if len(skills) != 1 or not isinstance(get_skill(skills[0]), PromptAnswer | QuestionSkill):
             return text
@@ -40,7 +44,7 @@ def attach_skill(text: str, domain: str, skills: Sequence[str]) -> str:
 
 
 def extract_content(record: Record, skills: Sequence[str]) -> Content:
-    """Return a record's content, with its prompt marked by `attach_skill`."""
+    """Return a record's content, with its prompt, if any, tagged with the skill that renders it (`attach_skill`)."""
     content = record.content
     if not isinstance(content, Judged):
         return content
@@ -75,6 +79,7 @@ def encode_replies(base: Base, form: TaskForm, texts: Sequence[tuple[str, str]])
 
 
 def _read_messages(text: str, form: TaskForm) -> Messages:
+    """Parse a stored prompt as JSON messages, as an HH transcript (chat forms only), or else as one user message."""
     if messages := decode_conversation(text):
         return messages
     if form.chat and (turns := parse_transcript(text))[-1:] == ({"role": "assistant", "content": ""},):

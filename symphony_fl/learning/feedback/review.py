@@ -64,7 +64,10 @@ class Answerer:
     max_new_tokens: int
 
     def sample_answers(self, prompt: str, domain: str) -> list[str]:
-        """Sample at temperature 1 and return the distinct answers; none if the prompt exceeds the context."""
+        """Draw `SAMPLES` answers at temperature 1, seeded by the prompt, and return the distinct non-empty ones.
+
+        ``domain`` selects the skill that renders the prompt. A prompt that exceeds the context gives no answers.
+        """
         base = self.policy.base
         rendered = render_prompt(base, self.form, attach_skill(prompt, domain, self.skills))
         if not readable([rendered], base.tokenizer, base.context, self.max_new_tokens):
@@ -170,7 +173,10 @@ def list_unjudged(store: FeedbackStore) -> list[tuple[Demonstration, str]]:
 def judge_answers(
     store: FeedbackStore, agent: Answerer, comparing: PairwiseJudge, grading: ScoringJudge
 ) -> Iterator[list[Content]]:
-    """Judge the agent's answers against each unjudged demonstration; store and yield the results of each prompt."""
+    """Judge the agent's answers against each unjudged demonstration; store and yield each prompt's new feedback.
+
+    The list is empty if no answer differs from the demonstration, or the prompt exceeds a model's context.
+    """
     for ideal, domain in list_unjudged(store):
         answers = [
             text for text in agent.sample_answers(ideal.prompt, domain) if text != ideal.completion.strip()

@@ -85,7 +85,10 @@ class FeedbackRow:
         return self._is_task() or any(map(self._find, fields))
 
     def read_contents(self) -> list[Content]:
-        """Convert the row. Raises `RecordError` with the column and the fix."""
+        """Parse the row into one content, or one preference per annotator of a Label Studio task.
+
+        Raises `RecordError` with the column and the fix.
+        """
         if not self.is_recognized():
             raise RecordError(
                 f"found no feedback in the columns {list_names(self._values)}; expected chosen and rejected, "
@@ -97,6 +100,7 @@ class FeedbackRow:
             raise RecordError(str(error)) from None
 
     def _read_content(self) -> Content:
+        """Parse the row as a preference, document, reward or demonstration, depending on its columns."""
         if any(map(self._find, ("response_A", "response_B"))) and not self._find("chosen"):
             return self._read_comparison()
         answered = self._has_value("completion") or self._has_value("messages")
@@ -117,6 +121,7 @@ class FeedbackRow:
         return Demonstration(prompt, completion)
 
     def _read_comparison(self) -> Preference:
+        """Parse a preference from `response_A`, `response_B` and `preferred`, which must be A or B."""
         name, value = self._take("preferred")
         side = value.strip().upper() if isinstance(value, str) else ""
         if side not in ("A", "B"):
@@ -126,6 +131,10 @@ class FeedbackRow:
         return Preference(self._take_prompt(), chosen, rejected, self._take_optional("rationale"))
 
     def _read_preference(self) -> Preference:
+        """Parse a preference from `chosen` and `rejected`.
+
+        The prompt is their shared conversation, or else the prompt column, or else their common prefix of whole words.
+        """
         (history, chosen), (other, rejected) = self._take_reply("chosen"), self._take_reply("rejected")
         if history != other:
             raise RecordError("chosen and rejected: must have the same messages before the final reply")
@@ -141,7 +150,10 @@ class FeedbackRow:
         return Preference(prompt, chosen[len(prompt) :], rejected[len(prompt) :])
 
     def _take_prompt(self, history: Messages = ()) -> str:
-        """Read the prompt. `history` is the conversation that preceded the reply in its own column, if any."""
+        """Read the prompt, with any system message, in its stored form: plain text or the JSON of a conversation.
+
+        `history`, the messages before the reply in the reply's own column, takes precedence over the prompt column.
+        """
         messages = history
         if not history:
             field = "messages" if self._find("messages") and not self._has_value("prompt") else "prompt"
@@ -186,6 +198,7 @@ class FeedbackRow:
         return tuple(history), reply["content"]
 
     def _take_label(self) -> float:
+        """Read a binary label (true/false, yes/no or 1/0) as 1.0 or 0.0, or raise `RecordError`."""
         name, value = self._take("label")
         label = _LABELS.get(to_text(value).strip().lower())
         if label is None:
@@ -195,6 +208,7 @@ class FeedbackRow:
         return label
 
     def _take_reward(self) -> float:
+        """Read a finite reward, accepting decimal commas, grouped digits and binary labels, or raise `RecordError`."""
         name, value = self._take("reward")
         text = unicodedata.normalize("NFKC", to_text(value)).strip().lower()
         text = text.replace("\N{MINUS SIGN}", "-")
@@ -208,9 +222,11 @@ class FeedbackRow:
         raise RecordError(f"{name} = {shown(value)}: must be a number, such as 0.5")
 
     def _is_task(self) -> bool:
+        """Return whether the row is a Label Studio task."""
         return "annotations" in self._values and "data" in self._values
 
     def _read_task(self) -> list[Content]:
+        """Parse a Label Studio task into one preference per annotation that selects a side, or raise `RecordError`."""
         data, annotations = self._values["data"], self._values["annotations"]
         del self._unused["data"], self._unused["annotations"]
         if not isinstance(data, dict) or not {"prompt", "answer1", "answer2"} <= data.keys():
@@ -236,6 +252,7 @@ class FeedbackRow:
         return bool(name := self._find(field)) and not _is_empty(self._values[name])
 
     def _take(self, field: str) -> tuple[str, Any]:
+        """Mark a field's column as read and return its name and value. Raise `RecordError` if absent, None or NaN."""
         name = self._find(field)
         if not name:
             raise self._describe_missing(field)
@@ -249,6 +266,7 @@ class FeedbackRow:
         return _to_text(*self._take(field))
 
     def _take_optional(self, field: str) -> str:
+        """Read a field as text, or return an empty string if its column is absent or empty."""
         return self._take_text(field) if self._has_value(field) else ""
 
     def _describe_missing(self, field: str) -> RecordError:
@@ -262,13 +280,18 @@ def _is_empty(value: Any) -> bool:
 
 
 def _to_text(name: str, value: Any) -> str:
+    """Convert a scalar cell of the named column to text; raise `RecordError` for a list or dict."""
     if isinstance(value, list | dict):
         raise RecordError(f"{name} = {shown(value)}: must be text, or messages with role and content")
     return to_text(value)
 
 
 def _split_transcripts(chosen: str, rejected: str) -> tuple[Messages, str, str] | None:
-    """Split two HH transcripts at their last shared assistant turn, since a reply may itself contain turns."""
+    """Split two HH transcripts into their shared messages and both replies; return None for other texts.
+
+    The split is at the last shared assistant turn, since a reply may itself contain turns. Raises `RecordError` if
+    there is none.
+    """
     if not (parse_transcript(chosen[:100]) and parse_transcript(rejected[:100])):
         return None
     start = os.path.commonprefix([chosen, rejected]).rfind(ASSISTANT_TURN)

@@ -104,6 +104,7 @@ class FeedbackStore:
             raise FeedbackFileError(f"{self.path}: cannot be written ({error})") from None
 
     def _insert_rows(self, rows: Sequence[tuple[object, ...]]) -> int:
+        """Insert rows in one transaction and return the number of new ones. Roll back and raise above `MAX_GUIDES`."""
         before = self._database.total_changes
         self._database.execute("BEGIN IMMEDIATE")
         try:
@@ -238,6 +239,7 @@ class FeedbackStore:
         return map(_to_record, above + below)
 
     def _open(self) -> None:
+        """Configure the connection and create any missing schema. Raise `FeedbackFileError` for another format."""
         self._database.execute("PRAGMA journal_mode = WAL")
         self._database.execute("PRAGMA synchronous = FULL")
         self._database.execute(f"PRAGMA cache_size = -{_CACHE_KIB}")
@@ -268,6 +270,7 @@ def batches(records: Iterable[Record]) -> Iterator[list[Record]]:
 
 
 def _to_row(record: Record) -> tuple[str, bool, bytes, str, str, str, int, str, bool, bytes]:
+    """Convert a record to a `record` table row without its id. The prompt decides whether it is held out."""
     content, provenance = record.content, record.provenance
     values = _JSON.encode([getattr(content, name) for name in content.__match_args__])
     return (

@@ -75,7 +75,7 @@ class Counts:
     notes: list[str] = field(default_factory=list)
 
     def list_warnings(self) -> list[str]:
-        """Describe the possible misinterpretations of the source."""
+        """Return one warning per possible misreading: format guesses, ignored columns, missing ratings or no rows."""
         lines = list(self.notes)
         if self.ignored:
             unrated = [kind for kind in ("demonstration", "document") if self.kinds[kind]]
@@ -133,7 +133,10 @@ def records_of(
     private_key: bytes = b"",
     layout: Layout | None = None,
 ) -> Iterator[Record]:
-    """Yield the records of a source, and update `counts` except for `read` and `new`. See `import_file`."""
+    """Parse a file, folder or hub dataset into validated records, lazily; arguments are as in `import_file`.
+
+    Update `counts` except for `read` and `new`. An invalid row raises `InvalidRowError`, unless `skip_bad` is set.
+    """
     counts, layout = counts or Counts(), layout or Layout()
     for part, row_number, row in _stream_rows(path, layout, counts.notes):
         where = f"{part.name}, row {row_number}" if part.name else f"row {row_number}"
@@ -164,6 +167,10 @@ def read_values(path: Path) -> Iterator[tuple[int, Any]]:
 
 
 def _stream_rows(path: Path, layout: Layout, notes: list[str]) -> Iterator[tuple[Part, int, Any]]:
+    """Yield (file or sheet, row number, row or `RowError`), and append the reader's format guesses to `notes`.
+
+    Raises `FeedbackError` if the source cannot be read.
+    """
     try:
         with _spool_pipe(path) as source:
             for part in stream_table(source, notes, split=layout.split, config=layout.config, is_row=_is_row):
@@ -177,7 +184,7 @@ def _stream_rows(path: Path, layout: Layout, notes: list[str]) -> Iterator[tuple
 
 @contextmanager
 def _spool_pipe(path: Path) -> Iterator[Path]:
-    """Copy a pipe to a temporary file, because the table reader makes several passes."""
+    """Yield the path, or a temporary copy if it is a pipe, because the table reader makes several passes."""
     if not path.is_fifo():
         yield path
         return
@@ -188,7 +195,7 @@ def _spool_pipe(path: Path) -> Iterator[Path]:
 
 
 def _is_row(document: Mapping[str, Any]) -> bool:
-    """Tell a single record with nested lists from an object that wraps a list of records."""
+    """Return whether a JSON object is a single record with nested lists, not a wrapper around a list of records."""
     has_text = any(isinstance(document.get(name), str) for name in ("prompt", "chosen", "query"))
     return has_text or ("annotations" in document and isinstance(document.get("data"), dict))
 
@@ -221,10 +228,10 @@ def _sign_and_validate(record: Record, private_key: bytes) -> Record:
 def export_file(
     store: FeedbackStore, path: Path, form: str, redact: Sequence[re.Pattern[str]] = ()
 ) -> tuple[int, int, int]:
-    """Export the records with consent as JSONL, atomically and with mode 0600.
+    """Export the records with consent as JSONL in `form`, one of `FORMATS`, atomically and with mode 0600.
 
-    Returns the numbers of objects written, records without consent, and records that the format cannot
-    represent.
+    Email addresses and matches of `redact` are removed. Returns the numbers of objects written, records without
+    consent, and records that the format cannot represent or that redaction made invalid.
 
     Raises
     ------
@@ -245,6 +252,10 @@ def export_file(
 def _write_records(
     store: FeedbackStore, file: TextIO, form: str, patterns: Sequence[re.Pattern[str]]
 ) -> tuple[int, int, int]:
+    """Write the redacted records with consent as JSON lines, and return the three counts of `export_file`.
+
+    Unsigned records are written without their author.
+    """
     written = withheld = unsupported = 0
     for record in store:
         if not record.provenance.consent:
@@ -267,7 +278,7 @@ def written_as(record: Record, form: str) -> list[dict[str, Any]]:
 
 
 def redacted(record: Record, patterns: Sequence[re.Pattern[str]]) -> Record | None:
-    """Redact matches of the patterns in every text field of a record.
+    """Return the record with the patterns' matches redacted in every text field. A changed record loses its signature.
 
     Returns None if the result is invalid, for example when two completions become equal.
     """
@@ -289,6 +300,7 @@ def redacted(record: Record, patterns: Sequence[re.Pattern[str]]) -> Record | No
 
 
 def _redact_text(text: str, patterns: Sequence[re.Pattern[str]]) -> str:
+    """Replace the patterns' matches with `REDACTED`; in a JSON-encoded conversation, message by message."""
     if messages := decode_conversation(text):  # JSON escapes would hide matches from the patterns
         return encode_conversation(
             [message | {"content": _redact_text(message["content"], patterns)} for message in messages]

@@ -24,7 +24,7 @@ MOST = 20.0  # upper bound of a weight
 
 
 def awr_weights(rewards: torch.Tensor, *, temperature: float) -> torch.Tensor:
-    """Compute exp(A / temperature), clipped to `MOST`, from rewards [N]. Equal rewards give weights of 1."""
+    """Compute exp(A / temperature), at most `MOST`, where A is the standardized rewards [N]. Equal rewards give 1."""
     centred = rewards - rewards.mean()
     advantages = centred / (centred.square().mean().sqrt() + 1e-5)
     return (advantages / temperature).exp().clamp(max=MOST)
@@ -43,7 +43,7 @@ class AWR:
     kinds: ClassVar[tuple[str, ...]] = ("reward", "annotation")
 
     def learn(self, student: Student, contents: Sequence[Content]) -> None:
-        """Train for one round on the rated completions."""
+        """Train for one round on the rated completions. Do nothing if every reward is 0."""
         rated = ratings(contents)
         if not any(rating.reward for rating in rated):  # equal weights would teach the wrong answers
             return

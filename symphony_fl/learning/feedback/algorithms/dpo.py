@@ -35,7 +35,11 @@ def dpo_loss(
     flipped: float = 0.0,
     robust: bool = False,
 ) -> torch.Tensor:
-    """Compute the mean DPO loss from sequence log-probabilities [N]. ``flipped`` must be below 1/2."""
+    """Compute the mean DPO loss from sequence log-probabilities [N].
+
+    ``flipped``, below 1/2, is the assumed fraction of wrong labels. ``robust`` selects robust DPO's unbiased loss
+    instead of label smoothing.
+    """
     margins = beta * ((chosen - ref_chosen) - (rejected - ref_rejected))
     label_loss, flipped_loss = -(1 - flipped) * logsigmoid(margins), -flipped * logsigmoid(-margins)
     losses = (label_loss - flipped_loss) / (1 - 2 * flipped) if robust else label_loss + flipped_loss

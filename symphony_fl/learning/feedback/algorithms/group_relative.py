@@ -31,7 +31,10 @@ def rloo_advantages(rewards_NG: torch.Tensor) -> torch.Tensor:
 def rloo_loss(
     logprobs: torch.Tensor, old: torch.Tensor, advantages: torch.Tensor, *, low: float, high: float
 ) -> torch.Tensor:
-    """Compute the mean clipped RLOO loss from new and old sequence log-probabilities and advantages [B]."""
+    """Compute the mean RLOO loss from new and old sequence log-probabilities and advantages [B].
+
+    The probability ratio is clipped to [1 - ``low``, 1 + ``high``], as in PPO.
+    """
     ratios = (logprobs - old).exp()
     return -torch.minimum(ratios * advantages, ratios.clamp(1 - low, 1 + high) * advantages).mean()
 

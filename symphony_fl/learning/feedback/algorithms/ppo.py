@@ -27,9 +27,9 @@ _VALUE_RATE, _VALUE_STEPS = 0.01, 8  # the value head's learning rate and steps 
 def generalized_advantages(
     rewards: torch.Tensor, values: torch.Tensor, mask: torch.Tensor, *, decay: float
 ) -> torch.Tensor:
-    """Compute GAE advantages [B, T] from sequence rewards [B] and the values before each token [B, T].
+    """Compute undiscounted GAE advantages [B, T] from sequence rewards [B] and the values before each token [B, T].
 
-    Masked positions are 0.
+    ``decay`` is GAE's lambda. Masked positions are 0.
     """
     values = values * mask
     next_values = torch.cat([values[:, 1:], torch.zeros_like(values[:, :1])], dim=1)

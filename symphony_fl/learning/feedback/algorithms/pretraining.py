@@ -54,6 +54,7 @@ def passages(tokenizer: Tokenizer, text: str, length: int) -> list[list[int]]:
 
 
 def _collate_passages(chunks: Sequence[Sequence[int]], pad: int, device: torch.device) -> TextRows:
+    """Batch passages with the first token as the prompt and the rest, right-padded, as the completion."""
     first_ids = torch.tensor([[ids[0]] for ids in chunks])
     target_ids = [torch.tensor(ids[1:]) for ids in chunks]
     padded = torch.nn.utils.rnn.pad_sequence(target_ids, batch_first=True, padding_value=pad)

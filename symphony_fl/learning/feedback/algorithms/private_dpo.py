@@ -96,6 +96,7 @@ class PrivateDPO:
         return [gradient.unsqueeze(0) for gradient in torch.autograd.grad(loss, parameters)]
 
     def _compute_loss(self, logprobs: torch.Tensor, ref_logprobs: torch.Tensor) -> torch.Tensor:
+        """Compute the mean DPO loss from sequence log-probabilities [2 N] that alternate chosen and rejected."""
         return dpo_loss(logprobs[::2], logprobs[1::2], ref_logprobs[::2], ref_logprobs[1::2], beta=self.beta)
 
     def _clip_and_sum(self, gradients: Sequence[torch.Tensor]) -> list[torch.Tensor]:
@@ -110,6 +111,7 @@ class PrivateDPO:
         return [torch.tensordot(scale_N, gradient, dims=1) for gradient in finite]
 
     def _create_rng(self, student: Student, pairs: Sequence[Preference]) -> np.random.Generator:
+        """Seed the sampling and noise generator with an HMAC of the current adapter and the pairs, under the secret."""
         records_digest = hashlib.sha256(b"".join(Record(pair).digest for pair in pairs)).digest()
         message = b"symphony-fl/noise\0" + digest(student.policy.get()) + records_digest
         return np.random.default_rng(int.from_bytes(hmac.digest(self.secret, message, hashlib.sha256), "big"))

@@ -34,6 +34,7 @@ def kl_divergence(reference: torch.Tensor, logits: torch.Tensor, mask: torch.Ten
 
 
 def _compute_token_kl(reference: torch.Tensor, logits: torch.Tensor) -> torch.Tensor:
+    """Compute KL(reference || policy) per token from both logits: [..., V] -> [...]."""
     ref_logprobs, logprobs = reference.log_softmax(dim=-1), logits.log_softmax(dim=-1)
     return (ref_logprobs.exp() * (ref_logprobs - logprobs)).sum(dim=-1)
 
@@ -67,7 +68,7 @@ class Rehearsal:
         self._next = 0
 
     def loss(self, policy: Policy, reference: np.ndarray, meter: Meter) -> torch.Tensor:
-        """Compute the weighted KL term on the next slice of answers, with gradient."""
+        """Compute the weighted KL term on the next slice of answers, with gradient, and record the unweighted `kl`."""
         positions = torch.arange(self._next, self._next + self._rows) % len(self._answers)
         self._next += self._rows
         batch = self._answers[positions]

@@ -73,6 +73,7 @@ class RewardModel:
             return torch.cat([self._compute_rewards(part, head) for part in parts])
 
     def _load_head(self, rows: TextRows) -> torch.Tensor:
+        """Return a copy of the head [H] on the rows' device, initializing it to zeros on first use."""
         if not self.head.size:
             with torch.no_grad():
                 size = rows[:1].states(self.policy.forward(train=False)).shape[2]
@@ -80,5 +81,6 @@ class RewardModel:
         return torch.from_numpy(self.head.copy()).to(rows.prompt_ids.device)
 
     def _compute_rewards(self, rows: TextRows, head: torch.Tensor) -> torch.Tensor:
+        """Average the head's output over each completion's tokens, [B], with the adapter currently in the policy."""
         values = rows.states(self.policy.forward(train=True))[:, 1:] @ head  # [B, T]
         return (values * rows.completion_mask).sum(dim=1) / rows.completion_mask.sum(dim=1)

@@ -72,7 +72,10 @@ class Student:
             return torch.cat([part.logprobs(forward).sum(dim=1) for part in rows.split(forward, "score")])
 
     def sample(self, prompts: Sequence[str], samples: int, step: int) -> tuple[TextRows, Rollout]:
-        """Sample completions, grouped by prompt, and return them as training rows and as a rollout."""
+        """Sample ``samples`` completions per prompt, grouped by prompt; return them as training rows and as a rollout.
+
+        ``step`` only varies the random seed.
+        """
         seed = int(np.random.SeedSequence([self.seed, _SAMPLES, step]).generate_state(1)[0])
         with self.meter.clock("generate"):
             rollout = self.gradient.sample([self._render_prompt(prompt) for prompt in prompts], samples, seed)
@@ -82,7 +85,7 @@ class Student:
         return rows, rollout
 
     def step(self, loss: torch.Tensor) -> None:
-        """Step on the loss plus the rehearsal term. A non-finite step is skipped and counted."""
+        """Take an optimizer step on the loss plus the rehearsal's KL term. A non-finite step is skipped and counted."""
         with self.meter.skipping():
             self.gradient.step(self._iter_losses(loss), self.meter)
             self.meter.add("loss", float(loss.detach()))
@@ -98,6 +101,7 @@ class Student:
         return render_prompt(self.policy.base, self.gradient.settings.form, prompt)
 
     def _iter_losses(self, loss: torch.Tensor) -> Iterator[torch.Tensor]:
+        """Yield the loss and then, computed lazily, the rehearsal's KL penalty if there is one."""
         yield loss
         if self.rehearsal is not None:
             yield self.rehearsal.loss(self.policy, self.reference, self.meter)

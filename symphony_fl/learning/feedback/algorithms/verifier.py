@@ -45,7 +45,10 @@ class Verifier:
         self.beta = beta
 
     def train(self, tasks: Sequence[Task], steps: int, batch: int, seed: int) -> int:
-        """Train for ``steps`` steps on pairs of the agent's answers to the tasks. Return the number of pairs."""
+        """Train with DPO on the best and worst sampled answer of each task whose rewards differ.
+
+        Take ``steps`` steps of ``batch`` pairs, or none without pairs. Return the number of pairs.
+        """
         with self.policy.holding(self.reference):
             gradient = PolicyGradient(self.policy, self.settings)
             student = Student(gradient, self.reference, steps, batch, seed, Meter())
