@@ -48,7 +48,10 @@ class _Case:
         return first if votes > 1 and (not others or votes > others[0][1]) else None
 
     def verdict(self) -> Comparison:
-        """Return the panel's verdict. Its confidence is the mean over all judges asked, with 0 for dissenters."""
+        """Return the panel's plurality, or else the final judge's choice if a member shares it, or else a tie.
+
+        The confidence is the mean over all judges asked, with 0 for dissenters.
+        """
         preferred, consulted = self.prevailing, list(self.opinions)
         if self.final is not None:
             preferred = self.final.preferred if self.final.preferred in self.votes else "tie"
@@ -89,7 +92,10 @@ class CollabEval:
         self.seed = seed
 
     def compare(self, pairs: Sequence[Pair]) -> list[Comparison]:
-        """Compare each pair. All pairs advance together, so the models answer in a few large batches."""
+        """Return the panel's verdict on each pair, after any discussion rounds and the final judge's tie-break.
+
+        All pairs advance together, so the models answer in a few large batches.
+        """
         by_judge = [judge.compare(pairs) for judge in self.panel]
         cases = [
             _Case(pair, list(opinions), sum(opinion.tokens for opinion in opinions))
@@ -112,6 +118,7 @@ class CollabEval:
                 case.rounds = round
 
     def _ask_final_judge(self, cases: Sequence[_Case]) -> None:
+        """Show the final judge the panel's votes, and record its opinion and token cost in each case."""
         opinions = self.final.reconsider([case.pair for case in cases], [case.votes for case in cases])
         for case, opinion in zip(cases, opinions, strict=True):
             case.final = opinion

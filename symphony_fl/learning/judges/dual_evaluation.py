@@ -37,7 +37,9 @@ def build_known_pairs(ideals: Sequence[Demonstration]) -> tuple[list[Pair], list
 def evaluate(
     prompt: str, answers: Sequence[str], ideal: str, comparing: PairwiseJudge, grading: ScoringJudge
 ) -> list[Content]:
-    """Return a reward for each agent answer, and preferences among those answers and the expert's.
+    """Return a `Reward` for each distinct answer other than the expert's, and `Preference`s among all answers.
+
+    A pair gives a preference if ``comparing`` picks a winner and ``grading`` does not score that winner lower.
 
     Parameters
     ----------

@@ -81,6 +81,8 @@ class SwappedJudge:
 def agreed(straight: Generated, swapped: Generated, liking: float) -> Comparison:
     """Combine the judge's choices for a pair and for the swapped pair into one comparison.
 
+    The result is a tie unless both favour the same answer by at least `MARGIN` log-odds after removing the bias.
+
     Parameters
     ----------
     liking : the position bias, as log-odds of A for identical answers.

@@ -33,6 +33,7 @@ def quoted(texts: Mapping[str, str], beside: Sequence[str] = ()) -> str:
 
 
 def _derive_tag(quoted_text: str, other_text: str) -> str:
+    """Hash the quoted text to a hex delimiter tag, rehashing until it occurs in neither normalized text."""
     digest = hashlib.sha256(quoted_text.encode("utf-8", "surrogatepass"))
     normalized = _normalize_text(quoted_text) + " " + _normalize_text(other_text)
     while (tag := digest.hexdigest()[:_TAG_LENGTH]) in normalized:

@@ -75,6 +75,7 @@ class RubricJudge:
         return [self._aggregate_grades(grades[start : start + size]) for start in range(0, len(grades), size)]
 
     def _aggregate_grades(self, grades: Sequence[Generated]) -> Score:
+        """Combine one answer's grades, two consecutive ones per criterion, into a weighted mean score."""
         weights = [criterion.weight for criterion in self.rubric.criteria]
         graded = [_combine_scales(*both) for both in zip(grades[::2], grades[1::2], strict=True)]
         values = tuple(value for value, _ in graded)
@@ -87,7 +88,10 @@ class RubricJudge:
 
 
 def _combine_scales(rising: Generated, falling: Generated) -> tuple[float, float]:
-    """Average the grades on both scales into (value, confidence). Disagreement lowers the confidence."""
+    """Average a grade where 5 is best and one where 1 is best into (value, confidence), both in [0, 1].
+
+    Disagreement between the two lowers the confidence.
+    """
     most = len(GRADES) - 1
     first, second = (int(rising.text) - 1) / most, 1 - (int(falling.text) - 1) / most
     confidence = (rising.confidence + falling.confidence) / 2
