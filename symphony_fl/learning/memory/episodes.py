@@ -70,11 +70,12 @@ class Episode:
 
     @property
     def solved(self) -> bool:
+        """Whether the reward is 1, up to rounding."""
         return self.reward >= SOLVED
 
 
 def tally(episodes: Sequence[Episode]) -> dict[Cell, Counts]:
-    """Count a round's episodes per cell. Episodes with the same prompt form a group."""
+    """Count a round's episodes per (skill, difficulty) cell. Episodes with the same prompt form a group."""
     rewards: dict[Cell, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
     solved: Counter[Cell] = Counter()
     for episode in episodes:

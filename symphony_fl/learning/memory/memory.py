@@ -149,7 +149,7 @@ class Memory:
                 )
 
     def counts(self, discount: float = 1.0) -> dict[Cell, Counts]:
-        """Sum the counts per cell over the last ``window`` rounds, weighting each by ``discount ** age``.
+        """Sum attempt counts per (skill, difficulty) over the last ``window`` rounds, weighted by ``discount ** age``.
 
         The newest recorded round has age 0. Cells without an attempt in the window are absent.
 
@@ -217,6 +217,7 @@ class Memory:
         return [self._load_solved_episode(task) for task in tasks]
 
     def _open(self) -> None:
+        """Configure the connection and create the schema in a new file. Raise `MemoryFileError` for another format."""
         self._database.execute("PRAGMA journal_mode = WAL")
         self._database.execute("PRAGMA synchronous = FULL")
         version = self._query_int("PRAGMA user_version")
@@ -273,12 +274,14 @@ class Memory:
         return int(self._database.execute(query, values).fetchone()[0])
 
     def _forget_indices(self) -> None:
+        """Close and drop the cached search indices, which `similar` rebuilds on demand."""
         for index, _ in self._indices.values():
             index.close()
         self._indices.clear()
 
 
 def _to_result_columns(episode: Episode) -> tuple[str, float, int, bytes]:
+    """Return the `episode` table's last columns: completion, reward, solved flag and adapter digest."""
     return episode.attempt, episode.reward, int(episode.solved), bytes.fromhex(episode.policy)
 
 
@@ -288,9 +291,10 @@ def _check_count(count: int) -> None:
 
 
 def evictions(sizes: Mapping[int, int], capacity: int) -> dict[int, int]:
-    """Return how many episodes each cell loses when the largest is repeatedly trimmed down to a total ``capacity``.
+    """Return the episodes to evict per cell id, trimming the largest cell until the total fits ``capacity``.
 
-    Among cells of equal size, the last loses first. Cells that lose nothing are omitted.
+    ``sizes`` holds the episode count of each (skill, difficulty) cell. Among cells of equal size, the last loses
+    first. Cells that lose nothing are omitted.
     """
     level, budget = max(sizes.values(), default=0), capacity
     for left, size in zip(range(len(sizes), 0, -1), sorted(sizes.values()), strict=True):
