@@ -198,7 +198,11 @@ class Policy:
         return self._flat.detach().to("cpu", copy=True).numpy()
 
     def set(self, vector: np.ndarray) -> None:
-        """Replace the current adapter with `vector`, float32 [P]."""
+        """Copy `vector`, float32 [P], into the current adapter.
+
+        Raises ValueError for another shape or dtype, FloatingPointError for non-finite values, and RuntimeError if the
+        adapter has frozen factors and `initial` has not been called.
+        """
         if vector.shape != (self.layout.size,) or vector.dtype != np.float32:
             raise ValueError(
                 f"adapter vector: {vector.dtype} {list(vector.shape)}, expected float32 [{self.layout.size}]"
@@ -220,6 +224,7 @@ class Policy:
         return list(self._trained.values())
 
     def _draw_frozen(self, seed: int) -> None:
+        """Install the seed's frozen factors (A of `lora_fa`, the bases of `lora_sb`), unless already installed."""
         if self._frozen_seed == seed:
             return
         if self.kind == "lora_sb":
@@ -232,6 +237,7 @@ class Policy:
         self._frozen_seed = seed
 
     def _iter_adapted_weights(self) -> Iterator[tuple[torch.Tensor, LayerAdapter]]:
+        """Yield each adapted layer's base weight with its adapter."""
         if self._adapters is None:
             from symphony_fl.learning.model.modules.peft_adapters import adapted_weights
 
@@ -247,6 +253,7 @@ class Policy:
         return adapter_parameters(self.model)
 
     def _find_reason_for_modules(self) -> str | None:
+        """Return why transformers' modules are needed, or None if the plain Llama forward pass can replace them."""
         if self._adapters is not None:
             return None
         from symphony_fl.learning.model.modules.module_forward import reason_for_modules
@@ -283,6 +290,7 @@ def _flatten_parameters(parameters: dict[str, torch.nn.Parameter], size: int) ->
 
 
 def _draw_initial_factor(name: str, shape: torch.Size, seed: int) -> np.ndarray:
+    """Draw a LoRA A from U(-1/sqrt(in), 1/sqrt(in)), seeded by `seed` and its name; return zeros for other factors."""
     if ".lora_A." not in name:
         return np.zeros(tuple(shape), dtype=np.float32)
     bound = np.float32(1.0 / math.sqrt(shape[1]))

@@ -168,6 +168,10 @@ def weights_digest(state: Mapping[str, torch.Tensor]) -> bytes:
 
 
 def _load(name: str, quantization: str, dtype: torch.dtype, device: torch.device, revision: str = "") -> Base:
+    """Load, validate and hash a base model and its tokenizer, without caching. Raises ModelError.
+
+    A supported Llama in unquantized float32 on the CPU is read as `LlamaWeights` instead of a transformers model.
+    """
     check_hub_model(name, revision)
     source = _source(name)
     plain = quantization == "none" and dtype == torch.float32 and device.type == "cpu"
@@ -234,6 +238,7 @@ def _get_embeddings(model: PreTrainedModel | LlamaWeights) -> torch.Tensor:
 def _load_on_device(
     source: str, quantization: str, dtype: torch.dtype, device: torch.device, revision: str
 ) -> PreTrainedModel:
+    """Load a frozen transformers model, in 4 bits for `nf4`. On a CPU, large quantized models are cached on disk."""
     if quantization != "nf4":
         placement: dict[str, Any] = {"device_map": {"": device}}
         if (
@@ -332,6 +337,7 @@ def _source(name: str) -> str:
 
 
 def _resolve_device(device: str) -> torch.device:
+    """Parse and test a device name, and make an indexed CUDA device current. Raises ModelError if it is unusable."""
     try:
         resolved = torch.device(device)
         torch.empty(0, device=resolved)

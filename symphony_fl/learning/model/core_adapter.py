@@ -50,6 +50,7 @@ class CoredB(torch.nn.Module):
             a.weight.copy_(v.float())
 
     def _save_to_state_dict(self, destination: dict[str, Any], prefix: str, keep_vars: bool) -> None:
+        """Save only the product U R, as ``weight``, so that the checkpoint is an ordinary LoRA B."""
         weight = self.weight
         destination[prefix + "weight"] = weight if keep_vars else weight.detach()
 

@@ -16,7 +16,9 @@ REPORT_SECONDS = 5.0
 
 
 def download_weights(name: str, revision: str, report: Callable[[str], None]) -> None:
-    """Download the missing weights of a Hugging Face model into the hub's cache. Other models need nothing.
+    """Download the missing weights of a Hugging Face model into the hub's cache. Do nothing for other models.
+
+    `report` receives a progress line at most every `REPORT_SECONDS` per file.
 
     Raises
     ------
@@ -43,6 +45,7 @@ def download_weights(name: str, revision: str, report: Callable[[str], None]) ->
 
 
 def _list_weight_files(name: str, revision: str) -> list[str]:
+    """Return the shard names in the model's safetensors index, downloading it if needed, or else `[WEIGHTS]`."""
     from huggingface_hub import errors, hf_hub_download
 
     cached = find_snapshot(name, revision, [INDEX])
@@ -58,7 +61,7 @@ def _list_weight_files(name: str, revision: str) -> list[str]:
 
 
 def _build_bar(label: str, report: Callable[[str], None]) -> Any:
-    """Return a tqdm class that reports lines, which also suit log files."""
+    """Return a tqdm class that passes `report` a progress line every `REPORT_SECONDS`. Lines also suit log files."""
     from tqdm import tqdm
 
     reported_at = -REPORT_SECONDS  # shared, because a download can have several bars

@@ -28,7 +28,9 @@ from symphony_fl.learning.model.packed_linear import use_packed_weights
 class Cache(Protocol):
     """Keys and values of the tokens read so far."""
 
-    def batch_select_indices(self, indices: torch.Tensor, /) -> None: ...
+    def batch_select_indices(self, indices: torch.Tensor, /) -> None:
+        """Keep these batch rows, in this order, in place. A row may occur several times."""
+        ...
 
 
 class Forward(Protocol):
@@ -43,7 +45,9 @@ class Forward(Protocol):
     context: int | None
     """The context length in tokens, or None if it is unlimited."""
 
-    def new_cache(self) -> Cache: ...
+    def new_cache(self) -> Cache:
+        """Create an empty key-value cache for `logits` and `states`."""
+        ...
 
     def logits(
         self,
@@ -98,7 +102,7 @@ class BudgetedForward(Forward, ABC):
         """Return float32 logits [..., V] of this pass's states [..., hidden]."""
 
     def pack_weights(self) -> AbstractContextManager[None]:
-        """Decode with packed weights inside the context."""
+        """Return a context for faster CPU decoding with FBGEMM's packed float16 weights. It disables gradients."""
         return use_packed_weights()
 
 
@@ -221,6 +225,7 @@ class RecordGradients:
         return replace(projection, a=self._copy_factor(projection.a), b=self._copy_factor(projection.b))
 
     def _copy_factor(self, factor: torch.Tensor) -> torch.Tensor:
+        """Return a detached per-record view [N, *shape] of a factor, and register it for `of` if it is trained."""
         copy = factor.detach().expand(self._records, *factor.shape)
         if factor.requires_grad:
             copy.requires_grad_()

@@ -64,7 +64,7 @@ def is_unified(device: str) -> bool:
 
 
 def read_peak_memory(device: str = "cpu") -> int:
-    """Return this process's peak allocation on an accelerator, or else its peak resident size."""
+    """Return this process's peak allocation on an accelerator, or else its peak resident size, in bytes."""
     if not is_cpu(device):
         import torch
 

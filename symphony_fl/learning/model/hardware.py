@@ -86,7 +86,7 @@ def probe_hardware() -> Hardware:
 
 
 def expire_probe() -> None:
-    """Drop a cached probe whose free memory may be out of date."""
+    """Drop the cached result of `probe_hardware` if it is older than `STALE_SECONDS`, since free memory changes."""
     global _probed
     if _probed is not None and time.monotonic() - _probed[0] > STALE_SECONDS:
         _probed = None
@@ -99,6 +99,7 @@ def describe_cpu_build() -> str:
 
 
 def _has_imported_cpu_build() -> bool:
+    """Return whether torch is already imported and supports no accelerator. Never imports it anew."""
     if "torch" not in sys.modules:
         return False
     import torch
@@ -109,6 +110,7 @@ def _has_imported_cpu_build() -> bool:
 
 
 def _run_probe() -> Hardware:
+    """List the accelerators in a child process. A crash or timeout is returned as `Hardware.problem`, not raised."""
     try:
         process = subprocess.run(
             [*PYTHON, "-m", "symphony_fl.learning.model.hardware_inspection"],

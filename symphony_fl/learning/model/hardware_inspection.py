@@ -17,6 +17,7 @@ from symphony_fl.learning.model.modules import quantization
 
 
 def _inspect_hardware() -> Hardware:
+    """Test every accelerator; return the usable ones, with the errors of the others as `problem`."""
     if not torch.accelerator.is_available():
         return Hardware(problem=_explain_absence())
     kind = getattr(torch.accelerator.current_accelerator(), "type", "")
@@ -30,7 +31,10 @@ def _inspect_hardware() -> Hardware:
 
 
 def _inspect_accelerator(device: str) -> Accelerator:
-    """Test a device. Raises RuntimeError if it cannot compute."""
+    """Test a device's float32 and bfloat16 products and read its memory. Raises RuntimeError if it cannot compute.
+
+    `nf4` is left false; `main` tests it later.
+    """
 
     def multiply(dtype: torch.dtype) -> None:
         ones = torch.ones(8, 8, dtype=dtype, device=device)
@@ -49,6 +53,7 @@ def _inspect_accelerator(device: str) -> Accelerator:
 
 
 def _explain_absence() -> str:
+    """Return the reason why PyTorch has no accelerator here."""
     if torch.backends.mps.is_built():  # type: ignore[no-untyped-call]
         return "Apple's GPU needs Apple silicon and a macOS that this PyTorch supports"
     if not torch.backends.cuda.is_built():  # type: ignore[no-untyped-call]

@@ -23,7 +23,7 @@ _lowest = 0  # resident size since the last trim
 
 
 def trim_heap() -> None:
-    """Trim the heap if the budget needs it."""
+    """Release free heap pages if resident memory exceeds `THRESHOLD` of the budget and has grown by `MIN_GROWTH`."""
     global _lowest
     resident = psutil.Process().memory_info().rss
     _lowest = min(_lowest, resident)
@@ -40,7 +40,7 @@ def release_free_pages() -> None:
 
 
 def checkpoint_layer(layer: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
-    """Call a layer without saving its activations, and again in the backward pass."""
+    """Call a layer with activation checkpointing, running `trim_heap` before the call and the recomputation."""
 
     def run(*args: Any, **kwargs: Any) -> Any:
         trim_heap()

@@ -109,7 +109,7 @@ class ForkingKeyValues(GrowingKeyValues):
         return super().append(layer, keys, values)
 
     def prefers_sharing(self, queries: torch.Tensor) -> bool:
-        """Return whether the scores of `attend` are smaller than the copies of `expand`."""
+        """Return whether `attend` needs less memory for these queries [B, K, m, D] than copying prompts by `expand`."""
         rows, _, count, size = queries.shape
         is_dense = all(len(segment.grid) <= MAX_PADDING * rows for segment in self._segments)
         return bool(self._segments) and count <= size and is_dense

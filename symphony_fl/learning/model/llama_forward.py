@@ -116,6 +116,7 @@ class Llama:
 
     @property
     def is_wide(self) -> bool:
+        """Whether the hidden size is at least `PACKED_FROM`, so that arithmetic and memory dominate the cost."""
         return self.embedding.shape[1] >= PACKED_FROM
 
 
@@ -146,7 +147,10 @@ class Packing:
 
 
 def side_by_side(parts: Sequence[tuple[torch.Tensor, Factors | None]]) -> Projection:
-    """Concatenate layers with the same input, each given as (weight, optional adapter), into one projection."""
+    """Concatenate layers with the same input, each given as (weight, optional adapter), into one projection.
+
+    Adapters are folded into a copy of the weights, unless both sides of the first weight reach `PACKED_FROM`.
+    """
     weights = [weight.detach() if weight.requires_grad else weight for weight, _ in parts]
     adapters = [adapter for _, adapter in parts if adapter is not None]
     a = b = None
@@ -231,6 +235,7 @@ def _run_layers(
 
 
 def _project_gated(down: Projection, gate_up: torch.Tensor) -> torch.Tensor:
+    """Compute the SwiGLU output down(silu(gate) * up) from the concatenated gate and up activations."""
     if isinstance(down, UnfoldedProjection) and gate_up.requires_grad:
         result: torch.Tensor = _GatedLinear.apply(gate_up, down.weight, down.a, down.b)  # type: ignore[no-untyped-call]
         return result

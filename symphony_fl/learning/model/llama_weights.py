@@ -161,6 +161,7 @@ def _upgrade_config(saved: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _is_supported(config: Mapping[str, Any]) -> bool:
+    """Return whether a configuration is a standard Llama with default RoPE, all required keys and no unknown ones."""
     rope = config.get("rope_parameters")
     return (
         isinstance(rope, dict)

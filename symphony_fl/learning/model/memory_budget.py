@@ -115,7 +115,10 @@ class ModelShape:
 def estimate_pass_bytes(
     shape: ModelShape, mode: Mode, prompts: int, rows: int, prompt_tokens: int, completion_tokens: int
 ) -> int:
-    """Estimate one pass over ``rows`` completions that share ``prompts`` prompts, without its chunk of logits."""
+    """Estimate the peak bytes of one pass over ``rows`` completions that share ``prompts`` prompts.
+
+    Token counts are per sequence. The weights and the chunk of logits (`MemoryPlan.chunk_tokens`) are excluded.
+    """
     length = prompt_tokens + completion_tokens
     new = 1 if mode == "sample" else completion_tokens
     tokens = prompts * prompt_tokens + rows * new
@@ -137,10 +140,12 @@ def estimate_pass_bytes(
 
 
 def _estimate_logit_bytes(shape: ModelShape, tokens: int) -> int:
+    """Estimate the bytes of float32 logits for ``tokens`` tokens, with the temporaries of softmax and its gradient."""
     return 4 * LOGIT_COPIES * tokens * shape.vocabulary
 
 
 def _estimate_row_bytes(shape: ModelShape, tokens: int) -> int:
+    """Estimate the peak bytes to sample one sequence or train on it with checkpointing, whichever is larger."""
     return max(
         estimate_pass_bytes(shape, "checkpoint", 1, 1, tokens, 0),
         estimate_pass_bytes(shape, "sample", 1, 1, tokens, 0),
@@ -184,7 +189,7 @@ class MemoryPlan:
     packs_weights: bool
 
     def fits(self, mode: Mode, prompts: int, rows: int, prompt_tokens: int, completion_tokens: int) -> bool:
-        """Return whether these rows make one pass."""
+        """Return whether `estimate_pass_bytes` is within `pass_bytes`, or within `available` for a single row."""
         limit = self.available if rows == 1 else self.pass_bytes
         return estimate_pass_bytes(self.shape, mode, prompts, rows, prompt_tokens, completion_tokens) <= limit
 
@@ -204,12 +209,18 @@ def _read_spare_bytes(device: str) -> int:
 
 
 def get_host_budget() -> int:
-    """Return the resident size that this process should stay below."""
+    """Return the resident bytes that this process should stay below: the set budget, or else the free host memory.
+
+    The free memory is read once and rounded down to a power of two.
+    """
     return _budget or _read_spare_bytes("cpu")
 
 
 def plan_memory(shape: ModelShape, tokens: int = 0) -> MemoryPlan:
-    """Divide the budget for a loaded model. A sequence of ``tokens`` tokens takes priority over speed."""
+    """Divide the process's memory budget among activations, logits and packed weights for a loaded model.
+
+    Fitting a sequence of ``tokens`` tokens takes priority over speed.
+    """
     budget = _budget or shape.resident_bytes + _read_spare_bytes(shape.device)
     available = max(0, budget - shape.resident_bytes)
     spare = available - _estimate_row_bytes(shape, tokens)

@@ -55,12 +55,12 @@ def check_model(name: str, quantization: str = "none", revision: str = "") -> No
 
 
 def is_hub_model(name: str) -> bool:
-    """Tell a Hugging Face name from a built-in model, a plug-in's model and a folder."""
+    """Return whether a name denotes a Hugging Face model, not a built-in model, a plug-in's model or a folder."""
     return name not in ("smollm2", *registry.items("models")) and not looks_like_folder(name)
 
 
 def get_plugin_folder(name: str) -> str:
-    """Call the function that a plug-in registered for a model. Raises `ModelError` if it fails."""
+    """Return a plug-in model's folder or hub name from its registered function. Raises `ModelError` on failure."""
     locate, provider = registry.items("models")[name]
     try:
         source = os.path.expanduser(locate())
@@ -129,6 +129,7 @@ def looks_like_folder(name: str) -> bool:
 
 
 def _check_folder(name: str) -> None:
+    """Raise `ModelError` unless the folder holds a config.json, safetensors weights and a tokenizer."""
     folder = Path(name).expanduser()
     if not folder.is_dir():
         raise ModelError(f"model.name = {name!r}: no such folder")

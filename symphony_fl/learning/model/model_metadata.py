@@ -60,7 +60,7 @@ class ModelMetadata:
         return sum(map(math.prod, self.shapes.values()))
 
     def estimate_adapter_parameters(self, rank: int, targets: Sequence[str]) -> int:
-        """Estimate the size of both LoRA factors on the targeted matrices of the numbered layers."""
+        """Estimate the parameter count of LoRA's A and B over the targeted matrices of all decoder layers."""
         return rank * sum(
             sum(shape)
             for name, shape in self.shapes.items()
@@ -103,6 +103,7 @@ def read_model_metadata(name: str, revision: str = "") -> ModelMetadata | None:
 
 @lru_cache(maxsize=8)
 def _read_metadata(name: str, revision: str) -> ModelMetadata:
+    """Read a shipped, plug-in, local or hub model's metadata, cached. If the hub gives no shapes, assume a Llama."""
     if name == "smollm2":
         name, revision = smollm2.REPOSITORY, smollm2.REVISION
     for packed in list_shipped().values():
@@ -126,6 +127,7 @@ def _read_metadata(name: str, revision: str) -> ModelMetadata:
 
 
 def _read_folder(folder: Path) -> ModelMetadata:
+    """Read config.json and the safetensors headers. The shapes are empty if any weight file is missing."""
     index = folder / "model.safetensors.index.json"
     files = {"model.safetensors"}
     if index.is_file():
@@ -140,6 +142,7 @@ def _read_folder(folder: Path) -> ModelMetadata:
 
 
 def _fetch_shapes(repository: str, revision: str) -> dict[str, list[int]]:
+    """Fetch tensor shapes from the hub's safetensors headers, or return an empty dict on any failure."""
     from huggingface_hub import get_safetensors_metadata
 
     try:

@@ -50,7 +50,10 @@ def apply_linear(
     bias: torch.Tensor | None = None,
     others: tuple[torch.Tensor, ...] = (),
 ) -> torch.Tensor:
-    """Compute `torch.nn.functional.linear`. The outputs of the weights in ``others`` follow those of ``weight``."""
+    """Compute `torch.nn.functional.linear`, with the outputs of the weights in ``others`` concatenated after it.
+
+    Inside `use_packed_weights`, up to `MAX_ROWS` rows use a cached float16 copy of the weights where possible.
+    """
     packed = None
     if _is_enabled.get() and x.numel() <= MAX_ROWS * x.shape[-1]:
         version = [(one.data_ptr(), one._version) for one in (weight, *others)]  # noqa: SLF001
@@ -71,6 +74,7 @@ def apply_linear(
 
 
 def _pack_weight(weight: torch.Tensor) -> Any:
+    """Prepack a large, frozen float32 CPU weight for FBGEMM; return None for others, or if float16 would change it."""
     if (
         weight.requires_grad
         or weight.dtype != torch.float32

@@ -72,6 +72,7 @@ class FastTokenizer:
     def __call__(
         self, text: list[str], *, add_special_tokens: bool = True, split_special_tokens: bool = True
     ) -> dict[str, list[list[int]]]:
+        """Return the unpadded ``input_ids`` of each text. Raises `UnreadableText` for unknown characters."""
         self._backend.encode_special_tokens = split_special_tokens
         try:
             encoded = self._backend.encode_batch(text, add_special_tokens=add_special_tokens)

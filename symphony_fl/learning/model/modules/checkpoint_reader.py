@@ -41,6 +41,8 @@ def stream_pretrained(source: str, *, revision: str = "main", **options: Any) ->
 
 
 def _find_weights(source: str, revision: str) -> list[str]:
+    """Return the local paths of the single safetensors file or of all shards, downloading them if needed."""
+
     def find(name: str) -> str:
         return str(cached_file(source, name, revision=revision))
 

@@ -64,7 +64,10 @@ def check_hub_model(name: str, revision: str = "") -> None:
 
 
 def explain_missing_weights(name: str, revision: str = "") -> str | None:
-    """Ask the hub why a download failed: Transformers reports gated and unreachable weights as absent."""
+    """Ask the hub why a download failed; return the cause and the fix, or None if it reports no problem.
+
+    Transformers reports gated and unreachable weights as absent.
+    """
     from huggingface_hub import errors, get_hf_file_metadata, hf_hub_url
 
     try:

@@ -85,6 +85,10 @@ class ModuleForward(BudgetedForward):
     def states(
         self, ids: torch.Tensor, mask: torch.Tensor, positions: torch.Tensor, cache: Cache | None
     ) -> torch.Tensor:
+        """Return the output layer's inputs at ``ids``, float32 [B, n, hidden], captured with a hook.
+
+        Also detect whether the model scales or caps its logits, which `project` relies on.
+        """
         captured = []
 
         def capture_input(_: Any, inputs: tuple[torch.Tensor]) -> torch.Tensor:
@@ -226,6 +230,7 @@ def reason_for_modules(model: torch.nn.Module) -> str | None:
 
 
 def _find_unsupported_layer(model: LlamaForCausalLM) -> str | None:
+    """Describe the first embedding, linear layer or adapter that the plain forward pass cannot run, or return None."""
     if type(model.model.embed_tokens) is not torch.nn.Embedding:
         return f"embed_tokens is {type(model.model.embed_tokens).__name__}"
     for layer in (*_list_linear_layers(model), model.lm_head):
@@ -243,6 +248,7 @@ def _find_unsupported_layer(model: LlamaForCausalLM) -> str | None:
 
 
 def _find_unsupported_adapter(layer: LoraLinear) -> str | None:
+    """Return why the plain forward pass cannot run a layer's adapter, or None if it can."""
     if layer.merged or list(layer.lora_A) != [_ADAPTER] or layer.active_adapters != [_ADAPTER]:
         return f"adapters {list(layer.lora_A)}, active {layer.active_adapters}, merged {layer.merged}"
     if not isinstance(layer.lora_dropout[_ADAPTER], torch.nn.Identity):
@@ -256,6 +262,7 @@ def _find_unsupported_adapter(layer: LoraLinear) -> str | None:
 
 
 def _list_linear_layers(model: LlamaForCausalLM) -> Sequence[Any]:
+    """Return the attention and MLP projections of all decoder layers, without the output layer."""
     return [
         layer
         for block in model.model.layers
@@ -296,6 +303,7 @@ def llama_of(model: torch.nn.Module) -> Llama:
 
 
 def _get_factors(layer: LoraLinear) -> Factors | None:
+    """Return a layer's LoRA factors, or None if its adapter is disabled. Raises RuntimeError if it is merged."""
     if layer.merged:
         raise RuntimeError("an adapter is merged into the weights; it would be added twice")
     if layer.disable_adapters:

@@ -85,6 +85,7 @@ def adapted_weights(model: PeftModel) -> Iterator[tuple[torch.Tensor, LayerAdapt
 
 
 def _get_weight(layer: LoraLayer) -> torch.Tensor:
+    """Return a layer's dequantized base weight as [out, in], or as [E, out, in] for experts."""
     base = layer.get_base_layer()
     weight: torch.Tensor
     if isinstance(layer, ParamWrapper):

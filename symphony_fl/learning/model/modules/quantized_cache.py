@@ -27,7 +27,10 @@ MIN_FOLDER_BYTES = 100_000_000
 
 
 def name_cache_entry(source: str, revision: str, dtype: torch.dtype) -> str | None:
-    """Return a name that changes with the checkpoint and the libraries, or None if the checkpoint is small."""
+    """Return the cache folder name of a 4-bit checkpoint, or None for a local one below `MIN_FOLDER_BYTES`.
+
+    The name changes with the checkpoint, the dtype and the versions of bitsandbytes and transformers.
+    """
     if Path(source).is_dir():
         folder = Path(source).resolve()
         files = {path: path.stat() for path in (*folder.glob("*.safetensors"), *folder.glob("*.json"))}

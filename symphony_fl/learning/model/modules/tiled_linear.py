@@ -48,6 +48,7 @@ class TiledLinear4bit(Linear4bit):
         return output if self.bias is None else output + self.bias.to(output.dtype)
 
     def _multiply_whole(self, x: torch.Tensor) -> torch.Tensor:
+        """Run bitsandbytes' untiled forward pass. For a large layer, trim the heap after it and during backward."""
         output: torch.Tensor = super().forward(x)
         # Each dequantized weight leaves a gap between the saved activations, gigabytes over a pass.
         if self.in_features * self.out_features > TILE_ELEMENTS:
