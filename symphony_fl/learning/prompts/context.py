@@ -16,7 +16,10 @@ from symphony_fl.learning.skills import Task
 
 
 def prompt_tokens(tokenizer: Tokenizer, texts: Sequence[tuple[str, bool]]) -> list[list[int]]:
-    """Tokenise (text, whole) pairs. Special tokens are parsed in whole texts and added to the others."""
+    """Return the token ids of each (text, whole) pair, where `whole` marks the output of a chat template.
+
+    Special tokens are parsed in whole texts. In the others they are plain text, and the tokenizer adds its own.
+    """
     rows: dict[tuple[str, bool], list[int]] = {}
     for whole in {whole for _, whole in texts}:
         group = [text for text in texts if text[1] is whole]

@@ -35,7 +35,10 @@ class Experts:
         self._path = path
 
     def guides(self, skill: str) -> list[Record]:
-        """Return a skill's guides, templates first, until one exceeds the character budget."""
+        """Return a skill's newest guides, templates first, stopping before their total exceeds `MOST` characters.
+
+        The list is empty if the store does not exist.
+        """
         selected: list[Record] = []
         if not self._path.is_file():
             return selected
@@ -65,7 +68,10 @@ def missing(template: Template, answer: str) -> list[str]:
 
 
 def guidance(guides: Sequence[Record]) -> dict[str, str]:
-    """Return the guides by title, for `quoted`. Titles contain no expert-written text."""
+    """Return the guides' texts under the titles `guide 1`, `guide 2`, ..., for `quoted`.
+
+    Titles contain no expert-written text.
+    """
     return {f"guide {index}": _text(record) for index, record in enumerate(guides, 1)}
 
 

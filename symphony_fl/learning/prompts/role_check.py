@@ -23,6 +23,7 @@ class TemplateCheck:
 
 @lru_cache(maxsize=1024)
 def _render_roles(check: TemplateCheck, roles: tuple[str, ...]) -> str | None:
+    """Render placeholder messages with these roles; return why the template rejects or drops one, or None."""
     from symphony_fl.learning.model.text_model import load_text_model  # loads torch
     from symphony_fl.learning.prompts.task_form import ConversationError, TaskForm
 

@@ -46,7 +46,10 @@ class StopStrings:
         return ended
 
     def _classify_tokens(self, tokens: set[int]) -> None:
-        """Decode each token twice in a row: some decoders drop a space at the beginning of a text."""
+        """Cache for each token whether it may complete a stop string.
+
+        Each token is decoded twice in a row, because some decoders drop a space at the beginning of a text.
+        """
         pairs = [[token, token] for token in tokens]
         texts = decode_texts(self._tokenizer, pairs) if pairs else []
         self._closing |= {
@@ -76,7 +79,7 @@ def is_stopped(text: str, stop: Sequence[Stop]) -> bool:
 
 
 def _find_stop(text: str, stop: Stop) -> int:
-    """Return the index of a stop string, or -1."""
+    """Return the index of a stop string, or -1. An `After` stop's `end` counts only after its `mark` and some text."""
     if isinstance(stop, str):
         return text.find(stop)
     _, mark, behind = text.partition(stop.mark)
@@ -105,6 +108,7 @@ def ending(tokenizer: Tokenizer, stop: Sequence[Stop]) -> str:
 
 
 def _can_write(tokenizer: Tokenizer, text: str) -> bool:
+    """Return whether the text survives encoding and decoding, with special tokens skipped."""
     try:
         ids = tokenizer([text], add_special_tokens=False)["input_ids"]
     except Exception:  # tokenizers raises nothing narrower where a character is unknown to it

@@ -15,7 +15,10 @@ _TRAILING_BLOCK = re.compile(rf"{THINK_START}\s*(?:{THINK_END}\s*)?\Z")
 
 
 def format_target(tokenizer: Tokenizer, prompt: Prompt, answer: str) -> str:
-    """Return an answer as a model would write it: after a space, where it continues a line of the prompt."""
+    """Convert a gold answer to the completion that should follow the prompt, for supervised training.
+
+    Remove the prompt's prefill, match its ``<think>`` block, and add a leading space if it continues a prompt line.
+    """
     answer = answer.strip()
     if prompt.prefill and answer.startswith(prompt.prefill):
         return answer.removeprefix(prompt.prefill)
@@ -26,9 +29,10 @@ def format_target(tokenizer: Tokenizer, prompt: Prompt, answer: str) -> str:
 
 
 def fit_reasoning(prompt: Prompt, reply: str) -> str:
-    """Return `reply` with the part of a reasoning block that the prompt leaves to it.
+    """Add or remove the reply's ``<think>`` tags to match the reasoning block that the prompt opens or closes.
 
-    After a prompt that closes the block, the reply's own reasoning is dropped.
+    After a prompt that closes the block, the reply's own reasoning is dropped. If the prompt expects reasoning and the
+    reply has none, the block is left empty.
     """
     tail = prompt.text.rstrip()
     is_opened, is_closed = reply.startswith(THINK_START), THINK_END in reply
@@ -49,5 +53,8 @@ def close_reasoning(text: str) -> str:
 
 
 def append_prefill(text: str, prefill: str) -> str:
-    """Start the reply of a rendered prompt. A reasoning block in `prefill` replaces the template's."""
+    """Append `prefill`, the fixed start of the reply, to a rendered prompt.
+
+    A reasoning block in `prefill` replaces the template's. Otherwise a block that the template opened is closed.
+    """
     return (_TRAILING_BLOCK.sub("", text) if THINK_START in prefill else close_reasoning(text)) + prefill

@@ -87,9 +87,10 @@ class TaskForm:
         return replace(prompt, text=text, stop=skill.chat_stop, prefill=prefill)
 
     def read_rendered(self, base: Base | TextModel, task: Task) -> str:
-        """Return the prompt of a row that is written in this model's chat template already, or else an empty string.
+        """Return the prompt of a dataset row that is already in this model's chat template, or else an empty string.
 
-        Only a file's own rows qualify. Requests and proposals are always escaped and rendered.
+        A missing BOS token is added. Only a file's own rows qualify: requests and proposals are always escaped and
+        rendered.
         """
         skill, row = get_skill(task.skill), task.example
         if not (self.chat and isinstance(skill, PromptAnswer) and skill.layout == "auto"):
@@ -150,6 +151,7 @@ class TaskForm:
             return False
 
     def _rendered(self, base: Base | TextModel, messages: Messages) -> str:
+        """Apply the chat template with a generation prompt, without escaping. Raises ModelError if there is none."""
         tokenizer = base.transformers_tokenizer()
         if tokenizer.chat_template is None:
             raise ModelError(
@@ -179,6 +181,7 @@ def find_reply_end(base: Base, form: TaskForm) -> tuple[int, ...]:
 
 
 def _find_turn_end(base: Base) -> tuple[int, ...]:
+    """Return the special token that ends an assistant turn, followed by EOS unless it stops sampling itself."""
     eos = base.tokenizer.eos_token_id
     tokenizer = base.transformers_tokenizer()
     turns = [{"role": "user", "content": "Hello"}, {"role": "assistant", "content": _PROBE}]
@@ -191,6 +194,7 @@ def _find_turn_end(base: Base) -> tuple[int, ...]:
 
 
 def _list_special(base: Base | TextModel) -> list[str]:
+    """Return the texts of the tokenizer's special tokens."""
     return [
         token.content
         for token in base.transformers_tokenizer().added_tokens_decoder.values()
@@ -208,7 +212,10 @@ def _prepend_system(messages: Messages, system: str) -> Messages:
 
 
 def _insert_history(messages: Messages, history: Sequence[tuple[str, str]]) -> Messages:
-    """Return one system message, if there is any, then the earlier turns, then the task's own."""
+    """Return all distinct system texts merged into one message, then the (role, text) history, then `messages`.
+
+    Without a history, `messages` is returned unchanged.
+    """
     if not history:
         return messages
     earlier = [{"role": role, "content": text} for role, text in history]
