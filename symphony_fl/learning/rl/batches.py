@@ -82,7 +82,7 @@ class Batch:
 
 # Kept for programs written against 0.2.0; `split_rows` also applies the memory budget.
 def pieces(kinds: Sequence[int], most: int) -> Iterator[slice]:
-    """Yield the longest consecutive slices of rows that contain at most ``most`` distinct kinds."""
+    """Split rows, each labelled by an id in ``kinds``, into consecutive slices of at most ``most`` distinct ids."""
     start = 0
     seen: set[int] = set()
     for row, kind in enumerate(kinds):
@@ -132,7 +132,7 @@ class TextRows:
         return logprobs_BT.masked_fill(self.completion_mask == 0, 0.0)
 
     def logprobs_apart(self, forward: BudgetedForward) -> torch.Tensor:
-        """Return the same from a single pass in which rows share no computation."""
+        """Return `logprobs` from a single pass in which rows share no computation, as per-record gradients need."""
         states = read_whole_rows(forward, self.tokens)[:, :-1]
         ids, mask = self.completion_ids, self.completion_mask
         chunk = plan_memory(forward.shape, sum(self.tokens.widths)).chunk_tokens

@@ -95,9 +95,10 @@ class GRPO:
         self.gradient = PolicyGradient(policy, settings)
 
     def improve(self, round: int, steps: int) -> LearnReport:
-        """Take ``steps`` steps of eq. 7.
+        """Train the adapter for one round of ``steps`` GRPO steps (eq. 7), and return the round's metrics.
 
-        On one machine the result is deterministic in (adapter, optimizer state, seed, round, steps).
+        Probes and task proposals, if configured, run first. Unusable steps are skipped and counted. On one machine the
+        result is deterministic in (adapter, optimizer state, seed, round, steps).
         """
         meter = Meter()
         probed = None if self.probes is None else self.probes.probe(self.gradient, round, meter)
@@ -114,7 +115,10 @@ class GRPO:
         return meter.report(steps, probed=probed)
 
     def compose_step(self, proposals: Sequence[Task], round: int, step: int) -> tuple[list[Task], list[Task]]:
-        """Return a step's GRPO prompts and supervised targets. Prompts take the first `proposals`, targets the last."""
+        """Return a step's GRPO tasks and supervised tasks: model-written `proposals` up to `places`, the rest sampled.
+
+        GRPO takes the first proposals, and supervision the last. Sampled targets without an answer are dropped.
+        """
         mixed_in = list(proposals[: self.places.prompts])
         tasks = self.sampler.sample(self.settings.prompts - len(mixed_in), round, step) + mixed_in
         if self.supervision is None:
@@ -141,6 +145,10 @@ class GRPO:
         steps: int,
         meter: Meter,
     ) -> None:
+        """Sample and score answers to `tasks`, record the metrics, and update the adapter. Do nothing if no task fits.
+
+        The update includes the supervised loss on `targets`, and `drafts`, the task proposer's scored rollouts.
+        """
         tasks = self.gradient.readable(tasks, meter)
         if not tasks:
             return

@@ -16,8 +16,7 @@ SAME = 1e-6  # rewards that differ by less do so by rounding
 
 
 def group_advantages(rewards: torch.Tensor, scale: str = "none") -> torch.Tensor:
-    """Return each reward relative to its group, [N, G]. ``scale="group"`` divides by the standard deviation +
-    1e-4.
+    """Subtract its group's mean from each reward [N, G]. ``scale="group"`` also divides by the group's std + 1e-4.
 
     A group of equal rewards gets exactly 0. In floating point the mean of eight times 0.1 is not 0.1, and
     Adam would take a full-length step along the remainder.

@@ -44,7 +44,10 @@ class GRPOSettings:
     decay_rounds: int = 0
 
     def compute_rate(self, round: int) -> float:
-        """Return the learning rate of a round, counted from 1; later rounds keep the last one."""
+        """Return the learning rate of a round, counted from 1.
+
+        It is constant, or falls linearly to ``learning_rate / decay_rounds`` at round ``decay_rounds`` and stays there.
+        """
         if not self.decay_rounds:
             return self.learning_rate
         return self.learning_rate * max(1, self.decay_rounds - round + 1) / self.decay_rounds

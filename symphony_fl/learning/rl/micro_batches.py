@@ -26,6 +26,7 @@ class Tokens(NamedTuple):
 
     @property
     def widths(self) -> tuple[int, int]:
+        """The padded lengths of the prompts and of the completions, (P, T)."""
         return self.prompt_ids.shape[1], self.completion_ids.shape[1]
 
     def select(self, rows: torch.Tensor | slice) -> Tokens:
@@ -53,7 +54,10 @@ def distinct_rows(*columns: torch.Tensor) -> tuple[torch.Tensor, torch.Tensor]:
 
 
 def prepare_plan(forward: Forward | None, tokens: int) -> MemoryPlan | None:
-    """Return the plan for sequences of this length, and free the packed weights if it needs their memory."""
+    """Return the memory plan for sequences of ``tokens`` tokens, or None unless ``forward`` is a `BudgetedForward`.
+
+    Free the packed decoding weights if the plan needs their memory.
+    """
     if not isinstance(forward, BudgetedForward):
         return None
     plan = plan_memory(forward.shape, tokens)

@@ -122,7 +122,7 @@ class PolicyGradient:
         return total
 
     def step(self, losses: Iterable[torch.Tensor], meter: Meter) -> None:
-        """Take one optimizer step on the sum of the losses.
+        """Take one optimizer step on the sum of the losses, with gradient norm clipping, and then run the step hook.
 
         Each loss is differentiated immediately, so a generator of losses holds one graph at a time.
 
@@ -156,12 +156,11 @@ class PolicyGradient:
         earlier: Collection[bytes] = (),
         extra_losses: Callable[[], Iterable[torch.Tensor]] | None = None,
     ) -> None:
-        """Take one optimizer step per inner epoch over all rollouts, in micro-batches that fit the memory
-        budget.
+        """Take one optimizer step per inner epoch on the GRPO loss of all rollouts, within the memory budget.
 
         The step is skipped if no row has a gradient, or if a gradient is not finite, which is counted.
         `earlier` are digests of older adapters that may have sampled. `extra_losses` gives further losses of
-        each step.
+        each step. `seed` seeds the adapter's dropout.
 
         Raises
         ------
@@ -195,7 +194,10 @@ class PolicyGradient:
                         meter.add(name, total, count)
 
     def _batch(self, scored: Scored) -> Batch:
-        """Select the rows that have a gradient. Groups stay together, longest first, to minimize padding."""
+        """Select the rows with a nonzero advantage, or all rows if a KL penalty applies.
+
+        Groups stay together, longest first, to minimize padding.
+        """
         rollout, mask = scored.rollout, scored.rollout.completion_mask
         advantages_B = scored.advantages.to(mask.device)
         anchor = scored.anchor or (Anchor(self.settings.kl) if self.settings.kl > 0 else None)
@@ -269,6 +271,7 @@ class PolicyGradient:
         return (log_ratios.exp() < low) | (log_ratios.exp() > high)
 
     def _compute_logprobs(self, part: Batch) -> torch.Tensor:
+        """Return the completion tokens' log-probabilities [B, T] at the sampling temperature, in training mode."""
         return completion_logprobs(
             self.policy.forward(train=True),
             part.prompt_ids,

@@ -55,9 +55,10 @@ class Probes:
         return [self.skills[order[(round * count + offset) % len(order)]] for offset in range(count)]
 
     def probe(self, gradient: PolicyGradient, round: int, meter: Meter) -> dict[str, tuple[float, int]]:
-        """Return the mean reward and the task count by skill, omitting skills without a valid task.
+        """Answer fresh tasks of this round's skills without training; return (mean score, task count) by skill.
 
-        Deterministic in (adapter, seed, round); the adapter stays as it is.
+        Skills without a valid task are omitted, and an unusable step gives an empty result. The result is deterministic
+        in (adapter, seed, round).
         """
         rewards_by_skill: dict[str, tuple[float, int]] = {}
         with meter.skipping():
@@ -84,6 +85,7 @@ class Probes:
         return {name: (sum(values) / len(values), len(values)) for name, values in by_skill.items()}
 
     def _list_levels(self, skill: Skill) -> list[int]:
+        """Return one difficulty per probe task, cycling through the skill's levels."""
         return [skill.difficulties[offset % len(skill.difficulties)] for offset in range(self.tasks)]
 
     def _draw_tasks(self, skills: Sequence[Skill], rng: np.random.Generator) -> list[Task]:
@@ -94,6 +96,7 @@ class Probes:
         ]
 
     def _propose_tasks(self, gradient: PolicyGradient, skills: Sequence[Skill], seed: int) -> list[Task]:
+        """Have the model write the probe tasks, dropping invalid, duplicate and held-out ones."""
         cells = [
             (s, level) for s in skills if isinstance(s, ProposingSkill) for level in self._list_levels(s)
         ]

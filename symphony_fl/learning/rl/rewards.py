@@ -20,7 +20,11 @@ from symphony_fl.learning.skipped import StepNotFinite
 def score_completions(
     tasks: Sequence[Task], texts: Sequence[str], ids: Sequence[list[int]] | None = None, step: int = 0
 ) -> tuple[np.ndarray, np.ndarray]:
-    """Return (rewards, scores), float64 [B], of one text per task. Reward functions get one call per skill."""
+    """Return the raw rewards and the scores in [0, 1], both float64 [B], of one text per task.
+
+    Reward functions get one call per skill, with the completions' token `ids` and the global `step`. A verifier's
+    non-finite reward gives the score NaN.
+    """
     rewards, scores = np.zeros((2, len(tasks)))
     for name in dict.fromkeys(task.skill for task in tasks):
         skill = get_skill(name)
@@ -69,5 +73,5 @@ def take_reward_metrics(skills: Sequence[str]) -> dict[str, float]:
 
 
 def task_rewards(tasks: Sequence[Task], texts: Sequence[str]) -> torch.Tensor:
-    """Return the rewards of `score_groups`."""
+    """Return the rewards, float32 [N, G], of G consecutive texts per task. Raises as `score_groups` does."""
     return score_groups(tasks, texts)[0]

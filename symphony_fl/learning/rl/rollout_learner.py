@@ -50,7 +50,9 @@ class RolloutLearner:
     def learn(
         self, parts: Sequence[Sampled], known: Collection[bytes], seed: int, meter: Meter
     ) -> LearnReport:
-        """Take one step on all parts as a single batch; do nothing if there are none.
+        """Score the rollouts in `parts`, take one GRPO step on them as a single batch, and return `meter`'s report.
+
+        Without parts, or with non-finite values, the step is skipped.
 
         Raises
         ------

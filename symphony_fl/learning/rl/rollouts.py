@@ -28,8 +28,9 @@ from symphony_fl.learning.rl.shared_prompts import score_tokens
 
 
 def flat_completions(rollout: Rollout) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
-    """Return the lengths, int64 [B], and the concatenated token ids, int64 [S], and log-probabilities,
-    float32 [S].
+    """Return the completions' lengths, int64 [B], and their unpadded, concatenated ids and log-probabilities.
+
+    The latter are int64 [S] and float32 [S], for S tokens in total.
     """
     mask = rollout.completion_mask.bool()
     lengths = rollout.completion_mask.sum(dim=1)
@@ -40,7 +41,7 @@ def flat_completions(rollout: Rollout) -> tuple[np.ndarray, np.ndarray, np.ndarr
 def rebuilt(
     base: Base, prompts: Sequence[Prompt], lengths: np.ndarray, ids: np.ndarray, logprobs: np.ndarray
 ) -> Rollout:
-    """Invert `flat_completions` exactly. `prompts` are those of the B rows."""
+    """Rebuild a `Rollout` exactly from the arrays of `flat_completions` and the prompts of its B rows."""
     tokenizer, device = base.tokenizer, base.device
     prompt_ids, prompt_mask, source_B = encode_prompts(tokenizer, prompts, device)
     counts = torch.from_numpy(lengths)
@@ -123,4 +124,5 @@ def _locate_tokens(
 
 
 def _find_largest(errors: np.ndarray) -> float:
+    """Return the largest error, at least 0, counting NaN as infinite."""
     return float(np.where(np.isnan(errors), np.inf, errors).max(initial=0.0))

@@ -158,6 +158,7 @@ def decode_completions(tokenizer: Tokenizer, prompts: Sequence[Prompt], ids: tor
 
 
 def _check_length(prompt: int, new: int, context: int | None) -> None:
+    """Raise `PromptTooLong` if the prompt's tokens plus the new ones exceed the context length."""
     if context is not None and prompt + new > context:
         raise PromptTooLong(
             f"a prompt of {prompt} tokens plus {new} new tokens exceeds the model's context length of {context}"
@@ -199,9 +200,10 @@ def complete_greedily(
     batch_size: int = 256,
     end_ids: Sequence[int] = (),
 ) -> Iterator[tuple[list[int], Rollout]]:
-    """Yield batches of prompt indices with their rollouts, in order of ``lengths`` so that there is little padding.
+    """Decode the prompts greedily, and yield each batch's prompt indices with its rollout.
 
-    Prompts that are too long or whose logits are not finite are left out and counted in ``skips``.
+    Batches follow ascending ``lengths``, so that there is little padding. Prompts that are too long or whose logits
+    are not finite are left out and counted in ``skips``.
     """
     indices = readable(prompts, tokenizer, forward.context, max_new_tokens)
     skips[PromptTooLong.name] += len(prompts) - len(indices)
@@ -240,7 +242,7 @@ def answer_greedily(
     batch_size: int = 256,
     end_ids: Sequence[int] = (),
 ) -> Iterator[tuple[int, GreedyAnswer]]:
-    """Yield (index, answer) for the tasks, shortest prompts first.
+    """Decode each task's prompt greedily, score the answer, and yield (task index, answer), shortest prompts first.
 
     Tasks whose prompt is too long or whose logits are not finite are left out and counted in ``skips``.
     """
@@ -323,9 +325,11 @@ def _decode(
     stops: StopStrings,
     observe: Callable[[torch.Tensor, torch.Tensor], torch.Tensor] | None,
 ) -> tuple[torch.Tensor, torch.Tensor, torch.Tensor]:
-    """Return the ids, mask and log-probabilities [B, T] for one micro-batch, whose completions are still padding.
+    """Generate one micro-batch's completions, and return their ids, mask and log-probabilities [B, T].
 
-    If the model's cache cannot be copied, every row keeps its own state until all rows have ended.
+    ``choose`` maps logits and uniform draws to tokens and log-probabilities. A row ends at a token in ``ends``, at a
+    stop string, or when ``observe`` flags it. Rows with the same tokens so far share one cache row, unless the model's
+    cache cannot be copied: then every row keeps its own until all rows have ended.
     Tokens, rows and states are tracked on the host, because every read from an accelerator waits for it.
     """
     device = tokens.prompt_ids.device
@@ -371,14 +375,17 @@ def _upload(device: torch.device, *vectors: torch.Tensor) -> Sequence[torch.Tens
 
 
 def _observe_rows(observe: Observer, batch: range, ids: torch.Tensor, rows: torch.Tensor) -> torch.Tensor:
-    """Pass a micro-batch's active `rows` to the observer, by their index in the whole batch."""
+    """Pass a micro-batch's active `rows` to the observer, by their index in the whole batch; return which to end."""
     return torch.tensor([observe(batch[row], ids[row].tolist()) for row in rows.tolist()])
 
 
 def _advance_states(
     state: torch.Tensor, token: torch.Tensor, vocabulary: int
 ) -> tuple[torch.Tensor, torch.Tensor, torch.Tensor]:
-    """Advance each row's state by its token. Return the parent states [S], tokens [S] and each row's new state."""
+    """Merge rows with the same cache row (``state``) and the same new token into S new states.
+
+    Return each new state's parent [S] and token [S], and each row's new state.
+    """
     keys, state = torch.unique(state * vocabulary + token, return_inverse=True)
     return keys // vocabulary, keys % vocabulary, state
 
@@ -397,7 +404,10 @@ def _compute_next_logits(
 def _choose(
     temperature: float, top_p: float, logits: torch.Tensor, uniform: torch.Tensor
 ) -> tuple[torch.Tensor, torch.Tensor]:
-    """Return a token and its log-probability per row, by inverse transform sampling at ``uniform``."""
+    """Return a token and its log-probability per row: the argmax at temperature 0, else the inverse CDF at ``uniform``.
+
+    The log-probability ignores the ``top_p`` restriction.
+    """
     logprobs = torch.log_softmax(logits / temperature if temperature > 0 else logits, dim=1)
     token = logits.argmax(dim=1) if temperature == 0 else draw_tokens(_keep_nucleus(logprobs, top_p), uniform)
     return token, logprobs.gather(1, token.unsqueeze(1)).squeeze(1)

@@ -156,6 +156,7 @@ def read_whole_rows(forward: Forward, tokens: Tokens) -> torch.Tensor:
 
 
 def _reads_whole_rows(forward: BudgetedForward, tokens: Tokens) -> bool:
+    """Return whether prompts cannot be shared: the cache cannot be copied, or the rows need gradient checkpointing."""
     return not forward.forks_cache or needs_checkpointing(forward, tokens)
 
 

@@ -158,7 +158,10 @@ class SharedReward:
         return ignored
 
     def value(self, round: int, skill: str | None = None) -> float | None:
-        """Return the shared reward in [0, 1] at a round, for one skill or all; None if the window is empty.
+        """Return the trimmed mean over agents of their mean rewards in a round's delayed window, for one skill or all.
+
+        The result is in [0, 1], or None if the window is empty. If only this agent and one other reported, it stays
+        within `SWAY` of this agent's own mean.
 
         Raises
         ------
@@ -217,6 +220,7 @@ class SharedReward:
             self._rounds_NK[sender], self._counts_NKS[sender] = _EMPTY, 0
 
     def _grow(self, agents: int) -> None:
+        """Extend the arrays to `agents` rows, unless they are that large already or it exceeds the capacity."""
         if self.agents < agents <= self.capacity:
             rows = [(0, agents - self.agents), (0, 0), (0, 0)]
             self._rounds_NK = np.pad(self._rounds_NK, rows[:2], constant_values=_EMPTY)
@@ -227,7 +231,10 @@ class SharedReward:
         return {"rounds": self._rounds_NK, "counts": self._counts_NKS, "means": self._means_NKS}
 
     def _find_rejection_reason(self, sender: int, round: int) -> str | None:
-        """Return the reason to ignore a whole report, or None. The agent's own rounds may jump arbitrarily far."""
+        """Return the reason to ignore a whole report (see `hear`), or None; first add rows for a new sender.
+
+        The agent's own rounds may jump arbitrarily far.
+        """
         self._grow(sender + 1)
         if not 0 <= sender < self.agents:
             return "unknown_sender"

@@ -16,9 +16,10 @@ SETTINGS = GRPOSettings(prompts=len(PROMPTS), samples=4, learning_rate=2e-4, max
 
 
 def check_training_step(policy: Policy, tolerance: float) -> list[tuple[bool, str]]:
-    """Sample completions and reinforce all of them. Return whether each check passed, and its finding.
+    """Reset the adapter, take one step that reinforces all of its samples, and return (passed, finding) per check.
 
-    `tolerance` bounds the mean log-probability difference per token between sampling and training.
+    The checks: sampling and training agree within `tolerance` (mean log-probability difference per token), every layer
+    gets a gradient, and the samples become more probable. Non-finite values give a single failed check.
     """
     policy.set(policy.initial(0))
     gradient = PolicyGradient(policy, SETTINGS)

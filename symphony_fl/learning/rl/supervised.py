@@ -49,6 +49,7 @@ class Supervision:
         return Counter((task.skill, task.difficulty) for task in self.sampler.sample(PRIOR_DRAWS, 0, 0))
 
     def _compute_offsets(self, tokenizer: Tokenizer, name: str, prompt: Prompt) -> Offsets:
+        """Return the logit offsets (`label_skew.py`) for the named skill's labels; empty without logit adjustment."""
         skill = get_skill(name)
         if not self.adjust_logits or not isinstance(skill, PromptAnswer):
             return {}
@@ -95,6 +96,7 @@ def measure_loss(policy: Policy, settings: GRPOSettings, tasks: Sequence[Task]) 
 def _encode_targets(
     base: Base, settings: GRPOSettings, tasks: Sequence[Task], prompts: Sequence[Prompt]
 ) -> TextRows:
+    """Tokenize the prompts with their tasks' gold answers, masking answer tokens beyond `max_new_tokens`."""
     pairs = [
         (prompt, format_target(base.tokenizer, prompt, task.answer))
         for prompt, task in zip(prompts, tasks, strict=True)

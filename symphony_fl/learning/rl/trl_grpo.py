@@ -132,10 +132,11 @@ class TRLGRPO:
         return self._trainers[self.micro_batch]
 
     def improve(self, round: int, steps: int) -> LearnReport:
-        """Take ``steps`` steps of eq. 7, deterministically in (adapter, optimizer state, seed, round, steps).
+        """Train the adapter for one round of ``steps`` GRPO steps (eq. 7) with TRL, and return the round's metrics.
 
-        In the report, ``mismatch`` is 0 (TRL does not measure it) and the seconds of ``optimizer`` hold all that
-        the trainer does besides generating, scoring, forward and backward.
+        The result is deterministic in (adapter, optimizer state, seed, round, steps). In the report, ``mismatch`` is 0
+        (TRL does not measure it) and the seconds of ``optimizer`` hold all that the trainer does besides generating,
+        scoring, forward and backward.
         """
         self._meter = Meter()
         with self._meter.skipping():
@@ -170,7 +171,10 @@ class TRLGRPO:
         )
 
     def _sample_fitting_tasks(self, round: int, step: int) -> list[Task]:
-        """Sample a step's tasks, replacing those that exceed the model's context with repeats of the others."""
+        """Sample a step's tasks, replacing those that exceed the model's context with repeats of the others.
+
+        Raises `PromptTooLong` if none fits.
+        """
         settings = self.settings
         tasks = self.sampler.sample(settings.prompts, round, step)
         fitting = readable_tasks(tasks, self.policy.base, settings.form, settings.max_new_tokens)
@@ -198,6 +202,7 @@ class TRLGRPO:
         load_optimizer_arrays(self.optimizer, self.policy.parameters(), state)
 
     def _build(self) -> _Trainer:
+        """Create a trainer for the current micro-batch size, with this learner's optimizer, sampling and rewards."""
         settings, parameters = self.settings, self.policy.parameters()
         batch, rows = settings.prompts * settings.samples, self.micro_batch.rows
         arguments = {
@@ -265,6 +270,7 @@ class TRLGRPO:
         return output
 
     def _has_ended(self, prompt: Prompt, ids: list[int]) -> bool:
+        """Return whether a completion ended with an end token or a stop string, instead of being truncated."""
         base = self.policy.base
         text = decode_texts(base.tokenizer, [ids])[0]
         return ids[-1] in (base.tokenizer.eos_token_id, *base.end_ids) or is_stopped(text, prompt.stop)
@@ -277,7 +283,11 @@ class TRLGRPO:
         task: list[int],
         **_: object,
     ) -> list[float]:
-        """Return the rewards of B = N G rows grouped by prompt. TRL's other arguments are ignored."""
+        """Score the texts of the latest `_complete` call, record their metrics, and return B = N G rewards.
+
+        `task` holds each row's index into the round's tasks. A non-finite reward makes all rewards 0 and counts as a
+        skipped step. TRL's other arguments are ignored.
+        """
         tasks = [self._tasks[index] for index in task[:: self.settings.samples]]
         step = self._first_step + task[0] // self.settings.prompts
         try:
@@ -294,7 +304,7 @@ class TRLGRPO:
         return rewards_NG.flatten().tolist()
 
     def _record(self, seconds: float) -> None:
-        """Copy the metrics that TRL logged for each optimizer step into the meter."""
+        """Copy TRL's logged metrics into the meter, and book the untimed part of `seconds` as optimizer time."""
         logged = [entry for entry in self.trainer.state.log_history if "loss" in entry]
         for entry in logged:
             self._meter.add("grad_norm", float(entry["grad_norm"]))
@@ -345,6 +355,7 @@ class _Trainer(GRPOTrainer):
             return super()._generate(prompts)
 
     def _generate_and_score_completions(self, inputs: list[dict[str, object]]) -> dict[str, object]:
+        """Run TRL's method, time its scoring, and zero the advantages that are only rounding errors."""
         before = self.meter.seconds["generate"]
         start = time.perf_counter()
         batch: dict[str, object] = super()._generate_and_score_completions(inputs)

@@ -64,7 +64,7 @@ def plan_micro_batch(
 
 
 def checkpoint_layers(model: torch.nn.Module) -> None:
-    """Recompute each layer's activations in the backward pass.
+    """Wrap each layer's ``forward`` in activation checkpointing, in place. Raises `MemoryBudgetError` if unsupported.
 
     Transformers' own switch needs training mode, which would enable the base model's dropout.
     """
