@@ -68,7 +68,10 @@ def affinity(scores_NS: np.ndarray) -> np.ndarray:
 
 
 def specialisation(scores_NS: np.ndarray) -> np.ndarray:
-    """Return each agent's specialisation, float64 [N]: 0 for equal scores or S = 1, and 1 for a single skill."""
+    """Return 1 minus the normalized entropy of each agent's scores over the skills, float64 [N].
+
+    It is 0 for equal scores or S = 1, and 1 for an agent that scores in a single skill.
+    """
     profiles_NS = _compute_profiles(scores_NS)
     if profiles_NS.shape[1] == 1:
         return np.zeros(len(profiles_NS))
@@ -76,7 +79,10 @@ def specialisation(scores_NS: np.ndarray) -> np.ndarray:
 
 
 def diversity(scores_NS: np.ndarray) -> float:
-    """Return the divergence of the agents' profiles, in [0, 1]; 0 for one agent or one skill."""
+    """Return the normalized Jensen-Shannon divergence of the agents' score profiles, in [0, 1].
+
+    It is 0 for one agent or one skill.
+    """
     profiles_NS = _compute_profiles(scores_NS)
     max_divergence = math.log(min(profiles_NS.shape))
     if max_divergence == 0:
@@ -87,7 +93,7 @@ def diversity(scores_NS: np.ndarray) -> float:
 
 
 def _compute_profiles(scores_NS: np.ndarray) -> np.ndarray:
-    """Return the profiles P_i, float64 [N, S], whose rows sum to 1."""
+    """Normalize each agent's scores to sum to 1, float64 [N, S]. An all-zero row becomes uniform."""
     _check_scores(scores_NS)
     sums_N1 = scores_NS.sum(axis=1, keepdims=True)
     uniform_NS = np.full(scores_NS.shape, 1 / scores_NS.shape[1])

@@ -65,10 +65,9 @@ def agent_figures(scores_NS: np.ndarray, skills: Sequence[str]) -> list[dict[str
 def capability_vectors(
     history: History, round: int, skills: Sequence[str], held_out: int
 ) -> dict[int, dict[str, Capability]]:
-    """Return a round's capabilities by agent and skill, with 95 % intervals.
+    """Return a round's accuracies by agent and skill, with 95 % Wilson intervals.
 
-    The attempts are the rows that the agent reported, or else ``held_out``.
-
+    The sample size is the number of held-out tasks that the agent reported for the skill, or else ``held_out``.
     Where a skill gives part of a reward for part of an answer the interval is wider than it need be: no score in
     [0, 1] varies more than one that is always 0 or 1.
 

@@ -42,7 +42,7 @@ class Event:
 
     @property
     def held_out(self) -> dict[str, int]:
-        """The number of evaluated rows of each skill that reports one."""
+        """The number of evaluated held-out tasks by skill, for the skills that report it."""
         return {
             name.partition("/")[2]: int(count)
             for name, count in self.metrics.items()
@@ -82,6 +82,7 @@ class History:
         self._file.flush()
 
     def _index(self, event: Event) -> None:
+        """Store an event in memory, replacing a repeated one, and drop the cached totals that it makes stale."""
         self._events[event.kind, event.round, event.agent, event.own] = event
         if (event.kind, event.round) not in self._by_round:
             insort(self._rounds[event.kind], event.round)
@@ -120,10 +121,11 @@ class History:
         return {} if event is None else event.metrics
 
     def rounds(self, kind: str) -> list[int]:
+        """Return the rounds that have events of this kind, in ascending order."""
         return list(self._rounds[kind])
 
     def mean(self, kind: str, metric: str, round: int | None = None) -> dict[int, float]:
-        """Return the metric's mean by round, over the reports that have it."""
+        """Return a metric's mean over agents by round, or for one round, over the events of a kind that have it."""
         values: dict[int, list[float]] = defaultdict(list)
         for event in self.events(kind, round):
             if metric in event.metrics:
@@ -133,7 +135,10 @@ class History:
         }
 
     def total(self, metric: str, up_to: int | None = None) -> dict[int, float]:
-        """Sum each agent's metric of the `bytes` events up to a round. Calls with rising rounds are incremental."""
+        """Sum a metric of the `bytes` events by agent, through round `up_to` or over the whole run.
+
+        Calls with rising rounds are incremental.
+        """
         rounds, end = self._rounds["bytes"], math.inf if up_to is None else up_to
         start, sums = self._totals.get(metric, (-1, {}))
         if start > end:
@@ -209,7 +214,7 @@ class History:
         )
 
     def _summarize_held_out(self, final: Sequence[Event]) -> dict[str, Any]:
-        """Return the raw held-out reward and each agent's row counts, where agents reported them."""
+        """Return the raw held-out reward before and after, and each agent's task counts, where agents reported them."""
         summary: dict[str, Any] = {}
         if rewards := self.mean("evaluate", "reward/held_out"):
             summary |= {"reward_before": rewards.get(0), "reward_after": rewards.get(final[0].round)}

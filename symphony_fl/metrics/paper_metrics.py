@@ -72,10 +72,10 @@ def mean_off_diagonal(matrix_NN: np.ndarray) -> float | None:
 
 
 def completion(done: float, meant: float) -> float | None:
-    """Return done / meant, in [0, 1], or None if `meant` is 0.
+    """Return the completion rate: the count `done` over the planned count `meant`, or None if that is 0.
 
     It is the share of an agent's incoming updates that it merged (once each), or of its rounds that it
-    reported.
+    reported. Raises ValueError unless 0 <= done <= meant.
     """
     if not 0 <= done <= meant:
         raise ValueError(f"done = {done:g} of meant = {meant:g}: must be 0 <= done <= meant")
@@ -88,14 +88,14 @@ def collaboration(accuracy: float, alone: float) -> float:
 
 
 def gain_per_kilobyte(before: float, after: float, sent: float) -> float | None:
-    """Return the gain per kilobyte (1,000 bytes) of updates that an agent sent; None if it sent nothing."""
+    """Return `after` - `before` per kilobyte (1,000 bytes) of the `sent` bytes; None if nothing was sent."""
     return (after - before) / (sent / 1000) if sent else None
 
 
 def samples_to_share(curve: Curve, share: float) -> float | None:
-    """Return the samples at which the gain first reaches `share` of the final gain; None without a gain.
+    """Return the sample count at which a (samples, value) curve first reaches `share` of its final gain.
 
-    The curve is interpolated linearly between evaluations.
+    The curve is interpolated linearly between evaluations. Return None if it does not end above its start.
     """
     first, last = curve[0][1], curve[-1][1]
     if last <= first:
@@ -117,5 +117,5 @@ def worst_drop(curve: Curve) -> float:
 
 
 def over_samples(values: Mapping[int, float], per_round: float) -> list[tuple[float, float]]:
-    """Convert values by round to a curve over the whole network's samples."""
+    """Convert values by round to sorted (samples, value) points, given the network's samples `per_round`."""
     return [(round_number * per_round, value) for round_number, value in sorted(values.items())]

@@ -21,7 +21,10 @@ class Estimate:
 
 
 def worded(found: Estimate | None, form: str, nothing: str = "-") -> str:
-    """Format an estimate as mean ± half width, or as the mean alone for a single seed."""
+    """Format an estimate as mean ± half width with the format spec `form`; for a single seed, as the mean alone.
+
+    Return `nothing` for None.
+    """
     if found is None:
         return nothing
     half = "" if found.half is None else f" ± {found.half:{form.replace('+', '')}}"

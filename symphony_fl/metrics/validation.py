@@ -35,7 +35,10 @@ def read_validation_curve(history: History) -> dict[int, dict[str, float]]:
 
 
 def count_stale_validations(points: Sequence[Mapping[str, float]]) -> int:
-    """Return the number of validations since the last one that improved the reward or the loss."""
+    """Count the validations since the last one that improved the best reward or loss, for early stopping.
+
+    An improvement must exceed `MIN_GAIN` of the best loss, or of the reward gained since the first validation.
+    """
     stale, first, reward, loss = 0, None, None, None
     for point in points:
         stale += 1
