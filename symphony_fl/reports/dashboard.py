@@ -59,7 +59,7 @@ class Curve:
 
 
 def curves(uri: str, rows: Sequence[Row]) -> list[Curve]:
-    """Fetch the runs' curves from the tracking store.
+    """Fetch one `Curve` per run in `rows` from the tracking store at `uri`.
 
     Raises
     ------
@@ -84,7 +84,10 @@ def curves(uri: str, rows: Sequence[Row]) -> list[Curve]:
 
 
 def write_dashboard(path: Path, title: str, rows: Sequence[Row], drawn: Sequence[Curve]) -> list[Path]:
-    """Write a self-contained HTML file, or a Markdown file with pictures next to it. Return the written files."""
+    """Write the runs' comparison table, the plots of the curves in `drawn` and the run list; return the files.
+
+    A `.html` path gives one self-contained page. Any other gives Markdown, with PNG and SVG files next to it.
+    """
     path.parent.mkdir(parents=True, exist_ok=True)
     lines = _group_curves(drawn)
     draws = {
@@ -164,7 +167,7 @@ def _group_curves(drawn: Sequence[Curve]) -> dict[str, list[Curve]]:
 
 
 def _compute_bands(alike: Iterable[tuple[Series, Series]]) -> list[tuple[float, float, float, float]]:
-    """Return (x, low, mean, high) over runs for each round.
+    """Return (x, low, mean, high) for each round, where low and high bound the 95 % interval of the mean over runs.
 
     Each run is a pair of round -> x and round -> value. x is averaged, since seeds differ by a few bytes.
     """
@@ -186,8 +189,9 @@ def _draw(
     y: Callable[[Curve], Series],
     x: Callable[[Curve], Series] | None = None,
 ) -> None:
-    """Draw a line with its band per label, over rounds or `x`. Only x > 0 is drawn, as those axes are
-    logarithmic.
+    """Draw each label's mean of `y` with its confidence band, over rounds or over `x`.
+
+    With `x`, only points with x > 0 are drawn, as those axes are logarithmic.
     """
     for index, (label, alike) in enumerate(lines.items()):
         pairs = [(x(curve) if x else {round: round for round in y(curve)}, y(curve)) for curve in alike]
@@ -211,6 +215,7 @@ def _create_panel(
 
 
 def _plot_by_round(lines: Mapping[str, Sequence[Curve]]) -> Figure:
+    """Plot held-out accuracy by round, one line per label."""
     figure, axes = _create_panel(lines, lambda curve: curve.accuracy, "held-out accuracy, mean over agents")
     axes.set_title("Held-out accuracy")
     _draw(axes, lines, lambda curve: curve.accuracy)
@@ -220,6 +225,7 @@ def _plot_by_round(lines: Mapping[str, Sequence[Curve]]) -> Figure:
 
 
 def _plot_by_bytes(lines: Mapping[str, Sequence[Curve]]) -> Figure:
+    """Plot held-out accuracy against cumulative kB sent per agent, on a logarithmic x axis."""
     figure, axes = _create_panel(lines, lambda curve: curve.accuracy, "held-out accuracy, mean over agents")
     axes.set_title("Accuracy vs. communication")
     logarithmic(axes, "cumulative kB sent per agent")
@@ -238,6 +244,7 @@ def _plot_rewards(lines: Mapping[str, Sequence[Curve]]) -> Figure:
 
 
 def _plot_by_skill(lines: Mapping[str, Sequence[Curve]]) -> Figure:
+    """Plot held-out accuracy by round, in one panel per skill."""
     skills = list(
         dict.fromkeys(skill for alike in lines.values() for curve in alike for skill in curve.skills)
     )

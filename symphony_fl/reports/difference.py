@@ -62,6 +62,7 @@ def difference(one: Compared, other: Compared) -> list[Table]:
 
 
 def _compare_settings(one: Compared, other: Compared) -> Table:
+    """Tabulate the recipe and provenance values that differ between two runs, except those in `WORDS`."""
     values = [flat_items(run.recipe.model_dump()) | dict(run.origin) for run in (one, other)]
     keys = dict.fromkeys(key for settings in values for key in settings)
     rows = [
@@ -74,6 +75,7 @@ def _compare_settings(one: Compared, other: Compared) -> Table:
 
 
 def _compare_metrics(one: Compared, other: Compared) -> Table:
+    """Tabulate both runs' summary metrics and common skills' accuracies, with the second minus the first."""
     rows = []
     for key, (name, form) in FIGURES.items():
         rows.append(_format_row(name, one.figures[key], other.figures[key], form))
@@ -89,6 +91,8 @@ def _compare_metrics(one: Compared, other: Compared) -> Table:
 
 
 def _format_row(name: str, first: float | None, second: float | None, form: str) -> tuple[str, str, str, str]:
+    """Return the cells (name, first, second, second - first) in the format spec `form`, with "-" for None."""
+
     def word(value: float | None, form: str) -> str:
         return "-" if value is None else format(value, form)
 
@@ -97,11 +101,15 @@ def _format_row(name: str, first: float | None, second: float | None, form: str)
 
 
 def _get_last_value(history: History, metric: str) -> float | None:
+    """Return a metric's mean over agents at the last evaluation that has it, or None."""
     return next(reversed(history.mean("evaluate", metric).values()), None)
 
 
 def _describe_paired_outcomes(one: Compared, other: Compared) -> str:
-    """Compare the runs' answers per agent and task, which says more than two means; empty if the tasks differ."""
+    """Return a sentence that counts the held-out answers that only one of the two runs gets right.
+
+    Pairing by agent and task says more than two means. The result is empty if the runs' tasks may differ.
+    """
     solved = [_get_final_outcomes(run.history) for run in (one, other)]
     both = sorted(solved[0].keys() & solved[1].keys())
     if _identify_held_out(one.recipe) != _identify_held_out(other.recipe) or not both:

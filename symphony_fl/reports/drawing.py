@@ -103,7 +103,10 @@ def save(draw: Callable[[], Figure], path: Path) -> Path:
 
 
 def to_svg(figure: Figure, name: str, alternative: str) -> str:
-    """Render an <svg> element. `name` is unique in the page; `alternative` is the text for screen readers."""
+    """Render an inline <svg> element for an HTML page, after making the figure's background transparent in place.
+
+    `name` prefixes the element ids and must be unique in the page; `alternative` is the text for screen readers.
+    """
     for patch in (figure.patch, *(axes.patch for axes in figure.axes)):
         patch.set(facecolor="none", edgecolor="none")
     text = _render_svg(figure)
@@ -221,9 +224,9 @@ def heat_map(
     form: str | None = None,
     size: float = 6.5,
 ) -> AxesImage:
-    """Draw a matrix as coloured cells in a thin frame. `form` annotates the cells, unless there are too many.
+    """Draw a matrix as coloured cells in a thin frame, with `limits` as the ends of the colour scale.
 
-    `size` is that of the numbers, in points.
+    With the format spec `form`, up to `READABLE` cells show their values, at font `size` in points.
     """
     image = axes.imshow(matrix, vmin=limits[0], vmax=limits[1], cmap=colors, aspect="auto")
     if form is not None and matrix.size <= READABLE:
@@ -270,13 +273,13 @@ def _annotate_cells(axes: Axes, image: AxesImage, matrix: np.ndarray, form: str,
 
 
 def grid_of(count: int, columns: int) -> tuple[int, int]:
-    """Return the (rows, columns) of a grid for `count` panels."""
+    """Return the (rows, columns) of a grid for `count` panels, at most `columns` wide."""
     wide = min(count, columns)
     return -(-count // wide), wide
 
 
 def hide_unused(axes: Sequence[Axes], used: int) -> None:
-    """Switch off the panels of a grid that nothing is drawn in."""
+    """Hide all panels after the first `used`."""
     for item in axes[used:]:
         item.set_axis_off()
 

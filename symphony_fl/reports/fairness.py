@@ -11,7 +11,7 @@ _CONSEQUENCES = {"rounds": "bytes", "samples": "accuracies"}
 
 
 def describe_unequal_work(runs: Mapping[str, Sequence[Run]]) -> list[str]:
-    """Return a sentence for each of rounds and samples that differs among the named runs that record it."""
+    """Return a warning if the named groups of runs differ in their round count, and one if in their sample count."""
     sentences = []
     for key, consequence in _CONSEQUENCES.items():
         names: dict[int, dict[str, None]] = {}

@@ -13,7 +13,10 @@ MOST = 40  # rows
 
 
 def plot_impact(changes: Mapping[str, tuple[float, float]], path: Path) -> Path:
-    """Plot each name's change from before to after, as PNG and SVG. Of many, only the largest are shown."""
+    """Plot each name's (before, after) preference accuracy to the PNG `path` and an SVG, and return `path`.
+
+    Only the `MOST` largest changes are shown.
+    """
     rows = sorted(changes.items(), key=lambda item: abs(item[1][1] - item[1][0]))[-MOST:]
 
     def draw() -> Figure:

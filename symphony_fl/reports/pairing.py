@@ -12,7 +12,7 @@ NOISE = "within noise"
 
 
 def collect_by_seed(runs: Iterable[Run], key: str) -> dict[int, Any]:
-    """Return a result's item by seed, for the runs that have it."""
+    """Return each run's value under `key` by its seed, skipping runs where it is missing or None."""
     return {run["seed"]: run[key] for run in runs if run.get(key) is not None}
 
 
@@ -34,7 +34,10 @@ def find_mismatch(runs: Sequence[Run]) -> str:
 
 
 def estimate_accuracy_difference(runs: Sequence[Run], reference: Sequence[Run]) -> Estimate | None:
-    """Estimate the accuracy of `runs` minus that of `reference`; None if they share no seed, task or model."""
+    """Estimate the final accuracy of `runs` minus that of `reference`, paired by seed and, if possible, by test row.
+
+    Return None if they share no seed, or differ in task or model.
+    """
     if find_mismatch([*runs, *reference]):
         return None
     if share_rows([*runs, *reference]):
@@ -69,7 +72,7 @@ def format_loss(runs: Sequence[Run], reference: Sequence[Run] = ()) -> str:
 
 
 def describe_intervals(groups: Sequence[Sequence[Run]]) -> str:
-    """Explain the intervals of a table with one row per group of completed runs."""
+    """Return the footnote that explains the ± intervals of a table with one row per group of completed runs."""
     by_row = len(groups) > 1 and share_rows([run for group in groups for run in group])
     if max(map(len, groups), default=0) < 2:
         if by_row:

@@ -118,7 +118,10 @@ def plot_learning_curves(history: History, recipe: Recipe) -> Figure:
 
 
 def label_scores(draw: Callable[[], Figure], recipe: Recipe) -> Figure:
-    """Draw a figure of accuracies. A run without answers stores scaled rewards under those keys, and says so."""
+    """Call `draw`, and replace "accuracy" with "scaled reward" in its texts if the recipe has no gold answers.
+
+    Such a run stores scaled rewards under the accuracy keys.
+    """
     figure = draw()
     for text in () if recipe.has_answers else figure.findobj(Text):
         text.set_text(
@@ -165,7 +168,7 @@ def skills_by_round(history: History, skills: Sequence[str]) -> Figure:
 
 
 def _plot_lines(history: History, axes: Axes, kind: str, metric: str) -> None:
-    """Plot a thin line per agent, their mean, and a band from the lowest to the highest agent."""
+    """Plot a metric's mean over agents, a band from lowest to highest, and for up to `NAMED` agents a line each."""
     per_agent: dict[int, dict[int, float]] = {}
     for event in history.events(kind):
         if metric in event.metrics:
@@ -232,6 +235,7 @@ def _plot_reward(history: History, axes: Axes) -> None:
 
 
 def _plot_drift(history: History, axes: Axes) -> None:
+    """Plot each agent's distance to its neighbours relative to the distance moved, or a notice if not measured."""
     kind = "train" if history.mean("train", "drift") else "evaluate"
     if not history.mean(kind, "drift"):
         _show_notice(axes, "not measured: no agent received another's adapter")

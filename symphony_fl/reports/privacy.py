@@ -13,9 +13,9 @@ from symphony_fl.reports.drawing import legend, new_figure, save
 
 
 def plot_privacy(curves: Mapping[str, Mapping[float, Sequence[float]]], path: Path) -> Path:
-    """Plot one line per mechanism, as PNG and SVG files.
+    """Plot preference accuracy against epsilon, a line per mechanism, to the PNG `path` and an SVG; return `path`.
 
-    ``curves``: name -> epsilon (or infinity: none) -> agreement of each seed.
+    ``curves``: name -> epsilon (infinity for no privacy) -> accuracy of each seed.
     """
 
     def draw() -> Figure:

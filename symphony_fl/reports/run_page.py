@@ -59,7 +59,10 @@ def write_run_page(
     out: Path,
     errors: Errors | None = None,
 ) -> Path:
-    """Write the page of the finished run in `folder`. `samples` holds the completions of `agent`, by skill."""
+    """Write the HTML page of the finished run in `folder` to `out`, and return `out`.
+
+    `samples` holds the completions of `agent` by skill, and `errors` a classifier's confusions and wrong rows.
+    """
     result = read_result(folder)
     origin = folder / ORIGIN
     history = History(folder / "history.jsonl")
@@ -92,6 +95,10 @@ def write_run_page(
 
 
 def _describe_change(result: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the page's headline: the measure's name, its formatted values before and after, and the row count.
+
+    The measure is accuracy, or reward without gold answers. The count is the largest of any agent's held-out rows.
+    """
     measure = "accuracy" if result.get("has_answers", True) else "reward"
     scores = {moment: result.get(f"{measure}_{moment}") for moment in ("before", "after")}
     counts = [sum(skills.values()) for skills in result.get("held_out", {}).values()]
@@ -101,7 +108,10 @@ def _describe_change(result: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _arrange_confusions(confusions: Mapping[tuple[str, str], int]) -> dict[str, Any]:
-    """Return the labels and counts of a matrix, or for many labels the most frequent wrong pairs."""
+    """Arrange counts by (gold, predicted) label for the template: total, columns, matrix and most frequent errors.
+
+    The matrix is empty beyond `MAX_MATRIX_LABELS` labels.
+    """
     gold = sorted({label for label, _ in confusions})
     others = {label for _, label in confusions} - set(gold)
     columns = [*gold, *sorted(others, key=lambda label: (not label, label))]

@@ -95,7 +95,7 @@ def summary_table(result: Mapping[str, Any]) -> str:
 
 
 def summary(result: Mapping[str, Any]) -> list[tuple[str, str]]:
-    """Return a run's result as labelled lines."""
+    """Return a run's result.json as (label, formatted value) lines: status, accuracy, traffic and locations."""
     return [
         ("status", result["status"]),
         *_describe_accuracy(result),
@@ -116,6 +116,7 @@ def summary(result: Mapping[str, Any]) -> list[tuple[str, str]]:
 
 
 def _describe_accuracy(result: Mapping[str, Any]) -> list[tuple[str, str]]:
+    """Return the summary lines on accuracy and held-out loss; none for a run without gold answers."""
     if not result.get("has_answers", True):
         return []
     after = f"{_format_number(result['accuracy_after'], '.3f')}  (all skills, mean of {_count_agents(result)} agents)"
@@ -134,6 +135,7 @@ def _describe_accuracy(result: Mapping[str, Any]) -> list[tuple[str, str]]:
 
 
 def _describe_best(result: Mapping[str, Any]) -> list[tuple[str, str]]:
+    """Return the summary line with the rounds of the best validated adapters, if the result records them."""
     if not (rounds := result.get("best_rounds")):
         return []
     note = "training did not improve validation" if rounds == [0] else "evaluated above, and exported"
@@ -141,6 +143,7 @@ def _describe_best(result: Mapping[str, Any]) -> list[tuple[str, str]]:
 
 
 def _describe_autonomy(result: Mapping[str, Any]) -> list[tuple[str, str]]:
+    """Return the summary lines on how an autonomous run ended and whether its agents agree; none for other runs."""
     if "ended_by" not in result:
         return []
     lines = [
@@ -159,6 +162,7 @@ def _describe_autonomy(result: Mapping[str, Any]) -> list[tuple[str, str]]:
 
 
 def _describe_held_out(result: Mapping[str, Any]) -> list[tuple[str, str]]:
+    """Return the summary lines on held-out data that apply: its origin, reward, completion statistics and size."""
     lines = []
     if samples := result.get("sample_skills"):
         lines.append(("evaluated on", f"model-written samples, not the published data: {', '.join(samples)}"))
@@ -256,7 +260,7 @@ def _build_note(done: Mapping[str, Sequence[Mapping[str, Any]]]) -> str:
 
 
 def ways(results: Iterable[Mapping[str, Any]]) -> str:
-    """Describe the runtimes of the results, with counts if they differ.
+    """Describe the runtime of the results, "through Flower" or "in-process", with counts if both occur.
 
     Results of earlier versions name no runtime, because Flower was the only one.
     """
