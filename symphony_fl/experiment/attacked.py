@@ -32,7 +32,10 @@ class Loss:
 
 
 def silent_twin(point: str) -> str | None:
-    """Return the same point with silent attackers, or None if it has no active attack."""
+    """Rewrite a point (a recipe name with overrides) so that its attackers send nothing; None without an attack.
+
+    A point whose attackers are already silent also gives None.
+    """
     words = point.split()
     if SILENT in words or not any(word.startswith(ATTACK) for word in words):
         return None
@@ -41,13 +44,16 @@ def silent_twin(point: str) -> str | None:
 
 
 def with_twins(points: Sequence[str]) -> list[str]:
-    """Insert each attacked point's twin before it, and remove duplicates."""
+    """Insert before each attacked point its `silent_twin`, in which attackers send nothing, and remove duplicates."""
     names = [name for point in points for name in (silent_twin(point), point) if name is not None]
     return list(dict.fromkeys(names))
 
 
 def losses(rows: Sequence[Mapping[str, Any]]) -> list[Loss]:
-    """Compute the accuracy loss of every attacked point among the completed rows, in order."""
+    """Compute each attacked point's loss of honest agents' accuracy against its `silent_twin`, paired by seed.
+
+    Points that share no completed seed with their twin are omitted.
+    """
     reached: dict[str, dict[int, float]] = {}
     for row in rows:
         if "accuracy_honest" in row:
@@ -79,5 +85,6 @@ def loss_table(found: Sequence[Loss]) -> str:
 
 
 def _format_points(lost: Estimate) -> str:
+    """Format an accuracy estimate in percentage points, as mean ± half width."""
     half = "" if lost.half is None else f" ± {100 * lost.half:.1f}"
     return f"{100 * lost.mean:.1f}{half}"

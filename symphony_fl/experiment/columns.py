@@ -19,6 +19,7 @@ class Rows:
         self.paradigms = list(dict.fromkeys(row["paradigm"] for row in self.rows))
 
     def of(self, paradigm: str) -> list[Row]:
+        """Return a paradigm's rows, one per run, in seed order."""
         return [row for row in self.rows if row["paradigm"] == paradigm]
 
     def values(self, paradigm: str, name: str) -> dict[int, float]:
@@ -30,7 +31,10 @@ class Rows:
 def by_paradigm(
     rows: Rows, columns: Mapping[str, Callable[[str], str]]
 ) -> tuple[tuple[str, ...], tuple[tuple[str, ...], ...]]:
-    """Build the header and rows of a table with one line per paradigm."""
+    """Build the header and rows of a table with one line per paradigm: title, recipe, seed count and `columns`.
+
+    `columns` maps each heading to a function from a paradigm's name to its cell.
+    """
     head = ("paradigm", "recipe", "n", *(name.strip() for name in columns))
     lines = [
         (
@@ -45,10 +49,12 @@ def by_paradigm(
 
 
 def cell(rows: Rows, paradigm: str, name: str, form: str = ".3f", scale: float = 1.0) -> str:
+    """Format a paradigm's scalar metric `name`, times `scale`, as the mean ± 95 % interval over seeds, or a dash."""
     return text(estimate(value * scale for value in rows.values(paradigm, name).values()), form)
 
 
 def difference(rows: Rows, paradigm: str, other: str) -> str:
+    """Format a paradigm's final accuracy minus another's, paired by seed; a dash for itself or without common seeds."""
     if paradigm == other:
         return NOTHING
     values = (rows.values(name, "accuracy/mean") for name in (paradigm, other))
@@ -56,7 +62,7 @@ def difference(rows: Rows, paradigm: str, other: str) -> str:
 
 
 def ratio(rows: Rows, paradigm: str, other: str) -> str:
-    """Format a paradigm's total parameter traffic as a fraction of another's."""
+    """Format a paradigm's total parameter traffic as a fraction 1/x of another's; a dash for itself or no traffic."""
     traffic, base = (_get_mean_traffic(rows, name) for name in (paradigm, other))
     return (
         NOTHING
@@ -66,11 +72,13 @@ def ratio(rows: Rows, paradigm: str, other: str) -> str:
 
 
 def _get_mean_traffic(rows: Rows, paradigm: str) -> float | None:
+    """Return a paradigm's parameter traffic in kB over all agents, averaged over seeds, or None without runs."""
     total = estimate(rows.values(paradigm, "kilobytes/parameters").values())
     return None if total is None else total.mean
 
 
 def text(found: Estimate | None, form: str) -> str:
+    """Format an estimate as mean ± half width with the format spec `form`, or a dash for None."""
     return worded(found, form, NOTHING)
 
 

@@ -104,6 +104,7 @@ def accuracy_over_time(rows: Rows) -> Figure:
 
 
 def drift_and_staleness(rows: Rows) -> Figure:
+    """Plot each paradigm's parameter drift (left) and update staleness (right) against training samples."""
     figure = new_figure(8, 3.8)
     left, right = figure.subplots(1, 2)
     for axes, name, label in (
@@ -119,6 +120,7 @@ def drift_and_staleness(rows: Rows) -> Figure:
 
 
 def similarity_over_samples(rows: Rows) -> Figure:
+    """Plot the cosine of an agent's successive updates (left) and between agents' updates (right) against samples."""
     figure = new_figure(8, 3.8)
     left, right = figure.subplots(1, 2)
     _plot_curves(left, rows, "smoothness", markers=False)
@@ -206,6 +208,7 @@ def accuracy_by_seed(rows: Rows) -> Figure:
 
 
 def _plot_curves(axes: Axes, rows: Rows, curve: str, markers: bool = True) -> None:
+    """Plot the named curve of every paradigm as its mean over seeds with a 95 % confidence band."""
     for name in rows.paradigms:
         points = _compute_bands(row["curves"][curve] for row in rows.of(name))
         if points:
@@ -236,7 +239,10 @@ def _plot_line(
 
 
 def _compute_bands(curves: Iterable[Curve]) -> list[tuple[float, float, float, float]]:
-    """Return (x, low, mean, high) over seeds for each point. x is averaged, since seeds differ by a few bytes."""
+    """Return (x, low, mean, high) over seeds for each point, where low and high bound the mean's 95 % interval.
+
+    Points are matched by index. x is averaged, since seeds differ by a few bytes.
+    """
     nonempty = [curve for curve in curves if curve]
     longest = max(map(len, nonempty), default=0)
     points = []

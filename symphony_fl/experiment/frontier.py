@@ -88,7 +88,10 @@ def point_recipe(point: str, seed: int) -> Recipe:
 
 
 def wanted(points: Sequence[str], seeds: Sequence[int]) -> list[tuple[str, Recipe]]:
-    """List (point, recipe) for all points and seeds, one seed at a time. Raises RecipeError."""
+    """List (point, validated recipe) for each seed and point, a recipe name with overrides. Raises RecipeError.
+
+    All points of one seed come before the next seed.
+    """
     return [(point, point_recipe(point, seed)) for seed in seeds for point in points]
 
 
@@ -110,7 +113,7 @@ def still_to_run(
 
 
 def figures(rows: Sequence[Mapping[str, Any]], first: str = "") -> list[Figures]:
-    """Average completed rows by point, fewest bytes first, and mark the Pareto-optimal ones as `best`.
+    """Average completed rows by point (recipe and overrides), fewest bytes first, marking Pareto-optimal ones `best`.
 
     ``first`` is the point that the others are compared with, if any.
     """
@@ -209,6 +212,7 @@ def _estimate_accuracy(rows: Sequence[Mapping[str, Any]], point: str) -> Estimat
 
 
 def _average_kilobytes(rows: Sequence[Mapping[str, Any]], point: str) -> float:
+    """Return the kB that an agent sent and received in a point's runs, averaged over agents and seeds."""
     totals = [
         row["bytes_sent_per_agent"] + row["bytes_received_per_agent"] for row in rows if row["point"] == point
     ]

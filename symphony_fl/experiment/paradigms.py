@@ -182,6 +182,10 @@ def total_samples(recipe: Recipe) -> int:
 
 
 def _build_recipe(name: str, seed: int, model: str, quick: bool) -> Recipe:
+    """Load a paradigm's recipe with tracing on, and adapt its rounds, model and tasks to the shared experiment.
+
+    `model` is "tiny" or the recipe that provides the model. `quick` shortens the run.
+    """
     recipe = load_recipe(name, [f"seed={seed}", "tracking.trace=true", f"tracking.experiment={TRACKING}"])
     recipe = _align_rounds(recipe)
     recipe = _apply_toy_tasks(recipe) if model == TINY else _apply_model(recipe, load_recipe(model))

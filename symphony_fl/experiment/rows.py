@@ -48,7 +48,7 @@ WINDOW = 1 / 15
 
 
 def run_row(planned: Planned, folder: Path) -> Row:
-    """Compute the row of the completed run in `folder`.
+    """Compute the metrics of the completed run in `folder` as a JSON-ready dict of scalars, curves and matrices.
 
     Raises
     ------
@@ -97,7 +97,10 @@ def _list_final_evaluations(history: History) -> list[Event]:
 
 
 def _compute_accuracies(history: History) -> dict[str, float | None]:
-    """Return the mean accuracies of the evaluated agents, before the first and after the last round."""
+    """Return the mean accuracies over agents at the first and the last evaluation, and the lowest final one.
+
+    They cover all skills (`mean`), an agent's `own` skills, `unseen` skills and `harder` levels; None if unreported.
+    """
     rounds = history.rounds("evaluate")
     scalars: dict[str, float | None] = {}
     for name in ("mean", "own", "unseen", "harder"):
@@ -111,6 +114,7 @@ def _compute_accuracies(history: History) -> dict[str, float | None]:
 
 
 def _compute_curves(history: History, recipe: Recipe) -> dict[str, Any]:
+    """Return accuracy, reward, drift, smoothness and staleness over samples, and accuracy over kB sent per agent."""
     per_round = network_samples(recipe)
     accuracy = history.mean("evaluate", "accuracy/mean")
     drift = history.mean("train", "drift") or history.mean("evaluate", "drift")

@@ -89,6 +89,7 @@ def run_all(
 def _run_and_report(
     run_it: Runner, pool: ThreadPoolExecutor, todo: Sequence[Planned], folder: Path, say: Say
 ) -> list[Failure]:
+    """Execute the runs in the pool, report progress and the time left as each ends, and return the failures."""
     started = time.monotonic()
     failures: list[Failure] = []
     futures = {pool.submit(_run_one, run_it, item, folder, say): item for item in todo}
@@ -106,7 +107,7 @@ def _run_and_report(
 
 
 def _run_one(run_it: Runner, planned: Planned, folder: Path, say: Say) -> str:
-    """Start or resume one run, and return its error message or ""."""
+    """Start or resume one run, and return its error message or "". An earlier FedAvg run's folder is deleted first."""
     where = run_folder_of(folder, planned)
     if planned.recipe.strategy.name == "fedavg" and where.exists():
         shutil.rmtree(where)

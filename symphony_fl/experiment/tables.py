@@ -37,6 +37,7 @@ def all_tables(rows: Sequence[Row]) -> dict[str, Table]:
 
 
 def _tabulate_paradigms(rows: Rows) -> Table:
+    """Tabulate each paradigm's accuracy before and after, its gaps to centralized and gossip training, and kB sent."""
     table = by_paradigm(
         rows,
         {
@@ -58,6 +59,7 @@ def _tabulate_paradigms(rows: Rows) -> Table:
 
 
 def _tabulate_broadcast(rows: Rows) -> Table:
+    """Tabulate each paradigm's traffic, also relative to full-weight broadcasts and FedAvg, and its staleness."""
     table = by_paradigm(
         rows,
         {
@@ -150,6 +152,8 @@ def _tabulate_similarity(rows: Rows) -> Table:
 
 
 def _tabulate_interaction(rows: Rows) -> Table:
+    """Tabulate first and last rewards, completion and rejection rates, and the accuracy gain over isolated agents."""
+
     def quality(name: str) -> str:
         after, alone = rows.values(name, "accuracy/mean"), rows.values(ALONE, "accuracy/mean")
         both = sorted(after.keys() & alone.keys())
@@ -178,6 +182,7 @@ def _tabulate_interaction(rows: Rows) -> Table:
 
 
 def _tabulate_bandwidth(rows: Rows) -> Table:
+    """Tabulate each paradigm's parameter traffic, and its accuracy and reward gains per MB."""
     table = by_paradigm(
         rows,
         {
@@ -196,6 +201,8 @@ def _tabulate_bandwidth(rows: Rows) -> Table:
 
 
 def _tabulate_stability(rows: Rows) -> Table:
+    """Tabulate the standard deviation over seeds, the samples to 95 % of the gain, and the largest accuracy drop."""
+
     def deviation(name: str) -> str:
         std = spread(rows.values(name, "accuracy/mean").values())
         return NOTHING if std is None else f"{std:.4f}"
@@ -218,6 +225,7 @@ def _tabulate_stability(rows: Rows) -> Table:
 
 
 def _tabulate_delay(rows: Rows) -> Table:
+    """Tabulate each asynchronous paradigm's staleness and its accuracy minus that of its synchronous counterpart."""
     lines = []
     for name in rows.paradigms:
         sibling = BY_NAME[name].sibling
@@ -237,7 +245,11 @@ def _tabulate_delay(rows: Rows) -> Table:
 
 
 def _tabulate_time(rows: Rows) -> Table:
-    """Tabulate the time to a target relative to the best paradigm's gain, so that it applies to any model."""
+    """Tabulate the simulated minutes to a target accuracy at each link speed.
+
+    The target is `TIMED_SHARE` of the gain of synchronous centralized training, or else of the first paradigm, so that
+    it applies to any model.
+    """
     best = CENTRAL if CENTRAL in rows.paradigms else rows.paradigms[0]
     base = estimate(rows.values(best, "accuracy/mean/before").values())
     final = estimate(rows.values(best, "accuracy/mean").values())

@@ -78,6 +78,10 @@ def format_trials(trials: Mapping[str, Trials]) -> str:
 
 
 def _read_criterion(result: Mapping[str, Any]) -> tuple[str, float] | None:
+    """Return the (name, value) that ranks a trial: the first of validation loss, reward and score, or else accuracy.
+
+    Return None if the run failed or diverged.
+    """
     if result["status"] != "completed" or result.get("stopped_by") == "divergence":
         return None
     validation = result.get("validation") or {"accuracy": result["accuracy_after"]}
