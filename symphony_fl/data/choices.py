@@ -23,7 +23,7 @@ class Choices:
     notation: str = ""
 
     def read_options(self, row: Mapping[str, Any]) -> dict[str, str]:
-        """Return the options by the row's own keys, which default to letters. Raises `RowError`."""
+        """Return a row's option texts by upper-case key, by default A, B, ... Raises `RowError` unless 2 to 26."""
         value: Any = [row.get(name) for name in self.columns]
         if len(value) == 1:
             value = parse_nested(value[0]) if isinstance(value[0], str) else value[0]
@@ -69,11 +69,13 @@ class Choices:
         return replace(self, notation=notation) if best > count / 2 else self
 
     def _format_options(self, row: Mapping[str, Any]) -> list[str]:
+        """Return one line per option, such as `A. text`, lettered in order whatever the row's own keys."""
         texts = self.read_options(row).values()
         return [f"{letter}. {text}" for letter, text in zip(ascii_uppercase, texts, strict=False)]
 
 
 def _find_option(answer: str, options: dict[str, str], notation: str) -> int | None:
+    """Return the zero-based index of the option that `answer` names in `notation`, one of `NOTATIONS`, or None."""
     if notation == "a letter":
         names, answer = list(options), answer.strip("(). ").upper()
     elif notation == "an option's text":

@@ -96,7 +96,10 @@ def write_question(sentence: str, span: Span) -> str:
 
 
 def make_questions(sentence: str) -> Iterator[tuple[str, Span]]:
-    """Yield up to `QUESTIONS_PER_SENTENCE` questions with their answers, of different kinds where possible."""
+    """Yield up to `QUESTIONS_PER_SENTENCE` questions with their answers, of different kinds where possible.
+
+    A sentence of fewer than `MIN_WORDS` words, or one that is already a question, yields none.
+    """
     words = count_words(sentence)
     if words < MIN_WORDS or sentence.endswith("?"):
         return

@@ -78,7 +78,7 @@ class Columns:
     has_label_lists: bool = False
 
     def list_used(self) -> dict[str, tuple[str, ...]]:
-        """Return the columns in use, by their purpose."""
+        """Return the names of the columns in use, keyed by purpose: "prompt", "answer", "system" and so on."""
         used = {"prompt": tuple(dict.fromkeys(self.parsed.fields)) if self.parsed else (self.prompt,)}
         used |= {"answer": (self.answer,)} if self.answer else {}
         return used | (self.layout.list_columns() if self.layout else {})
@@ -94,7 +94,10 @@ def choose_columns(
     require_answer: bool,
     use_layout: bool,
 ) -> Columns:
-    """Resolve the options that are set and infer the others. Raises `DataError` if the choice is ambiguous."""
+    """Choose the prompt and answer columns among `names`, inferring unset options from names and `sample` rows.
+
+    The keyword arguments are those of `load_examples`. Raises `DataError` if a column is missing or ambiguous.
+    """
     all_names = list(dict.fromkeys([*names, *list_nested_names(sample)]))
     prompt = prompt and find_column(all_names, prompt, "prompt")
     answer = answer and find_column(all_names, answer, "answer")
@@ -150,7 +153,10 @@ def choose_columns(
 
 
 def resolve_choices(columns: Columns, rows: Iterable[Row]) -> Columns:
-    """Infer from all rows how the answers name their option. Columns such as `a` and `b` need letters to count."""
+    """Return `columns` with the multiple-choice answer notation (letter, text or index) inferred from all rows.
+
+    Columns with one-letter names, such as `a` and `b`, count as options only if the answers are letters.
+    """
     if columns.layout is None or (choices := columns.layout.choices) is None:
         return columns
     choices = choices.infer_notation(rows, columns.answer)
@@ -161,6 +167,10 @@ def resolve_choices(columns: Columns, rows: Iterable[Row]) -> Columns:
 def _resolve_template(
     template: str, names: Sequence[str], prompt: str, answer: str, chats: list[str]
 ) -> Template:
+    """Parse a template and match its fields to the column `names`.
+
+    Raises `DataError` if it omits the `prompt` column, or uses an unknown column, `answer` or one of `chats`.
+    """
     parsed = parse_template(template)
     parsed = replace(parsed, fields=tuple(find_column(names, name, "template") for name in parsed.fields))
     if prompt and prompt not in parsed.fields:
@@ -173,6 +183,7 @@ def _resolve_template(
 
 
 def _has_replies(sample: Sequence[Row], column: str) -> bool:
+    """Return whether any sampled conversation in `column` ends with a non-empty assistant message."""
     for row in sample:
         value = unpack_conversation(get_cell(row, column))
         try:
@@ -184,6 +195,10 @@ def _has_replies(sample: Sequence[Row], column: str) -> bool:
 
 
 def _infer_prompt(names: Sequence[str], answer: str, chats: list[str]) -> str:
+    """Return the prompt column: one with a usual name, else a chat column, else the only non-identifier left.
+
+    `chats` names the columns that hold messages. Raises `DataError` unless there is exactly one candidate.
+    """
     if "prompt" in names and (answer or "answer") in set(names) - {"prompt", *chats}:
         return "prompt"
     available = [name for name in names if name != answer]
@@ -198,6 +213,7 @@ def _infer_prompt(names: Sequence[str], answer: str, chats: list[str]) -> str:
 
 
 def _list_answer_candidates(others: list[str]) -> list[str]:
+    """Return the columns with a usual answer name, preferring `answer` to all and `label_text` to `label`."""
     if "answer" in others:
         return ["answer"]
     candidates = select_names(others, "answer") or select_names(others, *ANSWER_NAMES)
@@ -218,6 +234,7 @@ def _refine_candidates(
 
 
 def _require_one(candidates: list[str], option: str, names: Sequence[str]) -> str:
+    """Return the only candidate column, or raise a `DataError` that asks the user to set `option`."""
     if len(candidates) == 1:
         return candidates[0]
     problem = (

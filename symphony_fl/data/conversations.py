@@ -18,7 +18,7 @@ _MESSAGE_LIST = re.compile(r"""\[\s*\{\s*["'](role|content|from|value)["']\s*:""
 
 
 def encode_conversation(messages: Sequence[Mapping[str, Any]]) -> str:
-    """Return the text that stands for a conversation: its only message, or else its JSON."""
+    """Return the content of a single message, or the JSON list of the roles and contents of several."""
     if len(messages) == 1:
         return str(messages[0]["content"])
     return json.dumps(
@@ -49,7 +49,10 @@ def parse_transcript(text: str) -> Messages:
 
 
 def parse_cell(cell: str) -> Any:
-    """Return the messages in a spreadsheet cell, as JSON or as pandas writes them, or else the cell itself."""
+    """Return the messages in a spreadsheet cell, as JSON or as pandas writes them, or else the cell itself.
+
+    Raises `RowError` if the cell starts like a list of messages but cannot be parsed.
+    """
     if not _MESSAGE_LIST.match(cell):
         return cell
     value = parse_nested(cell)

@@ -78,6 +78,10 @@ def split_paragraphs(text: str) -> list[str]:
 
 
 def _read_text(file: Path, kind: str, notes: list[str]) -> str:
+    """Decode a text file and remove invisible characters, appending guesses and replaced bytes to `notes`.
+
+    Raises `DataError` if the content is binary or of another format than `kind`.
+    """
     with open_binary(file) as binary:
         content = binary.read(MAX_TEXT_BYTES + 1)
     if len(content) > MAX_TEXT_BYTES or content.startswith(
@@ -125,6 +129,10 @@ def _extract_html(markup: str) -> str:
 
 
 def _read_pdf(file: Path, notes: list[str]) -> str:
+    """Return a PDF's text without page numbers, ligatures and end-of-line hyphens; add blank pages to `notes`.
+
+    Raises `DataError` if it needs a password or exceeds `MAX_PDF_PAGES`.
+    """
     from pypdf import PdfReader
 
     logging.getLogger("pypdf").setLevel(logging.ERROR)  # its warnings about repairs name no file

@@ -44,7 +44,7 @@ class Corpus:
     characters: int = 0
 
     def add(self, name: str, paragraphs: list[str], columns: dict[str, Any]) -> None:
-        """Append paragraphs to a document. Raises `DataError` beyond `MAX_CHARACTERS`."""
+        """Append paragraphs to the document `name`, creating it if new. Raises `DataError` beyond `MAX_CHARACTERS`."""
         self.characters += sum(map(len, paragraphs))
         if self.characters > MAX_CHARACTERS:
             raise DataError(
@@ -67,7 +67,10 @@ class Corpus:
 
 
 def list_files(source: str) -> list[Path]:
-    """Return the visible files of a source, and the folders that are not entered. Raises `DataError` if too many."""
+    """Return a source's non-hidden files at any depth, sorted, including linked and unreadable folders.
+
+    A missing source has none. Raises `DataError` beyond `MAX_FILES`.
+    """
     path = Path(os.path.expanduser(source))
     if not os.path.isdir(path):
         return [path] if os.path.exists(path) else []
@@ -145,6 +148,10 @@ def read_documents(
 
 
 def _read_column(corpus: Corpus, column: str, split: str, config: str, progress: Progress | None) -> None:
+    """Add a table's text column to `corpus`: one document per title, or per row if there is no title column.
+
+    An empty `column` is inferred. Rows without text are recorded as skipped; a missing column raises `DataError`.
+    """
     table = flatten_squad(read_table(corpus.source, split=split, config=config, progress=progress))
     for row_number, reason in table.skipped:
         corpus.skip(table.locate(row_number), reason)

@@ -127,15 +127,18 @@ class Examples(Sequence[Example]):
         return [get_cell(self._table[index], name) for index in self._indices]
 
     def locate(self, index: int) -> str:
-        """Name the row of an example for a message."""
+        """Return the location of the example at `index` for an error message, such as "row 12"."""
         return self.locate_row(self._table.numbers[self._indices[index]])
 
     def locate_row(self, number: int) -> str:
-        """Name the row with this `Example.number` for a message."""
+        """Return the location of the row with this `Example.number`, such as "row 12" or "a.csv, row 3"."""
         return self._table.locate(number)
 
     def report(self, *, uses_unanswered: bool = False) -> list[str]:
-        """Describe the reader's guesses, the skipped rows and the unused columns in a few lines."""
+        """Describe the reader's guesses, the skipped rows and the unused columns in a few lines.
+
+        With `uses_unanswered`, rows that only lack an answer are not listed as skipped.
+        """
         skipped = [pair for pair in self.skipped if not (uses_unanswered and pair[1].startswith(NO_ANSWER))]
         lines = [*self._notes, *describe_skipped(self._table, skipped)]
         if earlier := int((self._turns != WHOLE_ROW).sum()):
@@ -148,7 +151,7 @@ class Examples(Sequence[Example]):
         return [printable(line) for line in lines]
 
     def drop_duplicates(self) -> None:
-        """Keep only the first example with each prompt."""
+        """Remove all but the first example with each prompt, in place, and record the others in `skipped`."""
         _, first, inverse = np.unique(self.hashes, return_index=True, return_inverse=True)
         originals = first[inverse]
         keep = originals == np.arange(len(self))
@@ -292,16 +295,19 @@ def load_examples(
 
 
 def _sample_rows(table: Table) -> list[dict[str, Any]]:
+    """Return evenly spaced rows: at least `_SAMPLE` and fewer than twice as many, or all of a small table."""
     return [table[index] for index in range(0, len(table), max(1, len(table) // _SAMPLE))]
 
 
 def _name_skip(table: Table, index: int, turn: int, reason: str) -> tuple[int, str]:
+    """Return the row number and reason for `Examples.skipped`, noting if only an earlier reply is left out."""
     return table.numbers[index], sys.intern(
         reason if turn == WHOLE_ROW else f"an earlier reply only: {reason}"
     )
 
 
 def _no_rows(table: Table, skipped: list[tuple[int, str]]) -> DataError:
+    """Build the error for a table without usable rows, with the reasons for the skipped ones."""
     if not skipped:
         return DataError(f"{table.source}: no usable rows; it is empty or has only a header")
     return DataError(". ".join([f"{table.source}: no usable rows", *describe_skipped(table, skipped)]))

@@ -63,7 +63,7 @@ def get_format(file: Path) -> str | None:
 
 
 def detect_format(file: Path) -> str | None:
-    """Return a file's format by its name, or JSONL if the name says little and the content starts like JSON."""
+    """Return a file's format by its suffix, or None. A TSV or unknown file that starts like JSON is JSONL."""
     kind = get_format(file)
     if kind not in (None, "TSV"):
         return kind
@@ -85,7 +85,8 @@ def read_records(
 ) -> Records:
     """Yield a file's numbered rows, with a `RowError` in place of each unreadable one.
 
-    Guesses about the file are appended to `notes`. Raises `DataError` if the file as a whole is unreadable.
+    Guesses about the file are appended to `notes`. `split` selects a JSON key or a workbook's sheet, and `keep_empty`
+    also yields a sheet's empty rows. Raises `DataError` if the file as a whole is unreadable.
     """
     kind = detect_format(file)
     if kind is None:
@@ -159,6 +160,7 @@ class _ArrayReader:
         self._decoder = json.JSONDecoder()
 
     def read_rows(self) -> Records:
+        """Yield each element with its number from 1. Raises `DataError` at the first syntax error."""
         row_number = 0
         while self._peek() != "]":
             if row_number:
@@ -181,6 +183,7 @@ class _ArrayReader:
         return match[0]
 
     def _decode(self) -> Any:
+        """Consume and return the next JSON value, reading on until it is complete. Raises `DataError` if invalid."""
         self._peek()
         while True:
             try:
@@ -197,7 +200,7 @@ class _ArrayReader:
                     return value
 
     def _extend(self) -> bool:
-        """Drop the consumed text and at least double the rest. Return False at the end of the file."""
+        """Drop the window's consumed text and read at least as much as remains. Return False at the end of the file."""
         more = self._stream.read(max(_CHUNK, len(self._text) - self._position))
         if more:
             self._line += self._text.count("\n", 0, self._position)
@@ -250,7 +253,7 @@ def _read_parquet(file: Path) -> Records:
 
 
 def read_batches(batches: Iterable[Any], features: Mapping[str, Any]) -> Records:
-    """Yield the rows of Arrow batches, with names in place of the integers of `ClassLabel` features."""
+    """Yield the rows of Arrow batches numbered from 1, with names in place of `ClassLabel` integers."""
     labels = {}
     for column, feature in features.items():
         inner = feature.get("feature", feature) if isinstance(feature, dict) else feature[0]

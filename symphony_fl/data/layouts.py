@@ -42,7 +42,7 @@ class Layout:
     choices: Choices | None = None
 
     def list_columns(self) -> dict[str, tuple[str, ...]]:
-        """Return the columns in use, by their purpose."""
+        """Return the names of the columns in use, keyed by purpose: "system", "history", "options" and so on."""
         single = {
             "system": self.system,
             "history": self.history,
@@ -54,7 +54,10 @@ class Layout:
         return columns | ({"options": self.choices.columns} if self.choices else {})
 
     def add_context(self, messages: Messages, row: Row) -> Messages:
-        """Put one system message with the row's tools, and its history, before `messages`. Raises `RowError`."""
+        """Return `messages` preceded by the row's history and by one system message with all system text and tools.
+
+        Raises `RowError` if the history or the tools are malformed.
+        """
         history = read_history(row.get(self.history)) if self.history else ()
         systems = [to_text(row.get(self.system))] if self.system else []
         turns = list(history)
@@ -69,7 +72,9 @@ class Layout:
 
 
 def detect_layout(names: Sequence[str], sample: Sequence[Row], *, has_replies: bool, is_chat: bool) -> Layout:
-    """Assign the unused columns `names` by their names, where most of their sampled values have the right form.
+    """Find the system, history, tool, reasoning, flag and option columns among the unused columns `names`.
+
+    A column needs a usual name, and at least half of its sampled values must have the right form.
 
     Parameters
     ----------
@@ -102,6 +107,7 @@ def find_flags(names: Sequence[str], sample: Sequence[Row]) -> list[str]:
 
 
 def _detect_choices(names: Sequence[str], sample: Sequence[Row]) -> Choices | None:
+    """Return the multiple-choice options: one list column, else two or more columns such as `option_a`, or None."""
     for name in select_names(names, *CHOICE_NAMES):
         choices = Choices((name,))
         if _is_readable(sample, name, lambda value: choices.read_options({name: value})):  # noqa: B023
@@ -113,6 +119,7 @@ def _detect_choices(names: Sequence[str], sample: Sequence[Row]) -> Choices | No
 
 
 def _is_readable(sample: Sequence[Row], name: str, read: Callable[[Any], object]) -> bool:
+    """Return whether `read` raises `RowError` for at most half of the column's non-empty sampled values."""
     values = [row[name] for row in sample if row.get(name) not in (None, "")]
     failures = 0
     for value in values:

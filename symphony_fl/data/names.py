@@ -14,12 +14,12 @@ _MAX_NESTING = 4
 
 
 def normalize_name(name: str) -> str:
-    """Fold the letter case and separators of a column name."""
+    """Return a column name in lower case, with one underscore for each run of spaces, hyphens and underscores."""
     return re.sub(r"[\s_-]+", "_", unicodedata.normalize("NFKC", name).strip().casefold())
 
 
 def list_names(names: Iterable[object], limit: int = 20) -> str:
-    """Quote names for a message."""
+    """Return the first `limit` names quoted and comma-separated for a message, with a count of the rest."""
     quoted = [repr(str(name)[:60]) for name in names]
     return ", ".join(quoted[:limit]) + (f" and {len(quoted) - limit:,} more" if len(quoted) > limit else "")
 

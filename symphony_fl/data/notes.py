@@ -22,7 +22,7 @@ _MEDIA_NAME = re.compile(r"(?:image|audio|video)s?")
 
 
 def describe_skipped(table: Table, skipped: Sequence[tuple[int, str]]) -> list[str]:
-    """List the skipped rows by reason, the most frequent first."""
+    """Return one report line per reason, the most frequent first, from pairs of a row number and a reason."""
     by_reason: dict[str, list[int]] = {}
     for row_number, reason in dict.fromkeys(skipped):
         by_reason.setdefault(reason, []).append(row_number)
@@ -38,7 +38,10 @@ def describe_skipped(table: Table, skipped: Sequence[tuple[int, str]]) -> list[s
 
 
 def describe_spellings(table: Table, first_rows: Mapping[str, int]) -> list[str]:
-    """Point out answers that are probably one class. Merging them unasked would corrupt case-sensitive answers."""
+    """Return report lines about answers that differ only in spelling; `first_rows` maps each to its first row.
+
+    Merging them unasked would corrupt case-sensitive answers.
+    """
     first: dict[str, str] = {}
     lines = []
     for label, row_number in first_rows.items():
@@ -69,7 +72,10 @@ def find_deciding_columns(
 def describe_unused(
     names: Sequence[str], deciding: Sequence[str], *, is_plain: bool, is_chat: bool
 ) -> list[str]:
-    """List the unused columns, with a warning for each that probably changes the task."""
+    """Return report lines that list the unused columns, with a warning for each that probably changes the task.
+
+    `deciding` comes from `find_deciding_columns`. `is_plain`: layout detection is off; `is_chat`: prompts are messages.
+    """
     lines = [f"Columns not in the prompt or answer: {list_names(names)}"] if names else []
     for name in names:
         key = normalize_name(name)

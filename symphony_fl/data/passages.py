@@ -59,6 +59,7 @@ class OverlapIndex:
 
 
 def _hash_fragments(text: str) -> Iterator[int]:
+    """Yield hashes of the whole text, each sentence of at least `MIN_WORDS` words, and each `OVERLAP_WORDS`-gram."""
     words = _fold_words(text)
     yield hash(words)
     for sentence in split_sentences(" ".join(text.split())):

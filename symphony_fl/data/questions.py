@@ -61,6 +61,7 @@ def flatten_squad(table: Table) -> Table:
 
 
 def _list_questions(articles: Table) -> Iterator[dict[str, Any]]:
+    """Yield one row per SQuAD question, or per paragraph without any. Raises `DataError` for a malformed article."""
     for row_number, article in zip(articles.numbers, articles, strict=True):
         try:
             for paragraph in article["paragraphs"]:

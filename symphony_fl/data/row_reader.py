@@ -43,7 +43,10 @@ class RowReader:
         self._spellings = {fold_label(label): label for label in labels} | {label: label for label in labels}
 
     def list_turns(self, row: Row, *, every_reply: bool) -> list[int]:
-        """Return the turns of a row to train on: positions of a conversation's earlier replies, and `WHOLE_ROW`."""
+        """Return the replies of a row to train on, as message indices, with `WHOLE_ROW` for the last or only one.
+
+        Earlier replies need `every_reply`. Raises `RowError` if the row is flagged as bad or has no trainable reply.
+        """
         columns, layout = self.columns, self.columns.layout
         if layout is None:
             return [WHOLE_ROW]
@@ -60,7 +63,7 @@ class RowReader:
         return turns or [WHOLE_ROW]
 
     def read_prompt(self, row: Row, turn: int = WHOLE_ROW) -> RowPrompt:
-        """Return a row's prompt."""
+        """Return the prompt for the reply at message index `turn`, with the row's system message, history and tools."""
         columns, layout = self.columns, self.columns.layout
         if not columns.conversational:
             text = self._read_text(row)
@@ -80,7 +83,10 @@ class RowReader:
         return RowPrompt(encode_conversation(messages), messages)
 
     def read_answers(self, row: Row, turn: int = WHOLE_ROW) -> tuple[str, ...]:
-        """Return a row's accepted answers, if any."""
+        """Return the accepted answers for the reply at message index `turn`; empty if the row has none.
+
+        With a layout, tool calls become text, options become letters, labels are respelled and reasoning is prepended.
+        """
         columns, layout = self.columns, self.columns.layout
         value = self._read_cell(row, columns.answer, turn) if columns.answer else None
         if columns.conversational and columns.answer == columns.prompt and not is_conversation(value):
@@ -102,16 +108,18 @@ class RowReader:
         return answers
 
     def _respell(self, answer: str) -> str:
+        """Return the configured label that differs from the answer only in spelling, or else the answer."""
         return self._spellings.get(answer) or self._spellings.get(fold_label(answer), answer)
 
     def _read_cell(self, row: Row, name: str, turn: int) -> Any:
-        """Return a cell. A conversation ends at `turn` and has only text in its messages."""
+        """Return a cell. With a layout, a conversation is cut after message `turn` and its tool calls become text."""
         if self.columns.layout is None:
             return get_cell(row, name)
         value = unpack_conversation(get_cell(row, name))
         return flatten_messages(value if turn == WHOLE_ROW else value[: turn + 1])
 
     def _read_text(self, row: Row) -> str:
+        """Return the prompt column or the filled template, with any options listed. Raises `RowError` if empty."""
         parsed, name, layout = self.columns.parsed, self.columns.prompt, self.columns.layout
         if not parsed and isinstance(get_cell(row, name), list | dict):
             raise RowError(f"{name!r} must be text; use `template` to include nested values")

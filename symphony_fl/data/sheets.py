@@ -47,7 +47,7 @@ def read_delimited(file: Path, delimiter: str, notes: list[str], keep_empty: boo
 
 
 def _score_delimiter(lines: list[str], delimiter: str) -> tuple[int, int]:
-    """Rank a delimiter by the usual column names it reveals, then by the rows it splits evenly."""
+    """Return a sort key for a delimiter: the usual column names it reveals, then the rows it splits evenly."""
     rows = [row for row in csv.reader(lines, delimiter=delimiter, skipinitialspace=True) if len(row) > 1]
     widths = Counter(map(len, rows))
     return max(map(_count_known_names, rows[:10]), default=0), max(widths.values(), default=0)
@@ -58,6 +58,7 @@ def _count_known_names(cells: list[str]) -> int:
 
 
 def _split_lines(file: Path, encoding: str, delimiter: str, quoted: bool) -> Iterator[_Cells]:
+    """Yield each row's cells, or a `RowError` for an unbalanced quote. Raises `DataError` if that spans lines."""
     pending: list[str] = []  # lines of the current row
 
     def feed() -> Iterator[str]:
@@ -115,6 +116,7 @@ def read_workbook(file: Path, sheet: str, split: str, notes: list[str], keep_emp
 
 
 def _format_cell(cell: Any) -> str:
+    """Return a workbook cell as text, with percentages and leading zeros as Excel shows them; errors are empty."""
     value = cell.value
     if cell.data_type == "e":  # #N/A, #DIV/0!
         return ""
@@ -129,12 +131,15 @@ def _format_cell(cell: Any) -> str:
 
 
 def _clean_cell(cell: str) -> str:
-    """Remove what a spreadsheet does not show: padding, NULs and no-break spaces."""
+    """Strip padding and NULs from a cell, and replace no-break spaces by spaces."""
     return cell.replace("\xa0", " ").replace("\0", "").strip()
 
 
 def _name_cells(rows: Iterable[_Cells], file: Path, notes: list[str], keep_empty: bool) -> Records:
-    """Find the header and turn the rows below it into mappings."""
+    """Find the header, and yield each row below it with its number, as a dict by column name or a `RowError`.
+
+    `keep_empty` also yields empty rows, except trailing ones. Raises `DataError` if the header repeats a name.
+    """
     stripped = (row if isinstance(row, RowError) else list(map(_clean_cell, row)) for row in rows)
     empty: deque[int] = deque()  # yielded before the next filled row, so that trailing ones are dropped
 
@@ -184,7 +189,7 @@ def _name_cells(rows: Iterable[_Cells], file: Path, notes: list[str], keep_empty
 
 
 def _find_header(rows: list[tuple[int, list[str]]]) -> tuple[int, list[str]]:
-    """Return the header, skipping titles: rows with fewer cells than the data, and no usual column names."""
+    """Return the header's row number and cells, skipping titles: short rows without usual column names."""
     counts = [sum(map(bool, cells)) for _, cells in rows]
     usual = max(Counter(counts).items(), key=lambda item: item[::-1])[0]
     for (row_number, cells), count in zip(rows[:20], counts, strict=False):

@@ -107,7 +107,7 @@ class Table:
         return map(self.__getitem__, range(len(self)))
 
     def locate(self, number: int) -> str:
-        """Name a row for a message, with its file if the source is a folder."""
+        """Return the location of a row number for a message: "row 12", or "a.csv, row 3" if the source is a folder."""
         start, name = next(entry for entry in reversed(self._files) if entry[0] < number)
         return f"{name}, row {number - start}" if name else f"row {number}"
 
@@ -128,7 +128,10 @@ class Table:
         return table
 
     def extend(self, records: Records, name: str = "", progress: Progress | None = None) -> None:
-        """Append the rows of one file."""
+        """Append the rows of the file `name`, and record unusable ones in `skipped`.
+
+        Raises `DataError` beyond the limits on bytes, rows or columns.
+        """
         start, pack = self._last_number, msgpack.Packer(default=_pack_other).pack
         self._files.append((start, name))
         for row_number, row in records:
@@ -255,6 +258,7 @@ def _needs_builder(folder: Path) -> bool:
 
 
 def _list_data_files(folder: Path) -> list[Path]:
+    """Return the sorted relative paths of table files up to three levels deep, except .txt, metadata and hidden."""
     paths = (file.relative_to(folder) for depth in ("*", "*/*", "*/*/*") for file in folder.glob(depth))
     return sorted(
         path
@@ -268,7 +272,10 @@ def _list_data_files(folder: Path) -> list[Path]:
 
 
 def _find_files(folder: Path, split: str, notes: list[str]) -> list[Path]:
-    """Return the files of a split, or all data files if no path names a split."""
+    """Return the files of a split, or all data files for `train` or `test` if no path names a split.
+
+    Raises `DataError` if there are none, or if the split exists in several formats.
+    """
     files = _list_data_files(folder)
 
     def select(*words: str) -> list[Path]:
@@ -299,6 +306,10 @@ def _find_files(folder: Path, split: str, notes: list[str]) -> list[Path]:
 
 
 def _read_dataset(source: Any, name: str, split: str, config: str) -> Records:
+    """Return the numbered rows of a split through `datasets`. Raises `DataError`, which calls the source `name`.
+
+    `source` is a string for `load_dataset`, a `Path` for `load_from_disk`, a `Dataset` or a `DatasetDict`.
+    """
     import datasets
 
     if config and not isinstance(source, str):

@@ -56,7 +56,7 @@ def open_text(file: Path, encoding: str) -> IO[str]:
 
 
 def read_lines(file: Path, encoding: str) -> Generator[str, None, None]:
-    """Yield a file's lines, each ending in a line feed whatever the platform wrote."""
+    """Yield a file's lines with universal newlines and without BOMs. Raises `DataError` beyond `MAX_LINE`."""
     with open_text(file, encoding) as stream:
         for line_number, line in enumerate(iter(lambda: stream.readline(MAX_LINE + 1), ""), start=1):
             if len(line) > MAX_LINE:
@@ -67,7 +67,7 @@ def read_lines(file: Path, encoding: str) -> Generator[str, None, None]:
 
 
 def detect_encoding(file: Path, notes: list[str]) -> str:
-    """Return a file's encoding, and add a note if it is a guess."""
+    """Return a file's encoding, and add a note if it is a guess. Raises `DataError` for an archive or a huge file."""
     with open_binary(file) as stream:
         head = stream.read(64)
         for marks, encoding in _BYTE_ORDER_MARKS:

@@ -56,6 +56,10 @@ def format_calls(value: Any) -> str:
 
 
 def _decode(value: Any, subject: str) -> Any:
+    """Parse a string as a list or object (None if blank or null), and return other values unchanged.
+
+    Raises a `RowError` that names `subject` if the string is neither.
+    """
     if not isinstance(value, str):
         return value
     decoded = parse_nested(value)

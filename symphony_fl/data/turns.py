@@ -24,7 +24,10 @@ def unpack_conversation(value: Any) -> Any:
 
 
 def flatten_messages(value: Any) -> Any:
-    """Write a conversation's tool calls, and the reasoning of its last message, into the messages' content."""
+    """Return a copy of a conversation with its tool calls, and its last message's reasoning, written as content.
+
+    A value that is not a conversation is returned unchanged.
+    """
     if not is_conversation(value):
         return value
     return [
@@ -75,6 +78,7 @@ def _is_reply(message: Mapping[str, Any]) -> bool:
 
 
 def _flatten(message: Mapping[str, Any], *, is_last: bool) -> dict[str, Any]:
+    """Return a message as `role` and `content`, with tool calls as text and, if `is_last`, its reasoning."""
     role, content = message.get("role", message.get("from")), message.get("content", message.get("value"))
     calls = message.get("tool_calls") or message.get("function_call")
     if role == "function_call":  # ShareGPT

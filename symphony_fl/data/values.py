@@ -44,11 +44,12 @@ def parse_nested(cell: str) -> list[Any] | dict[Any, Any] | None:
 
 
 def _parse_repr(cell: str) -> Any:
+    """Parse a Python literal, restoring the commas that NumPy omits between strings and objects."""
     return ast.literal_eval(_REPR_ITEM.sub(lambda item: item[1] + ("," if item[2] else ""), cell))
 
 
 def to_text(value: Any) -> str:
-    """Format a cell. Missing values are empty, 3.0 is "3", and nested values are JSON."""
+    """Format a cell. Missing values are empty, 3.0 is "3", nested values are JSON; binary data raises `RowError`."""
     if isinstance(value, str):
         return value
     if value is None or (isinstance(value, float) and math.isnan(value)):
@@ -82,7 +83,10 @@ def get_role(message: Mapping[str, Any]) -> str | None:
 
 
 def to_messages(value: Any) -> Messages:
-    """Convert a cell to messages with `role` and `content`. Plain text is one user message."""
+    """Convert a cell to messages with `role` and `content`. Plain text is one user message.
+
+    Raises `RowError` for an unknown role, tool calls, or content that is not text.
+    """
     if not isinstance(value, list):
         return ({"role": "user", "content": to_text(value)},)
     messages = []
@@ -104,7 +108,11 @@ def to_messages(value: Any) -> Messages:
 
 
 def to_answers(value: Any) -> tuple[str, ...]:
-    """Convert a cell to its accepted answers. A flat list holds alternatives; a nested one is one JSON answer."""
+    """Convert a cell to its distinct, non-empty accepted answers.
+
+    A flat list holds alternatives, and a nested one is one JSON answer. A conversation gives its last message if that
+    is the assistant's.
+    """
     if isinstance(value, str):
         return (text,) if (text := value.strip()) else ()
     if is_conversation(value):

@@ -74,7 +74,7 @@ def escape_formula(text: str) -> str:
 
 
 def merge_types(types: dict[str, Any], rows: Sequence[Row]) -> None:
-    """Widen each column's Arrow type to hold these rows too. A column without a common type becomes text."""
+    """Widen the Arrow `types` in place to hold these rows too. A column without a common type gets None, for text."""
     import pyarrow as pa
 
     for name in dict.fromkeys(name for row in rows for name in row):
@@ -109,6 +109,7 @@ def _write_json(is_array: bool, stream: IO[bytes], columns: ColumnTypes, rows: I
 
 
 def _replace_non_finite(value: Any) -> Any:
+    """Return a copy with None for each NaN and infinity at any depth, since JSON has neither."""
     if isinstance(value, dict):
         return {key: _replace_non_finite(item) for key, item in value.items()}
     if isinstance(value, list):
