@@ -122,11 +122,15 @@ def train(
 
 
 def _make_inputs_folder() -> Path:
+    """Create and return the private `inputs` folder, which holds in-memory datasets and rewards for the agents."""
     return closed_folder(closed_folder(symphony_folder()) / "inputs")
 
 
 def _save_data(data: Any) -> str:
-    """Return the source of a path or name, or save a table as Parquet under the hash of its content."""
+    """Return a path or hub name as text. Save an in-memory table as Parquet under `inputs`, and return its path.
+
+    The folder is named by the content's hash. Raises `RecipeError` for any other type.
+    """
     if isinstance(data, str | os.PathLike):
         return str(data)
     if not hasattr(data, "to_parquet"):

@@ -18,7 +18,10 @@ SQL_SKILL = "spider_sample"
 
 
 def convert_benchmark(name: str, source: Path, folder: Path, most: int = 0) -> dict[str, Split]:
-    """Validate the published files in `source` and create `folder` atomically. Raises `SkillError`."""
+    """Validate a benchmark's published files in `source`, write them atomically to `folder`, and return the splits.
+
+    `most` caps the rows per split (0: all). Raises `SkillError`.
+    """
     prepare = published_sql.prepare if name in published_sql.PUBLISHED else published.prepare
     folder.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=f".{folder.name}-", dir=folder.parent) as temporary:
@@ -35,9 +38,10 @@ def describe_split(name: str, split: Split) -> str:
 
 
 def select_benchmark_data(skills: Sequence[str], data: str, cache: Path) -> tuple[list[str], list[str]]:
-    """Return the overrides that run a benchmark on `data`, and notes for the user.
+    """Return the recipe overrides that run a benchmark on `data`, and notes for the user.
 
     `data` is a hub name, a folder of published files, or one file of test rows. Local files are converted into `cache`.
+    Raises `SkillError` unless `skills` is one supported benchmark and `data` has the splits that it needs.
     """
     is_sql = list(skills) in (["text2sql"], [SQL_SKILL])
     if not is_sql and (len(skills) != 1 or skills[0] not in published.PUBLISHED):

@@ -34,7 +34,7 @@ class Start:
 
     @property
     def adapter(self) -> dict[str, Any]:
-        """The recipe's section that starts from this adapter."""
+        """The values of a recipe's `adapter` section that initialize a new run from this adapter."""
         if not self.is_on_devices or self.recipe is None:
             return {"start": str(self.folder)}
         shape = self.recipe.adapter.model_dump(include={"rank", "alpha", "targets"})
@@ -42,12 +42,15 @@ class Start:
 
     @property
     def rows(self) -> RowsOptions | None:
-        """The earlier run's dataset, if it had exactly one."""
+        """The `tasks.rows` options of the earlier run's dataset, or None unless it had exactly one."""
         return self.recipe.tasks.rows[0] if self.recipe and len(self.recipe.tasks.rows) == 1 else None
 
 
 def read_start(named: str, *, on_devices: bool = False) -> Start:
-    """Resolve a run's directory or name, or a PEFT folder. Raises RecipeError."""
+    """Resolve `--from` (a run's directory or name, or a PEFT folder) to the adapter and its base model.
+
+    With `on_devices`, a run whose adapter is only on its devices is accepted too. Raises RecipeError.
+    """
     folder = named_run(named)
     if not adapters_in(folder):
         if on_devices and (folder / "recipe.json").is_file():
@@ -74,7 +77,7 @@ def read_start(named: str, *, on_devices: bool = False) -> Start:
 
 
 def inherit_labels(start: Start, profile: DataProfile) -> DataProfile:
-    """Add the earlier run's labels to those of the new data, if they have any in common."""
+    """Return `profile` with the earlier run's class labels added, if the new data's answers share any with them."""
     earlier = {fold_label(label): label for label in start.rows.labels} if start.rows else {}
     answers = {fold_label(answer) for example in profile.sample for answer in example.answers}
     if not answers & earlier.keys() or not (profile.labels or answers <= earlier.keys()):
@@ -85,7 +88,10 @@ def inherit_labels(start: Start, profile: DataProfile) -> DataProfile:
 
 
 def inherit_template(start: Start, options: dict[str, Any], profile: DataProfile) -> dict[str, Any]:
-    """Put the earlier run's template around the chosen inputs, if the metric and labels are the same."""
+    """Return the `tasks.rows` options with the earlier run's prompt template, fitted to the new prompt column.
+
+    They are unchanged if the metric or the labels differ, or if the template does not fit the new columns.
+    """
     rows, examples = start.rows, profile.first
     if rows is None or not rows.template or rows.documents or rows.is_database or examples.conversational:
         return options
@@ -101,7 +107,10 @@ def inherit_template(start: Start, options: dict[str, Any], profile: DataProfile
 
 
 def inherit_columns(start: Start, given: dict[str, Any]) -> dict[str, Any]:
-    """Return the earlier run's choice of columns where the user made none and the new data has them."""
+    """Return the earlier run's `prompt`, `answer` or `template` options that the new data's columns allow.
+
+    `given` holds the user's `tasks.rows` options; those already set are left out. Reads the new data's first row.
+    """
     rows, columns = start.rows, list[str]()
     if (
         rows is None

@@ -52,7 +52,11 @@ def build_defaults(model: str, agents: int | None, rows: dict[str, Any]) -> dict
 
 
 def match_outer_step(values: dict[str, Any], draft: Recipe, keys: set[str]) -> None:
-    """Let a rule with a derived outer step take FedAvg's learning rate, unless the user chose the step."""
+    """Set `exchange.rule.match_rate` in `values`, which matches an epidemic or tree rule's outer step to FedAvg's.
+
+    Epidemic also gets `MATCHED_DENSITY`. Nothing changes if the user set `eta` or disabled the matching. `draft` is the
+    recipe so far, and `keys` are the names of the user's overrides.
+    """
     rule = draft.exchange.rule
     is_wanted = "exchange.rule.match_rate" not in keys or getattr(rule, "match_rate", False)
     if rule.name in ("epidemic", "tree") and not getattr(rule, "eta", 0) and is_wanted:
@@ -62,13 +66,23 @@ def match_outer_step(values: dict[str, Any], draft: Recipe, keys: set[str]) -> N
 
 
 def _has_targets(rows: Mapping[str, Any]) -> bool:
+    """Return whether these `tasks.rows` options imply answers that can serve as supervised targets."""
     return rows["metric"] == "sql" or (not rows.get("rewards") and rows["metric"] not in ("python", "reward"))
 
 
 def choose_learner(
     draft: Recipe, rows: Mapping[str, Any], uneven: bool, keys: set[str], has_reasoning: bool
 ) -> dict[str, Any]:
-    """Size a step by the length of the answers. `uneven`: the agents' label frequencies may differ."""
+    """Return the default `learner` section: batch sizes, learning rate and token limit, by the kind of answers.
+
+    Parameters
+    ----------
+    draft : the recipe so far
+    rows : the options of `tasks.rows`
+    uneven : the agents' label frequencies may differ
+    keys : the names of the user's overrides
+    has_reasoning : the answers include reasoning to train on
+    """
     explores = draft.tasks.thinking and not has_reasoning  # no target shows how to reason
     tokens = rows["max_new_tokens"] + THINKING_TOKENS * explores
     short = tokens <= SHORT_ANSWER_TOKENS
@@ -102,7 +116,10 @@ def choose_learner(
 
 
 def _choose_validation(draft: Recipe, keys: set[str]) -> dict[str, int]:
-    """Return the validation defaults. A run that serves requests or learns from feedback outlasts a plateau."""
+    """Return the defaults of `tasks.validation` (rows) and `tasks.patience` (0: no early stopping).
+
+    A run that serves requests or learns from feedback does not stop at a plateau.
+    """
     rows = draft.tasks.validation if "tasks.validation" in keys else VALIDATION_ROWS
     serves = draft.requests or draft.feedback.name != "none"
     stops = rows and draft.strategy.name in STOPPABLE_STRATEGIES and not serves
@@ -112,9 +129,10 @@ def _choose_validation(draft: Recipe, keys: set[str]) -> dict[str, int]:
 def adapt_defaults(
     values: dict[str, Any], draft: Recipe, keys: set[str], *, on_devices: bool, votes: bool
 ) -> None:
-    """Set the defaults that depend on the user's choices, and drop those that the choices rule out.
+    """Set in `values` the defaults that depend on the user's choices, and drop those that the choices rule out.
 
-    `votes`: the data has enough rows without answers to gain from them.
+    `draft` is the recipe so far, and `keys` are the names of the user's overrides. `votes`: the data has enough rows
+    without answers to gain from pseudo-labelling them.
     """
     rows = values["tasks"]["rows"][0]
     if not rows.get("test"):
@@ -155,7 +173,10 @@ def adapt_defaults(
 
 
 def _choose_selfplay(rows: Mapping[str, Any], *, votes: bool, adapts: bool) -> dict[str, Any]:
-    """Return the kind of self-play that has a measured gain on such data (docs/self-play.md)."""
+    """Return the `selfplay` section of the kind that has a measured gain on such data (docs/self-play.md).
+
+    `votes`: enough rows lack an answer. `adapts`: a learnability curriculum draws the prompts.
+    """
     if rows["metric"] == "sql":
         return {"name": "queries"}
     if rows.get("documents") and adapts and _has_targets(rows):

@@ -27,7 +27,10 @@ _SELFPLAY = {
 def describe_plan(
     recipe: Recipe, profile: DataProfile | None, model: TextModel, example: Task, length: Sequence[str]
 ) -> list[str]:
-    """Describe the data and the settings, and show one rendered example."""
+    """Return report lines about the data and the settings, with one rendered example.
+
+    `length` holds the line about the run's length, followed by notes.
+    """
     from symphony_fl.learning.prompts.targets import format_target  # loads torch
     from symphony_fl.training.inference import describe_data
 
@@ -77,6 +80,7 @@ def _quote(text: str) -> str:
 
 
 def _describe_exchange(recipe: Recipe) -> str:
+    """Return the gossip rule's name with a summary of its effect, or the strategy's name if it does not gossip."""
     if not recipe.gossips:
         return recipe.strategy.name
     name = recipe.exchange.rule.name

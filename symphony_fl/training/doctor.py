@@ -96,6 +96,7 @@ def diagnose_machine(model: str, device: str, report: Callable[[str], None]) -> 
 
 
 def _describe_machine() -> list[tuple[str, str]]:
+    """Return (heading, text) pairs about the versions, the CPU, free memory and each accelerator."""
     hardware = probe_hardware()
     rows = [
         (
@@ -122,6 +123,7 @@ def _read_version(library: str) -> str:
 
 
 def _describe_fit(metadata: ModelMetadata, accelerator: Accelerator | None) -> str:
+    """Return a line with a model's estimated GB in the first precision that fits free memory, or else the last."""
     recipe = Recipe.model_validate({})
     free, bits = (accelerator.free, ACCELERATOR_BITS) if accelerator else (read_free_memory(), HOST_BITS)
     for precision in list_precisions(accelerator):

@@ -58,12 +58,15 @@ class Durations:
     validation: float
 
     def estimate_total(self, rounds: int, validate_every: int) -> float:
-        """Return the seconds of a whole run."""
+        """Return the seconds of a whole run, with a validation at the start and every `validate_every` rounds."""
         return self.fixed + rounds * self.round + (1 + -(-rounds // validate_every)) * self.validation
 
 
 def estimate_durations(recipe: Recipe, model: TextModel, *, on_devices: bool = False) -> Durations:
-    """Estimate a checked recipe of `train` on this machine, or on one such machine per agent."""
+    """Estimate the seconds of a run's fixed costs, one round and one validation, from nominal hardware speeds.
+
+    All agents share this machine, unless `on_devices` gives each a machine like it.
+    """
     learner, device = recipe.learner, chosen_device(recipe.model.device).partition(":")[0]
     threads: float
     at_once = recipe.agents if on_devices else count_concurrent_agents(recipe, count_cores())
@@ -84,14 +87,17 @@ def estimate_durations(recipe: Recipe, model: TextModel, *, on_devices: bool = F
     prefix, prompt, completion, longest = _measure_lengths(recipe, model)
 
     def sample(prompts: float, samples: int = 1) -> float:
+        """Return the seconds to generate `samples` completions for each of `prompts` prompts."""
         return token * (prefix + prompts * (prompt + samples * completion)) + longest * step
 
     def train(prompts: float, samples: int = 1) -> float:
+        """Return the seconds of a forward and backward pass over `samples` completions per prompt."""
         return (
             TRAINING_COST * token * (prefix + prompts * (prompt + samples * completion)) if prompts else 0.0
         )
 
     def evaluate(rows: int) -> float:
+        """Return the wall-clock seconds to evaluate every distinct adapter on this many rows."""
         shares_adapter = recipe.strategy.name != "isolated" and not recipe.asynchronous
         copies = 1 if shares_adapter and not on_devices else recipe.agents
         return copies * 2 * sample(rows / 2) / workers if rows else 0.0
@@ -123,7 +129,10 @@ def estimate_durations(recipe: Recipe, model: TextModel, *, on_devices: bool = F
 
 
 def _measure_lengths(recipe: Recipe, model: TextModel) -> tuple[float, float, float, float]:
-    """Return the tokens of the prompts' common prefix, of the rest, of a completion, and of a batch's longest."""
+    """Return token counts: the prompts' common prefix, their mean remainder, a mean completion and a long one.
+
+    The last stands for a batch's longest: the targets' 90th percentile, or the token limit without targets.
+    """
     skill, form, limit = (
         build_row_skill(recipe, recipe.tasks.rows[0]),
         task_form(recipe),

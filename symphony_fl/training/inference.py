@@ -72,7 +72,7 @@ class DataProfile:
 
 
 def profile_data(rows: RowsOptions, progress: Callable[[str], None]) -> DataProfile:
-    """Read the training data. Raises DataError."""
+    """Load all training files and summarize them: sampled rows, class labels and row counts. Raises DataError."""
     sources = [
         load_examples(
             source,
@@ -185,13 +185,14 @@ def infer_document_options(given: dict[str, Any], *, chat: bool) -> dict[str, An
 
 
 def _choose_metric(examples: Examples, answered: Sequence[Example]) -> str:
+    """Return `reward` if no row has an answer, `set` for lists of labels, or else the metric the answers suggest."""
     if not answered:
         return "reward"
     return "set" if examples.multilabel else infer_metric([example.answers for example in answered])
 
 
 def _choose_labels(profile: DataProfile, metric: str, *, is_given: bool) -> list[str]:
-    """Return the labels of a classification task, or none for any other task."""
+    """Return the labels of a classification task, or none for any other task. `is_given`: the user set the metric."""
     if profile.is_rendered or (metric == "exact" and is_given and profile.counts.spellings):
         return []  # a template cannot list them, or the user asked to tell the spellings apart
     if metric == "numeric" and len(profile.labels) <= MAX_LISTED_LABELS:  # class ids

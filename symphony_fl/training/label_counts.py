@@ -52,7 +52,10 @@ class LabelCounts:
 
 
 def count_labels(answers: Iterable[str]) -> LabelCounts:
-    """Count the answers as labels. The result is empty unless they are few, short and recurring."""
+    """Count the answers as class labels, merging spelling variants and setting probable typos aside.
+
+    The result is empty unless they are few, short and recurring.
+    """
     groups: dict[str, Counter[str]] = defaultdict(Counter)
     for answer, count in Counter(answers).items():
         groups[fold_label(answer)][answer] = count
@@ -79,6 +82,7 @@ def count_labels(answers: Iterable[str]) -> LabelCounts:
 
 
 def _join(items: Iterable[str]) -> str:
+    """Join the first `_LISTED` items with commas, followed by a count of the rest."""
     texts = list(items)
     return ", ".join(texts[:_LISTED]) + (
         f" and {len(texts) - _LISTED:,} more" if len(texts) > _LISTED else ""

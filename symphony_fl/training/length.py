@@ -38,9 +38,10 @@ class RunLength:
 def choose_length(
     recipe: Recipe, durations: Durations, *, rounds: int | None, epochs: float | None, minutes: float | None
 ) -> RunLength:
-    """Return `rounds` if given, or else as many rounds of `epochs` as fit in `minutes`.
+    """Choose the rounds, validation interval and time limit: `rounds` if given, else `epochs` cut to fit `minutes`.
 
-    With neither rounds nor epochs, the aim is one epoch, and the time is capped even if `minutes` is None.
+    With neither rounds nor epochs, the aim is one epoch (`DATABASE_ROUNDS` for a database) but at least `MIN_ROUNDS`,
+    and the time is capped even if `minutes` is None.
     """
     draws = _count_draws(recipe)
     per_epoch = max(_count_rows(recipe)) / draws if draws else 1
@@ -75,7 +76,10 @@ def has_enough_rounds(recipe: Recipe, durations: Durations, minutes: float | Non
 
 
 def describe_length(recipe: Recipe, durations: Durations, *, is_sample: bool = False) -> str:
-    """Return the rounds, the share of the training rows that they use, and the estimated time."""
+    """Return a line with the rounds, the share of the training rows that they use, and the estimated time.
+
+    With `is_sample`, the data is only a sample of the devices', so rows per device replace the share.
+    """
     if recipe.open_ended:
         return f"open-ended, about {duration(durations.round)} per round"
     sizes, draws = _count_rows(recipe), recipe.rounds * _count_draws(recipe)
@@ -98,18 +102,22 @@ def describe_length(recipe: Recipe, durations: Durations, *, is_sample: bool = F
 
 
 def _count_rows(recipe: Recipe) -> list[int]:
-    """Return the number of training rows of each agent, with those that votes label."""
+    """Return the number of training rows of each agent, including unlabelled ones under `votes` self-play."""
     skills = [build_row_skill(recipe, recipe.tasks.rows[0], agent) for agent in range(recipe.agents)]
     votes = recipe.selfplay.name == "votes"
     return [len(skill.own_rows) + (skill.count_unlabelled() if votes else 0) for skill in skills]
 
 
 def _count_draws(recipe: Recipe) -> int:
-    """Return the rows that an agent's epoch advances by in a round: its supervised rows, or else its prompts."""
+    """Return the rows that an agent consumes per round: steps times its supervised rows, or else times its prompts."""
     learner = recipe.learner
     return learner.steps * (getattr(learner, "supervised", 0) or learner.prompts)
 
 
 def _choose_interval(rounds: int, durations: Durations) -> int:
+    """Return the rounds between validations, so that they cost at most `VALIDATION_SHARE` of the training time.
+
+    The bounds of about `MIN_VALIDATIONS` and `MAX_VALIDATIONS` per run take precedence.
+    """
     affordable = math.ceil(durations.validation / (VALIDATION_SHARE * durations.round))
     return max(1, min(affordable, rounds // MIN_VALIDATIONS), rounds // MAX_VALIDATIONS)

@@ -81,7 +81,9 @@ class TrainRequest:
 
 
 def plan_training(request: TrainRequest, report: Report) -> Recipe:
-    """Return the checked recipe, after reporting its settings and one rendered example.
+    """Build a validated recipe from defaults, settings inferred from the data, and the user's overrides.
+
+    Reads the data and the tokenizer, and passes the settings and one rendered example to `report`. Nothing is trained.
 
     Raises
     ------
@@ -218,10 +220,12 @@ def parse_partition(text: str) -> dict[str, str]:
 
 
 def _list_keys(overrides: Sequence[str]) -> set[str]:
+    """Return the keys of `key=value` overrides."""
     return {item.partition("=")[0] for item in overrides}
 
 
 def _check_length(request: TrainRequest) -> None:
+    """Raise LocalRecipeError if `--epochs` or `--minutes` is out of range or conflicts with another argument."""
     for name, value in (("epochs", request.epochs), ("minutes", request.minutes)):
         if value is not None and not 0 < value <= 1e6:
             raise LocalRecipeError(f"--{name} {value:g}: must be above 0 and at most 1,000,000")
@@ -311,6 +315,10 @@ def _size_run(
 
 
 def _collect_row_options(request: TrainRequest) -> dict[str, Any]:
+    """Return the `tasks.rows` options from the arguments and overrides, detecting databases and documents.
+
+    Raises LocalRecipeError for missing data or conflicting arguments.
+    """
     if not request.data:
         raise LocalRecipeError("train: name a data file, a folder or a hub dataset")
     several = len(request.data) > 1
@@ -344,6 +352,7 @@ def _collect_row_options(request: TrainRequest) -> dict[str, Any]:
 
 
 def _detect_database(sources: Sequence[str], metric: str) -> bool:
+    """Return whether the sources are SQLite files. Raises LocalRecipeError for a mix, or for a metric except `sql`."""
     databases = list(filter(is_database, sources))
     if 0 < len(databases) < len(sources):
         other = next(source for source in sources if source not in databases)
@@ -358,7 +367,10 @@ def _detect_database(sources: Sequence[str], metric: str) -> bool:
 
 
 def _name_selfplay(overrides: list[str], rows: Mapping[str, Any]) -> list[str]:
-    """Select the data's kind of self-play for overrides that only imply it, such as `selfplay.group=8`."""
+    """Return the overrides, preceded by `selfplay=KIND` for this data if they imply self-play but name no kind.
+
+    `selfplay.group=8` is such an override.
+    """
     options = {
         key.removeprefix("selfplay.") for key in _list_keys(overrides) if key.partition(".")[0] == "selfplay"
     }
@@ -376,6 +388,7 @@ def _name_selfplay(overrides: list[str], rows: Mapping[str, Any]) -> list[str]:
 
 
 def _detect_documents(sources: Sequence[str], test: str) -> bool:
+    """Return whether the sources are documents rather than tables. Raises LocalRecipeError if only some are."""
     try:
         documents = [source for source in sources if holds_documents(source, test)]
     except DataError as error:
@@ -389,6 +402,7 @@ def _detect_documents(sources: Sequence[str], test: str) -> bool:
 
 
 def _profile_rows(rows: RowsOptions, report: Report) -> DataProfile:
+    """Run `profile_data`, reporting any documents that it ignores, and raise its errors as LocalRecipeError."""
     from symphony_fl.training.inference import profile_data
 
     for source in rows.files or [rows.source]:
@@ -405,6 +419,7 @@ def _profile_rows(rows: RowsOptions, report: Report) -> DataProfile:
 
 
 def _name_skill(source: str) -> str:
+    """Derive a skill name from a source's file name, with the prefix `data_` if it is taken or not an identifier."""
     name = re.sub(r"[^a-z0-9]+", "_", Path(source).name.partition(".")[0].lower()).strip("_")[:24]
     taken = name in ("mean", "own", "min", "local", "held_out", "clipped") or not isinstance(
         SKILLS.get(name), PromptAnswer | None
@@ -413,7 +428,11 @@ def _name_skill(source: str) -> str:
 
 
 def _needs_tree(draft: Recipe, overrides: Sequence[str]) -> bool:
-    """Return whether to sum updates in the network: if asked to, or if it is large and no override rules that out."""
+    """Return whether to use the `tree` exchange rule, in which relays sum the updates.
+
+    That is so if the recipe asks for it, or beyond `MAX_EPIDEMIC_AGENTS` synchronous agents unless an override
+    conflicts.
+    """
     if draft.aggregates:
         return True
     keys = {item.partition("=")[0].partition(".")[0] for item in overrides}
@@ -424,6 +443,7 @@ def _needs_tree(draft: Recipe, overrides: Sequence[str]) -> bool:
 
 
 def _load(values: Mapping[str, Any], overrides: Sequence[str]) -> Recipe:
+    """Return the recipe of `values` with the overrides applied, parsed like a user's file. Raises RecipeError."""
     with tempfile.TemporaryDirectory(prefix="symphony-train-") as folder:
         path = Path(folder) / RECIPE_FILE
         path.write_text(dump_yaml(values), encoding="utf-8")
@@ -434,6 +454,7 @@ def _load(values: Mapping[str, Any], overrides: Sequence[str]) -> Recipe:
 
 
 def _dump_changes(value: Any) -> Any:
+    """Return options as nested dicts of the fields that differ from their defaults, plus each component's name."""
     if isinstance(value, list):
         return list(map(_dump_changes, value))
     if not isinstance(value, Options):

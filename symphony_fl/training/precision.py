@@ -12,7 +12,10 @@ from symphony_fl.learning.model.hardware import Accelerator
 def choose_precision(
     recipe: Recipe, accelerators: list[Accelerator], keys: set[str]
 ) -> tuple[dict[str, str], list[str]]:
-    """Return the first precision that fits, or else the preferred one, with notes. `keys` are the user's options."""
+    """Return the first `dtype` and `quantization` that fit the accelerators, or else the preferred ones, with notes.
+
+    Options that the user set, named in `keys` as `model.OPTION`, are left out of the result.
+    """
     tokens = measure_longest_sequence(recipe)
     candidates = [
         {key: value for key, value in precision.items() if f"model.{key}" not in keys}
@@ -39,7 +42,7 @@ def choose_precision(
 
 
 def describe_device_memory(recipe: Recipe) -> str:
-    """Return the memory that each device of a network needs, and the settings that reduce it for all."""
+    """Return a line with the estimated GB that each device needs, and the settings that would reduce it."""
     tokens = measure_longest_sequence(recipe)
 
     def format_size(**changes: str) -> str:
