@@ -36,7 +36,7 @@ def start(main: str, hash_seed: int = 0) -> subprocess.Popen[bytes]:
 
 
 def end(process: subprocess.Popen[bytes]) -> None:
-    """Kill the process group and reap the process. A process that already exited keeps its return code."""
+    """Kill the process group, reap the process and close its pipes. If it had exited, its return code stays."""
     try:
         os.killpg(process.pid, signal.SIGKILL)
     except (ProcessLookupError, PermissionError):  # the latter on macOS, for a group of zombies
@@ -48,7 +48,7 @@ def end(process: subprocess.Popen[bytes]) -> None:
 
 
 def read_layers(hello: bytes) -> tuple[str, ...]:
-    """Parse a worker's first message and return the active layers of python_sandbox.py.
+    """Parse a worker's first message and return the names of its active confinement layers, such as `seccomp`.
 
     Raises
     ------

@@ -136,7 +136,7 @@ def run_twice(
 
 
 def sandbox_layers() -> tuple[str, ...]:
-    """Return the layers of python_sandbox.py that are active on this machine.
+    """Start a worker and return the names of the confinement layers active on this machine, such as `seccomp`.
 
     Raises
     ------
@@ -148,6 +148,10 @@ def sandbox_layers() -> tuple[str, ...]:
 
 
 def _check_call(call: Call, limits: PythonLimits) -> Outcome | None:
+    """Return the failed outcome of a program that the syntax check rejects, or None if the call may run.
+
+    Raises ValueError if an argument is not a plain value.
+    """
     if not is_plain(call.arguments):
         raise ValueError(
             f"arguments {call.arguments!r:.80}: the allowed types are None, bool, int, float, str, list, "
@@ -236,7 +240,7 @@ def _read_lines(
 
 
 def _read_outcome(line: bytes, limits: PythonLimits) -> Outcome:
-    """Parse and validate one result line, which is untrusted because the worker may be compromised."""
+    """Parse one result line, which is untrusted because the worker may be compromised. A malformed one is `died`."""
     try:
         message = json.loads(line)
         error, text = message.get("error", ""), message.get("value", "")

@@ -118,6 +118,7 @@ def _leave_network(libc: ctypes.CDLL) -> bool:
 
 
 def _set_resource_limits(cpu_seconds: int, memory_bytes: int) -> None:
+    """Set hard limits on CPU time and memory (not on macOS), and forbid file writes, descriptors and processes."""
     limits = {
         resource.RLIMIT_CPU: cpu_seconds,
         resource.RLIMIT_AS: memory_bytes,
@@ -145,6 +146,7 @@ def _filter_calls(libc: ctypes.CDLL, arch: int, calls: tuple[int, ...]) -> None:
 
 
 def _prctl(libc: ctypes.CDLL, option: int, first: int, second: int = 0) -> None:
+    """Call Linux's `prctl` with up to two arguments. Raises OSError if it fails."""
     arguments = (ctypes.c_ulong(value) for value in (first, second, 0, 0))
     if libc.prctl(ctypes.c_int(option), *arguments) != 0:
         error = ctypes.get_errno()

@@ -127,6 +127,7 @@ def parse_program(source: str, max_chars: int) -> ast.Module:
 
 
 def _parse(source: str, max_chars: int) -> ast.Module:
+    """Parse source code without checking the allowed subset. Raises PythonError if it is too long or not Python."""
     if len(source) > max_chars:
         raise PythonError("too_long", f"{len(source)} characters exceed the limit of {max_chars}")
     try:
@@ -181,8 +182,8 @@ def read_literals(text: str, max_chars: int) -> tuple[object, ...]:
 def is_plain(value: object, depth: int = 10) -> bool:
     """Return whether a value consists only of None, bool, int, finite float, str, list, tuple and dict.
 
-    Subclasses are excluded. The repr of such a value is a literal and, unlike a set's, is the same in every
-    process.
+    It may have at most `depth` levels, and subclasses are excluded. The repr of such a value is a literal and, unlike a
+    set's, is the same in every process.
     """
     if depth == 0:
         return False

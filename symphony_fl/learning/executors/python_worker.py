@@ -60,6 +60,7 @@ def builtins_of_programs() -> dict[str, object]:
 
 
 def _run_call(program: str, arguments: str, result_chars: int, scope: Mapping[str, object]) -> dict[str, str]:
+    """Run one call and return `{"value": repr}`, or `{"error": name}` for an exception or an unusable result."""
     try:
         # `arguments` is trusted: the parent wrote it as the repr of plain values.
         value = call_function(program, eval(arguments, {"__builtins__": {}}), scope)
@@ -76,6 +77,7 @@ def _run_call(program: str, arguments: str, result_chars: int, scope: Mapping[st
 
 
 def _emit(line: Mapping[str, object]) -> None:
+    """Write one JSON line to stdout, unbuffered."""
     os.write(1, json.dumps(line).encode() + b"\n")
 
 

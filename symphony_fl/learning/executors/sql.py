@@ -57,6 +57,7 @@ class Database:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        """Release an in-memory database in the worker. A file stays open there."""
         PROCESS.forget(self._key)
 
     def query(self, sql: str, limits: SqlLimits = SqlLimits()) -> list[Row]:  # noqa: B008 (frozen)
@@ -76,6 +77,7 @@ class Database:
         return self._query(sql, limits, backwards=True)
 
     def _query(self, sql: str, limits: SqlLimits, backwards: bool) -> list[Row]:
+        """Send a query to the SQL worker and return its rows. Raises SqlError first for overlong or invalid text."""
         if len(sql) > limits.query_chars:
             raise SqlError("too_long", f"{len(sql)} characters exceed the limit of {limits.query_chars}")
         if "\0" in sql or half_pair(sql):
@@ -106,7 +108,10 @@ def is_ordered(query: str) -> bool:
 
 
 def break_ties(query: str, columns: int, direction: str) -> str:
-    """Return an ordered query with its ties sorted by its `columns` outputs, `ASC` or `DESC`. Raises SqlError."""
+    """Return an ordered query with its output columns 1 to `columns` as further sort keys in `direction`.
+
+    `direction` is `ASC` or `DESC`. Raises SqlError if the query cannot be parsed.
+    """
     keys = [f"{position} {direction}" for position in range(1, columns + 1)]
     return str(parse(query).order_by(*keys, dialect="sqlite").sql("sqlite"))
 

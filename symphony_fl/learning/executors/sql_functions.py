@@ -44,7 +44,10 @@ FUNCTIONS = frozenset(
 
 
 def define(connection: sqlite3.Connection, look: Callable[[], None]) -> None:
-    """Register the overrides on a connection. Every pattern match calls ``look``, which enforces the deadline."""
+    """Register the pattern, date and math functions on a connection, in place of SQLite's own.
+
+    Every LIKE and GLOB first calls ``look``, which enforces the deadline.
+    """
 
     def with_deadline(match: Callable[[Cell, Cell], bool | None]) -> Callable[[Cell, Cell], bool | None]:
         def check_and_match(pattern: Cell, text: Cell) -> bool | None:
@@ -79,7 +82,8 @@ def _match_pattern(
 ) -> bool | None:
     """Match a pattern that ``split`` cuts at its wildcards into segments of one regex per character.
 
-    The leftmost match of each segment is always sufficient, so there is no backtracking.
+    The leftmost match of each segment is always sufficient, so there is no backtracking. Returns None if either
+    argument is NULL, and raises ValueError for a pattern beyond `_MAX_PATTERN` characters.
     """
     if pattern is None or text is None:
         return None
@@ -98,10 +102,12 @@ def _match_pattern(
 
 
 def _split_like(pattern: str) -> list[list[str]]:
+    """Split a LIKE pattern at each `%` into segments of one regex per character."""
     return [["." if char == "_" else re.escape(char) for char in segment] for segment in pattern.split("%")]
 
 
 def _split_glob(pattern: str) -> list[list[str]]:
+    """Split a GLOB pattern at each `*` into segments of one regex per character or character set."""
     segments: list[list[str]] = [[]]
     index = 0
     while index < len(pattern):
@@ -143,6 +149,7 @@ def _get_plain_connection() -> sqlite3.Connection:
 
 
 def _call_date_function(name: str, *arguments: Cell) -> Cell:
+    """Call SQLite's own date function. Raises ValueError if the result would depend on the clock or time zone."""
     times = arguments[_DATES[name] :]
     if not times or any(
         isinstance(argument, str) and argument.lower() in _CLOCK_MODIFIERS for argument in times

@@ -116,6 +116,7 @@ class Guard:
                 self._execute_trusted("PRAGMA reverse_unordered_selects = OFF")
 
     def _execute_trusted(self, statement: str) -> None:
+        """Execute one of our own statements with the authorizer disabled."""
         self._connection.set_authorizer(None)
         self._connection.execute(statement)
         self._connection.set_authorizer(self._authorize)
@@ -124,10 +125,12 @@ class Guard:
         return time.monotonic() > self._deadline
 
     def _check_deadline(self) -> None:
+        """Interrupt the running query if its deadline has passed."""
         if self._is_late():  # all instructions between two progress checks can be function calls
             self._connection.interrupt()
 
     def _authorize(self, action: int, first: str | None, second: str | None, *_: str | None) -> int:
+        """Allow only SELECT, recursion, reads of the known tables, and `FUNCTIONS`. SQLite's authorizer callback."""
         # count(*) reads a table without a column, and is the only read for which a WITH's own table is reported
         internal = first is not None and first.lower().startswith(("sqlite_", "pragma_"))
         allowed = (
@@ -155,6 +158,7 @@ def _decode_text(data: bytes) -> str:
 
 
 def _classify_error(error: Exception) -> str:
+    """Return the `SqlError.reason` for an SQLite error: time, forbidden, too_large or invalid."""
     text = str(error)
     if "interrupted" in text:
         return "time"
@@ -165,6 +169,7 @@ def _classify_error(error: Exception) -> str:
 
 
 def _fetch_rows(cursor: sqlite3.Cursor, limits: SqlLimits) -> list[Row]:
+    """Fetch all rows. Raises SqlError (`too_large`) beyond the limit on rows or on bytes."""
     rows: list[Row] = []
     size = 0
     for row in cursor:

@@ -71,7 +71,10 @@ class SqlProcess:
         self._forget: list[int] = []
 
     def let_go(self) -> None:
-        """Close the inherited pipes in a forked child, so that the worker exits with the parent."""
+        """Detach a forked child from the parent's worker: close the inherited pipes and reset the state.
+
+        The worker then still exits with the parent.
+        """
         if self._process is not None:
             for pipe in (self._process.stdin, self._process.stdout):
                 if pipe is not None:
@@ -87,7 +90,10 @@ class SqlProcess:
         self._scripts, self._forget = [], []
 
     def hold(self, files: Sequence[File]) -> None:
-        """Have the worker open these files before its next query, up to its file limit."""
+        """Register files for the worker to open at its next start, and kill the current worker if any is new.
+
+        Only the latest `_FILES` files stay registered.
+        """
         with self._lock:
             if not set(files) <= set(self._files):
                 self.close()
@@ -96,7 +102,7 @@ class SqlProcess:
                 self._files = [*others, *files][-_FILES:]
 
     def forget(self, script: int) -> None:
-        """Release a script's database."""
+        """Have the worker drop the in-memory database with the key ``script`` at its next query."""
         with self._lock:
             if script in self._scripts:
                 self._scripts.remove(script)
@@ -105,7 +111,10 @@ class SqlProcess:
     def query(
         self, source: File | str, script: int, sql: str, limits: SqlLimits, backwards: bool
     ) -> list[Row]:
-        """Run one SELECT on a file, or on the script with the key ``script``, and return all rows.
+        """Run one SELECT in the worker and return all rows, retrying once if the worker exits.
+
+        ``source`` is a file, or the SQL script of an in-memory database that the worker caches under the key
+        ``script``. ``backwards`` reverses the scan order of unordered rows.
 
         Raises
         ------
@@ -146,6 +155,7 @@ class SqlProcess:
         return self._process
 
     def _handshake(self, worker: subprocess.Popen[bytes]) -> None:
+        """Send a new worker the files to open, and wait until it is confined. Raises SandboxError otherwise."""
         for pipe in (worker.stdin, worker.stdout):
             assert pipe is not None
             os.set_blocking(pipe.fileno(), False)
@@ -162,6 +172,10 @@ class SqlProcess:
     def _build_request(
         self, source: File | str, script: int, sql: str, limits: SqlLimits, backwards: bool
     ) -> dict[str, Any]:
+        """Return a query's message, with the script if the worker lacks it and the keys of databases to drop.
+
+        Updates the record of the worker's databases, evicting the least recently used beyond `_SCRIPTS`.
+        """
         is_loaded = isinstance(source, File) or script in self._scripts
         if not isinstance(source, File):
             self._scripts = [key for key in self._scripts if key != script] + [script]
@@ -180,6 +194,10 @@ class SqlProcess:
     def _send_query(
         self, worker: subprocess.Popen[bytes], request: dict[str, Any], limits: SqlLimits
     ) -> list[Row]:
+        """Send a request and return the reply's rows. Raises SqlError if the query fails.
+
+        A timeout, a malformed reply or any other exception also kills the worker.
+        """
         # In JSON, an emoji takes 12 bytes, and a cell without text at most 24.
         max_bytes = 1024 + 12 * limits.result_bytes + 4 * COLUMNS * limits.rows
         deadline = time.monotonic() + limits.seconds + GRACE_SECONDS
@@ -223,6 +241,7 @@ def _read_answer(body: bytes, limits: SqlLimits) -> list[Row]:
 
 
 def _decode_cell(value: Any) -> Cell:
+    """Convert a reply's JSON value to a cell, with `{"hex": ...}` as bytes. Raises TypeError for other types."""
     if isinstance(value, dict):
         return bytes.fromhex(value["hex"])
     if value is not None and type(value) not in (int, float, str):

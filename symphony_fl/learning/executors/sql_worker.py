@@ -81,6 +81,7 @@ def _run_script(script: str) -> Guard | str:
 
 
 def _run_query(database: Guard, request: dict[str, Any]) -> dict[str, Any]:
+    """Run a request's query and return the reply: `rows`, or `error` and `detail`."""
     try:
         return {"rows": database.query(request["sql"], SqlLimits(*request["limits"]), request["backwards"])}
     except SqlError as error:
@@ -88,6 +89,7 @@ def _run_query(database: Guard, request: dict[str, Any]) -> dict[str, Any]:
 
 
 def _write_frame(message: dict[str, Any]) -> None:
+    """Write a message to stdout as length-prefixed JSON, or a `memory` error if it is too large to encode."""
     try:
         body = json.dumps(message, default=_encode_bytes).encode()
     except MemoryError:
