@@ -137,24 +137,24 @@ class Curriculum:
         self.weights_C /= self.weights_C.sum()  # a skill's lowest level is never closed
 
     def sample(self, n: int, round: int, step: int) -> list[Task]:
-        """Sample ``n`` tasks.
+        """Sample ``n`` training tasks from skills and levels drawn by the curriculum, seeded by round and step.
 
         Raises
         ------
         SkillError
-            The prompts of a cell that was drawn are (nearly) all excluded.
+            The prompts of a (skill, difficulty) that was drawn are (nearly) all excluded.
         """
         rng = np.random.default_rng([self.seed, _TAG, round, step])
         cells = [self.cells[index] for index in self.draw(rng, n)]
         return [draw_training_task(self.skills[name], rng, self.exclude, level) for name, level in cells]
 
     def draw(self, rng: np.random.Generator, n: int, had: Mapping[str, float] | None = None) -> np.ndarray:
-        """Draw ``n`` indices into ``cells``, int64 [n].
+        """Draw ``n`` indices into ``cells``, the (skill, difficulty) pairs, int64 [n].
 
         Parameters
         ----------
         had
-            The draws so far, by skill. The skill that is furthest below its share comes next.
+            The draws so far, by skill. With ``by="skill"``, the skill that is furthest below its share comes next.
         """
         if self.by == "skill":
             names = list(self.skills)
@@ -170,7 +170,7 @@ class Curriculum:
         return np.where(rng.random(n) < self.floor, anywhere_n, chosen_n)
 
     def chances(self, skill: str) -> np.ndarray:
-        """Return the probability of every cell given the skill, float64 [C]."""
+        """Return the probability of each (skill, difficulty) in ``cells`` given the skill, float64 [C]."""
         own_C = np.array([name == skill for name, _ in self.cells])
         weights_C = np.where(own_C, self.weights_C, 0.0)
         probabilities: np.ndarray = (
@@ -234,7 +234,10 @@ def emphasis(
 def _allocate_draws(
     rng: np.random.Generator, had: Sequence[float], part: Sequence[float], n: int
 ) -> np.ndarray:
-    """Return ``n`` skill indices, int64 [n], each time the one furthest below its share. Rounding is random."""
+    """Return ``n`` skill indices, int64 [n], each time the one furthest below its share. Rounding is random.
+
+    ``had`` holds each skill's draws so far, and ``part`` its relative share.
+    """
     had_S, chosen = np.array(had) + (rng.permutation(len(had)) + 0.5) / len(had), []
     part_S = np.array(part)
     for _ in range(n):
@@ -244,7 +247,7 @@ def _allocate_draws(
 
 
 def learnability(counts: Counts) -> float:
-    """Return the posterior mean of the share of a cell's groups whose rewards differ, under a uniform prior."""
+    """Return the posterior mean of the share of GRPO groups whose rewards differ, under a uniform prior."""
     return (counts.mixed + 1) / (counts.groups + 2)
 
 
@@ -254,9 +257,9 @@ def freshness(counts: Counts, samples: int) -> float:
 
 
 def opened_by_evidence(skill: Skill, counts: Mapping[Cell, Counts], mastery: float) -> set[int]:
-    """Return the open levels: the lowest, those above a mastered one, and those with a solved task.
+    """Return the levels to train on: the lowest, each one just above a mastered one, and those with a solved task.
 
-    All levels are open if none was tried.
+    A level is mastered from a success rate of ``mastery``. All levels are returned if none was tried.
     """
     levels = list(skill.difficulties)
     tried = {level: counts[skill.name, level] for level in levels if (skill.name, level) in counts}
@@ -268,7 +271,10 @@ def opened_by_evidence(skill: Skill, counts: Mapping[Cell, Counts], mastery: flo
 
 
 def opened_by_mastery(skill: Skill, counts: Mapping[Cell, Counts], mastery: float) -> set[int]:
-    """Return the levels up to the one above the highest mastered one, or only the lowest if none is mastered."""
+    """Return the levels up to the one above the highest mastered one, or only the lowest if none is mastered.
+
+    A level is mastered from a success rate of ``mastery``.
+    """
     mastered = [
         index
         for index, level in enumerate(skill.difficulties)

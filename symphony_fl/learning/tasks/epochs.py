@@ -30,6 +30,7 @@ class EpochSampler:
         return [self._get_task(position) for position in range(start, start + n)]
 
     def _get_task(self, position: int) -> Task:
+        """Return the row at this position of the endless sequence of shuffled epochs, as a task."""
         epoch, index = divmod(position, int(self._offsets[-1]))
         if epoch != self._epoch:
             self._epoch = epoch

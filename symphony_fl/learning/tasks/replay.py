@@ -34,12 +34,12 @@ Recall = Callable[[np.random.Generator, int, int, int], list[Task]]
 
 
 def stored(memory: Memory) -> Recall:
-    """Return a recall of random tasks that were solved sometimes but not always."""
+    """Return a replay source that draws random tasks from memory that were solved sometimes but not always."""
     return lambda rng, count, round, step: [episode.task for episode in memory.replay(rng, count)]
 
 
 def alike(memory: Memory, fresh: Sampler) -> Recall:
-    """Return a recall of the most similar solved task for each of ``count`` fresh tasks."""
+    """Return a replay source that retrieves the most similar solved task for each ``fresh`` one, without repeats."""
 
     def recall(rng: np.random.Generator, count: int, round: int, step: int) -> list[Task]:
         queries = fresh.sample(count, round, step) if count else []
@@ -50,7 +50,7 @@ def alike(memory: Memory, fresh: Sampler) -> Recall:
 
 
 def renewed(counts: Mapping[Cell, Counts], seed: int) -> Recall:
-    """Return a recall of new tasks from all skills in ``counts``, at the levels that a curriculum chooses."""
+    """Return a replay source that generates new tasks of all skills in ``counts``, at a curriculum's levels."""
     skills = sorted({skill for skill, _ in counts})
     curriculum = Curriculum(skills, counts, seed ^ _TAG) if skills else None
     return lambda rng, count, round, step: curriculum.sample(count, round, step) if curriculum else []
@@ -80,9 +80,7 @@ class ReplaySampler:
         self.exclude = exclude
 
     def sample(self, n: int, round: int, step: int) -> list[Task]:
-        """Sample ``n`` tasks, the replayed ones last. Reserved prompts are excluded even if the memory holds
-        one.
-        """
+        """Sample ``n`` tasks, the replayed ones last. Held-out and excluded prompts in the memory are skipped."""
         rng = np.random.default_rng([self.seed, _TAG, round, step])
         wanted = min(n, int(self.share * n + rng.random()))
         tasks = self.recall(rng, wanted, round, step)

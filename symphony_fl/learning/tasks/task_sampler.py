@@ -63,6 +63,7 @@ def held_out_level(skill: str, difficulty: int, count: int, seed: int) -> list[T
 
 
 def _get_held_out(skill: Skill, count: int, seed: int, difficulty: int | None = None) -> list[Task]:
+    """Return a skill's held-out tasks as a new list, from a per-process cache if the skill is `cacheable`."""
     if getattr(skill, "cacheable", False) and isinstance(skill, Hashable):
         return list(_draw_once(skill, count, seed, difficulty))
     return list(_draw(skill, count, seed, difficulty))
@@ -78,6 +79,10 @@ def _draw_once(skill: Skill, count: int, seed: int, difficulty: int | None) -> S
 
 
 def _draw(skill: Skill, count: int, seed: int, difficulty: int | None) -> Sequence[Task]:
+    """Draw ``count`` held-out tasks: from the skill's rows or test split, or else generated with reserved prompts.
+
+    A user's test data is returned whole, and their rows may give fewer. Other skills raise SkillError if too few exist.
+    """
     level = [] if difficulty is None else [difficulty]
     rng = np.random.default_rng([seed, _HELD_OUT_TAG, *level, *skill.name.encode()])
     if isinstance(skill, PromptAnswer) and difficulty is None:

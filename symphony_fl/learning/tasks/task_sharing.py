@@ -51,7 +51,7 @@ class TaskRefused(ValueError):
 
 
 def can_be_shared(skill: str) -> bool:
-    """Return whether receivers accept tasks of this skill.
+    """Return whether peers accept proposed tasks of this skill, which requires that they can compute the answers.
 
     Raises
     ------
@@ -105,6 +105,7 @@ def accept(
 
 
 def _parse(skill: ProposingSkill, proposal: Proposal, allowance: Allowance | None) -> Task:
+    """Parse a proposal into a task, within the time allowance if the skill runs programs. Raises ProposalError."""
     if allowance is not None and isinstance(skill, ExecutingSkill):
         return skill.parse_within(proposal.text, proposal.difficulty, allowance)
     return skill.parse_proposal(proposal.text, proposal.difficulty)
@@ -126,6 +127,7 @@ def most_learnable(proposals: Iterable[Proposal], most: int) -> tuple[Proposal, 
 
 
 def _pool_attempts(one: Proposal, other: Proposal) -> Proposal:
+    """Merge two records of one proposal: add their attempts, and weight their success rates by them."""
     attempts = one.attempts + other.attempts
     total = one.success * one.attempts + other.success * other.attempts
     return replace(one, success=total / attempts, attempts=attempts)
