@@ -59,8 +59,9 @@ class Bootstrap:
         }
 
     def teach(self, gradient: PolicyGradient) -> None:
-        """Train the adapter in place with the optimizer of ``gradient``, and restore its learning rate
-        afterwards.
+        """Train the adapter in place to write task proposals, rehearsing its own earlier answers in half of each batch.
+
+        Uses the optimizer of ``gradient`` with a cosine decay, and restores its learning rate afterwards.
         """
         original_rate = gradient.optimizer.rate
         half = self.batch // 2
@@ -85,7 +86,7 @@ class Bootstrap:
     def _draw_tasks(
         self, rng: np.random.Generator, cells: Sequence[_Cell], probabilities_C: np.ndarray, n: int
     ) -> list[tuple[int, Task]]:
-        """Draw ``n`` pairs of a cell's index and one of its tasks."""
+        """Draw ``n`` (skill, level) cells by these probabilities, and return each one's index with a training task."""
         indices = rng.choice(len(cells), size=n, p=probabilities_C).tolist()
         return [
             (index, draw_training_task(cells[index][0], rng, difficulty=cells[index][1])) for index in indices
@@ -126,6 +127,7 @@ class Bootstrap:
 
 
 def _is_task(skill: TeachableSkill, text: str, level: int) -> bool:
+    """Return whether a text parses as a valid proposal of this skill and level."""
     try:
         skill.parse_proposal(text, level)
     except ProposalError:

@@ -42,7 +42,9 @@ def common_start(
     name: str = "start",
     cache: Path | None = None,
 ) -> np.ndarray:
-    """Return theta_0, float32 [P]: `Policy.initial` followed by the bootstrap. The result is cached.
+    """Return the adapter that all agents start from, float32 [P]: `Policy.initial` trained by the bootstrap.
+
+    This is theta_0. It is trained at first use and cached on disk.
 
     Parameters
     ----------
@@ -92,7 +94,7 @@ def common_start(
 def start_digest(
     policy: Policy, initial: np.ndarray, bootstrap: Bootstrap | WarmStart, settings: GRPOSettings
 ) -> str:
-    """Return a digest, 24 hexadecimal digits, of everything that determines theta_0 except the CPU's rounding."""
+    """Return the start adapter's cache key: 24 hexadecimal digits over all its inputs except the CPU's rounding."""
     recipe = {
         "version": VERSION,
         "base": policy.base.digest.hex(),

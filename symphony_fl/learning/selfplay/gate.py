@@ -10,9 +10,10 @@ MIN_DROP = 0.02  # of the score; a smaller one never counts
 
 
 def compute_share(scores: Iterable[float], rows: int) -> float:
-    """Return the factor on self-play's places after validations with these mean scores in [0, 1] on `rows` rows.
+    """Return the factor, `MIN_SHARE` to 1, on the number of self-play tasks in a batch.
 
-    The factor halves at a score that is more than one standard error below the best so far, and doubles at a new best.
+    `scores` are the mean validation scores so far, in [0, 1] on `rows` rows. The factor starts at 1, halves at a score
+    more than one standard error (at least `MIN_DROP`) below the best so far, and doubles at a new best.
     """
     share, best = 1.0, 0.0
     for score in scores:

@@ -21,7 +21,11 @@ def confirm_labels(
     meter: Meter,
     match: float = SOLVED,
 ) -> dict[Task, float]:
-    """Return the tasks on which a share of at least `agreement` of the samples scores `match`, with that share."""
+    """Sample answers to the tasks, and return those whose label the model reproduces, with its success rate.
+
+    A sample succeeds with a score of at least `match`, and a task needs a success rate of at least `agreement`. Tasks
+    that exceed the model's context are dropped.
+    """
     tasks = gradient.readable(tasks, meter) if tasks else []
     if not tasks:
         return {}

@@ -33,7 +33,7 @@ class PromptProposer:
     seed: int
 
     def propose(self, gradient: PolicyGradient, round: int, meter: Meter) -> tuple[list[Task], list[Scored]]:
-        """Return the distinct new prompts."""
+        """Have the base model write prompts like sampled rows; return up to `wanted` distinct ones and no rollouts."""
         rng = np.random.default_rng([self.seed, _STREAM, round])
         seeds = self.sampler.sample(-(-SURPLUS * self.wanted // GROUP), round, 0)
         shots = [draw_examples(seed, self.examples, rng) for seed in seeds]

@@ -37,7 +37,7 @@ class ProposalStats:
                 self.levels.append(task.difficulty)
 
     def figures(self) -> dict[str, float]:
-        """Return the metrics, all under "proposals/"."""
+        """Return the recorded proposals' validity, diversity and mean difficulty under "proposals/"; empty if none."""
         valid = sum(self.written.values())
         if not self.all:
             return {}
@@ -56,5 +56,6 @@ class ProposalStats:
 
 
 def _perplexity(counts: Counter[str]) -> float:
+    """Return exp(entropy) of the counts' distribution: the effective number of distinct items."""
     total = sum(counts.values())
     return math.exp(-sum(n / total * math.log(n / total) for n in counts.values()))

@@ -45,7 +45,7 @@ class Proposer(Protocol):
     """A way to request, parse and reward proposals."""
 
     def requests(self, rng: np.random.Generator, count: int, found: Sequence[Task] = ()) -> list[Request]:
-        """Return at least ``count`` requests, one per proposal, with equal ones adjacent.
+        """Return at least ``count`` prompts that each ask for one task, with equal ones adjacent.
 
         ``found`` holds the step's tasks so far.
         """
@@ -94,6 +94,7 @@ class CellProposer:
         return [request for request in cell_requests for _ in range(self.group)]
 
     def read(self, request: Request, text: str) -> Task | None:
+        """Parse a proposal at the requested level or, with ``relabel``, the nearest that fits; None if invalid."""
         assert request.cell is not None
         name, level = request.cell
         skill = self.skills[name]
@@ -102,11 +103,13 @@ class CellProposer:
         return next((task for task in candidates if task is not None), None)
 
     def advantages(self, written: Sequence[Task | None], success: Mapping[str, float]) -> torch.Tensor:
+        """Return advantages within each group of proposals, float32 [n], and add them to the round's repeat counts."""
         self.times.update(task.prompt for task in written if task is not None)
         rewards = proposal_rewards(written, success, self.times)
         return group_advantages(rewards.view(-1, self.group)).flatten()
 
     def _build_prompt(self, cell: Cell, rng: np.random.Generator) -> Prompt:
+        """Return the prompt that requests a task of a (skill, level), with up to ``examples`` tasks from memory."""
         name, level = cell
         shown: list[Task] = []
         if self.examples:
@@ -140,6 +143,7 @@ class FreeProposer:
         return [Request(self.prompt, None)] * (-(-count // self.group) * self.group)
 
     def read(self, request: Request, text: str) -> Task | None:
+        """Parse a completion that chooses a skill and level and then proposes a task; None if either is invalid."""
         whole = request.prompt.text + text
         for prefix, (name, level) in self.cells.items():
             if whole.startswith(prefix):
@@ -152,7 +156,7 @@ class FreeProposer:
 
 
 def free_prompt(skills: Sequence[ProposingSkill], tokenizer: Tokenizer) -> Prompt:
-    """Return the common prefix of these skills' requests, in whole tokens, with their common stop strings.
+    """Return the common prefix of these skills' proposal prompts, in whole tokens, with their common stop strings.
 
     Raises
     ------
@@ -173,10 +177,10 @@ def free_prompt(skills: Sequence[ProposingSkill], tokenizer: Tokenizer) -> Promp
 def proposal_rewards(
     written: Sequence[Task | None], success: Mapping[str, float], times: Mapping[str, int] | None = None
 ) -> torch.Tensor:
-    """Return the proposals' rewards, float32 [n]: the learnability 4 p (1 - p), or `INVALID`.
+    """Return the proposals' rewards, float32 [n]: the learnability 4 p (1 - p), or `INVALID` for None.
 
-    With ``times``, a reward is divided by the square root of how often its prompt was proposed. Tasks that
-    were not attempted (reserved prompts) get the mean reward of the others.
+    p is the solver's success rate in ``success``, by prompt. With ``times``, a reward is divided by the square root of
+    how often its prompt was proposed. Tasks that were not attempted (reserved prompts) get the others' mean reward.
     """
     rewards = {
         prompt: 4 * p * (1 - p) / (math.sqrt(times[prompt]) if times else 1.0)

@@ -67,7 +67,10 @@ class RowProposer:
     seed: int
 
     def propose(self, gradient: PolicyGradient, round: int, meter: Meter) -> tuple[list[Task], list[Scored]]:
-        """Return the accepted proposals, and the proposer's rollout if it is trained."""
+        """Have the model write new inputs for the answers of sampled rows, and record the verdicts in `meter`.
+
+        Returns the tasks whose label the solver reproduces, and the proposer's scored rollout unless `weight` is 0.
+        """
         sequence = np.random.SeedSequence([self.seed, _STREAM, round])
         rng, (write_seed, solve_seed) = np.random.default_rng(sequence), sequence.generate_state(2).tolist()
         shots = [
@@ -104,7 +107,7 @@ class RowProposer:
 
 
 def draw_examples(seed: Task, count: int, rng: np.random.Generator) -> list[Task]:
-    """Return up to `count` distinct rows of the seed's level, with the seed last."""
+    """Return up to `count` distinct training rows of the same level as the task `seed`, which comes last."""
     skill = get_skill(seed.skill)
     others = [draw_training_task(skill, rng, difficulty=seed.difficulty) for _ in range(count - 1)]
     return list(dict.fromkeys([seed, *others]))[::-1]
@@ -113,7 +116,9 @@ def draw_examples(seed: Task, count: int, rng: np.random.Generator) -> list[Task
 def write_inputs(
     gradient: PolicyGradient, shots: Sequence[Sequence[Task]], group: int, seed: int, meter: Meter
 ) -> tuple[Rollout, list[Task], list[Task | None]]:
-    """Continue each list of examples `group` times. Return the rollout, and each row's seed and valid proposal.
+    """Sample `group` new inputs after each list of example tasks, skipping lists that exceed the model's context.
+
+    Returns the rollout and, per completion, the last example of its list and the new task (None if invalid or cut off).
 
     Raises
     ------
@@ -146,7 +151,7 @@ def extract_input(task: Task) -> str:
 
 
 def build_proposal_prompt(examples: Sequence[Task]) -> Prompt:
-    """Return a list of inputs under their answers that ends where one more input of the last answer belongs."""
+    """Return a few-shot prompt that lists inputs under their answers and asks for one more input of the last answer."""
     inputs, text, answer = list(map(extract_input, examples)), "", ""
     for task, shown in zip(examples, inputs, strict=True):
         if task.answer != answer:
@@ -158,7 +163,10 @@ def build_proposal_prompt(examples: Sequence[Task]) -> Prompt:
 
 
 def parse_proposal(seed: Task, text: str) -> Task | None:
-    """Return the seed's task with a new input; None for an empty or held-out input, a copy, or the answer itself."""
+    """Return the task `seed` with `text` as its new input and the same answer.
+
+    Returns None if the text is empty, equals the answer, repeats a row, or is held out.
+    """
     skill, text = _get_row_skill(seed), text.strip()
     if not text or text.casefold() in (seed.answer.casefold(), extract_input(seed).casefold()):
         return None

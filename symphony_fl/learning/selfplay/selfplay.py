@@ -151,9 +151,10 @@ class SelfPlay:
         self.gradient = PolicyGradient(policy, settings)
 
     def improve(self, round: int, steps: int) -> LearnReport:
-        """Take ``steps`` steps of self-play.
+        """Train the adapter in place for ``steps`` steps of proposing and solving tasks, and return the round's report.
 
-        The result is deterministic in (adapter, optimizer state, memory, seed, round, steps).
+        Round 1 starts with the bootstrap, if any. The result is deterministic in (adapter, optimizer state, memory,
+        seed, round, steps).
         """
         if round == 1 and self.bootstrap is not None:
             self.bootstrap.teach(self.gradient)
@@ -203,7 +204,11 @@ class SelfPlay:
         meter: Meter,
         stats: ProposalStats,
     ) -> list[Proposal]:
-        """Take one step and return the agent's own attempted proposals. Attempted `due` tasks leave `received`."""
+        """Propose tasks, solve them with some of the peers' `due` tasks, and update the adapter on both roles.
+
+        Returns the agent's own attempted proposals; without any, nothing is trained. Attempted `due` tasks are removed
+        from `received`.
+        """
         sequence = np.random.SeedSequence([self.seed, _STREAM, round, step])
         rng = np.random.default_rng(sequence)
         seeds = sequence.generate_state(4)
@@ -249,7 +254,10 @@ class SelfPlay:
         ]
 
     def check_labels(self, written: Sequence[Task | None], seed: int, meter: Meter) -> list[Task | None]:
-        """Replace by None each proposal that brings its own label and fails the round trip."""
+        """Return the proposals, with None for each whose model-written answer the solver's samples do not reproduce.
+
+        Answers that a skill computes itself are not checked.
+        """
         unverified = {name for name, skill in self.skills.items() if needs_label_check(skill)}
         doubtful = list(dict.fromkeys(task for task in written if task and task.skill in unverified))
         confirmed = confirm_labels(self.gradient, doubtful, self.play.agreement, seed, meter)

@@ -23,7 +23,9 @@ _EPSILON = 1e-6
 
 
 def pool_votes(texts: Sequence[str], votes_PL: np.ndarray) -> np.ndarray | None:
-    """Return the mean log-probabilities [P, L] in each voted row's cluster, or None if words do not predict the votes.
+    """Cluster rows by TF-IDF and return each voted row's cluster mean of label log-probabilities, [P, L].
+
+    Returns None if the rows' words do not predict the votes.
 
     Parameters
     ----------

@@ -62,7 +62,10 @@ class VoteProposer:
     seed: int
 
     def propose(self, gradient: PolicyGradient, round: int, meter: Meter) -> tuple[list[Task], list[Scored]]:
-        """Return the accepted rows with their voted answers, in random order."""
+        """Pseudo-label a pool of unlabelled rows, and return up to `wanted` confident ones, shuffled, and no rollouts.
+
+        The labels take turns to contribute their most confident rows. The first `warmup` rounds return none.
+        """
         rng = np.random.default_rng([self.seed, _STREAM, round])
         queues: dict[tuple[str, int], list[Task]] = {}
         for skill in self.skills if round > self.warmup else ():
@@ -157,7 +160,7 @@ def _balance_votes(logits_NL: torch.Tensor, bound: float) -> torch.Tensor:
 def _vote_by_samples(
     gradient: PolicyGradient, skill: PromptAnswer, tasks: Sequence[Task], seed: int
 ) -> list[tuple[str, float]]:
-    """Return each row's most frequent finished answer, and the share of the samples that the metric equates with it."""
+    """Return each row's most frequent finished answer, and the mean score of all its samples against that answer."""
     samples, limit = gradient.settings.samples, gradient.settings.max_new_tokens
     rollout = gradient.answers(tasks, samples, seed)
     lengths = rollout.completion_mask.sum(dim=1).tolist()
@@ -172,6 +175,7 @@ def _vote_by_samples(
 
 
 def _add_answer(skill: PromptAnswer, task: Task, answer: str) -> Task:
+    """Return an unlabelled row's task with this pseudo-label, the label's level and the origin "proposed"."""
     assert task.example is not None
     level = skill.labels.index(answer) + 1 if skill.labels else 1
     return Task(skill.name, task.prompt, answer, level, "proposed", replace(task.example, answers=(answer,)))

@@ -70,7 +70,11 @@ class GroundedProposer:
     seed: int
 
     def propose(self, gradient: PolicyGradient, round: int, meter: Meter) -> tuple[list[Task], list[Scored]]:
-        """Return the accepted questions, hardest first, and the proposer's rollout if it is trained."""
+        """Have the model write questions about sampled passages, check them, and record the verdicts in `meter`.
+
+        Returns the accepted questions, hardest first, and the proposer's scored rollout unless `weight` is 0. Raises
+        PromptTooLong if no passage fits the model's context.
+        """
         write_seed, solve_seed = (
             np.random.SeedSequence([self.seed, _STREAM, round]).generate_state(2).tolist()
         )
@@ -113,7 +117,10 @@ class GroundedProposer:
         ]
 
     def compute_rewards(self, written: Sequence[Task | None], rates: Mapping[Task, float]) -> torch.Tensor:
-        """Return 0 for a rejected proposal, else 0.5 plus half its learnability, over the root of its repetitions."""
+        """Return each proposal's reward: (0.5 + 2 p (1 - p)) / sqrt(repetitions), or 0 unless it is in `rates`.
+
+        p is the solver's success rate in `rates`, moved towards the skill's shared reward by `shared_weight`.
+        """
         times, rewards = Counter(written), []
         for task in written:
             if task is None or task not in rates:
@@ -127,7 +134,11 @@ class GroundedProposer:
 def judge_questions(
     gradient: PolicyGradient, questions: Mapping[Task, Question], agreement: float, seed: int, meter: Meter
 ) -> tuple[dict[Task, float], dict[Task, str]]:
-    """Return the solver's success rate on each accepted question, and every question's fault (empty if none)."""
+    """Return the solver's success rate on each accepted question, and every question's fault (empty if none).
+
+    A question must pass the text checks, and a share `agreement` of the solver's samples must give its answer with the
+    passage, but not without it.
+    """
     faults = {task: find_text_fault(question) for task, question in questions.items()}
     clean = [task for task in questions if not faults[task]]
     rates = confirm_labels(gradient, clean, agreement, seed, meter, MATCH)
@@ -142,5 +153,9 @@ class GroundedSelfPlay(GRPO):
     """GRPO and supervised targets on the proposer's questions."""
 
     def compose_step(self, proposals: Sequence[Task], round: int, step: int) -> tuple[list[Task], list[Task]]:
+        """Return a step's GRPO prompts and supervised targets: `proposals` first, filled up with cloze questions.
+
+        `proposals` come hardest first. The prompts take them in that order, and the targets in reverse.
+        """
         others, cloze = super().compose_step([], round, step)
         return [*proposals, *others][: len(others)], [*reversed(proposals), *cloze][: len(cloze)]

@@ -53,7 +53,10 @@ class WarmStart:
         return {"examples": texts, "bootstrap": [self.steps, self.batch, self.seed, self.rate]}
 
     def teach(self, gradient: PolicyGradient) -> None:
-        """Train the adapter in place."""
+        """Train the adapter in place on the bundled questions, alternately to ask and to answer them.
+
+        The optimizer's learning rate decays linearly from `rate` and is not restored.
+        """
         roles = self._render(gradient.policy.base, gradient.settings.form)
         end_ids = find_reply_end(gradient.policy.base, gradient.settings.form)
         rng = np.random.default_rng(self.seed)
@@ -65,7 +68,7 @@ class WarmStart:
             logger.info("warm start: step %d of %d, loss %.3f", step + 1, self.steps, loss)
 
     def _render(self, base: Base, form: TaskForm) -> list[list[tuple[Prompt, str]]]:
-        """Return the proposer's and the solver's examples."""
+        """Return two lists of (prompt, target) pairs: for asking the bundled questions, and for answering them."""
         proposer, solver = [], []
         for seed in load_seed_questions():
             proposer.append((build_proposer_prompt(base, form, seed.context), format_proposal(seed)))

@@ -58,7 +58,10 @@ class QueryProposer:
     seed: int
 
     def propose(self, gradient: PolicyGradient, round: int, meter: Meter) -> tuple[list[Task], list[Scored]]:
-        """Return the GRPO prompts followed by the supervised targets."""
+        """Generate a round's SQL tasks: `prompts` for GRPO, followed by `targets` for the supervised loss.
+
+        A writer rephrases a share `written` of the targets. The second list, of proposer rollouts, is always empty.
+        """
         rng = np.random.default_rng([self.seed, _STREAM, round])
         prompts = self._draw(rng, self.prompts, learnability)
         targets = self._draw(rng, self.targets, estimate_failure_rate)
@@ -77,7 +80,11 @@ class QueryProposer:
         return tasks, []
 
     def weigh_shapes(self, weigh: Callable[[Counts], float]) -> dict[Cell, float]:
-        """Return the probability of each (skill, level), given the weight that the solver's record implies."""
+        """Return the probability of drawing each (skill, level), where a level is a query shape such as a join.
+
+        It is proportional to the shape's prior, `weigh` of the solver's counts, and `needs`; a share `floor` follows
+        the prior alone.
+        """
         priors = {
             (skill.name, LEVELS[shape]): PRIORS[shape]
             for skill in self.skills
@@ -92,6 +99,7 @@ class QueryProposer:
     def _draw(
         self, rng: np.random.Generator, count: int, weigh: Callable[[Counts], float]
     ) -> list[tuple[DatabaseSkill, Draft]]:
+        """Generate `count` queries with their skills, with shapes drawn by `weigh_shapes(weigh)`."""
         probabilities, skills = self.weigh_shapes(weigh), {skill.name: skill for skill in self.skills}
         cells = list(probabilities)
         drawn = [cells[index] for index in rng.choice(len(cells), count, p=list(probabilities.values()))]
@@ -105,7 +113,10 @@ class QueryProposer:
         rng: np.random.Generator,
         meter: Meter,
     ) -> list[Task]:
-        """Return a task for each draft, with the writer's question where it passes the checks."""
+        """Return a task for each draft, with the writer's question if it passes the checks, or else the template's.
+
+        It must pass `find_question_fault`, and at least one of the solver's samples must give the query's result.
+        """
         write_seed, solve_seed = rng.integers(2**31, size=2).tolist()
         with meter.clock("generate"):
             texts = self.writers[skill.name].write(gradient, skill, drafts, write_seed)

@@ -56,7 +56,7 @@ class BackwardWriter:
     def write(
         self, gradient: PolicyGradient, skill: DatabaseSkill, drafts: Sequence[Draft], seed: int
     ) -> list[str]:
-        """Take one supervised step backwards, and sample the questions."""
+        """Train the adapter for one supervised step from SQL to question, then sample a question for each draft."""
         rng = np.random.default_rng(seed)
         tasks = [task for task in (skill.generate(rng) for _ in range(BACKWARD_PAIRS)) if task.answer]
         pairs = [(task.answer, skill.extract_input(task.prompt)) for task in tasks]
@@ -100,7 +100,7 @@ class EndpointWriter:
     def write(
         self, gradient: PolicyGradient, skill: DatabaseSkill, drafts: Sequence[Draft], seed: int
     ) -> list[str]:
-        """Paraphrase the drafts' questions. After a failure, the round's other questions keep their templates."""
+        """Paraphrase the drafts' questions at the endpoint. A failure is logged and leaves the remaining ones empty."""
         endpoint, texts = ChatEndpoint(self.address, API_KEY_VARIABLE), [""] * len(drafts)
         settings = {"temperature": TEMPERATURE, "max_tokens": MAX_TOKENS, "seed": seed}
         try:
@@ -114,7 +114,7 @@ class EndpointWriter:
 
 
 def build_writer(name: str, device: str, dtype: str) -> Writer:
-    """Return the writer that `tasks.rows.writer` names."""
+    """Return the question writer for `tasks.rows.writer`: `self` (the adapter), `URL#MODEL` or a local model."""
     if name == OWN_WRITER:
         return BackwardWriter()
     return EndpointWriter(name) if "://" in name else LocalWriter(name, device, dtype)
@@ -125,6 +125,7 @@ def _build_backward_prompt(sql: str) -> Prompt:
 
 
 def _build_messages(draft: Draft) -> Messages:
+    """Return the few-shot chat that asks a model to paraphrase the draft's question."""
     messages = [{"role": "system", "content": _INSTRUCTION}]
     for question, rewritten in _EXAMPLES:
         messages += [
