@@ -49,6 +49,7 @@ class _SkillTable(UserDict[str, Skill]):
 
     @cached_property
     def data(self) -> dict[str, Skill]:  # type: ignore[override]
+        """The built-in and bundled plug-in skills by name, collected on first access."""
         bundled = {name: registry.items("skills")[name][0] for name in registry.list_bundled("skills")}
         return bundled | {skill.name: skill for family in _FAMILIES for skill in family}
 
@@ -107,7 +108,7 @@ def install_prompts(skills: Sequence[PromptAnswer]) -> None:
 
 
 def install_rows(entries: Sequence[str], skills: Sequence[str]) -> None:
-    """Load the datasets that ``entries`` name into their skills, for this process.
+    """Load the datasets of `tasks.sources` into their skills, replacing the bundled rows in this process.
 
     Called for every recipe before its tasks are drawn, even if it names no dataset; the same call again does
     nothing. Skills are looked up by name wherever tasks are drawn or judged, so a name means one set of rows for as

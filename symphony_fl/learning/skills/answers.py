@@ -80,7 +80,10 @@ _WORD_CHARACTER = r"[^\W\u0e00-\u1dff\u2e80-\U0010ffff]"  # except in scripts wi
 
 
 def score_answer(metric: str, answers: Sequence[str], completion: str) -> float:
-    """Return the best score of `completion` against any of `answers`. Reasoning blocks are never scored."""
+    """Return the best score of `completion` against any of `answers`, in [0, 1]. Reasoning blocks are never scored.
+
+    Raises SkillError unless `metric` is in `METRIC_NAMES`.
+    """
     compare = _get_metric(metric)
     reply = without_thoughts(completion).strip()
     golds = (without_thoughts(answer).strip() for answer in answers)
@@ -180,9 +183,9 @@ def _are_label_sets(answers: Sequence[str]) -> bool:
 
 
 def extract_number(text: str, *, strict: bool = False) -> Fraction | None:
-    """Return the marked result of `text`, else a number alone on its first line, else its last number.
+    """Return the number that `text` marks as final, else one alone on its first line, else its last; or None.
 
-    With `strict`, a number inside prose does not count, as in the GSM8K benchmark.
+    The marks are those of `find_marked_answer`. With `strict`, a number inside prose does not count, as in GSM8K.
     """
     text = strip_emphasis(text if strict else _DECIMAL_COMMA.sub(r"\1.\2", text))
     marked = find_marked_answer(text)
@@ -202,7 +205,7 @@ def _is_quantity(text: str) -> bool:
 
 
 def _extract_expression(text: str) -> str:
-    """Return the marked result of `text`, else the formula on its first or last line."""
+    """Return the result that `text` marks as final, else the formula on its first or last line."""
     marked = find_marked_answer(text)
     if marked is not None:
         return marked
@@ -220,6 +223,7 @@ def _select_lines(gold: str, reply: str) -> str:
 
 
 def _score_exact(gold: str, reply: str) -> float:
+    """Return 1 if the texts are equal except for trailing spaces. For a one-line answer, only the first line counts."""
     expected, actual = (
         [line.rstrip() for line in text.split("\n")] for text in (gold, _select_lines(gold, reply))
     )
@@ -227,20 +231,24 @@ def _score_exact(gold: str, reply: str) -> float:
 
 
 def _score_match(gold: str, reply: str) -> float:
+    """Return 1 if the texts are equal without case, emphasis, articles and punctuation, else 0."""
     gold = unwrap_answer(gold)
     return exact_match(_select_lines(gold, unwrap_answer(reply)), [gold])
 
 
 def _score_f1(gold: str, reply: str) -> float:
+    """Return the F1 over normalised words. A one-line answer is compared with only the reply's first line."""
     gold = unwrap_answer(gold)
     return f1(_select_lines(gold, unwrap_answer(reply)), [gold])
 
 
 def _score_contains(gold: str, reply: str) -> float:
+    """Return 1 if the answer occurs in the reply, with or without its emphasis markup, else 0."""
     return float(_contains(gold, reply) or _contains(gold, strip_emphasis(reply)))
 
 
 def _contains(gold: str, reply: str) -> bool:
+    """Return whether `gold` occurs in `reply`, in the same case and not as part of a longer word or number."""
     pattern = re.escape(gold)
     if gold[0].isdecimal():
         pattern = rf"(?<!\d[.,])(?<!(?<!\w)[-−.]){pattern}"
@@ -254,6 +262,7 @@ def _contains(gold: str, reply: str) -> bool:
 
 
 def _score_numeric(gold: str, reply: str) -> float:
+    """Return 1 if the extracted numbers are equal: integers exactly, others within the relative `TOLERANCE`."""
     expected, actual = extract_number(gold), extract_number(reply)
     if expected is None or actual is None:
         return 0.0
@@ -263,6 +272,7 @@ def _score_numeric(gold: str, reply: str) -> float:
 
 
 def _score_math(gold: str, reply: str) -> float:
+    """Return 1 if the extracted expressions are equal as text, as numbers or according to math-verify, else 0."""
     expected, actual = (_extract_expression(strip_emphasis(text)) for text in (gold, reply))
     if expected == actual:
         return 1.0
@@ -271,7 +281,7 @@ def _score_math(gold: str, reply: str) -> float:
 
 
 def _parse_cases(answer: str) -> list[Any]:
-    """Return the test cases in a python answer; none if it is malformed."""
+    """Return the `[arguments, value]` test cases in a JSON answer; none if malformed or over `MAX_CASES`."""
     try:
         cases = json.loads(answer)
         valid = len(cases) <= MAX_CASES and all(isinstance(arguments, list) for arguments, _ in cases)
@@ -281,6 +291,7 @@ def _parse_cases(answer: str) -> list[Any]:
 
 
 def _score_python(gold: str, reply: str) -> float:
+    """Run the reply's function `f` in the sandbox, and return the share of the test cases in `gold` that it passes."""
     cases = _parse_cases(gold)
     if not cases:
         return 0.0
@@ -293,11 +304,13 @@ def _score_python(gold: str, reply: str) -> float:
 
 
 def _score_json(gold: str, reply: str) -> float:
+    """Return the `compare_json` similarity of the first JSON value in each text; 0 if either has none."""
     expected = find_json(unwrap_answer(gold))
     return 0.0 if expected is None else compare_json(expected, find_json(unwrap_answer(reply)))
 
 
 def _score_tool_calls(gold: str, reply: str) -> float:
+    """Return the mean of the scores for function names and arguments; word F1 if neither text makes a call."""
     expected, actual = find_calls(gold), find_calls(reply)
     if expected is None or actual is None:
         return 0.0
@@ -307,6 +320,7 @@ def _score_tool_calls(gold: str, reply: str) -> float:
 
 
 def _score_set(gold: str, reply: str) -> float:
+    """Return the F1 of the two texts' label sets; 1 if both are empty."""
     expected, actual = _read_label_set(gold), _read_label_set(reply)
     return 1.0 if expected == actual else overlap_f1(actual, expected)
 
@@ -333,6 +347,7 @@ METRIC_NAMES = tuple(_METRICS)
 
 
 def _get_metric(metric: str) -> Callable[[str, str], float]:
+    """Return a metric's `(gold, reply) -> score` function. Raises SkillError for an unknown name."""
     if metric not in _METRICS:
         raise SkillError(f"metric {metric!r} does not compare answers; choose one of {', '.join(_METRICS)}")
     return _METRICS[metric]

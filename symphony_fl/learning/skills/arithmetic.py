@@ -93,16 +93,19 @@ def _match_question(form: re.Pattern[str], question: str) -> tuple[str, ...]:
 
 
 def _check_range(number: int, allowed: range) -> None:
+    """Raise ProposalError (`out_of_bounds`) unless the value is in `allowed`."""
     if number not in allowed:
         raise ProposalError("out_of_bounds", f"{number} is outside {allowed[0]}..{allowed[-1]}")
 
 
 def _draw_addition(rng: np.random.Generator, difficulty: int) -> str:
+    """Draw a question such as `12 + 25`, with addends in the difficulty's ranges."""
     first, second = _ADDENDS[difficulty]
     return f"{_draw(rng, first)} + {_draw(rng, second)}"
 
 
 def _solve_addition(question: str, difficulty: int) -> str:
+    """Return the sum of a question `a + b`. Raises ProposalError for another form or difficulty."""
     numbers = [int(digits) for digits in _match_question(_SUM, question)]
     for addend, allowed in zip(numbers, _PROPOSED_ADDENDS[difficulty], strict=True):
         _check_range(addend, allowed)
@@ -110,21 +113,24 @@ def _solve_addition(question: str, difficulty: int) -> str:
 
 
 def _draw_pair(rng: np.random.Generator, digits: int) -> str:
-    """Draw two distinct numbers with this many digits."""
+    """Draw a question such as `31 or 47?`, of two distinct numbers with this many digits."""
     a = _draw(rng, _get_digit_range(digits))
     b = _draw(rng, _get_digit_range(digits))
     return f"{a} or {b}?" if a != b else _draw_pair(rng, digits)
 
 
 def _solve_larger(question: str, difficulty: int) -> str:
+    """Return the larger number of a question `a or b?`. Raises ProposalError as `_read_pair` does."""
     return str(max(_read_pair(question, difficulty)))
 
 
 def _solve_smaller(question: str, difficulty: int) -> str:
+    """Return the smaller number of a question `a or b?`. Raises ProposalError as `_read_pair` does."""
     return str(min(_read_pair(question, difficulty)))
 
 
 def _read_pair(question: str, digits: int) -> tuple[int, int]:
+    """Parse `a or b?`. Raises ProposalError unless the numbers differ and the larger has this many digits."""
     a, b = (int(group) for group in _match_question(_PAIR, question))
     _check_range(max(a, b), _get_digit_range(digits))
     if a == b:
@@ -133,22 +139,25 @@ def _read_pair(question: str, digits: int) -> tuple[int, int]:
 
 
 def _draw_next_number(rng: np.random.Generator, difficulty: int) -> str:
+    """Draw a question such as `59?`, of a number with `difficulty + 1` digits."""
     return f"{_draw(rng, _get_digit_range(difficulty + 1))}?"
 
 
 def _solve_next_number(question: str, difficulty: int) -> str:
+    """Return n + 1 for a question `n?`. Raises ProposalError unless n has `difficulty + 1` digits."""
     (digits,) = _match_question(_AFTER, question)
     _check_range(int(digits), _get_digit_range(difficulty + 1))
     return str(int(digits) + 1)
 
 
 def _draw_first_letter(rng: np.random.Generator, difficulty: int) -> str:
-    """Draw a pseudo-word of alternating consonants and vowels."""
+    """Draw a pseudo-word of `difficulty` letters, alternating consonants and vowels."""
     letters = [str(rng.choice(_VOWELS if index % 2 else _ONSETS)) for index in range(difficulty)]
     return "".join(letters)
 
 
 def _solve_first_letter(question: str, difficulty: int) -> str:
+    """Return a word's first letter. Raises ProposalError unless it has `difficulty` lower-case letters."""
     (word,) = _match_question(_WORD, question)
     if len(word) != difficulty:
         raise ProposalError("out_of_bounds", f"{word!r} has {len(word)} letters, not {difficulty}")
@@ -156,6 +165,7 @@ def _solve_first_letter(question: str, difficulty: int) -> str:
 
 
 def _draw_word_problem(rng: np.random.Generator, difficulty: int) -> str:
+    """Draw a story such as `Tom has 5 apples and buys 4 more`: a subtraction at difficulty 2, else an addition."""
     name, thing = str(rng.choice(_NAMES)), str(rng.choice(_THINGS))
     b = _draw(rng, _CHANGED)
     a = _draw(rng, _KEPT[difficulty])
@@ -165,6 +175,7 @@ def _draw_word_problem(rng: np.random.Generator, difficulty: int) -> str:
 
 
 def _solve_word_problem(question: str, difficulty: int) -> str:
+    """Return the result of a one-step story. Raises ProposalError for another form, verb or difficulty."""
     had, verb, changed, more = _match_question(_STORY, question)
     a, b, adds = int(had), int(changed), verb in _PROPOSED_MORE
     if not adds and (more or verb not in _PROPOSED_LESS):

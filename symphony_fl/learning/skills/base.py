@@ -148,7 +148,7 @@ class ProposingSkill(ChatSkill, Protocol):
         ...
 
     def parse_proposal(self, text: str, difficulty: int) -> Task:
-        """Parse a completion of ``propose_prompt`` into a task, whose answer the skill's executor computes.
+        """Parse a completion of ``propose_prompt`` into a task, whose answer the skill computes or checks.
 
         ``origin`` is "proposed". The text is untrusted.
 
@@ -175,9 +175,11 @@ class ComputingSkill(ProposingSkill, Protocol):
 
     @property
     def computes_answer(self) -> bool:
-        """True where the question alone decides the answer and `parse_proposal` computes it, so that no text can bring
-        a wrong one. False where a proposal brings its answer along, or the query or expression that gives it, and
-        only its plausibility is checked."""
+        """Whether `parse_proposal` computes the answer from the question alone, so that no text can bring a wrong one.
+
+        False where a proposal includes its answer, or the query or expression that gives it, and only its plausibility
+        is checked.
+        """
         ...
 
 

@@ -13,7 +13,10 @@ _UNORDERED = ("set", "math")  # metrics for which swapped values can be right
 
 
 def corrupt_answer(metric: str, answer: str) -> dict[str, str]:
-    """Return wrong completions by the kind of corruption. Only the result of a worked solution is used."""
+    """Return wrong variants of a gold answer, keyed by the change, such as "a flipped sign"; empty if none applies.
+
+    Under `numeric` and `math`, only the final result of a worked solution is used.
+    """
     text = unwrap_answer(without_thoughts(answer)).strip()
     if metric in ("numeric", "math"):
         text = find_marked_answer(text) or text

@@ -41,6 +41,7 @@ def evaluate(expression: str) -> tuple[Fraction, int]:
 
 
 def _evaluate_node(node: ast.expr, text: str) -> Fraction:
+    """Return the exact value of a node parsed from `text`. Raises ProposalError for more than numbers and + - * /."""
     match node:
         case ast.Constant(value=int() | float()):
             # From the text: the parsed float has already lost the decimals that were written.
@@ -53,6 +54,7 @@ def _evaluate_node(node: ast.expr, text: str) -> Fraction:
 
 
 def _apply_operator(op: ast.operator, left: Fraction, right: Fraction, text: str) -> Fraction:
+    """Apply + - * or /. Raises ProposalError, which quotes `text`, for another operator or a division by zero."""
     match op:
         case ast.Add():
             return left + right

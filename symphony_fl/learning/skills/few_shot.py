@@ -74,12 +74,17 @@ class FewShotSkill:
         return self._task(self.draw(rng, level), level, "generated")
 
     def verify(self, task: Task, completion: str) -> float:
-        """Return 1 if the completion's first line is exactly the answer (a letter in either case), else 0."""
+        """Return 1 if the answer that `answer_form` finds in the completion's first line is right, else 0.
+
+        Letter case is ignored.
+        """
         match = self.answer_form.fullmatch(first_line(completion))
         return float(match is not None and match.group(1).lower() == task.answer)
 
     def propose_prompt(self, examples: Sequence[Task], difficulty: int) -> str:
-        """List questions of this difficulty, one per line, with matching examples before the last shot.
+        """Return a prompt that lists questions of this difficulty, one per line, for the model to add another.
+
+        Those ``examples`` that have this difficulty are inserted before the last built-in question.
 
         Raises
         ------
@@ -133,11 +138,13 @@ class FewShotSkill:
         return [{"role": "user", "content": f"{self.instruction}\n\n{question}"}]
 
     def _question(self, task: Task) -> str:
+        """Return a task's question without the few-shot examples and frame. Raises SkillError for another skill's."""
         before, behind = self.examples + self.frame[0], self.frame[1]
         if task.skill != self.name or not (task.prompt.startswith(before) and task.prompt.endswith(behind)):
             raise SkillError(f"skill {self.name!r}: {task.prompt[-60:]!r} is a task of another skill")
         return task.prompt[len(before) : len(task.prompt) - len(behind)]
 
     def _task(self, question: str, difficulty: int, origin: str) -> Task:
+        """Build a question's task, with its few-shot prompt and computed answer. Raises ProposalError if invalid."""
         prompt = self.examples + self.frame[0] + question + self.frame[1]
         return Task(self.name, prompt, self.solve(question, difficulty), difficulty, origin)

@@ -119,7 +119,10 @@ def math_equal(gold: str, answer: str) -> bool:
 
 
 def _is_harmless(text: str) -> bool:
-    """Check length, symbols and powers, so that neither numbers nor expanded polynomials explode."""
+    """Return whether an expression is short and simple enough for math-verify to compare without a timeout.
+
+    Symbols and powers are limited, so that neither numbers nor expanded polynomials explode.
+    """
     if len(text) > LONGEST_EXPRESSION or not _HARMLESS.fullmatch(text) or _SCIENTIFIC.search(text):
         return False
     if not _COMMANDS.issuperset(_COMMAND.findall(text)):
@@ -137,5 +140,5 @@ def _as_latex(text: str) -> str:
 
 
 def first_line(completion: str) -> str:
-    """Return the stripped first line, where a few-shot answer ends."""
+    """Return the stripped first line after any reasoning block, where a few-shot answer ends."""
     return without_thoughts(completion).partition("\n")[0].strip()

@@ -66,6 +66,7 @@ def drop_articles(normalized: str) -> str:
 
 
 def _replace_symbol(match: re.Match[str]) -> str:
+    """Return the replacement of a `_SYMBOL` match: drop punctuation, keep signs and separators, space out operators."""
     symbol = match[0].strip()
     if match.lastgroup == "separator":
         return symbol

@@ -50,7 +50,7 @@ def read_number(text: str) -> Fraction | None:
 
 
 def read_lone_number(text: str) -> Fraction | None:
-    """Return the number on a line that holds nothing else, not even a unit or a remark."""
+    """Return the number on a line, or None if the line holds more, such as a unit or a remark."""
     parsed = _split_number(text)
     return None if parsed is None or parsed[1].strip(" .%$") else parsed[0]
 
@@ -69,12 +69,13 @@ def read_last_number(text: str) -> Fraction | None:
 
 
 def _strip_markup(text: str) -> str:
+    """Remove Markdown and LaTeX markup, and write LaTeX fractions as `a/b`."""
     plain = strip_emphasis(text).replace("{,}", ",").replace("\\,", "").replace("−", "-")
     return _MARKUP.sub(" ", _FRACTION.sub(r"\1/\2", plain))
 
 
 def _split_number(text: str) -> tuple[Fraction, str] | None:
-    """Return the leading number and the remaining text."""
+    """Return the leading number and the remaining text; None if there is none, a second one, or too much text."""
     if len(text) > LONGEST:
         return None
     plain = _strip_markup(text).lstrip(" =:([")
@@ -89,6 +90,7 @@ def _split_number(text: str) -> tuple[Fraction, str] | None:
 
 
 def _evaluate_match(match: re.Match[str], largest_power: int = _LARGEST_POWER) -> Fraction | None:
+    """Return the exact value of a `_NUMBER` match; None for a zero denominator or an exponent over `largest_power`."""
     value = _parse_fraction(match["digits"])
     if match["below"] is not None:
         denominator = _parse_fraction(match["below"])
@@ -104,4 +106,5 @@ def _evaluate_match(match: re.Match[str], largest_power: int = _LARGEST_POWER) -
 
 
 def _parse_fraction(digits: str) -> Fraction:
+    """Return the exact value of a decimal such as `1,200.5`, ignoring commas and a final full stop."""
     return Fraction(digits.replace(",", "").rstrip("."))

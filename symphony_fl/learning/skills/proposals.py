@@ -50,7 +50,7 @@ class Proposals(Protocol):
 
 
 def read_fields(text: str, labels: Sequence[str]) -> list[str]:
-    """Return the non-empty, single-line contents of the labelled lines, in the order of ``labels``.
+    """Return the text after `label:` on consecutive lines, one per label. The first label may be omitted.
 
     Raises
     ------
@@ -156,6 +156,11 @@ class ReadingProposals:
         return f"{self.instruction.format(sentences=SENTENCES_PER_LEVEL * difficulty)}\n\n{shown}Passage:"
 
     def parse(self, text: str, difficulty: int) -> tuple[str, str]:
+        """Parse the `Passage:`, `Q:` and `A:` lines into (passage with question, answer).
+
+        Raises ProposalError if the passage is too short for the difficulty, or unless the answer is a short span of the
+        passage that the question lacks.
+        """
         passage, question, answer = read_fields(text, ("Passage", "Q", "A"))
         check_question(question)
         sentences = sum(bool(part.strip()) for part in _STOP.split(passage)[:-1])

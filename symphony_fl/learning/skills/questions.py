@@ -33,6 +33,7 @@ class Form:
     examples: tuple[tuple[str, str], ...]
 
     def prompt(self, question: str) -> str:
+        """Return the few-shot prompt: the examples, the question, and `A:`."""
         return f"{self._shown()}{question}\nA:"
 
     def question(self, prompt: str) -> str:
@@ -54,6 +55,7 @@ class Form:
         return [{"role": "system", "content": self.instruction}, {"role": "user", "content": content}]
 
     def _shown(self) -> str:
+        """Return the few-shot examples as the text that starts every prompt."""
         return "".join(f"{question}\nA: {answer}\n\n" for question, answer in self.examples)
 
 
@@ -130,6 +132,7 @@ class QuestionSkill:
         return Task(self.name, self.form.prompt(question), answer, difficulty, origin="proposed")
 
     def _check(self, difficulty: int) -> None:
+        """Raise SkillError if the difficulty is out of range."""
         if difficulty not in self.difficulties:
             raise SkillError(
                 f"skill {self.name!r}: difficulty {difficulty} is outside "

@@ -81,10 +81,11 @@ class RewardFunctions:
         step: int = 0,
         max_steps: int = 0,
     ) -> list[float]:
-        """Return each completion's total reward, or NaN where every function returned None.
+        """Return each completion's weighted total reward, or NaN where every function returned None.
 
         All sequences hold one item per completion. Where a prompt is a list of messages, a text completion is passed
-        as a list of one assistant message.
+        as a list of one assistant message. Each function's rewards are recorded for `take_metrics`. Raises
+        `RewardError` if a function fails or returns invalid rewards.
         """
         replies = [
             [{"role": "assistant", "content": reply}]
@@ -120,6 +121,7 @@ class RewardFunctions:
         return metrics
 
     def _log(self, name: str, values: Iterable[float]) -> None:
+        """Record a metric's finite values for `take_metrics`. Raises `RewardError` beyond `MAX_METRICS` names."""
         if name not in self._logged and len(self._logged) >= MAX_METRICS:
             raise RewardError(f"reward functions may log at most {MAX_METRICS} different metrics")
         self._logged.setdefault(name, []).extend(filter(math.isfinite, values))
@@ -151,6 +153,7 @@ def save_reward(function: Callable[..., Any], folder: Path) -> str:
 
 
 def _load_function(entry: str) -> Callable[..., Any]:
+    """Return the callable of `file.py:function`, executing the file, or of `model:NAME[:LABEL]`. Raises RewardError."""
     if entry.startswith("model:"):
         model = RewardModel(*entry.split(":", 2)[1:])
         try:
@@ -176,7 +179,7 @@ def _load_function(entry: str) -> Callable[..., Any]:
 
 
 def _import_file(path: Path) -> ModuleType:
-    """Execute a file once per process and content. It can import the modules next to it."""
+    """Execute a file as a module, once per process and content. Its folder is appended to `sys.path`."""
     source = path.read_bytes()
     name = f"symphony_reward_{hashlib.sha256(bytes(path) + source).hexdigest()[:16]}"
     with _IMPORT_LOCK:
@@ -194,6 +197,10 @@ def _import_file(path: Path) -> ModuleType:
 
 
 def _call_function(entry: str, function: Callable[..., Any], arguments: dict[str, Any]) -> Any:
+    """Call a reward function with the keyword arguments that it accepts, and return its result, awaited if needed.
+
+    Raises a `RewardError` that names `entry` if an argument is missing or the function fails.
+    """
     signature = inspect.signature(function, follow_wrapped=False)
     available = ", ".join(arguments)
     if not any(parameter.kind is parameter.VAR_KEYWORD for parameter in signature.parameters.values()):
@@ -214,6 +221,7 @@ def _call_function(entry: str, function: Callable[..., Any], arguments: dict[str
 
 
 async def _await_result(result: Awaitable[Any]) -> Any:
+    """Await a reward function's result, turning `SystemExit` into `RuntimeError`."""
     try:
         return await result
     except SystemExit as error:  # would stop the loop and leave the caller waiting
@@ -229,7 +237,10 @@ def _start_event_loop() -> asyncio.AbstractEventLoop:
 
 
 def _check_rewards(entry: str, result: Any, count: int) -> dict[int, float]:
-    """Return a function's rewards by completion index, without those that are None."""
+    """Return a function's rewards by completion index, without those that are None.
+
+    Raises `RewardError` unless `result` holds `count` values, each a finite number or None.
+    """
     values = result.tolist() if hasattr(result, "tolist") else result
     if not isinstance(values, list | tuple) or len(values) != count:
         raise RewardError(
@@ -259,5 +270,5 @@ def _describe_error(error: BaseException, entry: str) -> str:
 
 
 def clean_metric_name(name: object) -> str:
-    """Return a user's name as a part of a metric name."""
+    """Return a name as at most 64 letters, digits, hyphens and underscores, for use within a metric key."""
     return re.sub(r"[^A-Za-z0-9_-]", "_", str(name))[:64] or "_"

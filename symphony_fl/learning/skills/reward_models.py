@@ -45,7 +45,10 @@ class RewardModel:
             self._find_label({int(index): name for index, name in labels.items()})
 
     def __call__(self, prompts: Sequence[Turns], completions: Sequence[Turns]) -> list[float]:
-        """Return one reward per completion. Reasoning blocks are not judged, and long inputs are truncated."""
+        """Return each completion's probability of `label`, or the raw output of a model with one output.
+
+        Reasoning blocks are not judged, and long inputs are truncated.
+        """
         import torch
 
         model, tokenizer = _load_classifier(self.name)
@@ -73,7 +76,7 @@ class RewardModel:
         return rewards.tolist()
 
     def _find_label(self, labels: Mapping[int, str]) -> int | None:
-        """Return the index of the rewarded label, or None for a model with one output."""
+        """Return the index of the rewarded label, or None for a model with one output. Raises ValueError if unknown."""
         if len(labels) == 1 and not self.label:
             return None
         for index, name in labels.items():
@@ -88,11 +91,12 @@ class RewardModel:
 
 
 def _join_turns(turns: Turns) -> str:
+    """Return a text unchanged, or the contents of messages separated by blank lines."""
     return turns if isinstance(turns, str) else "\n\n".join(str(turn.get("content") or "") for turn in turns)
 
 
 def _encode(tokenizer: PreTrainedTokenizerBase, prompt: Turns | None, reply: str, limit: int) -> Any:
-    """Tokenize a reply alone, as a conversation in the model's chat template, or as a text pair."""
+    """Tokenize a reply to at most `limit` tokens: alone if `prompt` is None, else as a chat or as a text pair."""
     from symphony_fl.learning.model.tokenizer import with_plain_text
 
     if prompt is not None and tokenizer.chat_template is not None:
@@ -117,6 +121,7 @@ def release_classifiers() -> None:
 
 @lru_cache(maxsize=4)
 def _load_classifier(name: str) -> tuple[PreTrainedModel, PreTrainedTokenizerBase]:
+    """Load and cache a float32 classifier in eval mode, with its tokenizer. Raises ValueError if it has no head."""
     from transformers import AutoModelForSequenceClassification, AutoTokenizer
     from transformers.utils import logging
 

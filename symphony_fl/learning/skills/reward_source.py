@@ -35,7 +35,10 @@ class SourceError(ValueError):
 
 
 def build_source(function: Callable[..., Any]) -> tuple[str, str]:
-    """Return a name and the source of a module that defines `function` under that name."""
+    """Return a name and the source of a module that defines `function` under that name.
+
+    Raises SourceError if the function, or a value that it uses, cannot be written as source code.
+    """
     writer = _ModuleWriter()
     try:
         expression = writer.express(function)
@@ -67,6 +70,7 @@ class _ModuleWriter:
         self._functions: dict[FunctionType, str] = {}
 
     def assign(self, name: str, expression: str) -> None:
+        """Append the statement `name = expression`, unless both sides are the same."""
         if name != expression:
             self.statements.append(f"{name} = {expression}")
 
@@ -77,7 +81,7 @@ class _ModuleWriter:
             self.assign(name, self._express_variable(name, self.globals[name]))
 
     def express(self, value: Any) -> str:
-        """Return an expression for `value`, after writing the statements that it needs."""
+        """Return an expression that recreates `value`, after writing the statements it needs. Raises SourceError."""
         kind = type(value)
         if kind is float and not math.isfinite(value):
             return f"float('{value}')"
@@ -103,16 +107,22 @@ class _ModuleWriter:
         return self._copy_object(value) if call is None else self._express_call(*call)
 
     def _express_call(self, function: Any, /, *args: Any, **kwargs: Any) -> str:
+        """Return the source of a call of `function` with these arguments."""
         keywords = [f"**{self.express(kwargs)}"] if kwargs else []
         return f"{self.express(function)}({', '.join([*map(self.express, args), *keywords])})"
 
     def _express_variable(self, name: str, value: Any) -> str:
+        """Return `express(value)`, adding the variable's name to any SourceError."""
         try:
             return self.express(value)
         except SourceError as error:
             raise SourceError(f"variable {name!r}: {error}") from None
 
     def _import(self, module: ModuleType) -> str:
+        """Return an expression that imports a module, and record its folder in `roots` unless it is installed.
+
+        Raises SourceError if another process could not import it by name.
+        """
         if not _is_importable(module):
             raise SourceError(f"module {module.__name__!r} cannot be imported by name")
         root = _find_import_root(module)
@@ -121,7 +131,10 @@ class _ModuleWriter:
         return f"_import_module({module.__name__!r})"
 
     def _copy_object(self, value: Any) -> str:
-        """Copy a partial, a cached function or a plain callable object, such as TRL's configurable rewards."""
+        """Return an expression for a partial, a cached function or a plain callable object, such as TRL's rewards.
+
+        Raises SourceError for any other value.
+        """
         kind = type(value)
         if isinstance(value, functools.partial):
             return self._express_call(functools.partial, value.func, *value.args, **value.keywords)
@@ -138,6 +151,10 @@ class _ModuleWriter:
         return name
 
     def _copy_function(self, function: FunctionType) -> str:
+        """Write a function's definition with its current closure and defaults, and return the name of the copy.
+
+        The globals that it uses are queued for `write_globals`.
+        """
         code = function.__code__
         node = _find_definition(function)
         cells = zip(code.co_freevars, function.__closure__ or (), strict=True)
@@ -165,6 +182,10 @@ class _ModuleWriter:
         return name
 
     def _collect_globals(self, function: FunctionType) -> None:
+        """Queue the globals that a function reads for `write_globals`, and record the paths and submodules it imports.
+
+        Raises SourceError if two copied functions give one name different values.
+        """
         instructions = list(_walk_instructions(function.__code__))
         attributes = {item.argval for item in instructions if item.opname in ("LOAD_ATTR", "LOAD_METHOD")}
         for item in instructions:
@@ -193,7 +214,7 @@ class _ModuleWriter:
 
 
 def _find_constructor(value: Any) -> tuple[Any, ...] | None:
-    """Return a function and the arguments with which it recreates a value of a common library type."""
+    """Return a function and the arguments with which it recreates a value of a common library type, or None."""
     if isinstance(value, re.Pattern):
         return re.compile, value.pattern, value.flags
     if isinstance(value, Path):
@@ -216,6 +237,7 @@ def _find_constructor(value: Any) -> tuple[Any, ...] | None:
 
 
 def _is_importable(module: ModuleType) -> bool:
+    """Return whether an agent's process would get this module by importing its name."""
     package = module.__name__.partition(".")[0]
     if package in ("__main__", "__mp_main__", *APP_PACKAGES):  # other modules have these names in an agent
         return False
@@ -234,6 +256,7 @@ def _find_import_root(module: ModuleType) -> Path | None:
 
 
 def _walk_instructions(code: CodeType) -> Iterator[dis.Instruction]:
+    """Yield the bytecode instructions of a code object and of all functions nested in it."""
     yield from dis.get_instructions(code)
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
@@ -241,7 +264,10 @@ def _walk_instructions(code: CodeType) -> Iterator[dis.Instruction]:
 
 
 def _find_definition(function: FunctionType) -> _Definition:
-    """Find a function in its file or notebook cell. `inspect.getsource` cannot isolate a lambda."""
+    """Return a function's syntax tree from its file or notebook cell. Raises SourceError if it is not available.
+
+    `inspect.getsource` cannot isolate a lambda.
+    """
     code = function.__code__
     try:
         tree = ast.parse("".join(linecache.getlines(code.co_filename, function.__globals__)))

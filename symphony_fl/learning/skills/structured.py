@@ -40,7 +40,10 @@ def find_json(text: str, *, whole: bool = False) -> Any:
 
 
 def compare_json(gold: Any, value: Any) -> float:
-    """Return the similarity of two parsed JSON values, in [0, 1]."""
+    """Return the similarity of two parsed JSON values, in [0, 1].
+
+    Objects score the mean over the fields of both, lists their best alignment in order, and scalars 1 if equal.
+    """
     if isinstance(gold, dict) and isinstance(value, dict):
         # A field that is rightly null earns nothing: in a wide schema, an all-null reply would score nearly 1.
         keys = [key for key in gold if gold[key] is not None or value.get(key) is not None]
@@ -65,7 +68,10 @@ def compare_fields(gold: Any, value: Any) -> dict[str, float]:
 
 
 def find_calls(text: str) -> list[dict[str, Any]] | None:
-    """Return the calls between ``<tool_call>`` tags or in bare JSON. None means that a tagged call is malformed."""
+    """Return the tool calls between ``<tool_call>`` tags or in bare JSON, as `name` and `arguments`.
+
+    The list is empty for a reply without calls. None means that a tagged call is malformed.
+    """
     _, *tagged = text.split(CALL_START)
     try:
         values = list(map(find_json, tagged)) or [find_json(text, whole=True)]
@@ -76,7 +82,10 @@ def find_calls(text: str) -> list[dict[str, Any]] | None:
 
 
 def compare_calls(gold: list[dict[str, Any]], calls: list[dict[str, Any]]) -> dict[str, float]:
-    """Return the scores of `name` and `arguments`. Calls pair up in any order, but only with the same function."""
+    """Return scores in [0, 1] for `name` and `arguments`, averaged over the longer list of calls.
+
+    Calls pair up in any order, but only with the same function. At least one list must be non-empty.
+    """
     from scipy.optimize import linear_sum_assignment
 
     names = arguments = 0.0
@@ -104,6 +113,7 @@ def _align(gold: list[Any], items: list[Any]) -> float:
 
 
 def _is_bounded(value: Any, depth: int) -> bool:
+    """Return whether a JSON value has at most `depth` levels of nesting and `MAX_ITEMS` items per list."""
     if isinstance(value, dict):
         return depth > 0 and all(_is_bounded(item, depth - 1) for item in value.values())
     if isinstance(value, list):

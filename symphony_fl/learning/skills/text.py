@@ -22,7 +22,7 @@ _EMPHASIS_LEVELS = 3
 
 
 def without_thoughts(completion: str) -> str:
-    """Return the text after ``<think>...</think>``, or "" if the block is not closed.
+    """Return the text after the last ``</think>`` or similar tag, or all if there is none; "" if a block is unclosed.
 
     The opening tag may be part of the prompt.
     """
@@ -64,6 +64,7 @@ def find_marked_answer(text: str) -> str | None:
 
 
 def _find_boxed(text: str) -> str | None:
+    """Return the content of the last LaTeX `boxed` command, with nested braces; None if it is absent or unclosed."""
     _, box, rest = text.rpartition("\\boxed{")
     depth = 1
     for brace in _BRACE.finditer(rest if box else ""):

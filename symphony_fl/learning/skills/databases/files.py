@@ -24,7 +24,7 @@ def is_database(source: str) -> bool:
 
 
 def stamp_database(path: Path) -> Stamp:
-    """Return the time and size of a database and of its journals."""
+    """Return the modification time and size of a database and of its journals, to detect changes."""
     return tuple(pair for file in (path, *_list_journals(path)) for pair in read_stamp(str(file)))
 
 
@@ -65,11 +65,13 @@ def prepare_file(path: Path, stack: ExitStack) -> Path:
 
 
 def _list_journals(path: Path) -> list[Path]:
+    """Return the database's write-ahead log and rollback journal, where they exist and have a non-zero header."""
     journals = [Path(f"{path.resolve()}{suffix}") for suffix in _JOURNALS]
     return [journal for journal in journals if _read_magic(journal).strip(b"\0")]
 
 
 def _read_magic(path: Path) -> bytes:
+    """Return a file's first 16 bytes, or none if it is unreadable or not a regular file."""
     if not os.path.isfile(path):  # reading a pipe would consume it
         return b""
     try:

@@ -36,7 +36,7 @@ class Draft:
     question: str
 
     def to_row(self) -> dict[str, str]:
-        """Return the draft in the form of an owner's question."""
+        """Return the draft as a row like those of a questions file, with the schema text for its prompt in `tables`."""
         anchor = self.schema.tables[self.query.table].columns[:1]
         return {
             "tables": describe_tables(self.schema, self.question, required=[*anchor, *self.query.columns]),
@@ -57,7 +57,10 @@ class Generator:
     shapes: tuple[str, ...]
 
     def draw(self, rng: np.random.Generator, shape: str) -> Draft:
-        """Return a query that is not reserved for evaluation. Raises DataError if there is none."""
+        """Generate a training query of a shape (a key of `SHAPES`), never one reserved for evaluation.
+
+        Falls back on the fixed query of `probe`, and raises DataError if there is none.
+        """
         if (draft := self.find(rng, shape, _is_trainable) or self.probe(shape)) is None:
             raise DataError(
                 f"found no query of the shape {shape!r}; list the other shapes in tasks.rows.shapes"
@@ -71,7 +74,11 @@ class Generator:
     def find(
         self, rng: np.random.Generator, shape: str, accepts: Callable[[str], bool], draws: int = _DRAWS
     ) -> Draft | None:
-        """Return a query whose SQL is accepted and whose result is informative, or None."""
+        """Draw random queries of a shape until one passes, and return it with a question; None after `draws` tries.
+
+        `accepts` must hold for its SQL, and its result must be non-empty and independent of ties. At most `_RUNS`
+        queries are run.
+        """
         runs = 0
         for _ in range(draws):
             try:
@@ -89,7 +96,7 @@ class Generator:
         return None
 
     def _is_informative(self, query: Query) -> bool:
-        """Return whether the result is not empty, and does not depend on the order of ties."""
+        """Run a query and return whether it gives more than NULLs or a lone 0, whatever the order of ties."""
         try:
             with self.schema.open() as database:
                 rows, *others = (
@@ -104,9 +111,9 @@ class Generator:
 
 @lru_cache(maxsize=256)
 def divide_database(schema: Schema, shapes: tuple[str, ...], partition: Partition) -> list[Generator]:
-    """Return a generator per agent, or a single one for all, with the shapes that its tables allow.
+    """Return a query generator per agent, or a single one for all, limited to the shapes that its tables allow.
 
-    A partition by `table` keeps linked tables together. Raises DataError.
+    A `column` partition divides the shapes or, by `table`, the groups of linked tables. Raises DataError.
     """
     tables = tuple(name for name, table in schema.tables.items() if table.size)
     if partition.method != "column":
@@ -121,6 +128,7 @@ def divide_database(schema: Schema, shapes: tuple[str, ...], partition: Partitio
 
 
 def _build_generator(schema: Schema, tables: tuple[str, ...], shapes: tuple[str, ...]) -> Generator:
+    """Return a generator of only those shapes for which the tables yield a query. Raises DataError if none does."""
     possible = list(filter(Generator(schema, tables, shapes).probe, shapes))
     if not possible:
         raise DataError(f"has no table with rows that allow queries of the shapes {', '.join(shapes)}")

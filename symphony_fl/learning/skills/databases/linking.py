@@ -82,7 +82,9 @@ def find_values(schema: Schema, tables: Iterable[Table], question: str) -> dict[
 def describe_tables(
     schema: Schema, question: str, scope: Sequence[str] = (), required: Collection[Column] = ()
 ) -> str:
-    """Return the schema of a question's prompt.
+    """Return the schema text for a question's prompt: tables with columns, join conditions, and cells that it names.
+
+    Beyond `MAX_COLUMNS`, only the tables and columns most relevant to the question are shown.
 
     Parameters
     ----------
@@ -127,7 +129,10 @@ def _choose_tables(
     stems: frozenset[str],
     required: Collection[Column],
 ) -> list[Table]:
-    """Choose tables until none explains further words of the question, and add those that join them."""
+    """Greedily choose up to `MAX_TABLES` linked tables that match the question's words, and add those joining them.
+
+    The tables of the `required` columns come first. `stems` are the question's words in the singular.
+    """
     chosen = list(dict.fromkeys(column.table for column in required))
     tables = [schema.tables[name] for name in schema.groups[chosen[0]]] if chosen else tables
     evidence = {table.name: _weigh_words(schema, table, question, stems) for table in tables}
@@ -163,7 +168,10 @@ def _weigh_words(schema: Schema, table: Table, question: str, stems: frozenset[s
 
 
 def _choose_spelling(cells: Sequence[Cell], question: str) -> Cell:
-    """Choose among cells with the same words, such as `A` and `A-`. A number must have the question's sign."""
+    """Return the cell that the question spells most exactly, among cells with the same words such as `A` and `A-`.
+
+    A number must have the question's sign; returns None if that rules out all.
+    """
     text = question.casefold()
     signed = [
         cell
@@ -187,7 +195,7 @@ def _score_name(name: str, stems: frozenset[str]) -> float:
 
 @lru_cache(maxsize=8192)
 def _index_values(schema: Schema, name: str) -> dict[Words, list[tuple[Column, list[Cell]]]]:
-    """Return a table's cells by their words and their column."""
+    """Map the words of each short cell of the table `name` to the columns that hold it, with its spellings there."""
     index: dict[Words, list[tuple[Column, list[Cell]]]] = defaultdict(list)
     table = schema.tables[name]
     for column in table.columns:
@@ -203,6 +211,7 @@ def _index_values(schema: Schema, name: str) -> dict[Words, list[tuple[Column, l
 
 
 def _read_distinct(schema: Schema, column: Column) -> list[Cell]:
+    """Return up to `INDEXED_VALUES` distinct short cells from a column's leading rows; none if the query fails."""
     leading = f"SELECT {quote_name(column.name)} AS cell FROM {quote_name(column.table)} LIMIT {INDEXED_ROWS}"
     query = f"SELECT DISTINCT cell FROM ({leading}) WHERE length(cell) <= {MAX_VALUE_CHARS} LIMIT {INDEXED_VALUES}"
     with schema.open() as database, suppress(SqlError):  # a cell beyond the sandbox's limit

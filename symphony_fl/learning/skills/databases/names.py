@@ -78,7 +78,7 @@ def quote_name(name: str) -> str:
 
 
 def spell_cell(cell: Cell) -> str:
-    """Return a cell as a question would write it."""
+    """Return a cell as text, with whole floats written as integers."""
     return str(int(cell)) if isinstance(cell, float) and cell.is_integer() else str(cell)
 
 

@@ -106,7 +106,10 @@ class Phraser:
         self.noun = make_singular(spell_name(choose(rng, nouns)))
 
     def write(self) -> str:
-        """Return the question. It names the table if another one has the same columns."""
+        """Return a randomly phrased question for the query.
+
+        If another table has the same columns, try up to `_REWRITES` phrasings for one that names this table.
+        """
         names = {column.name for column in self.query.columns if column.table == self.table.name}
         is_ambiguous = self.is_named and any(
             names <= {column.name for column in table.columns}
@@ -120,6 +123,7 @@ class Phraser:
         return text
 
     def _write_once(self) -> str:
+        """Phrase the query once by a random template of its kind, usually with a capital and final punctuation."""
         query = self.query
         if query.aggregate and query.selected:
             text = self._ask_groups()
@@ -134,11 +138,13 @@ class Phraser:
         return text[0].upper() + text[1:] + ("?" if is_question else ".")
 
     def _fill(self, templates: str | Sequence[str], **parts: str) -> str:
+        """Format a random template, from a list or a `|`-separated string, with `parts` and the table's noun."""
         options = _split(templates) if isinstance(templates, str) else templates
         common = {"ask": choose(self.rng, _ASK), "noun": self.noun, "nouns": make_plural(self.noun)}
         return choose(self.rng, options).format(**common | parts)
 
     def _ask_lookup(self) -> str:
+        """Phrase a query that selects columns without aggregating or sorting, such as `what is the price of ...`."""
         column, filters = self.query.selected[0], self.query.filters
         name = " and ".join(map(self._name_column, self.query.selected))
         parts = {
@@ -183,6 +189,7 @@ class Phraser:
         return self._fill(templates, **parts)
 
     def _ask_count(self) -> str:
+        """Phrase a count of rows or of distinct values, such as `how many orders are there ...`."""
         filters, counted = self._phrase_filters(), self.query.argument
         if counted is not None:
             templates = "how many different {x} are there {f}|{ask} number of distinct {x} {f}"
@@ -198,6 +205,7 @@ class Phraser:
         return self._fill(templates, x=make_plural(self.noun), f=filters, has=self._phrase_predicate("have"))
 
     def _ask_aggregate(self) -> str:
+        """Phrase an ungrouped MIN, MAX, SUM or AVG, such as `what is the average price ...`."""
         assert self.query.argument is not None
         templates = "{ask} {a} {s} {f}|{ask} {a} {s} {f}|{ask} {a} {s} of the {nouns} {f}"
         if self.query.filters:
@@ -214,6 +222,7 @@ class Phraser:
         return self._fill(templates, a=function, s=name, f=self._phrase_filters())
 
     def _ask_order(self) -> str:
+        """Phrase a sorted query: the top row, the top n rows, or all rows in order."""
         query, column = self.query, self.query.selected[0]
         assert query.order is not None
         name = self.noun if self._is_label(column) else self._name_column(column)
@@ -234,6 +243,7 @@ class Phraser:
         return self._fill(templates, s=name, many=make_plural(name), f=self._phrase_filters(), **parts)
 
     def _ask_groups(self) -> str:
+        """Phrase a GROUP BY query: an aggregate for each group, or the group with the highest or lowest one."""
         query = self.query
         parts = {"g": self._name_column(query.selected[0]), "f": self._phrase_filters()}
         if query.argument is None:
@@ -253,6 +263,7 @@ class Phraser:
         return self._fill(templates + top * 2, a=extreme, most=most, m=measure, **parts)
 
     def _phrase_filters(self) -> str:
+        """Return all WHERE conditions as one phrase, such as `with city Lyon and age over 30`; empty without any."""
         phrases = list(map(self._phrase_filter, self.query.filters))
         if len(phrases) > 1 and self.rng.random() < 0.4:  # only the first keeps its preposition
             phrases[1:] = [
@@ -269,6 +280,7 @@ class Phraser:
         return predicate if count else f"{'were' if verb == 'have' else 'was'} {phrases}"
 
     def _phrase_filter(self, condition: Filter) -> str:
+        """Return a random phrase for one WHERE condition, such as `with a price under 3`."""
         column, operator = condition.column, condition.operator
         name, value = self._name_column(column), " and ".join(map(self._spell, condition.values))
         if operator in _MISSING:
@@ -294,12 +306,13 @@ class Phraser:
         return self._fill(_RANGES, c=name, o=self._fill(_COMPARISONS[operator]), v=value)
 
     def _name_function(self, column: Column, function: str = "") -> str:
+        """Return a random word for an aggregate function, by default the query's: `highest`, or `latest` for dates."""
         function = function or self.query.aggregate
         is_time = column.kind in ("year", "date") and function in _TIME_FUNCTIONS
         return self._fill((_TIME_FUNCTIONS if is_time else _FUNCTIONS)[function])
 
     def _name_column(self, column: Column) -> str:
-        """Return a column's name, or a part that tells it from the others. One of a joined table names that table."""
+        """Return a column's name as words, at times cut to an unambiguous part. A joined column names its table."""
         words = spell_name(column.name).split()
         if len(words) > 1 and words[-1] != "by" and self.rng.random() < 0.35:
             others = [
@@ -322,14 +335,16 @@ class Phraser:
         return name.title() if self.capitalizes_names else name
 
     def _spell(self, cell: Cell) -> str:
+        """Return a cell as text, in the letter case that was drawn for this question."""
         return self.recase_value(cell) if isinstance(cell, str) else spell_cell(cell)
 
     def _is_label(self, column: Column) -> bool:
+        """Return whether a column is its row's name or title, so that the table's noun can stand for it."""
         is_named = self.is_named or column.table != self.table.name
         return is_named and is_label_column(column.table, column.name)
 
     def _is_implied(self, condition: Filter) -> bool:
-        """Return whether the value alone identifies the column."""
+        """Return whether an equality's value occurs in only its own column, so that a question can omit the column."""
         if condition.operator != "=" or condition.column.kind not in ("text", "year", "date"):
             return False
         tables = [frozenset((link.child, link.parent)) for link in self.schema.links]
@@ -339,7 +354,7 @@ class Phraser:
         return len(text) > 3 and list(find_values(self.schema, [table], text)) == [condition.column]
 
     def _find_question_word(self, column: Column) -> str:
-        """Return `when`, `who` or `where` if it points to this column only."""
+        """Return the question word (when, who or where) that fits this column and no unused one, or an empty string."""
         for word, hints in _QUESTION_WORDS.items():
             fitting = [
                 other
@@ -354,5 +369,6 @@ class Phraser:
 
 
 def _find_adjectives(column: Column) -> tuple[str, ...]:
+    """Return the adjective and both superlatives for a column's name, such as old, oldest, youngest; or none."""
     words = set(spell_name(column.name).split())
     return next((forms for hints, forms in _ADJECTIVES.items() if words & set(hints.split())), ())

@@ -74,12 +74,14 @@ class Query:
         return (f"{quote_name(column.table)}." if self.joins else "") + quote_name(column.name)
 
     def _format_aggregate(self) -> str:
+        """Return the aggregate as SQL: `COUNT(*)`, `COUNT(DISTINCT x)`, `AVG(x)` and so on; empty if there is none."""
         if self.argument is None:
             return self.aggregate and "COUNT(*)"
         distinct = "DISTINCT " if self.aggregate == "COUNT" else ""
         return f"{self.aggregate}({distinct}{self._format_column(self.argument)})"
 
     def _format_filter(self, condition: Filter) -> str:
+        """Return a condition as SQL. Dates with a time of day are compared by day."""
         name, literals = (
             self._format_column(condition.column),
             " AND ".join(map(quote_cell, condition.values)),

@@ -69,6 +69,7 @@ def load_questions(source: RowSource, databases: Sequence[str]) -> RowSet:
 
 @lru_cache(maxsize=16)
 def _read_questions(source: RowSource, _: Stamp, schemas: tuple[Schema, ...]) -> RowSet:
+    """Read and check a file of questions, skipping unusable rows. The unused stamp only keys the cache."""
     table = read_table(source.path, split=source.split, config=source.config)
     columns = _choose_columns(table, source)
     folder = Path(source.path).expanduser().parent
@@ -83,6 +84,10 @@ def _read_questions(source: RowSource, _: Stamp, schemas: tuple[Schema, ...]) ->
 
 
 def _choose_columns(table: Table, source: RowSource) -> dict[str, str]:
+    """Map each part (question, sql, result, table, database) that the table has to its column name.
+
+    Raises DataError without a question column, or without one for either SQL or results.
+    """
     names = table.column_names
     if not names:
         raise DataError(f"{table.source}: no usable rows; it is empty or has only a header")
@@ -108,6 +113,10 @@ def _choose_columns(table: Table, source: RowSource) -> dict[str, str]:
 
 
 def _convert_row(row: dict[str, Any], schemas: Sequence[Schema], folder: Path) -> dict[str, Any]:
+    """Return a question as `tables` (schema text), `question`, `sql`, `result` (JSON) and `database`.
+
+    Its SQL is run as a check, and a database that it names is relative to `folder`. Raises RowError if it is unusable.
+    """
     question, sql, result = (
         " ".join(_read_text(row, "question").split()),
         _read_text(row, "sql"),
@@ -141,11 +150,12 @@ def _read_text(row: dict[str, Any], part: str) -> str:
 
 
 def _join_lines(sql: str) -> str:
-    """Return a query on one line, as the solver writes it."""
+    """Return a query on one line, without comments or a final semicolon. Quoted text is unchanged."""
     return _QUOTED_OR_BLANK.sub(lambda match: match[1] or " ", sql).strip().rstrip("; ")
 
 
 def _read_tables(value: Any, schemas: Sequence[Schema]) -> list[str]:
+    """Return the table names in a cell: a list, one table's exact name, or comma-separated names."""
     text = "" if value is None or isinstance(value, list) else to_text(value).strip()
     if text and any(schema.find_table(text) for schema in schemas):
         return [text]
@@ -154,7 +164,10 @@ def _read_tables(value: Any, schemas: Sequence[Schema]) -> list[str]:
 
 
 def _read_result(value: Any) -> list[list[Any]]:
-    """Return the rows of a list of rows, a list of cells or one cell; each may be written as JSON."""
+    """Return the rows of a list of rows, a list of cells or one cell; each may be written as JSON.
+
+    Raises RowError if the value is empty or nested more deeply.
+    """
     if isinstance(value, str) and value.lstrip().startswith("["):
         with suppress(ValueError, RecursionError):
             value = json.loads(value)
@@ -173,7 +186,7 @@ def _read_result(value: Any) -> list[list[Any]]:
 
 
 def _check_query(schema: Schema, sql: str, scope: Sequence[str], result: Any) -> None:
-    """Reject a query that contradicts its row's tables or result."""
+    """Raise RowError if a query reads tables outside a non-empty `scope`, or does not return a given `result`."""
     if scope and (
         others := [table.name for table in list_tables(schema, parse(sql)) if table.name not in scope]
     ):
@@ -185,7 +198,7 @@ def _check_query(schema: Schema, sql: str, scope: Sequence[str], result: Any) ->
 
 
 def _check_dates(schema: Schema, rows: list[list[Any]]) -> None:
-    """Reject a date that a spreadsheet has respelled, which no query would return."""
+    """Raise RowError for a date that a spreadsheet has respelled, such as 31.01.2024, if the database has ISO dates."""
     dates = [cell for row in rows for cell in row if isinstance(cell, str) and _LOCAL_DATE.fullmatch(cell)]
     columns = [column for table in schema.tables.values() for column in table.columns] if dates else []
     has_local_dates = any(_LOCAL_DATE.fullmatch(str(cell)) for column in columns for cell in column.cells)
@@ -194,7 +207,10 @@ def _check_dates(schema: Schema, rows: list[list[Any]]) -> None:
 
 
 def _choose_database(schemas: Sequence[Schema], names: Sequence[str], sql: str) -> tuple[Schema, list[str]]:
-    """Return the first database that has the named tables and runs the query, and its spelling of the names."""
+    """Return the first database that has the named tables and runs the query, and its spelling of the names.
+
+    Raises RowError if there is none, or if several fit and there is no SQL to decide by.
+    """
     having = [schema for schema in schemas if all(map(schema.find_table, names))]
     if not having:
         raise RowError(

@@ -122,7 +122,7 @@ class Schema:
         return Database.from_file(self.file)
 
     def limit_rows(self, sql: str) -> str:
-        """Return a query that sees only the first `PRACTICE_ROWS` of each table, so that its cost is bounded."""
+        """Rewrite a query to read only the first `PRACTICE_ROWS` rows of each table, so that its cost is bounded."""
         text, limits = sql.lower().replace('""', '"'), []
         for table in self.tables.values():
             if table.size > PRACTICE_ROWS and table.name.lower() in text:
@@ -150,7 +150,7 @@ class _Entry:
 
 
 def load_schema(source: str | Path) -> Schema:
-    """Read a database, unless this process has read it since its last change. Raises DataError."""
+    """Return a database's tables, foreign keys and sampled rows, cached until the file changes. Raises DataError."""
     path = Path(source).expanduser()
     stamp = stamp_database(path)
     if path not in _loaded or _loaded[path][0] != stamp:
@@ -163,11 +163,16 @@ def load_schema(source: str | Path) -> Schema:
 
 @atexit.register
 def _remove_copies() -> None:
+    """Empty the schema cache and delete the temporary copies of databases that were in use."""
     while _loaded:
         _loaded.popitem()[1][2].close()
 
 
 def _read_schema(source: Path, file: Path) -> Schema:
+    """Read the tables and the declared and inferred foreign keys of `file`, which is `source` or a copy of it.
+
+    Unreadable tables are left out with a note. Raises DataError if none remains or the file is corrupt.
+    """
     skipped: dict[str, list[str]] = defaultdict(list)
     try:
         with closing(
@@ -199,6 +204,10 @@ def _read_schema(source: Path, file: Path) -> Schema:
 def _read_catalogue(
     connection: sqlite3.Connection, skipped: dict[str, list[str]]
 ) -> Iterator[tuple[str, _Entry]]:
+    """Yield each table's or view's name and definition. Raises DataError beyond `MAX_TABLES`.
+
+    Virtual, bookkeeping and unreadable tables are instead recorded in `skipped`, by reason.
+    """
     listed = connection.execute(
         "SELECT name, sql LIKE 'CREATE VIRTUAL%' FROM sqlite_master "
         r"WHERE type IN ('table', 'view') AND name NOT LIKE 'sqlite\_%' ESCAPE '\'"
@@ -221,6 +230,7 @@ def _read_catalogue(
 
 
 def _read_entry(connection: sqlite3.Connection, name: str) -> _Entry:
+    """Read a table's column names, primary key and foreign keys from SQLite's catalogue."""
     columns = connection.execute("SELECT name, pk FROM pragma_table_xinfo(?)", [name]).fetchall()
     keys: dict[int, tuple[str, list[str], list[str | None]]] = {}
     listed = 'SELECT id, "table", "from", "to" FROM pragma_foreign_key_list(?) ORDER BY id DESC, seq'
@@ -233,7 +243,10 @@ def _read_entry(connection: sqlite3.Connection, name: str) -> _Entry:
 
 
 def _read_table(database: Database, name: str, entry: _Entry) -> Table:
-    """Read a sample of rows, in as many queries as the sandbox's limit on columns requires."""
+    """Return a table with its capped row count and each column's kind and sampled cells. Raises SqlError.
+
+    Takes as many queries as the sandbox's limit on columns requires.
+    """
     rows = f"SELECT 1 FROM {quote_name(name)} LIMIT {PRACTICE_ROWS + 1}"
     size = int(database.query(f"SELECT count(*) FROM ({rows})", READ_LIMITS)[0][0] or 0)
     keys = {*entry.primary, *(column for _, columns, _ in entry.foreign for column in columns)}
@@ -249,7 +262,10 @@ def _read_table(database: Database, name: str, entry: _Entry) -> Table:
 def _sample_columns(
     database: Database, table: str, size: int, columns: Sequence[str], *, blank: bool = False
 ) -> list[list[Cell]]:
-    """Return the columns' cells in the same sampled rows. Secrets, and cells beyond the sandbox's limit, are empty."""
+    """Return each column's cells in the same sample of about `SAMPLED_ROWS` of the table's `size` rows.
+
+    Secrets, blobs and cells beyond the sandbox's limit are empty strings; with `blank`, all are.
+    """
     cells = ", ".join(
         "''"
         if blank or _SECRET.search(spell_name(column))
@@ -281,6 +297,11 @@ def is_nameable(cell: Cell) -> bool:
 
 
 def _infer_kind(name: str, cells: Sequence[Cell], is_key: bool) -> Kind:
+    """Classify a column by its name and sampled cells; `other` if none has a usable value.
+
+    Numbers are a `key` (declared, or named `... id`), a `flag`, a `year` (1700 to 2100) or a `number`. Others are a
+    `date` (ISO) or `text`.
+    """
     present = [cell for cell in cells if cell is not None]
     values = [cell for cell in present if cell != ""]
     words = spell_name(name).split()
@@ -297,6 +318,7 @@ def _infer_kind(name: str, cells: Sequence[Cell], is_key: bool) -> Kind:
 
 
 def _list_declared_links(tables: dict[str, Table], entries: dict[str, _Entry]) -> Iterator[Link]:
+    """Yield the declared foreign keys between readable tables, except self-references and unresolvable ones."""
     spellings = {name.lower(): name for name in tables}
     for child in tables:
         for written, columns, targets in entries[child].foreign:
@@ -310,7 +332,10 @@ def _list_declared_links(tables: dict[str, Table], entries: dict[str, _Entry]) -
 
 
 def _infer_links(tables: dict[str, Table], declared: Sequence[Link]) -> Iterator[Link]:
-    """Link a column such as `customer_id` to the unique `id` or `customer_id` of a table `customers`."""
+    """Yield links from columns such as `customer_id` to the unique `id` or `customer_id` of a table `customers`.
+
+    Pairs of tables that a `declared` key links are skipped.
+    """
     targets: dict[str, Column] = {}
     for table in tables.values():
         noun = make_singular(spell_name(table.name))
@@ -327,6 +352,7 @@ def _infer_links(tables: dict[str, Table], declared: Sequence[Link]) -> Iterator
 
 
 def _describe_limits(tables: dict[str, Table]) -> Iterator[str]:
+    """Yield notes about secret columns, empty tables and numbers stored as text, which restrict generated questions."""
     columns = [column for table in tables.values() for column in table.columns]
     if secret := [f"{one.table}.{one.name}" for one in columns if _SECRET.search(spell_name(one.name))]:
         yield f"No questions are generated about columns that look secret: {list_names(secret, 5)}"

@@ -44,7 +44,7 @@ class Expected:
 
 
 def score_query(expected: Expected, query: str) -> float:
-    """Return 1 if a query gives the expected result, and not by luck; otherwise 0."""
+    """Return 1 if a query is the expected SQL, or runs, gives the expected result and is not `is_lucky`; else 0."""
     if query == expected.sql:
         return float(bool(query))
     try:
@@ -68,7 +68,10 @@ def has_expected_result(expected: Expected, query: str) -> bool:
 
 
 def matches_written_result(written: Sequence[Row], rows: Sequence[Row]) -> bool:
-    """Compare rows with a result as people write it: in any order, a row as a flat list, numbers as text or rounded."""
+    """Return whether rows equal a result from a questions file, allowing for the ways in which it may be written.
+
+    Order is ignored, one row may be a flat list, and numbers may be text or rounded.
+    """
     expected = [tuple(map(_read_number, row)) for row in written]
     decimals = [
         len(spell_cell(cell).partition(".")[2]) for row in expected for cell in row if isinstance(cell, float)
@@ -83,7 +86,11 @@ def matches_written_result(written: Sequence[Row], rows: Sequence[Row]) -> bool:
 
 
 def is_lucky(expected: Expected, query: str) -> bool:
-    """Return whether a query's result does not follow from the question and the data. Raises SqlError."""
+    """Return whether a query could be right only by coincidence. Raises SqlError if it cannot be parsed.
+
+    That is so if it outputs constants, ignores values that the question names, or does not aggregate where the
+    expected query counts.
+    """
     from sqlglot import exp
 
     tree, words = parse(query), split_words(expected.question)
@@ -146,6 +153,7 @@ def _list_names(tables: Sequence[Table], tree: Any) -> set[str]:
 
 
 def _reads_data(node: Any, names: set[str]) -> bool:
+    """Return whether a parsed expression contains `*`, a COUNT, or a column in `names`, instead of only constants."""
     from sqlglot import exp
 
     columns = [column.name.lower() for column in node.find_all(exp.Column)]
@@ -166,12 +174,14 @@ def _list_values(tree: Any, names: set[str]) -> list[Words]:
 
 
 def _is_compared(node: Any) -> bool:
+    """Return whether a parsed node lies within a comparison of its own SELECT."""
     from sqlglot import exp
 
     return isinstance(node.find_ancestor(exp.Predicate, exp.Select), exp.Predicate)
 
 
 def _read_number(cell: Cell) -> Cell:
+    """Return numeric text as a float, and any other cell unchanged."""
     try:
         return float(cell) if isinstance(cell, str) and spell_cell(cell)[-1:].isdigit() else cell
     except ValueError:

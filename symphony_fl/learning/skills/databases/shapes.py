@@ -39,25 +39,25 @@ class QueryBuilder:
         self.free = [column for column in table.columns if not (column.name in keys and column.kind == "key")]
 
     def take(self, accepts: Callable[[Column], bool]) -> Column:
-        """Return an unused column that `accepts`."""
+        """Return a random unused column for which `accepts` holds, and mark it used. Raises NoQuery if none is left."""
         column = choose(self.rng, list(filter(accepts, self.free)))
         self.free.remove(column)
         return column
 
     def take_output(self) -> Column:
-        """Return a column that is worth asking for."""
+        """Take an unused column to select: one with a short value in the drawn row, and only rarely a key."""
         takes_key = self.rng.random() < 0.2
         return self.take(
             lambda column: is_nameable(column.cells[self.row]) and (takes_key or column.kind != "key")
         )
 
     def draw_equality(self) -> Filter:
-        """Return a filter by a value of the row."""
+        """Take an unused column, and return a filter that equates it with its value in the drawn row."""
         column = self.take(lambda column: is_nameable(column.cells[self.row]))
         return Filter(column, "=", (self._get_value(column),))
 
     def draw_comparison(self) -> Filter:
-        """Return a filter by a range, a year or a missing value."""
+        """Take an unused column, and return a range, year or NULL filter that the drawn row satisfies."""
         column = self.take(
             lambda column: column.kind in _ORDERED or (None in column.cells and column.kind != "other")
         )
@@ -74,7 +74,7 @@ class QueryBuilder:
         return Filter(column, operator, tuple(choose(self.rng, side) for side in sides))
 
     def draw_filters(self, counts: Sequence[int]) -> tuple[Filter, ...]:
-        """Return one of `counts` filters, mostly equalities."""
+        """Return filters on unused columns, mostly equalities. Their number is drawn uniformly from `counts`."""
         filters = []
         for _ in range(choose(self.rng, counts)):
             compares = self.rng.random() < 0.3 and any(column.kind in _ORDERED for column in self.free)
@@ -88,7 +88,10 @@ class QueryBuilder:
         return Query(self.table.name, aggregate=choose(self.rng, functions), argument=column)
 
     def draw_path(self) -> tuple[tuple[Link, ...], QueryBuilder]:
-        """Return one or two foreign keys that lead to another table, and a builder for that table."""
+        """Return a random path of one or two foreign keys to another table, and a builder for that table.
+
+        Raises NoQuery if the walk ends early, or if a question could not identify its keys.
+        """
         graph, names = self.schema.graph, [self.table.name]
         for _ in range(1 + (self.rng.random() < 0.25)):
             names.append(choose(self.rng, [name for name in graph[names[-1]] if name not in names]))
@@ -120,30 +123,36 @@ class QueryBuilder:
 
 
 def _draw_lookup(builder: QueryBuilder) -> Query:
+    """Draw a SELECT of one column, rarely two, with one equality filter."""
     selected = [builder.take_output() for _ in range(1 + (builder.rng.random() < 0.05))]
     return Query(builder.table.name, tuple(selected), (builder.draw_equality(),))
 
 
 def _draw_filters(builder: QueryBuilder) -> Query:
+    """Draw a SELECT of one column with two or three filters."""
     return Query(builder.table.name, (builder.take_output(),), builder.draw_filters([2, 2, 2, 3]))
 
 
 def _draw_comparison(builder: QueryBuilder) -> Query:
+    """Draw a SELECT of one column with one range, year or NULL filter."""
     condition = builder.draw_comparison()
     return Query(builder.table.name, (builder.take_output(),), (condition,))
 
 
 def _draw_count(builder: QueryBuilder) -> Query:
+    """Draw a count of rows, or at times of a text column's distinct values, with up to two filters."""
     counted = builder.take(lambda column: column.kind == "text") if builder.rng.random() < 0.15 else None
     return Query(builder.table.name, (), builder.draw_filters([0, 1, 1, 1, 1, 1, 2, 2]), "COUNT", counted)
 
 
 def _draw_aggregate(builder: QueryBuilder) -> Query:
+    """Draw a MIN, MAX, SUM or AVG with up to two filters."""
     query = builder.draw_aggregate()
     return replace(query, filters=builder.draw_filters([0, 1, 1, 1, 2, 2]))
 
 
 def _draw_order(builder: QueryBuilder) -> Query:
+    """Draw a SELECT of a text column sorted by a number or date, usually with a LIMIT, and with at most one filter."""
     rng = builder.rng
     order = builder.take(lambda column: column.kind in _ORDERED and None not in column.cells)
     selected, filters = builder.take(lambda column: column.kind == "text"), builder.draw_filters([0, 0, 1])
@@ -152,6 +161,7 @@ def _draw_order(builder: QueryBuilder) -> Query:
 
 
 def _draw_group(builder: QueryBuilder) -> Query:
+    """Draw an aggregate grouped by a column of repeating values, at times selecting only the top or bottom group."""
     rng = builder.rng
     group = builder.take(
         lambda column: (
@@ -166,6 +176,7 @@ def _draw_group(builder: QueryBuilder) -> Query:
 
 
 def _draw_join(builder: QueryBuilder) -> Query:
+    """Draw a lookup, count or aggregate that is filtered or grouped by a column of a joined table."""
     joins, other = builder.draw_path()
     kind = choose(builder.rng, ["lookup", "lookup", "count", "aggregate", "group"])
     if kind == "lookup":

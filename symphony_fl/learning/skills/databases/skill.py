@@ -57,12 +57,12 @@ class DatabaseSkill(PromptAnswer):
 
     @property
     def difficulties(self) -> range:
-        """The shapes and the owner's questions."""
+        """The levels: one per query shape, then `OWNER_LEVEL` for the rows of the `questions` file."""
         return range(1, OWNER_LEVEL + 1)
 
     @property
     def schema(self) -> Schema:
-        """The agent's database, as it is now. Raises SkillError."""
+        """The schema of the agent's database, read again if the file has changed. Raises SkillError."""
         self._require_path()
         with self._naming_errors():
             return load_schema(self.path)
@@ -75,7 +75,7 @@ class DatabaseSkill(PromptAnswer):
         return shares[self.agent % len(shares)]
 
     def load_rows(self, progress: Progress | None = None) -> RowSet:
-        """Read the owner's questions, or else generate a sample. Raises SkillError."""
+        """Read the `questions` file, or else generate `SAMPLED_TASKS` questions. Raises SkillError."""
         if self.questions:
             self._require_path()
             return self._load(self.questions, self.split, progress, deduplicate=True)
@@ -97,33 +97,34 @@ class DatabaseSkill(PromptAnswer):
 
     @cached_property
     def validation_tasks(self) -> tuple[Task, ...]:
-        """Validation rows of the owner's questions. Generated questions cannot show a gain on real ones."""
+        """Validation rows of the `questions` file, if any. Generated questions cannot show a gain on real ones."""
         return self._select_validation_tasks() if self.questions and self.validation else ()
 
     @cached_property
     def _levels(self) -> np.ndarray:
+        """Each row's level: `OWNER_LEVEL` for the `questions` file, or else that of its query's shape."""
         if self.questions:
             return np.full(len(self._rows.examples), OWNER_LEVEL)
         return np.array([LEVELS[shape] for shape in self._rows.list_values("shape")])
 
     @property
     def has_questions(self) -> bool:
-        """Whether this agent trains on questions of the owner."""
+        """Whether this agent has training rows from the `questions` file."""
         return bool(self.questions and len(self.own_rows))
 
     @cached_property
     def share_with_sql(self) -> float:
-        """The share of this agent's questions of the owner that can be supervised targets; 0 without any."""
+        """The share of this agent's rows from the `questions` file that have SQL as a target; 0 without any."""
         answers = self._rows.list_values("") if self.has_questions else []
         return fmean(bool(answers[row]) for row in self.own_rows) if answers else 0.0
 
     def weigh_levels(self) -> dict[int, float]:
-        """Return equal weights for the agent's shapes, unless it has the owner's questions to draw from."""
+        """Return each level's prior: 1 for `OWNER_LEVEL` if `has_questions`, else equal over the agent's shapes."""
         levels = [OWNER_LEVEL] if self.has_questions else [LEVELS[shape] for shape in self.generator.shapes]
         return dict.fromkeys(levels, 1 / len(levels))
 
     def generate(self, rng: np.random.Generator, difficulty: int | None = None) -> Task:
-        """Draw a task of a level, by default of one of `weigh_levels`."""
+        """Draw a given question at `OWNER_LEVEL`, or else generate one. The default level is one of `weigh_levels`."""
         if difficulty is None:
             difficulty = int(rng.choice(list(self.weigh_levels())))
         check_difficulty(self.difficulties, difficulty, self.name)
@@ -145,7 +146,7 @@ class DatabaseSkill(PromptAnswer):
         return Task(self.name, prompt, row["sql"], LEVELS[draft.shape], origin, example)
 
     def draw_held_out(self, rng: np.random.Generator, count: int) -> list[Task]:
-        """Return the test data, or else reserved questions of the owner, or else of reserved queries."""
+        """Return all test data, or else up to `count` held-out tasks: rows of `questions`, or else generated ones."""
         if self.test:
             return self.test_tasks()
         if self.questions and (tasks := self._draw_reserved(rng, count)):
@@ -156,7 +157,7 @@ class DatabaseSkill(PromptAnswer):
             return list(map(self.build_task, _draw_reserved(generators, count, int(rng.integers(2**32)))))
 
     def locate(self, example: Example) -> str:
-        """Name the row of a given question; empty for a generated one."""
+        """Return the file row of a given question for a message, such as "row 12"; empty for a generated one."""
         rows = self._test or (self._rows if self.questions else None)
         return rows.examples.locate_row(example.number) if rows and example.number else ""
 
@@ -166,20 +167,20 @@ class DatabaseSkill(PromptAnswer):
         return bool(is_given) and super().is_held_out(prompt)
 
     def request(self, text: str) -> Task:
-        """Return the task of a user's question about this agent's database."""
+        """Return a task without an answer for a user's question, with the relevant schema in its prompt."""
         question = " ".join(self.extract_input(text).split())
         return Task(
             self.name, self._render(describe_tables(self.schema, question), question), "", origin="requested"
         )
 
     def extract_input(self, prompt: str) -> str:
-        """Return the question of a prompt. Any other text is a question already."""
+        """Return the question within a prompt of the template, or any other text unchanged."""
         before, separator, after = parse_template(self.template).literals
         is_prompt = prompt.startswith(before) and separator in prompt
         return prompt.rpartition(separator)[2].removesuffix(after) if is_prompt else prompt
 
     def verify(self, task: Task, completion: str) -> float:
-        """Return 1 if the completion's query has the expected result, and not by luck; otherwise 0."""
+        """Run the completion's query, and return 1 if it has the expected result and is not `is_lucky`, else 0."""
         return score_query(self.find_expected(task), extract_query(completion))
 
     def find_expected(self, task: Task) -> Expected:
@@ -211,6 +212,7 @@ class DatabaseSkill(PromptAnswer):
 
 @lru_cache(maxsize=64)
 def _sample_rows(generator: Generator, template: str) -> RowSet:
+    """Generate `SAMPLED_TASKS` training questions with a fixed seed, shape by shape, without duplicates."""
     rng, shapes = np.random.default_rng(_STREAM), generator.shapes
     table = Table(str(generator.schema.source))
     try:
@@ -225,7 +227,10 @@ def _sample_rows(generator: Generator, template: str) -> RowSet:
 
 @lru_cache(maxsize=16)
 def _draw_reserved(generators: Sequence[Generator], count: int, seed: int) -> list[Draft]:
-    """Return up to `count` distinct reserved queries, from every agent and shape in turn."""
+    """Return up to `count` distinct queries reserved for evaluation, from every agent and shape in turn.
+
+    Raises DataError if there is none.
+    """
     rng, drafts = np.random.default_rng(seed), {}
     turns = [(generator, shape) for shape in SHAPES for generator in generators if shape in generator.shapes]
     for index in range(count):

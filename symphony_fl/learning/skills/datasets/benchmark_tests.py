@@ -16,7 +16,10 @@ TEST_TASKS: dict[str, dict[str, Task]] = {}  # of the current recipe, by skill a
 
 
 def install_tests(entries: Sequence[str], names: Sequence[str], skills: Mapping[str, Skill]) -> None:
-    """Load the test splits of the skills `names`, replacing those of the previous recipe."""
+    """Load the splits of `tasks.tests` (`skill=source:split` each) into `TEST_TASKS`, replacing its content.
+
+    Raises SkillError unless each is for a different benchmark skill among the recipe's `names`.
+    """
     tests = {}
     for source in map(parse_source, entries):
         if source.skill not in names or source.skill not in skills or source.skill in tests:
@@ -33,6 +36,7 @@ def install_tests(entries: Sequence[str], names: Sequence[str], skills: Mapping[
 
 @lru_cache(maxsize=8)
 def _load_tasks(skill: QuestionSkill | Text2SQL, source: Source) -> dict[str, Task]:
+    """Return all tasks of a test split by prompt. Raises SkillError if an SQL split is not in the skill's folder."""
     match skill, with_source(skill, source):
         case _, QuestionSkill(form=form, draw=RowDraw(by_difficulty=levels)):
             tasks = [

@@ -60,6 +60,10 @@ class ClozeSet(RowSet):
         self.passage_ids = np.array(self.examples.column("passage_id"))
 
     def _make_rows(self, corpus: Corpus, words: int) -> Iterator[dict[str, Any]]:
+        """Yield a row per cloze question, appending each new passage of up to `words` words to `passages`.
+
+        Documents that add no passage are recorded as skipped in `corpus`.
+        """
         seen: set[str] = set()
         for name, document in corpus.documents.items():
             start, reason = len(self.passages), "no sentence to ask about"
@@ -78,7 +82,7 @@ class ClozeSet(RowSet):
 
     @cached_property
     def reserved_documents(self) -> set[str]:
-        """Documents with about a tenth of the passages; empty if whole documents give far more or less."""
+        """Names of held-out documents, chosen by hash to hold about a tenth of the passages; empty if none fit."""
         chosen: set[str] = set()
         size, target = 0, len(self.passages) / RESERVED_ONE_IN
         for name in sorted(self._sizes, key=lambda name: hashlib.sha256(name.encode()).digest()):
@@ -97,7 +101,7 @@ class ClozeSet(RowSet):
 
 
 def load_cloze_set(source: RowSource, words: int, progress: Progress | None = None) -> RowSet:
-    """Read documents, unless this process has read them since their last change. Raises DataError."""
+    """Return cloze questions about passages of up to `words` words, cached until a file changes. Raises DataError."""
 
     def read() -> RowSet:
         corpus = read_documents(
@@ -128,6 +132,7 @@ def load_question_set(source: RowSource, progress: Progress | None = None) -> Ro
 
 
 def _load_cached(key: object, path: str, read: Callable[[], RowSet]) -> RowSet:
+    """Return the cached rows for `key`, calling `read` if there are none or a file under `path` has changed."""
     stats = {file: file.stat() for file in list_files(path) if os.path.exists(file)}
     stamp = [(file, stat.st_mtime_ns, stat.st_size) for file, stat in stats.items()]
     if key in _loaded and _loaded[key][0] == stamp:
@@ -142,7 +147,7 @@ def _load_cached(key: object, path: str, read: Callable[[], RowSet]) -> RowSet:
 
 @lru_cache(maxsize=_CACHED)
 def index_held_out(evaluated: tuple[RowSet, ...]) -> OverlapIndex:
-    """Index the evaluated passages: the reserved ones of documents, and all of test data."""
+    """Return an index for detecting overlap with evaluated passages: the held-out ones, or all of test data."""
     texts: list[str] = []
     for rows in evaluated:
         if isinstance(rows, ClozeSet):
@@ -154,9 +159,10 @@ def index_held_out(evaluated: tuple[RowSet, ...]) -> OverlapIndex:
 
 @lru_cache(maxsize=_CACHED)
 def split_documents(rows: ClozeSet, held_out: OverlapIndex, partition: Partition) -> list[np.ndarray]:
-    """Return the indices of the trainable rows: one array per agent, or a single one without a partition.
+    """Return the indices of the rows whose passage does not overlap `held_out`: one array per agent.
 
     Agents get whole documents. An iid partition of fewer documents than agents gives them consecutive passages.
+    Without a partition there is a single array. Raises DataError if the passages cannot be divided.
     """
     passages = np.flatnonzero([not held_out.overlaps(passage.text) for passage in rows.passages])
     if len(passages) < partition.agents:

@@ -42,17 +42,19 @@ class DocumentSkill(PromptAnswer):
 
     @property
     def difficulties(self) -> range:
-        """The curriculum's levels: one for each kind of answer."""
+        """The levels: one per kind of answer span (date, number, name, phrase), or only 1 without `has_levels`."""
         return range(1, 1 + (len(SPAN_KINDS) if self.has_levels else 1))
 
     @cached_property
     def _levels(self) -> np.ndarray:
+        """Each row's level, from 1, by the kind of its answer span."""
         return np.array(
             [1 + self.has_levels * SPAN_KINDS.index(kind) for kind in self._rows.list_values("kind")]
         )
 
     @cached_property
     def _held_out(self) -> OverlapIndex:
+        """The overlap index of the test passages, or else of all agents' held-out passages."""
         if self._test is not None:
             return index_held_out((self._test,))
         # Simulated agents are evaluated on each other's reserved documents, of which they may hold copies.
@@ -73,7 +75,7 @@ class DocumentSkill(PromptAnswer):
         return self.get_task(int(rng.choice(self.rows_by_level.get(difficulty or 0, self.own_rows))))
 
     def locate(self, example: Example) -> str:
-        """Name the row of a test question; empty for a cloze question."""
+        """Return the file row of a test question for a message, such as "row 12"; empty for a cloze question."""
         return super().locate(example) if self.test else ""
 
     def is_held_out(self, prompt: str) -> bool:
@@ -106,10 +108,12 @@ class DocumentSkill(PromptAnswer):
         return lines
 
     def _draw_reserved(self, rng: np.random.Generator, count: int) -> list[Task]:
+        """Draw up to `count` distinct cloze questions about the held-out passages."""
         rows = np.flatnonzero(self.cloze.reserved[self.cloze.passage_ids])
         return [self.get_task(int(index)) for index in rng.permutation(rows)[:count]]
 
     def _read(self, source: RowSource, progress: Progress | None) -> RowSet:
+        """Read the training source as cloze questions, or the test source (not deduplicated) as given questions."""
         if source.deduplicate:  # the training source
             return load_cloze_set(source, self.passage_words, progress)
         return load_question_set(source, progress)

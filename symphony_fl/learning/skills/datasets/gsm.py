@@ -55,7 +55,7 @@ FORM = Form(
 
 
 def level_of(steps: int) -> int:
-    """Return the difficulty of a solution with this many steps."""
+    """Return the difficulty of a solution: 1 for up to two steps, 2 for three, and 3 for more."""
     return min(max(steps - 1, 1), HARDEST)
 
 
@@ -78,7 +78,10 @@ def read_gsm8k(row: Row) -> tuple[str, str, int]:
 
 
 def draw_symbolic(rng: np.random.Generator, difficulty: int) -> tuple[str, str]:
-    """Draw a GSM-Symbolic problem of this difficulty, counting its solution's equations as steps."""
+    """Draw a GSM-Symbolic (question, answer) of this difficulty, counting its solution's equations as steps.
+
+    Raises SkillError if reasoning-gym is not installed or yields no such problem.
+    """
     try:
         from reasoning_gym import create_dataset  # imports sympy and more, two seconds
     except ImportError as error:
@@ -147,6 +150,11 @@ class ExpressionProposals:
         return f"{examples_text}A new question, and the arithmetic that answers it:\n\n{shots}Q:"
 
     def parse(self, text: str, difficulty: int) -> tuple[str, str]:
+        """Parse the `Q:` and `E:` lines into the question and the value of the expression.
+
+        Raises ProposalError unless the expression has this difficulty, uses the question's numbers, and gives a
+        non-negative integer.
+        """
         question, expression = read_fields(text, ("Q", "E"))
         check_question(question)
         expression = expression.split("=", 1)[0].replace("$", "")

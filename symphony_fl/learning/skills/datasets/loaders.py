@@ -54,15 +54,15 @@ class Format:
 
 
 def load_rows(format: str, source: str, split: str) -> list[Row]:
-    """Load and validate all rows of one split.
+    """Load one split of a published dataset, and return its valid rows. A few invalid ones are logged and dropped.
 
     ``source`` is a folder or file if there is one of that path, else a hub name ``owner/name``.
 
     Raises
     ------
     SkillError
-        Unknown format, no such source or split, or a row that is not of the format; the message names folder,
-        file, row (counted from 1) and field.
+        Unknown format, no such source or split, or more than `_MAX_BAD_SHARE` of the rows are not of the format; the
+        message names folder, file, row (counted from 1) and field.
     """
     if format not in FORMATS:
         raise SkillError(f"unknown dataset format {format!r} (known: {', '.join(FORMATS)})")
@@ -135,11 +135,13 @@ def _is_text(value: Any) -> bool:
 
 
 def _is_solution(value: Any) -> bool:
+    """Return whether a value is text with a GSM8K final answer: `####` and a number."""
     answer = gsm8k_answer(value) if isinstance(value, str) else None
     return answer is not None and read_number(answer) is not None
 
 
 def _is_list_of(is_right: Check) -> Check:
+    """Build a check for a non-empty list whose items all pass `is_right`."""
     return lambda value: isinstance(value, list) and bool(value) and all(map(is_right, value))
 
 

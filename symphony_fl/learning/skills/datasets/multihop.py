@@ -80,7 +80,7 @@ def score(completion: str, answers: Sequence[str]) -> float:
 
 
 def draw_world(rng: np.random.Generator, hops: int) -> tuple[str, str]:
-    """Draw a (question, answer) pair about a new world."""
+    """Generate (question, answer): made-up facts with distractors, and a question that chains `hops` of them."""
     names = Names(rng)
     chain = draw_chain(rng, hops)
     path, other = follow(names, chain), follow(names, chain)
@@ -112,6 +112,10 @@ class ChainProposals:
         return f"New facts about new names, and a question that takes {difficulty} of them:\n\n{shown}Facts:"
 
     def parse(self, text: str, difficulty: int) -> tuple[str, str]:
+        """Parse the `Facts:` and `Q:` lines into (question, answer), computing the answer by following the facts.
+
+        Raises ProposalError unless the chain resolves in ``difficulty`` hops and at least one fact is a distractor.
+        """
         facts_text, question = read_fields(text, ("Facts", "Q"))
         facts = read_facts(facts_text)
         chain, start = read_question(question)
@@ -133,6 +137,7 @@ _THREE_HOPS = (
 
 
 def _count_hops(question: str) -> int:
+    """Return the number of relations that a task's `Q:` line chains."""
     return len(read_question(question.rpartition("Q: ")[2])[0])
 
 

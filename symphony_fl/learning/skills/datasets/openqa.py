@@ -55,7 +55,7 @@ def score(completion: str, answers: Sequence[str]) -> float:
 
 
 def draw_passage(rng: np.random.Generator, difficulty: int) -> tuple[str, str]:
-    """Draw a (question, answer) pair about one fact of a new passage."""
+    """Generate (question, answer): a passage of three made-up facts per level, and a question about one of them."""
     names = Names(rng)
     facts = [follow(names, draw_chain(rng, hops=1))[0] for _ in range(SENTENCES_PER_LEVEL * difficulty)]
     asked = facts[0]  # the passage is shuffled

@@ -42,12 +42,12 @@ class Split:
 
 
 def described(folder: Path, names: list[str]) -> dict[str, tuple[int, str]]:
-    """Return the size and digest of each file, for `Split.files`."""
+    """Return the size in bytes and the SHA-256 of each named file in the folder, for `Split.files`."""
     return {name: ((folder / name).stat().st_size, _sha256(folder / name)) for name in sorted(names)}
 
 
 def write_splits(folder: Path, splits: Mapping[str, Split]) -> None:
-    """Write ``source.json`` to the folder."""
+    """Write the manifest ``source.json``, with each split's row counts and file digests, to the folder."""
     entries = {
         name: {"rows": split.rows, "left_out": dict(split.left_out), "files": dict(split.files)}
         for name, split in splits.items()
@@ -56,7 +56,9 @@ def write_splits(folder: Path, splits: Mapping[str, Split]) -> None:
 
 
 def check_split(folder: Path, split: str, digest: str = "") -> bool:
-    """Verify a split and return whether the folder is prepared, so that its rows need no further checks.
+    """Verify a split's files against the manifest of `symphony data`. Return False if the folder has no manifest.
+
+    True means that its rows need no further checks. SQLite files are compared by size only.
 
     Raises
     ------

@@ -92,7 +92,7 @@ class PromptAnswer:
 
     @property
     def difficulties(self) -> range:
-        """All levels of the network; an agent may have rows of only some."""
+        """The levels: one per label or length class, or only 1 without `has_levels`. An agent may lack some."""
         return range(1, 1 + ((len(self.labels) or len(LENGTH_LEVELS) + 1) if self.has_levels else 1))
 
     @property
@@ -106,7 +106,7 @@ class PromptAnswer:
         return split_template(self.template) if self.template else ("", "")
 
     def load_rows(self, progress: Progress | None = None) -> RowSet:
-        """Read the training source. Raises SkillError."""
+        """Return all rows of this agent's training source, without duplicate prompts. Raises SkillError."""
         self._require_path()
         return self._load(self.path, self.split, progress, deduplicate=True)
 
@@ -141,6 +141,7 @@ class PromptAnswer:
         return self._select_validation_tasks()
 
     def _select_validation_tasks(self) -> tuple[Task, ...]:
+        """Return up to `validation` trainable rows of this agent's source as tasks, chosen by prompt hash."""
         indices = select_validation_rows(self._rows, self._test, self.validation)
         return tuple(map(self.get_task, indices.tolist()))
 
@@ -150,10 +151,12 @@ class PromptAnswer:
 
     @cached_property
     def _reserved_hashes(self) -> frozenset[int]:
+        """Prompt hashes of the rows that are held out when there is no test data."""
         return frozenset(self._rows.examples.hashes[self._rows.reserved].tolist())
 
     @cached_property
     def _levels(self) -> np.ndarray:
+        """Each row's level, from 1: by its label or its length class, or always 1 without `has_levels`."""
         if not self.has_levels:
             return np.ones(len(self._rows.examples), dtype=np.int64)
         with self._naming_errors(f"{self.path}: "):
@@ -191,7 +194,10 @@ class PromptAnswer:
         return [] if self._test is None else [self._make_task(example) for example in self._test.examples]
 
     def draw_held_out(self, rng: np.random.Generator, count: int) -> list[Task]:
-        """Return the test data, or else up to `count` reserved rows. Agents of a simulation all get the same."""
+        """Return all test data, or else up to `count` held-out rows. Raises SkillError if there are none.
+
+        Agents of a simulation all get the same.
+        """
         if self.test:
             return self.test_tasks()
         if self.files:
@@ -206,6 +212,7 @@ class PromptAnswer:
         return tasks
 
     def _draw_reserved(self, rng: np.random.Generator, count: int) -> list[Task]:
+        """Draw up to `count` distinct tasks from the tenth of the training source that is held out."""
         reserved = self._rows.reserved
         count = min(count, int(reserved.sum()))
         chosen: dict[int, None] = {}
@@ -216,7 +223,7 @@ class PromptAnswer:
         return list(map(self.get_task, chosen))
 
     def locate(self, example: Example) -> str:
-        """Name the row of a held-out example for a message; empty if it was generated."""
+        """Return the file row of a held-out example for a message, such as "row 12"; empty if it was generated."""
         if self._test is not None:
             return self._test.examples.locate_row(example.number)
         for file in self.files or [self.source]:
@@ -226,7 +233,7 @@ class PromptAnswer:
         return ""
 
     def is_held_out(self, prompt: str) -> bool:
-        """Return whether a prompt must never be trained on."""
+        """Return whether a prompt is for validation, or in the test data or, without any, in the reserved tenth."""
         if self.validation and hash_prompt(prompt) in self._validation_hashes:
             return True
         if self._test is not None:
@@ -234,7 +241,10 @@ class PromptAnswer:
         return is_reserved(prompt) or (self.layout == "auto" and hash_prompt(prompt) in self._reserved_hashes)
 
     def generate(self, rng: np.random.Generator, difficulty: int | None = None) -> Task:
-        """Draw one of this agent's rows, of the given level if it has any."""
+        """Draw one of this agent's rows, of the given level if it has any.
+
+        Without levels and a partition, held-out rows can be drawn too; `draw_training_task` filters them out.
+        """
         if difficulty is not None:
             check_difficulty(self.difficulties, difficulty, self.name)
         if not self.has_levels and self.partition.method == "none":
@@ -283,7 +293,10 @@ class PromptAnswer:
         ]
 
     def derive_columns(self, seed: Example, text: str) -> dict[str, Any]:
-        """Return the columns of a new input for a seed row's answer. Others would describe the seed, and are None."""
+        """Return the reward functions' columns for a new input `text` that has the answer of the row `seed`.
+
+        The answer is copied and a single prompt column becomes `text`. Others would describe `seed`, and are None.
+        """
         examples = self._rows.examples
         fields = parse_template(self.template).fields if self.template else (examples.prompt_column,)
         answer = examples.answer_column.partition(".")[0] if self.metric != "reward" else ""
@@ -291,7 +304,7 @@ class PromptAnswer:
         return columns | ({fields[0]: text} if len(fields) == 1 and not examples.conversational else {})
 
     def request(self, text: str) -> Task:
-        """Return the task of a user's input, rendered by the template like a row."""
+        """Return a task without an answer for a user's input, rendered by the template like a row."""
         before, after = self.frame
         return Task(self.name, before + self.extract_input(text) + after, "", origin="requested")
 
@@ -302,7 +315,10 @@ class PromptAnswer:
         return prompt.removeprefix(before).removesuffix(after) if framed else prompt
 
     def restore_example(self, task: Task) -> Task:
-        """Attach the row to a task from the episodic memory, which stores only prompt and answer."""
+        """Return a task with `example` set to the row of its prompt, or None if there is none.
+
+        Tasks from the episodic memory need this, since it stores only prompt and answer.
+        """
         return replace(task, example=self._rows.find(task.prompt))
 
     def chat(self, task: Task) -> list[dict[str, str]]:
@@ -312,7 +328,7 @@ class PromptAnswer:
         return [{"role": "user", "content": task.prompt}]
 
     def verify(self, task: Task, completion: str) -> float:
-        """Return the score of a completion, in [0, 1]."""
+        """Score a completion in [0, 1] by the metric; under `reward`, by the rescaled reward functions."""
         if self.metric == "reward":
             return self.score([task], [completion])[1][0]
         return score_answer(self.metric, *_prepare_scoring(task, completion))
@@ -328,7 +344,11 @@ class PromptAnswer:
         completion_ids: Sequence[list[int]] | None = None,
         step: int = 0,
     ) -> tuple[list[float], list[float]]:
-        """Return the training rewards (NaN where every function gave None) and the scores in [0, 1]."""
+        """Return each completion's training reward, and its score in [0, 1] by the metric.
+
+        Rewards come from the reward functions (NaN where all gave None), or else equal the scores. Under the metric
+        `reward`, a score is the reward rescaled from `reward_range` and clipped.
+        """
         if self.rewards is None:
             scores = list(map(self.verify, tasks, texts))
             return scores, scores
@@ -350,6 +370,7 @@ class PromptAnswer:
         return rewards, np.clip(scaled, 0.0, 1.0).tolist()
 
     def _require_path(self) -> None:
+        """Raise SkillError if this agent has no training source."""
         if not self.path:
             raise SkillError(
                 f"rows of {self.name!r}: no data; set tasks.rows.source, or start the device with "
@@ -360,10 +381,12 @@ class PromptAnswer:
         return Task(self.name, example.prompt, next(iter(example.answers), ""), level, example=example)
 
     def _load(self, path: str, split: str, progress: Progress | None, *, deduplicate: bool) -> RowSet:
+        """Read a file, folder or hub split with this skill's column options. Raises SkillError."""
         with self._naming_errors():
             return self._read(self._describe_source(path, split, deduplicate), progress)
 
     def _describe_source(self, path: str, split: str, deduplicate: bool) -> RowSource:
+        """Return the loading options, also the cache key, for a source read with this skill's columns and metric."""
         # A sheet or hub configuration does not apply to test data of another file type.
         config = self.config if not self.path or Path(path).suffix == Path(self.path).suffix else ""
         mapping = self.prompt, self.answer, self.template
@@ -386,6 +409,7 @@ class PromptAnswer:
 
     @contextmanager
     def _naming_errors(self, where: str = "") -> Iterator[None]:
+        """Re-raise OSError and DataError as a SkillError that starts with the skill's name and `where`."""
         try:
             yield
         except (OSError, DataError) as error:
@@ -401,6 +425,7 @@ def _prepare_scoring(task: Task, completion: str) -> tuple[tuple[str, ...], str]
 
 
 def _interleave(parts: Sequence[Sequence[Task]]) -> list[Task]:
+    """Return one task from each part in turn, until all parts are exhausted."""
     return [task for turn in zip_longest(*parts) for task in turn if task is not None]
 
 

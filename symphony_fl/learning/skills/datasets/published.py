@@ -52,6 +52,7 @@ def _convert_hotpot_row(row: Any) -> Any:
 
 
 def _list_hub_patterns(split: str, folder: str) -> tuple[str, ...]:
+    """Return the glob patterns of a split's Parquet files in a hub download whose configuration is `folder`."""
     return (f"{folder}/{split}-*-of-*.parquet", f"{split}-*-of-*.parquet", f"{split}.parquet")
 
 
@@ -94,14 +95,15 @@ PUBLISHED: dict[str, Published] = {
 
 
 def prepare(name: str, source: Path, folder: Path, most: int) -> dict[str, Split]:
-    """Write every split of a data set that is in ``source`` into ``folder``, at most so many rows of each.
+    """Convert each split of the benchmark ``name`` in ``source`` to JSONL in ``folder``, and return their manifests.
 
-    A single file is taken as the test split.
+    Malformed and duplicate rows are dropped, and ``most`` caps the rows per split (0: all). A single file is taken as
+    the test split.
 
     Raises
     ------
     SkillError
-        None is there, or its rows are not of the data set's format.
+        No split is there, or its rows are not of the data set's format.
     """
     data, prepared = PUBLISHED[name], {}
     splits = {split: matching(source, patterns) for split, patterns in data.splits.items()}
@@ -133,7 +135,7 @@ def matching(source: Path, patterns: Sequence[str]) -> list[Path]:
 
 
 def some(rows: Sequence[Row], most: int, text: Callable[[Row], str]) -> list[Row]:
-    """Select at most ``most`` rows by a hash of their text, preserving order; 0 selects all."""
+    """Select the ``most`` rows with the lowest hash of their text, and any that tie, in order; 0 selects all."""
     if not most or len(rows) <= most:
         return list(rows)
     digests = [hashlib.sha256(text(row).encode("utf-8", "replace")).digest() for row in rows]
@@ -149,4 +151,5 @@ def _drop_duplicates(rows: Sequence[Row]) -> list[Row]:
 
 
 def _select_fields(row: Row, format: str) -> Row:
+    """Return a row with only the fields that its dataset format defines."""
     return {field: row[field] for field in FORMATS[format].fields}

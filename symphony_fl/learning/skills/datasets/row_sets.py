@@ -65,6 +65,7 @@ class RowSet:
 
     @cached_property
     def _order(self) -> np.ndarray:
+        """The example indices sorted by prompt hash."""
         return np.argsort(self.examples.hashes, kind="stable")
 
     @cached_property
@@ -86,7 +87,7 @@ class RowSet:
         return example if example.prompt == prompt else None
 
     def list_values(self, column: str) -> list[str]:
-        """Return a column as text, or the answers if `column` is empty."""
+        """Return each example's value in a column as text, or its first answer if `column` is empty."""
         if column:
             return [str(value) for value in self.examples.column(column)]
         if not self.examples.answer_column:
@@ -95,12 +96,15 @@ class RowSet:
 
 
 def hash_prompt(prompt: str) -> int:
-    """Return a prompt's value in `Examples.hashes`."""
+    """Return the first 8 bytes of a prompt's SHA-256 as a big-endian integer, as in `Examples.hashes`."""
     return int.from_bytes(hashlib.sha256(prompt.encode()).digest()[:8], "big")
 
 
 def read_stamp(source: str) -> Stamp:
-    """Return the time and size of a file, or of a folder's files, which change with their content."""
+    """Return the modification time (ns) and size of a file, or of a folder's direct children, to detect changes.
+
+    A missing path, such as a hub name, gives an empty tuple.
+    """
     path = Path(source).expanduser()
     files = sorted(path.iterdir()) if path.is_dir() else [path]
     return tuple((file.stat().st_mtime_ns, file.stat().st_size) for file in files if file.exists())
@@ -136,13 +140,17 @@ def load_row_set(source: RowSource, progress: Callable[[str], None] | None = Non
 
 @lru_cache(maxsize=_CACHED)
 def select_validation_rows(rows: RowSet, test: RowSet | None, count: int) -> np.ndarray:
-    """Return the indices of `count` rows that are not held out, at most a tenth of them. Hashes decide, not seeds."""
+    """Return the indices of the `count` rows with the lowest prompt hashes among those that are not held out.
+
+    At most a tenth of those rows is taken, and no seed has any influence.
+    """
     trainable = _find_trainable(rows, test)
     order = np.argsort(rows.examples.hashes[trainable], kind="stable")
     return trainable[order[: min(count, len(trainable) // RESERVED_ONE_IN)]]
 
 
 def _find_trainable(rows: RowSet, test: RowSet | None) -> np.ndarray:
+    """Return the indices of the rows whose prompt is not in `test` or, without test data, in the reserved tenth."""
     held_out = rows.reserved if test is None else np.isin(rows.examples.hashes, test.examples.hashes)
     return np.flatnonzero(~held_out)
 
@@ -154,7 +162,7 @@ def split_rows(
     """Return the indices of the trainable rows: one array per agent, or a single one without a partition.
 
     A row is not trainable if its prompt is in `test` or, without test data, in the reserved tenth, or if its hash is
-    in `excluded`.
+    in `excluded`. Raises DataError if no row remains or the partition is impossible.
     """
     trainable = _find_trainable(rows, test)
     trainable = trainable[~np.isin(rows.examples.hashes[trainable], np.array(list(excluded), np.uint64))]
@@ -177,7 +185,10 @@ def split_rows(
 
 @lru_cache(maxsize=_CACHED)
 def assign_levels(rows: RowSet, labels: tuple[str, ...], template_length: int) -> np.ndarray:
-    """Return the level of every row, from 1: the position of its label, or else its length class."""
+    """Return the level of every row, from 1: the position of its answer in `labels`, or else its length class.
+
+    Lengths exclude the template's `template_length` characters. Raises DataError for an answer outside `labels`.
+    """
     if not labels:
         return np.searchsorted(LENGTH_LEVELS, rows.examples.lengths - template_length) + 1
     positions = {label.casefold(): level for level, label in enumerate(labels, start=1)}

@@ -1,7 +1,7 @@
 """Tasks out of a dataset's rows instead of a generator.
 
 A skill of fixed rows obeys the same split as all others: a task is held out if its prompt's hash says so
-(``learning/tasks.py``), whatever split of the dataset it came from. So of a few dozen rows only a few are held out.
+(``task_sampler.py``), whatever split of the dataset it came from. So of a few dozen rows only a few are held out.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class RowDraw:
 
     @cached_property
     def by_difficulty(self) -> dict[int, list[tuple[str, str]]]:
-        """All (question, answer), in the rows' order.
+        """The (question, answer) pairs of each difficulty, in the rows' order, loaded on first access.
 
         Raises
         ------
@@ -45,7 +45,7 @@ class RowDraw:
         return levels
 
     def __call__(self, rng: np.random.Generator, difficulty: int) -> tuple[str, str]:
-        """Draw one row of this difficulty uniformly."""
+        """Draw the (question, answer) of a uniformly random row of this difficulty. Raises SkillError if none."""
         rows = self.by_difficulty.get(difficulty)
         if not rows:
             raise SkillError(

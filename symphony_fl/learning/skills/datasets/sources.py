@@ -47,7 +47,7 @@ class Source:
 
 
 def parse_source(entry: str) -> Source:
-    """Parse an entry without reading its data.
+    """Parse `skill=folder-or-hub-name:split[@digest]` without reading its data.
 
     Raises
     ------
@@ -81,7 +81,7 @@ def with_source(skill: Skill, source: Source) -> Skill:
 
 
 def list_sample_skills(skills: Iterable[str], entries: Iterable[str]) -> list[str]:
-    """Return the benchmark skills that `entries` leave on their bundled or generated tasks."""
+    """Return the benchmark skills that `tasks.sources` names no dataset for, so that they use sample tasks."""
     published = {entry.partition("=")[0] for entry in entries}
     return [skill for skill in skills if skill in _BENCHMARKS and skill not in published]
 

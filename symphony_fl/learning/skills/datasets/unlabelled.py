@@ -31,12 +31,16 @@ class Unlabelled:
 
 
 def load_unlabelled(source: RowSource, *, only_blank: bool) -> Unlabelled:
-    """Read a file, unless this process has read it since its last change. Raises DataError."""
+    """Return a file's rows as unlabelled: all, or with `only_blank` those without an answer.
+
+    The result is cached until the file changes. Raises DataError.
+    """
     return _read_unlabelled(source, read_stamp(source.path), only_blank)
 
 
 @lru_cache(maxsize=32)
 def _read_unlabelled(source: RowSource, _: Stamp, only_blank: bool) -> Unlabelled:
+    """Load the rows for `load_unlabelled`. The unused stamp only keys the cache."""
     table = _read_inputs(source)
     has_answers = only_blank or select_names(table.column_names, normalize_name(source.answer))
     examples = load_examples(

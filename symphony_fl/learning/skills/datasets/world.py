@@ -33,7 +33,7 @@ class Relation:
     who: str
 
     def read(self, sentence: str) -> tuple[str, str] | None:
-        """Parse a sentence of this relation, without its full stop, into (subject, object)."""
+        """Parse a sentence without its full stop into (subject, object); None unless it states this relation."""
         pattern = (
             re.escape(self.sentence).replace(r"\{s\}", f"(?P<s>{_NAME})").replace(r"\{o\}", f"(?P<o>{_NAME})")
         )
@@ -74,6 +74,7 @@ class Names:
         self.given: set[str] = set()
 
     def new(self, kind: str) -> str:
+        """Return an unused two-syllable name with the ending of `kind`: person, company, city, country or language."""
         while True:
             syllables = [self._one(_ONSETS) + self._one(_VOWELS) for _ in range(2)]
             consonant = "l" if _ENDINGS[kind][:1] in ("b", "i") else ""

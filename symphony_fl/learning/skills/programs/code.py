@@ -95,11 +95,14 @@ class CodeSkill:
         return self.task(self.draw(rng, level, self.calls), level)
 
     def task(self, example: Example, difficulty: int, origin: str = "generated") -> Task:
+        """Build the task of a program with its inputs and outputs, posed in this skill's mode after its examples."""
         question, answer = self.write(example)
         return Task(self.name, self.examples + question, answer, difficulty, origin)
 
     def verify(self, task: Task, completion: str) -> float:
-        """Return 1 if the completion's first block is correct when run, else 0. Malicious programs take seconds.
+        """Return 1 if the completion's output, input or program is right, else 0.
+
+        Inputs and programs are run in the sandbox, which can take seconds for a malicious one.
 
         Raises
         ------
@@ -112,7 +115,7 @@ class CodeSkill:
         return [{"role": "user", "content": f"{self.instruction}{BLANK}{question_of(task.prompt)}"}]
 
     def propose_prompt(self, examples: Sequence[Task], difficulty: int) -> str:
-        """Format the shots and examples as proposals, for the model to continue with one more."""
+        """Return a prompt that lists built-in programs and ``examples`` with their calls, and asks for one more."""
         level = OPERATIONS[self._level(difficulty)]
         shown = [(program, inputs[: self.calls]) for program, inputs in SHOTS[difficulty]]
         lines = [
@@ -131,6 +134,10 @@ class CodeSkill:
         return self.parse_within(text, difficulty, Allowance(2 * _PROPOSAL_LIMITS.batch_seconds))
 
     def parse_within(self, text: str, difficulty: int, allowance: Allowance) -> Task:
+        """Parse `program  # f(...), ...` into a task, computing its outputs in the sandbox within the allowance.
+
+        Raises ProposalError if it is malformed, forbidden, of another difficulty, trivial, failing or nondeterministic.
+        """
         level = self._level(difficulty)
         block = answer_block(text).removeprefix("Task:").strip()
         if len(block) > _PROPOSAL_CHARS:
@@ -160,6 +167,7 @@ class CodeSkill:
         return self.task(Example(program, inputs, outputs), level, "proposed")
 
     def _level(self, difficulty: int) -> int:
+        """Return the difficulty unchanged. Raises SkillError if it is out of range."""
         if difficulty not in self.difficulties:
             first, last = self.difficulties[0], self.difficulties[-1]
             raise SkillError(f"skill {self.name!r}: difficulty {difficulty} is outside {first}..{last}")
@@ -223,15 +231,18 @@ def _passes_cases(program: str, pairs: Sequence[tuple[str, str]]) -> bool:
 
 
 def _write_deduction(example: Example) -> tuple[str, str]:
+    """Return the question that shows a program and a call, and the call's output as its answer."""
     return f"{example.program}\nf({example.inputs[0]}) =", example.outputs[0]
 
 
 def _read_deduction(question: str, answer: str) -> tuple[str, tuple[str, ...]]:
+    """Recover the program and its one argument list from a question of `_write_deduction`."""
     program, _, call = question.rpartition("\n")
     return program, (call.removeprefix("f(").removesuffix(") ="),)
 
 
 def _judge_deduction(question: str, answer: str, completion: str) -> bool:
+    """Return whether the completion's first line is a literal equal to the expected output."""
     try:
         values = read_literals(answer_line(completion), VALUE_CHARS)
     except PythonError:
@@ -240,14 +251,17 @@ def _judge_deduction(question: str, answer: str, completion: str) -> bool:
 
 
 def _write_abduction(example: Example) -> tuple[str, str]:
+    """Return the question that shows a program and an output, and the input that gave it as its answer."""
     return f"{example.program}\nf(?) = {example.outputs[0]}\n? =", example.inputs[0]
 
 
 def _read_abduction(question: str, answer: str) -> tuple[str, tuple[str, ...]]:
+    """Recover the program and its one argument list from the result of `_write_abduction`."""
     return question.rpartition("\nf(?) = ")[0], (answer,)
 
 
 def _judge_abduction(question: str, answer: str, completion: str) -> bool:
+    """Return whether the completion is the stored input, or another that gives the output in the sandbox."""
     program, _, rest = question.rpartition("\nf(?) = ")
     arguments = answer_line(completion)
     if arguments.startswith("f(") and arguments.endswith(")"):
@@ -256,6 +270,7 @@ def _judge_abduction(question: str, answer: str, completion: str) -> bool:
 
 
 def _write_induction(example: Example) -> tuple[str, str]:
+    """Return a question with the first `_SHOWN` input-output pairs, and an answer with the program and all pairs."""
     pairs = list(zip(example.inputs, example.outputs, strict=True))
     shown = [f"f({arguments}) = {output}" for arguments, output in pairs[:_SHOWN]]
     checks = [f"# f({arguments}) == {output}" for arguments, output in pairs]
@@ -274,10 +289,12 @@ def _parse_pairs(answer: str) -> list[tuple[str, str]]:
 
 
 def _read_induction(question: str, answer: str) -> tuple[str, tuple[str, ...]]:
+    """Recover the program and all argument lists from an answer of `_write_induction`."""
     return answer.partition("\n# f(")[0], tuple(arguments for arguments, _ in _parse_pairs(answer))
 
 
 def _judge_induction(question: str, answer: str, completion: str) -> bool:
+    """Return whether the completion's program reproduces all pairs, hidden ones included, in the sandbox."""
     return _passes_cases(answer_block(completion), _parse_pairs(answer))
 
 

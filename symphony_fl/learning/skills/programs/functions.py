@@ -142,7 +142,10 @@ Draw = Callable[[np.random.Generator, int, int], Example]
 
 
 def draw_template(rng: np.random.Generator, difficulty: int, calls: int) -> Example:
-    """Draw a one-line program with fresh constants, retrying until its results are short and not all equal."""
+    """Draw a one-line program of this difficulty with `calls` distinct inputs and their outputs.
+
+    Retries until the outputs are short and, if there are several, not all equal.
+    """
     kinds = _TEMPLATES[difficulty]
     kind = str(rng.choice(list(kinds)))
     source = str(rng.choice(kinds[kind]))
@@ -161,7 +164,7 @@ def draw_template(rng: np.random.Generator, difficulty: int, calls: int) -> Exam
 
 
 def operations(tree: ast.AST) -> int:
-    """Count the operations in a program, at any depth."""
+    """Count a program's calls, operators, comparisons, branches, loops, comprehensions and subscripts, at any depth."""
     return sum(isinstance(node, _OPERATIONS) for node in ast.walk(tree))
 
 
@@ -187,6 +190,8 @@ def unused_parameters(tree: ast.Module) -> list[str]:
 def canonical(tree: ast.Module) -> str:
     """Return the program without comments, docstrings and blank lines; a single statement goes on one line.
 
+    The docstrings are also removed from ``tree``, in place.
+
     Raises
     ------
     PythonError
@@ -210,6 +215,7 @@ def arguments_text(values: tuple[object, ...]) -> str:
 
 
 def _draw_value(rng: np.random.Generator, kind: str) -> object:
+    """Draw a small argument of `kind`: an `int` below 30, a `list` of 2 to 5 integers, or else a pseudo-word."""
     if kind == "int":
         return int(rng.integers(1, 30))
     if kind == "list":

@@ -49,9 +49,10 @@ PUBLISHED: dict[str, dict[str, Part]] = {
 
 
 def prepare(name: str, source: Path, folder: Path, most: int) -> dict[str, Split]:
-    """Write every split that is in ``source`` into ``folder``, with its databases, at most so many rows of each.
+    """Convert the Spider or BIRD splits in ``source`` to Spider's layout in ``folder``, and return their manifests.
 
-    Databases are linked where the file system can, else copied.
+    ``most`` caps the rows per split (0: all), and rows whose query fails to run are dropped. Databases are hard-linked
+    where the file system can, else copied.
 
     Raises
     ------
@@ -87,7 +88,7 @@ def prepare(name: str, source: Path, folder: Path, most: int) -> dict[str, Split
 
 
 def _convert_row(row: Row, file: Path) -> Row:
-    """Return the db_id, question and query of a Spider or BIRD row."""
+    """Return a Spider or BIRD row's db_id, question (with any hint) and query. Raises SkillError if one is empty."""
     query = row.get("query", row.get("SQL"))
     texts = {"db_id": row.get("db_id"), "question": row.get("question"), "query": query}
     for field, text in texts.items():
@@ -122,10 +123,12 @@ def _filter_runnable(
 
 
 def _file(database: str) -> str:
+    """Return a database's path relative to Spider's `database` folder."""
     return f"{database}/{database}.sqlite"
 
 
 def _link(source: Path, target: Path) -> None:
+    """Hard-link or else copy `source` to `target`, creating its folder. An existing target is left as it is."""
     target.parent.mkdir(parents=True, exist_ok=True)
     if target.exists():
         return
@@ -136,6 +139,7 @@ def _link(source: Path, target: Path) -> None:
 
 
 def _attach_files(folder: Path, split: str, counts: Split) -> Split:
+    """Return `counts` with the sizes and digests of the split's rows, `tables.json` and the databases it uses."""
     used = {row["db_id"] for row in json.loads((folder / f"{split}.json").read_text("utf-8"))}
     names = [f"{split}.json", "tables.json", *(f"database/{_file(name)}" for name in used)]
     return Split(counts.rows, counts.left_out, described(folder, names))

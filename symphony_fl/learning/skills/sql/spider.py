@@ -59,6 +59,7 @@ class SpiderWorld:
         self.dropped = 0  # rows that cannot be judged, once the folder is read
 
     def draw(self, rng: np.random.Generator, difficulty: int) -> Question:
+        """Draw a uniformly random question of this difficulty. Raises SkillError if there is none."""
         self._load()
         questions = self._levels.get(difficulty, [])
         if not questions:
@@ -71,6 +72,7 @@ class SpiderWorld:
         return [(question, level) for level, questions in self._levels.items() for question in questions]
 
     def header(self, text: str) -> str:
+        """Return the schema line of the database whose id precedes the first colon. Raises SchemaError if unknown."""
         self._load()
         name = text.partition(":")[0].strip()
         if name not in self._headers:
@@ -78,7 +80,7 @@ class SpiderWorld:
         return self._headers[name]
 
     def shots(self, difficulty: int) -> Sequence[Question]:
-        """Return no shots, since invented tables are in no database. Proposers rely on `selfplay.examples`."""
+        """Return no few-shot examples, since invented tables are in no database. Proposers use `selfplay.examples`."""
         return ()
 
     def databases(self, header: str, gold: str) -> list[Database]:
@@ -86,11 +88,15 @@ class SpiderWorld:
         return [Database.from_file(self._file(name))]
 
     def _known_levels(self) -> dict[tuple[str, str], int]:
+        """Return the difficulties that `symphony data` stored with the rows, by (question, query)."""
         rows = json.loads(Path(self._source).read_text("utf-8"))
         return {(row["question"], row["query"].strip()): row["level"] for row in rows}
 
     def _level(self, name: str, query: str) -> int:
-        """Return a query's difficulty even if it times out: busy machines must load the same questions."""
+        """Run a gold query on the database `name` and return its difficulty. Raises SqlError if it is invalid there.
+
+        A timeout or a worker's death is tolerated: busy machines must load the same questions.
+        """
         try:
             return judged_level(self._file(name), query)
         except SqlError as error:
@@ -118,7 +124,7 @@ class SpiderWorld:
         return range(levels[0], levels[-1] + 1)
 
     def _load(self) -> None:
-        """Read the folder once.
+        """Read the schemas and questions once. Unless prepared, run each gold query and drop those that fail.
 
         Raises
         ------
@@ -202,6 +208,7 @@ def read_headers(path: Path) -> dict[str, str]:
 
 
 def _format_header(entry: dict[str, Any]) -> str:
+    """Format one database of `tables.json` as `db_id: table(column type, ...); ...; keys a.x = b.y`."""
     if not _DB_ID.fullmatch(entry["db_id"]):
         raise ValueError(f"db_id {entry['db_id']!r}: letters, digits and _ only")
     tables, columns = entry["table_names_original"], entry["column_names_original"]

@@ -113,7 +113,7 @@ def scripts(tables: Sequence[Table], gold: str) -> list[str]:
 
 
 def _extract_constants(query: str) -> tuple[list[str], list[int]]:
-    """Return a query's strings without LIKE wildcards, and its numbers with their neighbours."""
+    """Return a query's strings without LIKE wildcards, and n - 1, n and n + 1 for the integer part n of each number."""
     from sqlglot import exp
 
     literals = [node for node in parse(query).find_all(exp.Literal)]
@@ -127,7 +127,10 @@ def _extract_constants(query: str) -> tuple[list[str], list[int]]:
 def _generate_script(
     tables: Sequence[Table], words: list[str], numbers: list[int], rows: int, rng: np.random.Generator
 ) -> str:
-    """Generate one database with ``rows`` or ``rows + 1`` rows per table."""
+    """Return the CREATE and INSERT statements of a database with ``rows`` or ``rows + 1`` rows per table.
+
+    The gold query's constants, ``words`` and ``numbers``, are mixed into the cells.
+    """
     sizes = {table.name: rows + int(rng.integers(2)) for table in tables}
     lines = []
     for table in tables:
@@ -150,7 +153,10 @@ def _draw_column(
     numbers: list[int],
     rng: np.random.Generator,
 ) -> list[str]:
-    """Draw a column of SQL literals. Numbers are distinct, so that sorting has no ties; text repeats."""
+    """Draw a column of `sizes[table]` SQL literals, mixing in the gold query's constants, `words` and `numbers`.
+
+    `id` counts from 1, and `X_id` refers to table X. Other numbers are distinct, so that sorting has no ties.
+    """
     rows = sizes[table]
     if name == "id":
         return [str(index + 1) for index in range(rows)]

@@ -76,10 +76,12 @@ _EXAMPLES = (
 class World(Protocol):
     """Where questions and databases come from."""
 
-    def draw(self, rng: np.random.Generator, difficulty: int) -> Question: ...
+    def draw(self, rng: np.random.Generator, difficulty: int) -> Question:
+        """Draw a schema, a question and its gold query of this difficulty, 1 to 3."""
+        ...
 
     def header(self, text: str) -> str:
-        """Return the canonical header for a proposal's first field.
+        """Return the canonical schema line (the text after `Tables:`) for a proposal's first field.
 
         Raises
         ------
@@ -138,7 +140,7 @@ class Text2SQL:
 
     @property
     def computes_answer(self) -> bool:
-        """The gold query is the proposal's own. That it answers the question is not checked."""
+        """False: a proposal includes its own gold query, and nothing checks that it answers the question."""
         return False
 
     def generate(self, rng: np.random.Generator, difficulty: int | None = None) -> Task:
@@ -146,6 +148,7 @@ class Text2SQL:
         return self.task(self.world.draw(rng, level), level)
 
     def task(self, question: Question, difficulty: int, origin: str = "generated") -> Task:
+        """Build a question's task: a few-shot prompt with its schema, and the gold query as the answer."""
         asked = f"Tables: {question.header}\nQuestion: {question.question}\nSQL:"
         return Task(self.name, self.examples + asked, question.query, difficulty, origin)
 
@@ -181,7 +184,7 @@ class Text2SQL:
         return [{"role": "user", "content": f"{instruction}{BLANK}{question_of(task.prompt)}"}]
 
     def propose_prompt(self, examples: Sequence[Task], difficulty: int) -> str:
-        """Format the shots and examples as proposals, one per line, for the model to continue."""
+        """Return a prompt that lists built-in tasks and ``examples`` as `tables | question | query` lines."""
         level = _LEVELS[self._level(difficulty)]
         lines = [f"Write tables, a question about them, and the SQL query that answers it: {level}."]
         shown = [(shot.header, shot.question, shot.query) for shot in self.world.shots(difficulty)]
@@ -193,6 +196,10 @@ class Text2SQL:
         return "\n".join([*lines, "Task:"])
 
     def parse_proposal(self, text: str, difficulty: int) -> Task:
+        """Parse a line `tables | question | query` into a task, running the query as a check.
+
+        Raises ProposalError unless it has this difficulty and a deterministic result that depends on the data.
+        """
         level = self._level(difficulty)
         fields = answer_line(text).removeprefix("Task:").split("|", 2)
         if len(fields) != 3:
@@ -242,6 +249,7 @@ class Text2SQL:
             raise ProposalError("trivial", "the same rows on every database")
 
     def _level(self, difficulty: int) -> int:
+        """Return the difficulty unchanged. Raises SkillError if it is out of range."""
         if difficulty not in self.difficulties:
             first, last = self.difficulties[0], self.difficulties[-1]
             raise SkillError(f"skill {self.name!r}: difficulty {difficulty} is outside {first}..{last}")
@@ -278,7 +286,7 @@ def extract_query(completion: str) -> str:
 
 
 def difficulty_of(query: str) -> int:
-    """Return a difficulty from 1 to 3, by the query's constructs (``_LEVELS``).
+    """Return 3 for a join, subquery, HAVING or set operation, 2 for aggregation, sorting, LIMIT or DISTINCT, else 1.
 
     Raises
     ------
@@ -297,7 +305,7 @@ def difficulty_of(query: str) -> int:
 
 
 def _split_task(task: Task) -> tuple[str, str]:
-    """Return a task's header and question."""
+    """Return the schema line and the question from a task's prompt."""
     tables, _, rest = question_of(task.prompt).partition("\nQuestion: ")
     return tables.removeprefix("Tables: "), rest.removesuffix("\nSQL:")
 
