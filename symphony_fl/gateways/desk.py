@@ -303,8 +303,7 @@ class Desk:
                     follow(step_index, event)
 
             response = await self.orchestrator.answer(entry.request, graph, record)
-            if isinstance(self.agents, DeviceNetwork):
-                await run_in_threadpool(self.agents.run.renew)
+            await run_in_threadpool(self.agents.refresh_roster)
         except Exception:
             reference = new_reference()
             logger.exception("%s: request %s", reference, entry.id)

@@ -81,6 +81,10 @@ class DeviceNetwork(DeviceSociety):
         self.run = LiveRun(device, self.home)
         requester_home(device)
 
+    def refresh_roster(self) -> None:
+        """Read the device's roster again, so that it includes an agent that joined and has just answered."""
+        self.run.renew()
+
     def worked(self, author: str, asked: float) -> None:
         """Record nothing: the answering device charges the gateway's device."""
 

@@ -180,6 +180,9 @@ class LocalNetwork:
             self.settlements.judged(bid.provider, bid.terms, value)
             self._settle()
 
+    def refresh_roster(self) -> None:
+        """Do nothing: the agents of a run directory are reloaded before each request."""
+
     def worked(self, author: str, asked: float) -> None:
         """Record the work done for a request of this person or agent."""
         with self._lock:
