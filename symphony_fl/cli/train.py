@@ -165,7 +165,8 @@ def train(
     }
     report = partial(print, flush=True)
     # `symphony start` runs such a recipe on devices, without a network.
-    on_devices = network is not None or (dry_run and "strategy=autonomous" in overrides)
+    is_autonomous = not {"strategy=autonomous", "strategy.name=autonomous"}.isdisjoint(overrides)
+    on_devices = network is not None or (dry_run and is_autonomous)
     recipe = plan_training(
         TrainRequest(data, model, agents, partition, rows, overrides, on_devices, epochs, minutes, start),
         report,

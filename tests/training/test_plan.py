@@ -200,14 +200,8 @@ def test_the_exchange_follows_the_network_size(plan, write_tickets, tmp_path, ov
     assert sf.load_recipe(save_recipe(recipe, tmp_path / "run")) == recipe
 
 
-def test_a_dry_run_plans_an_autonomous_run_without_a_network(chat_model, write_tickets, tmp_path):
-    words = [
-        write_tickets(),
-        "--model",
-        chat_model,
-        "--run-dir",
-        str(tmp_path / "run"),
-        "strategy=autonomous",
-    ]
+@pytest.mark.parametrize("key", ["strategy", "strategy.name"])
+def test_a_dry_run_plans_an_autonomous_run_without_a_network(chat_model, write_tickets, tmp_path, key):
+    words = [write_tickets(), "--model", chat_model, "--run-dir", str(tmp_path / "run"), f"{key}=autonomous"]
     assert main(["train", *words, "--dry-run"]) == 0
     assert check_recipe(load_recipe(str(tmp_path / "run" / "recipe.yaml")), local=False).autonomous
