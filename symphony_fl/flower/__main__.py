@@ -12,7 +12,7 @@ import numpy as np
 from symphony_fl.flower.app_folder import AppFolder, parse_config, run_server_app
 from symphony_fl.flower.errors import GossipError
 from symphony_fl.flower.mlflow_logger import MlflowLogger
-from symphony_fl.flower.serverless import Peer
+from symphony_fl.flower.serverless import TIMEOUT, Peer
 from symphony_fl.storage.folders import write_atomically
 
 _FOUNDER_OPTIONS = ("peers", "hours", "relay")
@@ -35,7 +35,7 @@ def build_parser() -> argparse.ArgumentParser:
         "--timeout",
         type=float,
         metavar="S",
-        help="Wait for a live peer's update (default: 3600, or on the founder the app's).",
+        help=f"Wait for a live peer's update (default: {TIMEOUT:.0f}, or on the founder the app's).",
     )
     add("--peer-timeout", type=float, default=30.0, metavar="S", help="Silence after which a peer is absent.")
     add(
@@ -70,7 +70,7 @@ def run_peer(options: argparse.Namespace) -> None:
         listen=options.listen,
         announce=options.announce,
         logger=None if options.mlflow is None else MlflowLogger(options.mlflow),
-        timeout=3600.0 if options.timeout is None else options.timeout,
+        timeout=TIMEOUT if options.timeout is None else options.timeout,
         peer_timeout=options.peer_timeout,
     )
     result = (

@@ -47,6 +47,7 @@ from symphony_fl.refusals import Refusal
 from symphony_fl.storage.folders import locked, safe_name, symphony_folder, write_atomically
 from symphony_fl.storage.private import EdgeError, private_file, private_folder
 
+TIMEOUT = 3600.0  # default wait for a live peer's update, in seconds
 POLL_SECONDS = 0.5
 LINGER_SECONDS = 1.0  # for the last heartbeat to leave, so that the others need not wait for a timeout
 REPORT_SECONDS = 30.0  # between log lines while waiting
@@ -91,7 +92,7 @@ class Peer:
         listen: str = "127.0.0.1:0",
         announce: str = "",
         logger: RoundLogger | None = None,
-        timeout: float = 3600.0,
+        timeout: float = TIMEOUT,
         peer_timeout: float = 30.0,
         on_invitation: Callable[[str], None] | None = None,
     ) -> None:

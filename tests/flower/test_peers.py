@@ -16,11 +16,12 @@ import psutil
 import pytest
 from empty_store import empty_store
 from flwr.app import MetricRecord
-from flwr.serverapp.strategy import FedAdam
+from flwr.serverapp.strategy import FedAdam, FedAvg
 from mlflow import MlflowClient
 
 from symphony_fl.flower import GossipError, GossipStrategy, MlflowLogger, Peer
 from symphony_fl.flower.__main__ import main
+from symphony_fl.flower.app_folder import run_server_app
 from symphony_fl.mesh.invitations import parse_invitation
 
 pytest.importorskip("iroh")
@@ -142,6 +143,16 @@ def test_bad_options_are_named(app, capsys, monkeypatch, words, message):
     monkeypatch.setattr(sys, "path", list(sys.path))
     assert main([str(app), *words]) == 2
     assert message in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("keeps_timeout", "expected"), [(False, 700), (True, 900)])
+def test_the_server_apps_timeout_applies_unless_the_user_gave_one(tmp_path, keeps_timeout, expected):
+    def serve(grid, context):
+        FedAvg().start(grid, peer_app.build_arrays(), num_rounds=1, timeout=700)
+
+    peer = build_peer(tmp_path, 0, run_config=RUN_CONFIG, timeout=900)
+    run_server_app(serve, peer, keeps_timeout=keeps_timeout, peers=1)
+    assert peer.timeout == expected
 
 
 def start_process(stack, app, folder, partition, *words, die=10**9):
