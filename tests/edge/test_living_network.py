@@ -10,6 +10,7 @@ from symphony_fl.cli.devices import _accept_invitation
 from symphony_fl.cli.main import main
 from symphony_fl.edge.society import DeviceSociety
 from symphony_fl.requests.payload import Question
+from symphony_fl.serving.device_network import LiveRun
 from symphony_fl.society.requirements import Requirements
 
 pytest.importorskip("iroh")
@@ -51,6 +52,11 @@ def wait_for(folder, numbers, condition):
         time.sleep(0.2)
 
 
+def list_available(run):
+    run.renew()
+    return {agent.number for agent in run.list_available()}
+
+
 def test_devices_start_join_and_leave_without_a_server(folder, start, capsys):
     def call(*words):
         assert main(list(map(str, words))) == 0
@@ -70,6 +76,10 @@ def test_devices_start_join_and_leave_without_a_server(folder, start, capsys):
     start(3, late, name="thief")
     wait_for(folder, [1], lambda _: "already used" in health(folder / "thief").get("notice", ""))
     assert sum(health(folder / n)["autonomous"]["rejected"].get("invitation replayed", 0) for n in "12")
+
+    served = LiveRun(folder / "1", folder / "gateway")
+    wait_for(folder, [1], lambda _: list_available(served) == {1, 2, 3})
+    assert 0 in {agent.number for agent in served.agents}
 
     start(0)
     token = call("revoke", 2, "--run", run).split()[-1]

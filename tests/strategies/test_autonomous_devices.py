@@ -13,9 +13,10 @@ from mlflow import MlflowClient
 from strategies import autonomous, server_app
 from strategies.autonomy import poller
 from strategies.autonomy.collector import Collector
-from symphony_fl.cli.devices import _accept_invitation
+from symphony_fl.cli.devices import _accept_invitation, _read_number
 from symphony_fl.cli.main import main
 from symphony_fl.config.recipe import load_recipe
+from symphony_fl.edge.stop_order import ACTIVE_RUN
 from symphony_fl.launch.autonomous_state import read_autonomous_state
 from symphony_fl.launch.run_directory import load_resumed_recipe, prepare_folder
 from symphony_fl.metrics.history import History
@@ -137,6 +138,7 @@ def test_the_server_follows_joins_and_a_revocation(devices, uri, capsys):
             wait_for(lambda agents: 2 in agents and agents[2].round)
             assert "no place for number 5" in health(devices.device(5))["notice"]
             _accept_invitation(devices.device(5), call("invite", "--number", 5, "--run", folder))
+            assert _read_number(devices.device(5)) == 5  # the default of `up --no-server`
             wait_for(lambda agents: 5 in agents and agents[5].round)
             call("revoke", 1, "--run", folder)
             wait_for(lambda agents: agents[1].phase == "revoked")
@@ -150,3 +152,8 @@ def test_the_server_follows_joins_and_a_revocation(devices, uri, capsys):
     )
     assert "revoked from round" in call("devices", "--run", folder)
     assert health(devices.device(1))["autonomous"]["ended_by"] == "revoked"
+
+    # Devices answer requests after the run has ended, so a revocation must still reach them.
+    (devices.folder / ACTIVE_RUN).write_text(str(folder))
+    assert "--token" in call("revoke", 2, "--network", devices.folder)
+    assert "revocation signed" in call("devices", "--run", folder)
