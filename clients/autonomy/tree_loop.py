@@ -78,6 +78,11 @@ class TreeLoop(AgentLoop):
             self.replicator.offers = offers
 
     def _collect_sums(self, sums: Mapping[BlobId, bytes]) -> None:
+        """Store each author's newest valid input.
+
+        Inputs are verified here, so that a forged one cannot displace a valid one, and again when they are summed,
+        because a contributor may have been revoked in between.
+        """
         state = self.agent.state
         for data in sums.values():
             try:

@@ -1,15 +1,6 @@
 """An agent's state directory, which reopens at a complete round after `kill -9` at any instant.
 
-    FOLDER/
-      key                     Ed25519 private key, mode 0600: the agent's identity (`symphony_fl/identity/key_file.py`)
-      peers.json              optional: requirements for the run, above all every agent's did:key (`pins.py`)
-      founding.json           the name and recipe of the directory's run
-      state.safetensors       the last commit: adapter, optimizer and exchange state, outbox, counters
-      state.copy.safetensors  a second copy, so that one corrupt file loses nothing
-      mail[.copy].safetensors journal of the messages merged and acknowledged since; replayed on opening
-      home.lock               held while a process uses the directory
-
-A device has one directory per run, and one key and peers.json outside them for all runs.
+ARCHITECTURE.md lists its files under "Persistence".
 
 An agent's whole state is one file, so one rename commits it: write both copies under temporary names, fsync them,
 rename one and then the other, and fsync the directory. Each round is one commit. Messages that arrive without a

@@ -17,7 +17,7 @@ result:
     ratio                      grpo's median / trl's
     ratio_to_modules           median over the rounds of grpo's CPU time / that of modules in the same round
     forward                    the forward pass of `grpo`: "llama_forward", or "transformers: " and why
-    context                    processor, threads, load, versions
+    context                    the CPU, threads, load and library versions
 """
 
 from __future__ import annotations
