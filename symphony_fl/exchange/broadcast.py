@@ -59,9 +59,10 @@ class Copy:
         self._momentum = np.float32(momentum)
 
     def apply(self, kind: str, version: int, indices: np.ndarray, values: np.ndarray) -> None:
-        """Apply a version's indices, int64 [k], and values, float32 [k], without modifying earlier arrays in place.
+        """Advance `public`, `policy` and `version` by one broadcast, without modifying earlier arrays in place.
 
-        Full weights reset the moving average.
+        If `kind` is "values", the values, float32 [k], overwrite `public` at the indices, int64 [k], and reset the
+        moving average `policy`. Otherwise they are added to `public`, and `policy` takes one averaging step.
         """
         self.public = self.public.copy()
         if kind == "values":
@@ -172,6 +173,10 @@ class Publisher:
         self._credit, self._version_count = int(arrays["credit"][0]), int(arrays["made"][0])
 
     def _build_version(self, theta: np.ndarray, version: int) -> list[bytes]:
+        """Encode the next broadcast of `theta`, apply it to the trainer's public copy, and return its signed chunks.
+
+        Every `whole_every`-th broadcast holds all weights in float32.
+        """
         self._version_count += 1
         is_full = self.whole_every > 0 and self._version_count % self.whole_every == 0
         session = whole_terms(self.session) if is_full else self.session
@@ -245,10 +250,10 @@ class Subscriber:
         self._waiting[update.round] = envelope
 
     def advance(self, up_to: int, trainer: str) -> int:
-        """Advance the copy as far as version `up_to`: jump to the newest full version, then apply changes in order.
+        """Apply the buffered versions up to `up_to`: jump to the newest full one, then apply the changes in order.
 
-        Return the number of rejections. A change that does not reproduce the trainer's digest is rejected, but stays
-        buffered until its missing predecessors arrive.
+        Stop at a version that does not reproduce the trainer's digest; it stays buffered until its missing predecessors
+        arrive. Return the number of such rejections, 0 or 1. `trainer` is the did:key that signed the versions.
         """
         due = [self._open(data, trainer) for version, data in self._waiting.items() if version <= up_to]
         newest_full = max((update.round for update in due if update.kind == "values"), default=0)
@@ -288,6 +293,7 @@ class Subscriber:
         )
 
     def _open(self, data: bytes, trainer: str) -> Update:
+        """Verify and decode the trainer's envelope, as a regular version or else as a full one. Raises Refusal."""
         newest = {trainer: self.copy.version}
         try:
             return open_envelope(data, Expectation(self.session, [trainer], newest, {}, self.last))

@@ -17,7 +17,7 @@ LIMIT = 2.0**20
 
 
 def to_grid(values: np.ndarray) -> np.ndarray:
-    """Round finite values to int64 grid units. Exact for float32 of at least 2^-17 in magnitude."""
+    """Clip finite values to ±2^20 and round them to int64 multiples of 2^-40. Exact for float32 of at least 2^-17."""
     wide = values.astype(np.float64)
     np.clip(wide, -LIMIT, LIMIT, out=wide)
     wide *= 2.0**FRACTION_BITS
@@ -25,7 +25,7 @@ def to_grid(values: np.ndarray) -> np.ndarray:
 
 
 def from_grid(units: np.ndarray) -> np.ndarray:
-    """Convert grid units to float32, rounding once."""
+    """Convert int64 multiples of 2^-40 to float32, rounding once."""
     return (units.astype(np.float64) * UNIT).astype(np.float32)
 
 
@@ -43,7 +43,10 @@ class Feedback:
         return from_grid(self.residual + to_grid(change))
 
     def sent(self, change: np.ndarray, indices: np.ndarray, decoded: np.ndarray) -> np.ndarray:
-        """Add `change` to the residual and subtract the sent values. Return those in grid units, int64 [k]."""
+        """Add `change` [P] to the residual, and subtract the `decoded` values [k] that were sent at `indices`.
+
+        Return the sent values in fixed point, int64 [k].
+        """
         units = to_grid(decoded)
         self.residual += to_grid(change)
         self.residual[indices] -= units

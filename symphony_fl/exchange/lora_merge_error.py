@@ -45,6 +45,7 @@ def lora_merge_error(layout: Layout, adapters: Sequence[np.ndarray]) -> float | 
 
 
 def _stack_factors(adapters: Sequence[np.ndarray], part: slice, shape: tuple[int, ...]) -> np.ndarray:
+    """Return one LoRA matrix, the slice `part`, of each of the n flat adapters as float64 [n, *shape]."""
     return np.stack([adapter[part].reshape(shape) for adapter in adapters]).astype(np.float64)
 
 

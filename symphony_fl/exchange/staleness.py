@@ -17,17 +17,16 @@ from __future__ import annotations
 
 
 def staleness(round: int, heard: int) -> int:
-    """Return s at a receiver that has completed `round` rounds, `heard` of them at its last merge from this sender."""
+    """Return an update's staleness: the receiver's rounds since it last merged from this sender, minus 1, at least 0.
+
+    The arguments are the receiver's completed rounds, now and at that merge.
+    """
     return max(0, round - heard - 1)
 
 
 def staleness_weight(stale: int, power: float, most: int) -> float:
-    """Return (1 + s)^-a, in (0, 1], or 0 beyond the bound.
+    """Return an update's weight (1 + stale) ^ -power, in (0, 1], or 0 if it is more than `most` rounds stale.
 
-    Parameters
-    ----------
-    stale : s, at least 0.
-    power : a, at least 0; 0 weighs all alike.
-    most : the bound on s.
+    `stale` and `power` are at least 0; a power of 0 weighs all updates alike.
     """
     return 0.0 if stale > most else float((1.0 + stale) ** -power)

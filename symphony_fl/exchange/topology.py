@@ -85,7 +85,7 @@ class Topology:
         return self._diameter
 
     def weights(self, agent: int, round: int) -> dict[int, float]:
-        """Return an agent's Metropolis-Hastings weights in a round. With its own, they sum to 1."""
+        """Return an agent's Metropolis-Hastings weights in a round, for its neighbours and itself. They sum to 1."""
         graph = self.graph(round)
         degree = graph.degree[self._check_agent(agent)]
         weights = {
@@ -143,6 +143,7 @@ class Topology:
         )
 
     def _is_union_connected(self) -> bool:
+        """Return whether the edges of one period, or of `_HORIZON` rounds without one, together connect all agents."""
         union = nx.compose_all([self.graph(round) for round in range(self.period or _HORIZON)])
         return bool(nx.is_connected(union))
 
@@ -167,6 +168,7 @@ def _compute_contraction(matrix: np.ndarray) -> float:
 
 
 def _build_torus(agents: int) -> nx.Graph:
+    """Build the most nearly square grid with wrap-around edges. Raises TopologyError if `agents` is prime."""
     rows = next((n for n in range(math.isqrt(agents), 1, -1) if agents % n == 0), 1)
     if rows == 1:
         raise TopologyError(f"topology torus: agents={agents} must be a product of two numbers of at least 2")
@@ -221,6 +223,7 @@ def _build_one_peer(agents: int, round: int) -> nx.Graph:
 
 
 def _one_peer_period(agents: int) -> int:
+    """Return the rounds after which the one-peer exponential graph repeats: ceil(log2 N), at least 1."""
     return max(1, (agents - 1).bit_length())
 
 
@@ -235,6 +238,7 @@ def _build_random_pairs(agents: int, seed: int, round: int) -> nx.Graph:
 
 
 def _build_small_world(agents: int, degree: int, probability: float, seed: int) -> nx.Graph:
+    """Sample a connected Watts-Strogatz graph: a ring lattice of `degree`, with edges rewired with `probability`."""
     if not 2 <= degree < agents:
         raise TopologyError(f"topology small_world: degree={degree} must be 2 .. {agents - 1}")
     if not 0.0 <= probability <= 1.0:
@@ -243,6 +247,7 @@ def _build_small_world(agents: int, degree: int, probability: float, seed: int) 
 
 
 def _build_from_edges(agents: int, edges: Sequence[Sequence[int]] | None) -> nx.Graph:
+    """Build a graph from pairs of agents. Raises TopologyError for no edges, an invalid one or a disconnected graph."""
     if not edges:
         raise TopologyError("topology edges: needs a list of pairs of agents, such as [[0, 1], [1, 2]]")
     graph = nx.empty_graph(agents)

@@ -42,7 +42,7 @@ class Sum(NamedTuple):
 
 
 def widen_session(session: Session) -> Session:
-    """Return the session of partial sums."""
+    """Return the session for partial sums: `session` itself, or a copy with the int4 codec if it uses fewer bits."""
     return session if session.codec.bits >= Int4.bits else replace(session, codec=Int4())
 
 
@@ -55,7 +55,10 @@ def average_values(values: Sequence[Vector], weights: Sequence[float]) -> Vector
 
 
 def average_rewards(reports: Iterable[RewardReport]) -> list[RewardReport]:
-    """Return one report per name, weighted by task counts. Means are clipped to [0, 1]."""
+    """Merge the reports of each name into one, weighted by task counts, after clipping their means to [0, 1].
+
+    At most `MAX_REPORTS` names are returned, those with the most tasks first. Counts are capped at `MAX_COUNT`.
+    """
     totals: defaultdict[str, float] = defaultdict(float)
     counts: defaultdict[str, int] = defaultdict(int)
     for report in reports:
@@ -66,7 +69,7 @@ def average_rewards(reports: Iterable[RewardReport]) -> list[RewardReport]:
 
 
 def is_result(data: bytes) -> bool:
-    """Return whether an unverified message claims to be a round's result."""
+    """Return whether an unverified message claims to be a round's final sum, rather than a partial one."""
     return data.startswith(_RESULT_PREFIX)
 
 
@@ -90,7 +93,10 @@ class SumFormat:
         *,
         is_result: bool = False,
     ) -> tuple[bytes, Vector]:
-        """Return a signed message, and its values as receivers decode them."""
+        """Sign `values`, the mean of the contributors' updates, and return (message, values as receivers decode them).
+
+        `key` is the sender's private key. `is_result` marks the root's final sum of the round.
+        """
         bitmap = sum(1 << agent for agent in contributors).to_bytes(self._bitmap_bytes, "little")
         sealed = seal(
             self._choose_session(is_result, contributors),
@@ -106,7 +112,10 @@ class SumFormat:
     def open(
         self, data: bytes, authors: Mapping[str, int], max_round: int, replaced: Mapping[str, tuple[str, int]]
     ) -> Sum:
-        """Verify a message by one of `authors`, which maps did:keys to agents. Raises Refusal."""
+        """Verify and decode a message by one of `authors`, which maps did:keys to agents. Raises Refusal.
+
+        `max_round` is the highest accepted round, and `replaced` lists rotated keys as in `Expectation`.
+        """
         is_result, bitmap, envelope = self._split(data)
         contributors = self._read_bitmap(bitmap)
         session = self._choose_session(is_result, contributors)
@@ -127,9 +136,14 @@ class SumFormat:
         return read_again(envelope, self._choose_session(is_result, self._read_bitmap(bitmap)))
 
     def _choose_session(self, is_result: bool, contributors: Collection[int]) -> Session:
+        """Return the run's session for a final sum or a single update, and the one of at least 4 bits otherwise."""
         return self._narrow if is_result or len(contributors) == 1 else self._wide
 
     def _split(self, data: bytes) -> tuple[bool, bytes, bytes]:
+        """Parse an unverified message into (is_result, contributor bitmap, envelope).
+
+        Raises Oversized, WrongVersion or Malformed.
+        """
         if len(data) > self.max_bytes:
             raise Oversized(f"the sum has {len(data)} bytes; the limit is {self.max_bytes}")
         fields = unpack(data, "sum", VERSION)
@@ -138,6 +152,7 @@ class SumFormat:
         return fields[1], fields[2], fields[3]
 
     def _read_bitmap(self, bitmap: bytes) -> frozenset[int]:
+        """Return the agents whose bits are set. Raises Malformed for a wrong length, no agent or an unknown one."""
         if len(bitmap) != self._bitmap_bytes or not 0 < int.from_bytes(bitmap, "little") < 1 << self.agents:
             raise Malformed(f"sum: the contributors must be among {self.agents} agents")
         bits = np.unpackbits(np.frombuffer(bitmap, np.uint8), bitorder="little")
@@ -145,4 +160,5 @@ class SumFormat:
 
 
 def _digest_fields(is_result: bool, bitmap: bytes) -> bytes:
+    """Hash the fields outside the envelope. It carries the digest as `adapter`, so its signature covers them."""
     return hashlib.sha256(pack([is_result, bitmap])).digest()[:DIGEST_BYTES]

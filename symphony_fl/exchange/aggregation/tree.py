@@ -29,6 +29,7 @@ class Tree:
 
     @cached_property
     def _shift(self) -> int:
+        """The offset of agent indices from heap positions: the round times a stride that is coprime to N."""
         strides = count(self.agents // self.fan_in + 1)
         return self.round * next(stride for stride in strides if math.gcd(stride, self.agents) == 1)
 
@@ -54,7 +55,10 @@ class Tree:
         return agent == relay or relay in self.list_ancestors(agent)
 
     def find_parent(self, agent: int, members: Collection[int]) -> int | None:
-        """Return the nearest ancestor among `members`, else their acting root; None for the acting root itself."""
+        """Return the agent among `members` to which `agent` sends its sum, or None if it acts as the root.
+
+        This is its nearest ancestor in `members`, or else the member with the lowest heap position.
+        """
         parent = next((ancestor for ancestor in self.list_ancestors(agent) if ancestor in members), None)
         if parent is None:
             parent = min(members, key=self.locate)
@@ -87,6 +91,10 @@ def reduce_tree(tree: Tree, updates: Mapping[int, T], combine: Combine[T]) -> tu
 
 
 def _group_inputs(tree: Tree, sums: Mapping[int, T], level: int) -> Iterator[tuple[int, dict[int, T]]]:
+    """Return (relay, sums of its subtree by author) for the relays at depth `level`.
+
+    Relays without a sum of their own, or with nothing to add to it, are left out.
+    """
     groups: dict[int, dict[int, T]] = {}
     for author in sorted(sums, key=tree.locate):
         path = [*reversed(tree.list_ancestors(author)), author]

@@ -106,5 +106,6 @@ def _split_planes(words: np.ndarray) -> bytes:
 
 
 def _join_planes(data: bytes, count: int, dtype: str) -> np.ndarray:
+    """Invert `_split_planes`, and return `count` words of `dtype`."""
     planes = np.frombuffer(data, dtype=np.uint8).reshape(-1, count)
     return np.ascontiguousarray(planes.T).reshape(-1).view(dtype)

@@ -116,6 +116,7 @@ def _read_remainders(stream: np.ndarray, start: int, parameters: np.ndarray) -> 
 
 
 def _read_bits(stream: np.ndarray, start: int, count: int) -> np.ndarray:
+    """Return `count` bits of an unpacked stream from `start`. Raises CodeError if it is too short."""
     if start + count > stream.size:
         raise CodeError("golomb: too short")
     return stream[start : start + count]
@@ -135,7 +136,10 @@ def _plan_encoding(numbers: np.ndarray) -> _Plan:
 
 
 def _choose_codes(means: np.ndarray) -> np.ndarray:
-    """Return uint8 codes for geometric numbers: m = ceil(-log(1 + r) / log r), r = mean / (1 + mean)."""
+    """Return the index in `_TABLE`, uint8, of the Golomb parameter nearest to the optimum for each mean.
+
+    The optimum for geometric numbers is m = -log(1 + r) / log r, with r = mean / (1 + mean).
+    """
     ratio = np.maximum(means, 1e-3) / (1.0 + np.maximum(means, 1e-3))
     optimal = np.maximum(1.0, -np.log1p(ratio) / np.log(ratio))
     positions = np.searchsorted(_TABLE, optimal)
@@ -145,6 +149,7 @@ def _choose_codes(means: np.ndarray) -> np.ndarray:
 
 
 def _count_bits(numbers: np.ndarray, parameters: np.ndarray) -> int:
+    """Return the total length in bits of the numbers' Golomb codes, without header or padding."""
     quotients, _, widths, longer = _split_numbers(numbers, parameters)
     return int(quotients.sum()) + numbers.size + int(widths.sum()) + int(longer.sum())
 
@@ -166,6 +171,6 @@ def _measure_remainders(parameters: np.ndarray) -> tuple[np.ndarray, np.ndarray]
 
 
 def _expand_codes(codes: np.ndarray, count: int) -> np.ndarray:
-    """Return each number's parameter, int64 [count]."""
+    """Expand table indices, one in all or one per block, to each number's Golomb parameter, int64 [count]."""
     parameters = _TABLE[codes]
     return np.full(count, parameters[0]) if codes.size == 1 else np.repeat(parameters, _BLOCK)[:count]

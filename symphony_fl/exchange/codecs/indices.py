@@ -70,6 +70,7 @@ def decode_indices(data: bytes, count: int, size: int) -> np.ndarray:
 
 
 def _pco_encode(gaps: np.ndarray) -> bytes | None:
+    """Encode gaps with pcodec, after a byte that gives their width. Return None if they exceed one pcodec chunk."""
     if gaps.size > _PCO_MAX_COUNT:
         return None
     kind = _PCO_16 if int(gaps.max()) < 1 << 16 else _PCO_32
@@ -85,6 +86,7 @@ def _pco_encode(gaps: np.ndarray) -> bytes | None:
 
 
 def _pco_decode(data: bytes, count: int, kind: np.dtype) -> np.ndarray:
+    """Decode exactly `count` gaps of dtype `kind` to int64. Raises CodeError for invalid data, also after a panic."""
     gaps = np.zeros(count, dtype=kind)
     try:
         file, start = wrapped.FileDecompressor.new(data)

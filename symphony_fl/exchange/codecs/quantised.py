@@ -33,6 +33,7 @@ class _Scaled(ABC):
         self._chunk_size = 8 * block * max(1, _CHUNK_SIZE // (8 * block))
 
     def blocks(self, count: int) -> int:
+        """Return the number of blocks, and so of scales, that `count` values need."""
         return -(-count // self.block)
 
     def nbytes(self, count: int) -> int:
@@ -82,6 +83,7 @@ class _Scaled(ABC):
         return sizes
 
     def _expand_scales(self, scales: np.ndarray, count: int) -> np.ndarray:
+        """Repeat each block's scale for all of its values, giving [count]."""
         return np.repeat(scales, self.block)[:count]
 
     def _read_scales(self, data: bytes, count: int) -> np.ndarray:
@@ -221,6 +223,7 @@ class Sign(_Scaled):
     bits = 1
 
     def _compute_scales(self, values: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
+        """Return each block's mean magnitude, rounded to bfloat16, as (float32 values, <u2 bits)."""
         totals = np.abs(self._split_blocks(values)).sum(axis=1, dtype=np.float64)
         return _round_nearest((totals / self._count_per_block(values.size)).astype(np.float32))
 

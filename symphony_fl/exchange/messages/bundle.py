@@ -61,6 +61,7 @@ def unpack_bundle(data: bytes, most: int) -> dict[str, bytes]:
 
 
 def _read_field(data: bytes, start: int) -> tuple[bytes, int]:
+    """Return the length-prefixed field at `start` and the offset after it. Raises Truncated or Malformed."""
     size, start = _read_length(data, start)
     if size > len(data) - start:
         raise Truncated("the bundle is truncated")
@@ -68,6 +69,7 @@ def _read_field(data: bytes, start: int) -> tuple[bytes, int]:
 
 
 def _encode_length(size: int) -> bytes:
+    """Encode a length as a little-endian base-128 varint."""
     digits = bytearray()
     while True:
         size, digit = size >> 7, size & 0x7F
@@ -77,6 +79,7 @@ def _encode_length(size: int) -> bytes:
 
 
 def _read_length(data: bytes, start: int) -> tuple[int, int]:
+    """Return the varint at `start` and the offset after it. Raises Truncated, or Malformed unless it is canonical."""
     size = 0
     for index in range(_MAX_LENGTH_BYTES):
         if start + index >= len(data):

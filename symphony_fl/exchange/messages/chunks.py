@@ -48,7 +48,9 @@ def is_chunk(data: bytes) -> bool:
 
 
 def cut(run: bytes, private_key: bytes, version: int, data: bytes, size: int) -> list[bytes]:
-    """Split an envelope into signed chunks of `size` bytes. An envelope that fits in one is returned unchanged.
+    """Split the envelope `data` into signed chunks with `size` bytes of payload, or return `[data]` if it fits in one.
+
+    `run` is the run's digest, and `version` that of the weights in the envelope.
 
     Raises
     ------
@@ -106,7 +108,9 @@ class Assembly:
         self._chunks: dict[int, dict[int, Chunk]] = {}
 
     def add(self, chunk: Chunk) -> bytes | None:
-        """Add a chunk, and return the envelope if it is now complete.
+        """Add a chunk, and return the envelope if it is now complete, else None.
+
+        Beyond `INCOMPLETE` partial envelopes, the one with the lowest version is discarded.
 
         Raises
         ------

@@ -38,7 +38,7 @@ class Countersigned(NamedTuple):
 
 
 def countersign(data: bytes, run: bytes, private_key: bytes) -> bytes:
-    """Add a countersignature, unless the envelope already has this agent's or `MOST` others.
+    """Return the envelope with this agent's countersignature, or unchanged if it already has that or `MOST` others.
 
     Parameters
     ----------
@@ -79,6 +79,10 @@ def open_countersigned(data: bytes, run: bytes, senders: Collection[str]) -> Cou
 
 
 def _split_signatures(data: bytes) -> tuple[list[bytes], bytes]:
+    """Return the unverified (sender hint + signature) items and the envelope. A plain envelope has none.
+
+    Raises Truncated or Malformed.
+    """
     if not data.startswith(MARK):
         return [], data
     count = data[len(MARK)] if len(data) > len(MARK) else 0
@@ -91,4 +95,5 @@ def _split_signatures(data: bytes) -> tuple[list[bytes], bytes]:
 
 
 def _build_signed_message(run: bytes, envelope: bytes) -> bytes:
+    """Return the bytes that a countersignature signs: they cover the run and the envelope without its signature."""
     return signed_message(_DOMAIN, run, envelope[:-SIGNATURE_BYTES])

@@ -135,7 +135,10 @@ def seal(
 
 
 def open_envelope(data: bytes, expectation: Expectation) -> Update:
-    """Verify an envelope and decode its update.
+    """Verify an envelope's run, signature, round and format against `expectation`, and decode its update.
+
+    With `expectation.mixed`, an update for another base model or layout is returned without indices and values.
+    The round is not recorded: to detect replays, the caller must update `expectation.newest`.
 
     Raises
     ------
@@ -181,6 +184,10 @@ def said_by(data: bytes) -> tuple[bytes, int]:
 
 
 def _split_envelope(data: bytes, max_bytes: int) -> tuple[Header, memoryview]:
+    """Return an unverified envelope's header and its payload of indices and values.
+
+    Raises Oversized, Truncated, or the errors of `unpack_header`.
+    """
     if len(data) > max_bytes:
         raise refusals.Oversized(f"the message has {len(data)} bytes; the limit is {max_bytes}")
     if len(data) < LENGTH_BYTES + SIGNATURE_BYTES:
@@ -198,7 +205,10 @@ def _split_envelope(data: bytes, max_bytes: int) -> tuple[Header, memoryview]:
 
 
 def _verify_sender(data: bytes, header: Header, expectation: Expectation) -> str:
-    """Verify the signature and return the sender's current did:key."""
+    """Verify the signature and return the sender's current did:key, also if a rotated key signed it.
+
+    Raises BadSignature, or UnknownSender for an unknown key or one that was replaced before the envelope's round.
+    """
     message = _signed(expectation.session, data[:-SIGNATURE_BYTES])
     signer = known_signer(expectation.senders, header.sender, data[-SIGNATURE_BYTES:], message)
     sender, newest = expectation.replaced.get(signer, (signer, header.round))
@@ -210,6 +220,7 @@ def _verify_sender(data: bytes, header: Header, expectation: Expectation) -> str
 
 
 def _check_round(round: int, sender: str, expectation: Expectation) -> None:
+    """Raise FromTheFuture beyond `max_round`, or Replayed if the round is neither new nor missing for this sender."""
     if round > expectation.max_round:
         raise refusals.FromTheFuture(
             f"round {round} is in the future; expected at most {expectation.max_round}"
@@ -219,6 +230,7 @@ def _check_round(round: int, sender: str, expectation: Expectation) -> None:
 
 
 def _check_session(header: Header, session: Session) -> None:
+    """Raise WrongKind, WrongSelection or WrongCoding unless the header's format and value count match the session."""
     if header.kind != KINDS[session.kind]:
         raise refusals.WrongKind(f"kind {header.kind}, expected {session.kind}")
     selection = session.selection
@@ -234,6 +246,7 @@ def _check_session(header: Header, session: Session) -> None:
 
 
 def _read_indices(header: Header, data: memoryview, selection: Selection) -> np.ndarray:
+    """Decode the update's indices, or derive them for a shared selection. Raises BadIndices or WrongSelection."""
     if not selection.shared:
         try:
             return decode_indices(bytes(data), header.count, selection.size)
@@ -248,6 +261,7 @@ def _read_indices(header: Header, data: memoryview, selection: Selection) -> np.
 
 
 def _read_values(header: Header, data: memoryview, codec: Codec) -> np.ndarray:
+    """Decompress and decode the update's values, float32 [k]. Raises Bomb, Malformed or NotFinite."""
     expected = codec.nbytes(header.count)
     plain = decompress(data, expected) if header.compressed else bytes(data)
     if len(plain) != expected:

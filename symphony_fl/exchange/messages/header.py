@@ -129,6 +129,7 @@ def unpack_header(data: bytes) -> Header:
 
 
 def _parse_fields(fields: list[Any]) -> Header:
+    """Build a header from its 15 unpacked fields. Raises Malformed for a wrong count, type or range."""
     if len(fields) != 15:
         raise Malformed(f"header: {len(fields)} fields, expected 15")
     (
@@ -188,6 +189,7 @@ def _parse_fields(fields: list[Any]) -> Header:
 
 
 def _parse_reports(rewards: Any) -> tuple[RewardReport, ...]:
+    """Parse at most `MAX_REPORTS` [name, mean, count] rows. Raises Malformed, but allows non-finite means."""
     if not isinstance(rewards, list) or len(rewards) > MAX_REPORTS:
         raise Malformed(f"header: the reports must be a list of at most {MAX_REPORTS}")
     reports = []
@@ -201,7 +203,10 @@ def _parse_reports(rewards: Any) -> tuple[RewardReport, ...]:
 
 
 def check_reports(rewards: Sequence[RewardReport]) -> tuple[RewardReport, ...]:
-    """Validate and normalize reports. Raises ValueError for too many, a long name or a non-finite mean."""
+    """Return the reports with Python float means and int counts.
+
+    Raises ValueError for more than `MAX_REPORTS`, a name that is too long, or a non-finite mean.
+    """
     if len(rewards) > MAX_REPORTS:
         raise ValueError(f"{len(rewards)} reward reports, at most {MAX_REPORTS} fit an envelope")
     for report in rewards:

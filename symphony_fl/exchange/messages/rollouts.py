@@ -79,6 +79,7 @@ class Form:
 
     @property
     def id_type(self) -> np.dtype:
+        """The wire dtype of token ids: uint16 if the vocabulary fits, else uint32."""
         return np.dtype("<u2") if self.vocabulary <= 1 << 16 else np.dtype("<u4")
 
     @property

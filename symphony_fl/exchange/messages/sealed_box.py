@@ -141,6 +141,10 @@ class SealedBoxes:
         return sequence, list(unpack_bundle(plain, MAX_PIECES).values())
 
     def _derive_cipher(self, peer_key: bytes, *, sender: bytes, recipient: bytes) -> ChaCha20Poly1305:
+        """Return the cipher for one direction between two public keys in this run. `peer_key` is the other agent's.
+
+        The shared secret is cached. Raises IdentityError if key agreement fails.
+        """
         secret = self._secrets.get(peer_key)
         if secret is None:
             secret = self._secrets[peer_key] = shared_secret(self._private_key, peer_key)

@@ -89,7 +89,11 @@ class Expectation:
         return self.session
 
     def accepted(self, update: Update) -> None:
-        """Record an accepted update in `missing`, so that its sender's earlier rounds can follow in this batch."""
+        """Remove an update's round from its sender's `missing` rounds, and add the rounds that it skipped.
+
+        Those can then follow in the same batch. Does nothing for a sender not in `missing`. Call it before advancing
+        `newest`, which is left to the caller.
+        """
         missing = self.missing.get(update.sender)
         if missing is not None:
             missing.update(range(self.newest.get(update.sender, -1) + 1, update.round))

@@ -60,11 +60,14 @@ class SharedState:
         return _hash_state(self.head, _split_planes(self.total))
 
     def to_bytes(self) -> bytes:
+        """Serialize the state for `read_digest`, compressed and unsigned."""
         return pack([_VERSION, self.head, compress(_split_planes(self.total))])
 
 
 def read_digest(data: bytes, size: int) -> tuple[bytes, bytes, bytes]:
-    """Return a peer's state as (digest, head, total). Pass the last two to `read_state` once the digest is confirmed.
+    """Decompress a peer's serialized state, and return (its computed digest, header bytes, bytes of the update sum).
+
+    Pass the last two to `read_state` once other agents have confirmed the digest.
 
     Parameters
     ----------
@@ -87,7 +90,10 @@ def read_digest(data: bytes, size: int) -> tuple[bytes, bytes, bytes]:
 
 
 def read_state(head: bytes, total: bytes) -> SharedState:
-    """Parse a state that most agents have confirmed. Raises Malformed or WrongVersion."""
+    """Parse the header and sum from `read_digest`, whose digest the caller must have confirmed.
+
+    Raises Malformed or WrongVersion.
+    """
     try:
         _, round, excluded, missing = unpack(head, "state", _VERSION)
         state = SharedState(

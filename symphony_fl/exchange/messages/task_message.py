@@ -173,6 +173,7 @@ def _parse_body(body: bytes) -> tuple[tuple[bytes, bytes], int, tuple[SharedTask
 
 
 def _parse_tasks(rows: Any) -> tuple[SharedTask, ...]:
+    """Parse a list of task rows. Raises TooMany beyond `MAX_TASKS`, Malformed, TooLong or NotFinite."""
     if not isinstance(rows, list):
         raise refusals.Malformed("task message: the tasks must be a list")
     if len(rows) > MAX_TASKS:
@@ -181,6 +182,7 @@ def _parse_tasks(rows: Any) -> tuple[SharedTask, ...]:
 
 
 def _parse_task(row: Any) -> SharedTask:
+    """Parse a [skill, difficulty, text, success, attempts] row. Raises Malformed, TooLong or NotFinite."""
     if not isinstance(row, list) or [type(part) for part in row] != [str, int, str, float, int]:
         raise refusals.Malformed("task message: a task is not (skill, difficulty, text, success, attempts)")
     skill, difficulty, text, success, attempts = row

@@ -25,7 +25,7 @@ class Checkpoint:
 
     @classmethod
     def parse(cls, data: bytes, size: int) -> Checkpoint:
-        """Validate a checkpoint for an adapter of `size` parameters. Raises Malformed or WrongVersion."""
+        """Parse a serialized checkpoint for an adapter of `size` parameters. Raises Malformed or WrongVersion."""
         fields = unpack(data, "checkpoint", VERSION)
         if list(map(type, fields)) != [int, int, int, bytes, bytes, bytes]:
             raise Malformed("checkpoint: unexpected fields")
@@ -35,13 +35,16 @@ class Checkpoint:
         return cls(CheckpointInfo(round, updates, hash_blob(data), parent), data)
 
     def extend(self, round: int, updates: int, state: Mapping[str, np.ndarray]) -> Checkpoint:
-        """Return the next checkpoint, from the state of a rule that merged `updates` more and closed their rounds."""
+        """Return this checkpoint's successor, which covers the rounds up to `round` and `updates` further updates.
+
+        `state` is the `Epidemic.state` of a rule that has merged those updates and closed their rounds.
+        """
         arrays = [state.get(name, np.zeros(0)).astype("<i8").tobytes() for name in (HEARD, TOTAL)]
         data = pack([VERSION, round, self.info.updates + updates, self.info.digest, *arrays])
         return Checkpoint.parse(data, state[TOTAL].size)
 
     def read_arrays(self) -> dict[str, np.ndarray]:
-        """Return the arrays of `Epidemic.state` that the checkpoint sets."""
+        """Return the update sum and the recent (round, sender) pairs under their `Epidemic.state` keys; {} if empty."""
         if not self.data:
             return {}
         senders, total = unpack(self.data, "checkpoint", VERSION)[-2:]

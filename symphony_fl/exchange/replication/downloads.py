@@ -18,12 +18,14 @@ class Downloads:
         folder.mkdir(exist_ok=True, mode=0o700)
 
     def read_offset(self, blob: BlobId) -> int:
-        """Return the number of bytes received so far."""
+        """Return the number of bytes stored of an incomplete blob, or 0 if its download is not under way."""
         path = self._locate(blob)
         return path.stat().st_size if path.exists() else 0
 
     def add(self, chunk: Chunk, limit: int) -> bytes | None:
-        """Store a chunk, and return the blob once it is complete. Chunks out of sequence are ignored.
+        """Store a chunk, and return the verified blob once it is complete, else None.
+
+        Chunks out of sequence are ignored. Only the `MAX_PARTIAL` most recent incomplete blobs stay on disk.
 
         Raises
         ------
@@ -58,4 +60,5 @@ class Downloads:
                 path.unlink()
 
     def _locate(self, blob: BlobId) -> Path:
+        """Return the path of a blob's partial download, which may not exist."""
         return self._folder / f"{blob.round}_{blob.author}_{blob.digest.hex()}"

@@ -44,12 +44,15 @@ class Membership:
         self._neighbours = neighbours
 
     def record(self, agent: int, status: Status, signed: bytes, now: float) -> None:
-        """Store a status if it is newer than the known one."""
+        """Store an agent's status and its signed bytes as a heartbeat at `now`, unless its counter has not risen."""
         if agent not in self.heartbeats or status.counter > self.heartbeats[agent].status.counter:
             self.heartbeats[agent] = Heartbeat(status, signed, now)
 
     def list_alive(self, agents: Collection[int], now: float) -> dict[int, Status]:
-        """Return the statuses of those `agents` that are alive."""
+        """Return the statuses of those `agents` whose last heartbeat arrived within the timeout.
+
+        An agent without any heartbeat has a default status for one timeout after its join, or after the start.
+        """
         beats = {
             agent: self.heartbeats.get(agent)
             or Heartbeat(Status(), b"", self.joined.get(agent, self.started))
@@ -58,7 +61,7 @@ class Membership:
         return {agent: beat.status for agent, beat in beats.items() if now - beat.time < self.timeout}
 
     def is_reachable(self, agent: int, now: float) -> bool:
-        """Return whether the agent sent this one a packet within the timeout."""
+        """Return whether the agent's last packet, or the start if it has sent none, lies within the timeout."""
         return now - self.contacts.get(agent, self.started) < self.timeout
 
     def select_peers(self, now: float) -> set[int]:
@@ -90,5 +93,6 @@ def elect_checkpoint(own: CheckpointInfo, others: Sequence[CheckpointInfo]) -> C
 
 
 def _are_related(first: CheckpointInfo, second: CheckpointInfo) -> bool:
+    """Return whether two checkpoints are the same, or one is the direct successor of the other."""
     earlier, later = sorted((first, second))
     return earlier.digest in (later.digest, later.parent)

@@ -49,6 +49,7 @@ class CheckpointInfo(NamedTuple):
 
     @property
     def blob(self) -> BlobId:
+        """The identifier under which peers offer and download this checkpoint."""
         return BlobId(self.round, CHECKPOINT, self.digest)
 
 
@@ -114,7 +115,10 @@ def hash_inventory(blobs: Iterable[BlobId]) -> bytes:
 
 
 def seal_packet(key: bytes, run: bytes, packet: Packet) -> bytes:
-    """Sign a packet. Without records it has the fields of release 0.2, whose devices reject others."""
+    """Serialize and sign a packet for a run.
+
+    Without membership records it has only the fields of release 0.2, whose devices reject others.
+    """
     return seal_signed("packet", key, run, packet[:-2] if packet[-2:] == (b"", ()) else packet)
 
 
@@ -124,7 +128,7 @@ def open_packet(data: bytes, run: bytes) -> tuple[str, Packet]:
 
 
 def seal_status(key: bytes, run: bytes, status: Status) -> bytes:
-    """Sign a status."""
+    """Serialize and sign a heartbeat with the private `key`, for the run with digest `run`."""
     return seal_signed("status", key, run, status)
 
 
@@ -139,22 +143,26 @@ def seal_stop(key: bytes, run: bytes) -> bytes:
 
 
 def check_stop(data: bytes, run: bytes, operator: str) -> None:
-    """Verify that the did:key `operator` signed this stop order for this run."""
+    """Raise Refusal unless `data` is a stop order for this run, signed by the did:key `operator`."""
     if open_signed("stop", data, run, MAX_STATUS_BYTES, _STOP)[0] != operator:
         raise UnknownSender("the stop order was not signed by this run's operator")
 
 
 def _name_domain(kind: str) -> bytes:
+    """Return the signature domain separator of a message kind."""
     return f"symphony-fl/replication/{kind}\0".encode()
 
 
 def seal_signed(kind: str, key: bytes, run: bytes, fields: Sequence[Any]) -> bytes:
-    """Sign a statement of some kind for a run."""
+    """Serialize and sign `fields` with the private `key`, bound to a run's digest and a `kind` such as "status"."""
     return seal_statement(_name_domain(kind), key, [VERSION, run, *fields])
 
 
 def open_signed(kind: str, data: bytes, run: bytes, limit: int, schema: TypeAdapter[T]) -> tuple[str, T]:
-    """Verify a statement of at most `limit` bytes, and return its signer and fields."""
+    """Verify a `seal_signed` message of at most `limit` bytes, and return (signer's did:key, fields as `schema`).
+
+    Any key may have signed it, so the caller must check the signer. Raises Refusal.
+    """
     did, fields = open_statement(_name_domain(kind), data, kind, VERSION, limit)
     if fields[1:2] != [run]:
         raise WrongRun(f"the {kind} message belongs to another run")

@@ -62,22 +62,28 @@ _REVOCATION: TypeAdapter[tuple[int]] = TypeAdapter(tuple[Count])
 
 
 def seal_grant(operator_key: bytes, run: bytes, grant: Grant) -> bytes:
-    """Sign an invitation."""
+    """Serialize and sign an invitation's grant with the operator's private key, for the run with digest `run`."""
     return seal_signed("invitation", operator_key, run, grant)
 
 
 def open_grant(data: bytes, run: bytes) -> tuple[str, Grant]:
-    """Verify an invitation and return it with its signer's did:key."""
+    """Verify an invitation's signature and return (signer's did:key, grant). Raises Refusal.
+
+    The caller must check the expiry, and that the signer is the operator.
+    """
     return open_signed("invitation", data, run, MAX_RECORD_BYTES, _GRANT)
 
 
 def seal_claim(invitation_key: bytes, run: bytes, grant: bytes, did: str) -> bytes:
-    """Bind a signed invitation to the joiner's did:key."""
+    """Sign a request to admit `did` under the operator's signed `grant`, with the invitation's one-off private key."""
     return seal_signed("claim", invitation_key, run, (grant, did))
 
 
 def open_claim(data: bytes, run: bytes, operator: str) -> Claim:
-    """Verify both signatures of a claim."""
+    """Verify a join request: the operator must have signed its invitation, and the invitation's key the request.
+
+    Return the joiner's member id, did:key and expiry, which is not checked here. Raises Refusal.
+    """
     holder, (signed, did) = open_signed("claim", data, run, MAX_RECORD_BYTES, _CLAIM)
     signer, grant = open_grant(signed, run)
     if signer != operator or holder != grant.key:
@@ -90,7 +96,7 @@ def open_claim(data: bytes, run: bytes, operator: str) -> Claim:
 
 
 def derive_number(did: str) -> int:
-    """Return a 61-bit number for a key, so that members can join at once without agreeing on numbers."""
+    """Hash a did:key to a member id in [2^61, 2^62), so that members can join at once without agreeing on ids."""
     return (1 << 61) + (int.from_bytes(hashlib.sha256(did.encode()).digest()[:8], "big") >> 3)
 
 
@@ -100,7 +106,7 @@ def seal_revocation(operator_key: bytes, run: bytes, number: int) -> bytes:
 
 
 def open_revocation(data: bytes, run: bytes, operator: str) -> int:
-    """Verify a revocation and return its number."""
+    """Verify that `operator` signed a revocation for this run, and return the revoked member's id. Raises Refusal."""
     signer, (agent_id,) = open_signed("revocation", data, run, MAX_RECORD_BYTES, _REVOCATION)
     if signer != operator:
         raise BadSignature("the revocation was not signed by this run's operator")
@@ -113,7 +119,7 @@ def pack_records(records: Iterable[Record]) -> bytes:
 
 
 def unpack_records(data: bytes) -> list[Record]:
-    """Parse records without verifying them."""
+    """Parse the output of `pack_records` without verifying signatures. Raises Oversized, Malformed or WrongVersion."""
     if len(data) > MAX_RECORDS * (MAX_RECORD_BYTES + 32):
         raise Oversized(f"the membership records have {len(data)} bytes")
     try:
@@ -141,7 +147,7 @@ class Schedule:
         return {agent_id: end for agent_id, (_, end) in self.tenures.items() if end < NEVER}
 
     def counts(self, number: int, round: int) -> bool:
-        """Return whether a member's update of a round counts."""
+        """Return whether agent `number` is a member in `round`: a founder or already joined, and not yet removed."""
         first, end = self.tenures.get(number, (1, NEVER if 0 <= number < self.founders else 0))
         return first <= round < end
 
@@ -176,15 +182,19 @@ class MemberLog:
         return sorted([*joins, *self._revocations.values()])
 
     def list_joiners(self) -> dict[int, str]:
-        """Return the did:key with which each number joined."""
+        """Return the did:key of each join by member id, revoked ones included; the lower key if two claimed one id."""
         return {agent_id: min(by_key) for agent_id, by_key in self._joins.items()}
 
     def find_join(self, number: int, did: str) -> Record | None:
-        """Return the record of a key's join under a number."""
+        """Return the record by which `did` joined as member `number`, or None."""
         return self._joins.get(number, {}).get(did)
 
     def add(self, record: Record, sender: int | None = None) -> None:
-        """Verify and merge a record. A member cannot choose the round of its own revocation."""
+        """Verify and merge a join or revocation, and update `digest` and `schedule`. Of duplicates, the earliest wins.
+
+        A revocation is ignored if the member `sender`, which passed it on, is its subject: a member cannot choose the
+        round of its own revocation. Raises Refusal if the record is invalid or the log is full.
+        """
         records = self.list_records()
         if record in records:
             return
@@ -208,10 +218,15 @@ class MemberLog:
         )
 
     def _check_capacity(self, records: list[Record], *, is_new: bool) -> None:
+        """Raise TooMany if a new record is to be added and `records` has reached `MAX_RECORDS`."""
         if is_new and len(records) >= MAX_RECORDS:
             raise TooMany("the run has reached its limit of membership records")
 
     def _find_tenure(self, number: int) -> tuple[int, int]:
+        """Return a member's first round and the first round after its removal, each `NEVER` without a record.
+
+        Founders start in round 1. The range is empty if two keys claimed the member's id.
+        """
         rounds = [record.round for record in self._joins.get(number, {}).values()]
         first = 1 if number < self.schedule.founders else min(rounds, default=NEVER)
         end = self._revocations[number].round if number in self._revocations else NEVER

@@ -111,7 +111,11 @@ class Replicator:
         self._peers: dict[int, _Peer] = {}
 
     def publish(self, blobs: Mapping[BlobId, bytes], checkpoint: CheckpointInfo, merged: set[BlobId]) -> None:
-        """Replace the inventory. Blobs in `merged` that it lacks were invalid, and are not fetched again."""
+        """Replace the blobs and the checkpoint that this agent offers to peers, and drop `merged` from `received`.
+
+        Blobs in `merged` but not in `blobs` were invalid, and are not fetched again until the checkpoint or the
+        membership changes. A new checkpoint also deletes the partial downloads of earlier rounds.
+        """
         self._blobs = blobs
         self.received = {blob: data for blob, data in self.received.items() if blob not in merged}
         offered = set().union(*(peer.offered for peer in self._peers.values()))
@@ -122,7 +126,10 @@ class Replicator:
             self._downloads.discard_before(checkpoint.round)
 
     def set_keys(self, keys: Mapping[int, str]) -> None:
-        """Derive the roster from the known keys and the records, and forget the peers that left it."""
+        """Set the known did:keys by agent id, rebuild `roster` from them and the records, and drop peers not in it.
+
+        The roster holds the founders and joiners that are not revoked, or only this agent if it is revoked itself.
+        """
         schedule, joiners = self.log.schedule, self.log.list_joiners()
         candidates = keys if self.is_pinned else joiners | dict(keys)
         removed, agent_id = schedule.removed, self.members.number
@@ -167,7 +174,11 @@ class Replicator:
         return self.members.list_alive(self.roster.keys() - {self.members.number}, now)
 
     def elect(self, now: float) -> CheckpointInfo:
-        """Return the network's checkpoint. The vote waits until each agent has sent a heartbeat or has timed out."""
+        """Return the checkpoint to continue from, by a vote of the live agents (see `elect_checkpoint`).
+
+        Until each agent has sent a heartbeat or timed out, return this agent's own. Late joiners that have not trained
+        yet do not vote.
+        """
         local, alive = self.status.checkpoint, self.list_alive(now)
         if alive.keys() - self.members.heartbeats.keys():
             return local
@@ -187,14 +198,18 @@ class Replicator:
     def can_derive(self, checkpoint: CheckpointInfo) -> bool:
         """Return whether a checkpoint is the successor of this agent's, which it computes instead of downloading.
 
-        A newcomer cannot, since it may lack updates that the others have folded.
+        False for a late joiner that has not trained yet, since it may lack updates that the checkpoint includes.
         """
         local = self.status.checkpoint
         follows = (checkpoint.round, checkpoint.parent) == (local.round + self.terms.window, local.digest)
         return follows and not self.is_newcomer(self.members.number, self.status.round)
 
     def list_missing(self, now: float) -> set[BlobId]:
-        """Return the blobs that reachable peers offer and this agent needs."""
+        """Return the blobs that reachable peers offer and this agent has neither received nor rejected, and needs.
+
+        It needs members' updates of the `span` rounds after its checkpoint, and the elected checkpoint unless it can
+        compute that itself.
+        """
         offers = [
             peer.offered for agent, peer in self._peers.items() if self.members.is_reachable(agent, now)
         ]
@@ -213,7 +228,11 @@ class Replicator:
         }
 
     def receive(self, data: bytes, now: float) -> int | None:
-        """Process a packet and return its sender, or None if it was rejected."""
+        """Apply a signed packet's inventory, heartbeats, stop order, chunks and records, and queue the reply to it.
+
+        Return the sender's id, or None if it has left the roster or the packet was rejected. Rejections are counted in
+        `rejections`, not raised. Completed downloads appear in `received`.
+        """
         agent_ids = {did: agent for agent, did in self.roster.items()}
         try:
             did, packet = packets.open_packet(data, self.terms.run)
@@ -240,7 +259,10 @@ class Replicator:
         return agent_ids[did] if agent_ids[did] in self.roster else None
 
     def poll(self, now: float) -> dict[int, bytes]:
-        """Return the packets that are due, by recipient."""
+        """Renew the heartbeat, assign downloads to peers, and return the signed packets that are due, by recipient.
+
+        Their contents count as sent from now on.
+        """
         self._renew_status(now)
         selected = (self.members.select_peers(now) | self.offers.keys()) & self.roster.keys()
         for agent in selected:
@@ -254,6 +276,10 @@ class Replicator:
         return due
 
     def _read_inventory(self, peer: _Peer, packet: Packet) -> None:
+        """Apply a packet's changes to the blobs that the peer offers, and ask for a resend if the digest differs.
+
+        If the peer asks for a resend itself, forget the announcements made to it. Raises TooMany for an oversized list.
+        """
         offered = (set() if packet.reset else peer.offered).difference(packet.removed).union(packet.added)
         if (
             len(offered)
@@ -266,6 +292,7 @@ class Replicator:
             peer.announced, peer.counters = None, {}
 
     def _read_statuses(self, peer: _Peer, packet: Packet, agent_ids: Mapping[str, int], now: float) -> None:
+        """Verify and record a packet's heartbeats, and note that the peer has them. Unknown agents' are ignored."""
         for signed in packet.statuses:
             did, status = packets.open_status(signed, self.terms.run)
             agent = agent_ids.get(did)  # the peer may know of a newer roster
@@ -274,6 +301,7 @@ class Replicator:
                 peer.counters[agent] = max(status.counter, peer.counters.get(agent, 0))
 
     def _cut_chunks(self, agent: int, packet: Packet) -> list[Chunk]:
+        """Return the chunks that answer a packet's requests, within its byte budget. Unknown blobs get size 0."""
         chunks, budget = [], min(packet.budget, packets.MAX_CHUNK_BYTES)
         for blob, offset in packet.requests:
             data = self._blobs.get(blob) or self.offers.get(agent, {}).get(blob, b"")
@@ -284,6 +312,11 @@ class Replicator:
         return chunks
 
     def _read_chunks(self, peer: _Peer, chunks: list[Chunk], now: float) -> None:
+        """Store the chunks that were requested from a peer, and move completed blobs to `received`.
+
+        A peer that sends corrupt data, or less than it could, gets no requests for one timeout. A fast reply doubles
+        the peer's byte budget. Raises WrongState for a corrupt blob, or Oversized.
+        """
         expected = [chunk for chunk in chunks if (chunk.blob, chunk.offset) in peer.requests]
         if not expected:
             return
@@ -303,7 +336,11 @@ class Replicator:
             peer.budget = min(2 * peer.budget, packets.MAX_CHUNK_BYTES)
 
     def _assign_requests(self, now: float) -> dict[int, list[tuple[BlobId, int]]]:
-        """Ask each idle peer for missing blobs that no other peer was asked for, oldest first."""
+        """Record and return, by idle peer, (blob, offset) requests for missing blobs that no other was asked for.
+
+        The oldest blobs go first. Requests expire after half a timeout, which quarters the peer's byte budget. Nothing
+        is requested while more than `MAX_UNMERGED_BYTES` await merging.
+        """
         missing, assigned = self.list_missing(now), {}
         for peer in self._peers.values():
             if peer.requests and now - peer.requested_at > self.members.timeout / 2:
@@ -327,7 +364,7 @@ class Replicator:
         return assigned
 
     def _renew_status(self, now: float) -> None:
-        """Sign a heartbeat when one is due, or when more than the round has changed."""
+        """Sign and record this agent's next heartbeat if one is due, or if more than its round has changed."""
         last = self.members.heartbeats.get(self.members.number)
         if last is not None and now - last.time < self.members.timeout / HEARTBEATS_PER_TIMEOUT:
             if self.status._replace(counter=last.status.counter, round=last.status.round) == last.status:
@@ -341,7 +378,11 @@ class Replicator:
     def _build_packet(
         self, agent: int, peer: _Peer, subscribe: bool, requests: list[tuple[BlobId, int]], now: float
     ) -> Packet | None:
-        """Build the next packet for a peer, or None if nothing changed. An unreachable peer gets only heartbeats."""
+        """Build the next packet for a peer and mark its contents as sent, or return None if there is nothing to send.
+
+        An unreachable peer gets no new inventory, membership records or other agents' heartbeats. `subscribe` asks the
+        peer for its announcements.
+        """
         reachable = self.members.is_reachable(agent, now)
         beats = [
             (author, beat)

@@ -26,7 +26,10 @@ def parse_updates(stored: Mapping[str, bytes]) -> dict[BlobId, bytes]:
 
 
 def add_update(stored: MutableMapping[str, bytes], blob: BlobId, data: bytes) -> bool:
-    """Store an update; return False if its author signed another for that round. The two lowest digests stay."""
+    """Store an update, and return False if `stored` holds a different one of the same author and round.
+
+    Of such conflicting updates, only the two with the lowest digests are retained.
+    """
     stored[format_key(blob)] = data
     prefix = f"{blob.round}/{blob.author}/"
     variants = sorted(name for name in stored if name.startswith(prefix))

@@ -105,7 +105,11 @@ def build_rule(
 
 
 def defend_rule(rule: Rule, size: int, robust: str, clip: float = 1.5, trim: float = 0.25) -> Rule:
-    """Wrap a neighbour rule in the defence named by `robust`."""
+    """Wrap a rule in a defence against Byzantine updates: "clip", "median" or "trimmed". "none" returns it as it is.
+
+    `clip` multiplies the clipping radius, and `trim` is the share dropped at each end. Raises MergeError if the rule
+    does not support the defence.
+    """
     if robust == "clip":
         return Clipped(rule, size, clip)
     return rule if robust == "none" else Middle(rule, size, None if robust == "median" else trim)

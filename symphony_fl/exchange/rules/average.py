@@ -64,6 +64,7 @@ class Average:
         return Offer(values=theta, score=theta - self.state["public"])
 
     def record(self, theta: np.ndarray, indices: np.ndarray, decoded: np.ndarray, round: int) -> np.ndarray:
+        """Store the sent values, their mask and their round for `merge`, and return `theta` unchanged."""
         self.state["public"][indices] = decoded
         sent = np.zeros(self.size, dtype=np.bool_)
         sent[indices] = True
@@ -72,6 +73,10 @@ class Average:
         return theta
 
     def merge(self, theta: np.ndarray, received: Sequence[Received], round: int) -> np.ndarray:
+        """Return `theta` plus alpha * weight * (neighbour's values - own values) for each sender's newest update.
+
+        Own values are the decoded ones that this agent sent in the same round, or else those of `theta`.
+        """
         move = np.zeros(self.size, dtype=np.float32)
         sent = np.unpackbits(self.state["mask"], count=self.size).view(np.bool_)
         for update in newest_per_sender(received):

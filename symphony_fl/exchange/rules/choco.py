@@ -77,15 +77,21 @@ class Choco:
         return theta
 
     def offer(self, theta: np.ndarray) -> Offer:
+        """Offer the adapter's difference from its public copy, as both values and score."""
         self._initialize(theta)
         difference = theta - self.state["public"]
         return Offer(values=difference, score=difference)
 
     def record(self, theta: np.ndarray, indices: np.ndarray, decoded: np.ndarray, round: int) -> np.ndarray:
+        """Add the sent difference to this agent's public copy, and return `theta` unchanged."""
         self.state["public"][indices] += decoded
         return theta
 
     def merge(self, theta: np.ndarray, received: Sequence[Received], round: int) -> np.ndarray:
+        """Add the updates to their senders' public copies, and return `theta` after one consensus step.
+
+        The step is gamma * weight * (sender's copy - own public copy), summed over the senders in `received`.
+        """
         self._initialize(theta)
         weights: dict[int, float] = {}
         for update in in_order(received):

@@ -43,14 +43,15 @@ class Combiner(Protocol):
         ...
 
     def close(self, before: int) -> None:
-        """Fold the open rounds older than `before` into the total."""
+        """Finalize the rounds before `before` with the updates that have arrived, and release their buffers."""
         ...
 
     def view(self) -> np.ndarray:
-        """Return the change of the shared state in grid units, float64 [P]."""
+        """Return the combined change over all rounds, open ones included, in units of 2^-40, float64 [P]."""
         ...
 
-    def state(self) -> dict[str, np.ndarray]: ...
+    def state(self) -> dict[str, np.ndarray]:
+        """Return the arrays to checkpoint: the fixed-point `total`, and any open rounds."""
 
     def load_state(self, state: Mapping[str, np.ndarray]) -> None: ...
 
@@ -135,6 +136,7 @@ class MeanOfSenders:
             self.total += _average_round(self._accumulate(after)) - _average_round(self._accumulate(before))
 
     def _accumulate(self, updates: Sequence[Taken]) -> _OpenRound:
+        """Return a new open round that holds the updates' sum and sender count per coordinate."""
         open_round = _OpenRound(np.zeros(self.size, dtype=np.int64), np.zeros(self.size, dtype=np.int32))
         for update in updates:
             open_round.add(update)

@@ -80,18 +80,25 @@ class Delta:
         return theta
 
     def _compute_change(self, theta: np.ndarray) -> np.ndarray:
+        """Return `theta` minus the adapter at the last `start` or `record`, float64 [P]; zeros before any `start`."""
         return theta.astype(np.float64) - self._start if self._begun[0] else np.zeros(theta.shape)
 
     def offer(self, theta: np.ndarray) -> Offer:
+        """Offer the round's change plus the error-feedback residual, as both values and score."""
         pending = self._feedback.offer(self._compute_change(theta))
         return Offer(values=pending, score=pending)
 
     def record(self, theta: np.ndarray, indices: np.ndarray, decoded: np.ndarray, round: int) -> np.ndarray:
+        """Add the unsent change to the residual, measure later changes from `theta`, and return it unchanged."""
         self._feedback.sent(self._compute_change(theta), indices, decoded)
         self._start = theta.copy()
         return theta
 
     def merge(self, theta: np.ndarray, received: Sequence[Received], round: int) -> np.ndarray:
+        """Return `theta` plus alpha times the sum of the received changes, smoothed by the momentum buffer, if any.
+
+        The changes are scaled by their mixing weights, unless `scaling` is "sum".
+        """
         total: np.ndarray = np.zeros(theta.shape, dtype=np.float32)
         for update in in_order(received):
             factor = update.weight if self.scaling == "mixing" else 1.0

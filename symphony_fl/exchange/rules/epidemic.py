@@ -115,45 +115,60 @@ class Epidemic:
         self._combiner.count_members = count_members
 
     def shared(self) -> np.ndarray:
-        """Return the shared state S, float32 [P], which is bit-identical on agents with the same updates."""
+        """Return the initial adapter plus eta times the combined updates, float32 [P].
+
+        This shared state is bit-identical on agents with the same updates.
+        """
         change = self._combiner.view() * (UNIT * self.eta)
         state: np.ndarray = self._anchor.astype(np.float64) + change
         return state.astype(np.float32)
 
     def total(self, later: Sequence[Received]) -> np.ndarray:
-        """Return the sum of all updates except `later`, int64 [P]. Requires the `agents` combiner."""
+        """Return the fixed-point sum of all merged updates except `later`, int64 [P]. Needs the `agents` combiner."""
         total = np.array(self._combiner.state()["total"])
         for update in _convert_to_grid(later):
             total[update.indices] -= update.units
         return total
 
     def go_on_from(self, total: np.ndarray, newest: int, missing: Mapping[int, set[int]]) -> None:
-        """Replace the local sum with a peer's. `missing` maps authors to their outstanding rounds up to `newest`."""
+        """Replace the local sum of updates with a peer's `total`, which covers the rounds up to `newest`.
+
+        `missing` maps every author to its rounds that `total` lacks; its other rounds now count as duplicates.
+        """
         self._combiner.load_state({"total": total})
         self.seen.newest = dict.fromkeys(missing, newest)
         self.seen.missing = {author: set(rounds) for author, rounds in missing.items()}
 
     def _initialize(self, theta: np.ndarray) -> None:
+        """Store `theta` as the run's initial adapter, on the first call only."""
         if not self._begun[0]:
             self._anchor, self._begun[0] = theta.copy(), 1
 
     def _compute_start(self) -> np.ndarray:
+        """Return the adapter to train from: the shared state plus `keep` times the unsent residual."""
         shared = self.shared()
         return shared + np.float32(self.keep) * from_grid(self._feedback.residual) if self.keep else shared
 
     def start(self, theta: np.ndarray) -> np.ndarray:
+        """Start a round from the shared state plus `keep` times the residual. Only the first call reads `theta`."""
         self._initialize(theta)
         self._start = self._compute_start()
         return self._start.copy()
 
     def _compute_change(self, theta: np.ndarray) -> np.ndarray:
+        """Return `theta` minus the adapter at the round's start, float64 [P]."""
         return theta.astype(np.float64) - self._start
 
     def offer(self, theta: np.ndarray) -> Offer:
+        """Offer the round's change plus the error-feedback residual, as both values and score."""
         pending = self._feedback.offer(self._compute_change(theta))
         return Offer(values=pending, score=pending)
 
     def record(self, theta: np.ndarray, indices: np.ndarray, decoded: np.ndarray, round: int) -> np.ndarray:
+        """Add the sent values to the shared state and the unsent change to the residual, which then decays.
+
+        Return the adapter to train from next, which replaces `theta`.
+        """
         units = self._feedback.sent(self._compute_change(theta), indices, decoded)
         if self.decay:
             self._feedback.residual = (self._feedback.residual * (1 - self.decay)).astype(np.int64)
@@ -162,12 +177,17 @@ class Epidemic:
         return self._start.copy()
 
     def merge(self, theta: np.ndarray, received: Iterable[Received], round: int) -> np.ndarray:
+        """Add new updates to the shared state, and return it plus `keep` times the residual.
+
+        Duplicates and mixing weights are ignored, as are changes to `theta` that `record` has not seen.
+        """
         self._initialize(theta)
         for update in received:
             self._add_update(update.sender, update.round, update.indices, to_grid(update.values))
         return self._compute_start()
 
     def _add_own_update(self, round: int, indices: np.ndarray, units: np.ndarray) -> None:
+        """Add this agent's sent update, in fixed point, to the shared state like any other agent's."""
         self._add_update(self.number, round, indices, units)
 
     def _add_update(self, sender: int, round: int, indices: np.ndarray, units: np.ndarray) -> None:
@@ -184,7 +204,7 @@ class Epidemic:
         self._combiner.close(before)
 
     def passes_on(self, update_round: int, round: int) -> bool:
-        """Return whether a new update is still recent enough to be forwarded."""
+        """Return whether an update of `update_round` is still forwarded in `round`: it is under `hops` rounds old."""
         return round - update_round < self.hops
 
     def replace(self, round: int, before: Sequence[Received], after: Sequence[Received]) -> None:

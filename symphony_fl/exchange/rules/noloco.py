@@ -62,6 +62,7 @@ class NoLoCo:
         self.state = checked_state(self.state, state)
 
     def start(self, theta: np.ndarray) -> np.ndarray:
+        """Take any pending outer step alone, and return the slow weights. The first call sets them to `theta`."""
         if not self.state["flags"][0]:
             self.state["slow"] = theta.copy()
             self.state["flags"][0] = 1
@@ -70,11 +71,13 @@ class NoLoCo:
         return self.state["slow"].copy()
 
     def offer(self, theta: np.ndarray) -> Offer:
+        """Offer slow + (step / pull) * (theta - slow), scored by its change since it was last sent."""
         change = theta - self.state["slow"]
         values = self.state["slow"] + np.float32(self.step / self.pull) * change
         return Offer(values=values, score=values - self.state["sent"])
 
     def record(self, theta: np.ndarray, indices: np.ndarray, decoded: np.ndarray, round: int) -> np.ndarray:
+        """Store the round's progress and the sent values for the pending outer step, and return `theta` unchanged."""
         self.state["change"] = theta - self.state["slow"]
         self.state["sent"][indices] = decoded
         sent = np.zeros(self.size, dtype=np.bool_)
@@ -84,6 +87,10 @@ class NoLoCo:
         return theta
 
     def merge(self, theta: np.ndarray, received: Sequence[Received], round: int) -> np.ndarray:
+        """Take the pending outer step, pulled towards the partners' values, and return the new slow weights.
+
+        Only coordinates that both sides sent are pulled. Without a pending step, return a copy of `theta`.
+        """
         if not self.state["flags"][1]:
             return theta.copy()  # no local step is pending, so v_i of that round is gone
         sent = np.unpackbits(self.state["mask"], count=self.size).view(np.bool_)
@@ -96,6 +103,7 @@ class NoLoCo:
         return self.state["slow"].copy()
 
     def _apply_outer_step(self, move: np.ndarray) -> None:
+        """Update the velocity from the round's progress and the pull `move` [P], and add it to the slow weights."""
         self.state["velocity"] = (
             np.float32(self.momentum) * self.state["velocity"]
             + np.float32(self.step) * self.state["change"]

@@ -20,7 +20,17 @@ _CAPTURED = {1: 0.64, 2: 0.88}  # by bits: the share of a Gaussian vector's ener
 
 
 def derive_outer_step(density: float, bits: int, decay: float, *, shared_mask: bool, summed: bool) -> float:
-    """Return the step, which is 1 for a lossless exchange. `summed`: results are rounded without error feedback."""
+    """Return the outer step size that makes up for compression: 1 if lossless, else at most `MAX_STEP`.
+
+    It is `MARGIN` over the estimated share of a change that is eventually delivered, rounded to one decimal.
+
+    Parameters
+    ----------
+    density, bits : the fraction of parameters sent per round, and the codec's bits per value.
+    decay : the share of the error-feedback residual that is dropped each round.
+    shared_mask : whether all agents send the same coordinates, rather than their largest.
+    summed : whether sums of updates are quantized again, without error feedback.
+    """
     codec = _CAPTURED.get(bits, 1.0)
     captured = density * codec if shared_mask else min(density**TOP_K_EXPONENT, codec)
     if captured == 1:
@@ -29,7 +39,10 @@ def derive_outer_step(density: float, bits: int, decay: float, *, shared_mask: b
 
 
 def derive_matched_step(density: float, bits: int, decay: float, *, shared_mask: bool, summed: bool) -> float:
-    """Return the step that restores the length of an uncompressed round. See `derive_outer_step`."""
+    """Return the outer step size at which a compressed round moves as far as an uncompressed one.
+
+    It assumes Gaussian changes, and is at most `MAX_MATCHED_STEP`. The arguments are those of `derive_outer_step`.
+    """
     codec = _CAPTURED.get(bits, 1.0)
     captured = density * codec
     if not shared_mask and density < 1:
@@ -40,4 +53,9 @@ def derive_matched_step(density: float, bits: int, decay: float, *, shared_mask:
 
 
 def _compute_delivered(captured: float, decay: float, rounded: float) -> float:
+    """Return the steady-state share of a change that arrives under error feedback.
+
+    Each round sends the share `captured` and drops `decay` of the rest. `rounded` is the share that survives the
+    quantization of sums.
+    """
     return captured / (captured + decay * (1 - captured)) * rounded

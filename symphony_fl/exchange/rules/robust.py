@@ -87,6 +87,10 @@ class Clipped(_Wrapper):
         self.factor = factor
 
     def merge(self, theta: np.ndarray, received: Sequence[Received], round: int) -> np.ndarray:
+        """Clip each update's L2 distance from a no-op update to a radius, then merge with the wrapped rule.
+
+        The radius is `factor` times the larger of this agent's step in the round and the lower median distance.
+        """
         if not received:
             return self.rule.merge(theta, received, round)
         references = [self._get_reference(theta, update) for update in received]
@@ -124,6 +128,11 @@ class Middle(_Wrapper):
         self.trim = trim
 
     def merge(self, theta: np.ndarray, received: Sequence[Received], round: int) -> np.ndarray:
+        """Return `theta` plus the coordinate-wise median or trimmed mean of the changes in each sender's newest update.
+
+        Unsent coordinates count as 0. For values, the receiver adds a zero change; deltas are scaled by the senders'
+        total weight. The wrapped rule's `merge` is not called.
+        """
         updates = newest_per_sender(received)
         if not updates:
             return theta.copy()
@@ -138,13 +147,17 @@ class Middle(_Wrapper):
 
 
 def _densify(size: int, update: Received, reference: np.ndarray) -> np.ndarray:
+    """Return float32 [size] with the update's values minus `reference` at its indices, and zeros elsewhere."""
     row = np.zeros(size, dtype=np.float32)
     row[update.indices] = update.values - reference
     return row
 
 
 def _compute_trimmed_mean(rows: np.ndarray, trim: float | None) -> np.ndarray:
-    """Return the median or trimmed mean of [n, P] over n, float32 [P]."""
+    """Return the mean of [n, P] over n, float32 [P], without the share `trim` at each end; the median for None.
+
+    At least one row is dropped at each end if n >= 3.
+    """
     count = rows.shape[0]
     cut = (count - 1) // 2 if trim is None else min(max(1, int(trim * count)), (count - 1) // 2)
     middle: np.ndarray = np.sort(rows, axis=0)[cut : count - cut].mean(axis=0, dtype=np.float64)
@@ -152,6 +165,7 @@ def _compute_trimmed_mean(rows: np.ndarray, trim: float | None) -> np.ndarray:
 
 
 def _shrink_update(update: Received, reference: np.ndarray, share: float) -> Received:
+    """Return a copy of the update whose offset from `reference` is scaled by `share`."""
     values = reference + np.float32(share) * (update.values - reference)
     return replace(update, values=values.astype(np.float32))
 

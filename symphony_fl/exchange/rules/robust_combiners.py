@@ -111,7 +111,10 @@ class _OpenRounds(Quota, ABC):
             del self.heard[round]
 
     def quorum(self, round: int) -> int:
-        """Return the number of updates that a round needs in order to count."""
+        """Return the number of updates that a round needs before it affects the total.
+
+        This is more than a third of the senders in it and the `RECENT` earlier rounds, and at least 2 if there are two.
+        """
         recent = len(set().union(*(self.heard.get(n, ()) for n in range(round - RECENT, round + 1))))
         return min(recent, max(2, recent // 3 + 1))
 
@@ -121,7 +124,7 @@ class _OpenRounds(Quota, ABC):
         return self.total.astype(np.float64)
 
     def _update_total(self, round: int) -> None:
-        """Update the total with the updates received for an open round."""
+        """Recompute an open round's contribution to the total if its number of eligible updates has changed."""
         open_round = self.open[round]
         due = self._count_eligible(round, open_round.updates)
         if due != open_round.counted:
@@ -134,6 +137,7 @@ class _OpenRounds(Quota, ABC):
         return len(updates) if len(updates) >= self.quorum(round) else 0
 
     def _compute_contribution(self, round: int, updates: Sequence[_Update]) -> np.ndarray | int:
+        """Return the amount that a round's updates add to the total, int64 [P], or 0 without updates."""
         return self._combine(updates, round) if updates else 0
 
     def state(self) -> dict[str, np.ndarray]:
@@ -193,7 +197,9 @@ class Clip(_OpenRounds):
         return mean
 
     def _combine(self, updates: Sequence[_Update], round: int) -> np.ndarray:
-        """Sum a round's clipped updates.
+        """Sum a round's updates, each clipped to `factor` times their lower median norm, to int64 [P].
+
+        With three or more updates, those whose sign agreement is below `agreement` are dropped, and the rest scaled up.
 
         The result is machine-independent: norms are integer sums, and IEEE 754 fixes the rounding of square roots,
         quotients and products.
@@ -250,7 +256,10 @@ class Robust(_OpenRounds):
 
 
 def _compute_agreements(size: int, updates: Sequence[_Update], round: int) -> list[float]:
-    """Return each update's upper median sign agreement with the others, or 0 if there are none."""
+    """Return, for each update, the upper median z-score of its sign agreement with the others; 0 if it is alone.
+
+    At most `COMPARED` others are sampled, seeded by the round and the sender. `size` is the number of parameters.
+    """
     signs = [np.sign(update.units).astype(np.int8) for update in updates]
     by_sender = sorted(range(len(updates)), key=lambda index: updates[index].sender)
     medians = []
@@ -269,6 +278,7 @@ def _compute_agreements(size: int, updates: Sequence[_Update], round: int) -> li
 
 
 def _score_agreement(products: np.ndarray) -> float:
+    """Return the z-score of sign products against a fair coin: their sum over sqrt(non-zero count), or 0 if none."""
     compared = int(np.count_nonzero(products))
     return int(products.sum()) / math.sqrt(compared) if compared else 0.0
 

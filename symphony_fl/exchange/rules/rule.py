@@ -72,15 +72,18 @@ class Rule(Protocol):
     def state(self) -> dict[str, np.ndarray]: ...
 
     def start(self, theta: Vector) -> Vector:
-        """Return the adapter at the start of a round, float32 [P]."""
+        """Begin a round from the current adapter `theta`, and return the adapter to train, float32 [P]."""
         ...
 
     def offer(self, theta: Vector) -> Offer:
-        """Return the dense update, before sparsification."""
+        """Return the dense update to send for the trained adapter `theta`, with the scores that a selection ranks."""
         ...
 
     def record(self, theta: Vector, indices: Indices, decoded: Vector, round: int) -> Vector:
-        """Record the sent update and return the resulting adapter, float32 [P]."""
+        """Record that `decoded`, the values after lossy coding, were sent at `indices` in `round`.
+
+        Return the adapter to continue with, float32 [P].
+        """
         ...
 
     def merge(self, theta: Vector, received: Sequence[Received], round: int) -> Vector:

@@ -22,7 +22,7 @@ class TreeSum(Epidemic):
     forwards = False
 
     def add_to_residual(self, indices: Indices, values: Vector) -> None:
-        """Add values to the changes that are still to be sent."""
+        """Add values at `indices` to the error-feedback residual, so that later rounds send them."""
         self._feedback.residual[indices] += to_grid(values)
 
     def _add_own_update(self, round: int, indices: np.ndarray, units: np.ndarray) -> None:

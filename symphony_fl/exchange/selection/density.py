@@ -120,7 +120,11 @@ class Adaptive:
         return float(self.value[0])
 
     def observe(self, drift: float) -> None:
-        """Adapt the density to a round's drift. Raises DensityError if it is negative or not finite."""
+        """Multiply the density by (drift / target) ^ gain, with the ratio clamped to [0.25, 4], within [low, high].
+
+        `drift` is the distance to the neighbours over the distance moved. Raises DensityError if it is negative or not
+        finite.
+        """
         if not 0 <= drift < math.inf:
             raise DensityError(f"drift={drift}: must be at least 0 and finite")
         factor = min(4.0, max(0.25, drift / self.target)) ** self.gain
@@ -159,6 +163,7 @@ def density_for_budget(budget: int, size: int, bits: float, shared: bool, overhe
 
 
 def _estimate_index_bits(count: int, size: int) -> float:
+    """Return the bits per index of a random subset of `count` out of `size`: its entropy plus 0.1 for the code."""
     p = count / size
     entropy = 0.0 if count == size else -(p * math.log2(p) + (1 - p) * math.log2(1 - p)) / p
     return entropy + 0.1

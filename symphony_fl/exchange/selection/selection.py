@@ -137,9 +137,11 @@ class Cyclic:
         return np.sort(permute(positions, self.size, permutation_key(self.seed, 2)))
 
     def _count(self, round: int) -> int:
+        """Return the number of coordinates that a round selects."""
         return count_of(self.density.at(round), self.size)
 
     def _compute_offset(self, round: int) -> int:
+        """Return the position in the permutation at which a round starts: the earlier rounds' counts, modulo P."""
         if isinstance(self.density, Constant):
             return round * self._count(0) % self.size
         while len(self._starts) <= round:

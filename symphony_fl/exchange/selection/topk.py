@@ -48,7 +48,10 @@ def above_threshold(values: np.ndarray, bound: float) -> np.ndarray:
 
 
 def _find_candidates(values: np.ndarray, count: int) -> np.ndarray | None:
-    """Return a small superset of the top `count` indices, or None if sampling finds none."""
+    """Return a small superset of the indices of the `count` largest magnitudes, by a threshold from a sample.
+
+    Return None if the whole vector must be searched: it is short, `count` is large, or the threshold missed.
+    """
     if values.size < 1 << 13 or count > values.size // 8:
         return None
     # A fixed odd stride, not a random draw: the result is exact either way, only the work depends on the sample.
