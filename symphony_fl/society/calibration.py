@@ -51,7 +51,10 @@ class Calibration:
 
 
 def fit(outcomes: Sequence[tuple[float, bool]]) -> np.ndarray:
-    """Fit (offset, slope) on the scores' log odds, float64 [2]. Without outcomes, return the identity (0, 1)."""
+    """Fit Platt scaling to (score, correct) pairs, and return (offset, slope) on the log odds, float64 [2].
+
+    The fit is regularized towards the identity (0, 1), which is the result without outcomes.
+    """
     prior = np.array([0.0, 1.0])
     if not outcomes:
         return prior

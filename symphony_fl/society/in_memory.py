@@ -39,7 +39,7 @@ class InMemorySociety:
         answers: int = 1,
         watch: Watch | None = None,
     ) -> tuple[Result, ...]:
-        """Send a request and advance the clock until it ends; see `interface.Society`."""
+        """Submit a task, advance the virtual clock until it ends, and return the answers; see `interface.Society`."""
         request = self._network.start(self._did, requirements, payload, seconds, answers, watch)
         return self._network.result(self._did, request)
 
@@ -100,7 +100,10 @@ class InMemoryNetwork:
         answers: int = 1,
         watch: Watch | None = None,
     ) -> int:
-        """Start a request from an agent and return its number. Several may be open at once."""
+        """Open a request from the agent `did`, due in `seconds`, and return its id for `result`.
+
+        The clock does not advance, so several requests may be open at once.
+        """
         member = self.members[did]
         request = member.ask(requirements, payload, self.now + seconds, self.now, answers)
         if watch is not None:
@@ -115,28 +118,33 @@ class InMemoryNetwork:
         return self.finished.pop((did, request))
 
     def run_until(self, when: float) -> None:
-        """Process all events up to the time `when`."""
+        """Process all events up to the time `when`, and advance the clock to it."""
         while self._events and self._events[0][0] <= when:
             self.step()
         self.now = max(self.now, when)
 
     def step(self) -> None:
-        """Process the next event."""
+        """Advance the clock to the next event and process it. Raises IndexError if none is scheduled."""
         self.now, _, callback = heapq.heappop(self._events)
         callback()
 
     def inject(self, sender: str, message: Send) -> None:
-        """Schedule the delivery of a message from `sender`."""
+        """Count a message from `sender` as sent, and schedule its delivery after the link's latency."""
         self.sent[message.kind] += 1
         self.sent_bytes[message.kind] += len(message.data)
         self._schedule_after(self._latency(sender, message.to), lambda: self._deliver(sender, message))
 
     def _deliver(self, sender: str, message: Send) -> None:
+        """Pass a message to its recipient and perform the resulting actions. It is lost if the recipient has left."""
         member = self.members.get(message.to)
         if member is not None:
             self._perform_actions(member, member.receive(sender, message.kind, message.data, self.now))
 
     def _perform_actions(self, member: Member, actions: list[Action]) -> None:
+        """Send a member's messages, notify watchers, store results and start tasks, then reschedule its timer.
+
+        Does nothing if the member has left.
+        """
         if member.did not in self.members:  # it left meanwhile
             return
         for action in actions:
@@ -153,10 +161,14 @@ class InMemoryNetwork:
         self._set_timer(member)
 
     def _run_task(self, member: Member, work: Work) -> None:
+        """Call `solve` now, and schedule the answer after the duration that it reports."""
         self.complete(member.did, work, self._solve(member.did, work))
 
     def complete(self, did: str, work: Work, solved: Solved) -> None:
-        """Schedule an agent's answer to a task. Call it for a task that `solve` deferred by `done=None`."""
+        """Schedule an agent's answer to a task `solved.seconds` from now, or do nothing if `solved.done` is None.
+
+        Call it later for a task that `solve` deferred in that way.
+        """
         member = self.members[did]
         done = solved.done
         if done is None:
@@ -170,6 +182,7 @@ class InMemoryNetwork:
         self._schedule_after(solved.seconds, answer)
 
     def _set_timer(self, member: Member) -> None:
+        """Schedule a member's next `wake`, unless it needs none or one is already due no later."""
         when = member.wake_at()
         if when is None or self._timers.get(member.did, when + 1) <= when:
             return
@@ -177,6 +190,7 @@ class InMemoryNetwork:
         self._schedule_at(max(self.now, when), lambda: self._wake(member, when))
 
     def _wake(self, member: Member, when: float) -> None:
+        """Fire the member's timer that was set for `when`, and perform the resulting actions."""
         if self._timers.get(member.did) == when:
             del self._timers[member.did]
         self._perform_actions(member, member.wake(self.now))

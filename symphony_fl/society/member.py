@@ -100,7 +100,10 @@ class Member:
         return len(self._log)
 
     def receive(self, peer: str, kind: str, data: bytes, now: float) -> list[Action]:
-        """Handle a message from `peer`. A rejected one is counted by name and changes nothing."""
+        """Dispatch a message from the did:key `peer` by its `kind`, and return the resulting actions.
+
+        Messages from non-members, beyond the rate limit or otherwise invalid are counted by name and return none.
+        """
         try:
             if not self._admits(peer):
                 raise refusals.UnknownSender(f"{peer} is not a member")
@@ -151,7 +154,7 @@ class Member:
         return actions
 
     def changed(self, now: float) -> list[Action]:
-        """Register again after this agent's capabilities have changed."""
+        """Renew the registration after this agent's capabilities have changed, and return the actions of `wake`."""
         if self._directory is not None:
             self._directory.expire()
         return self.wake(now)
@@ -159,20 +162,24 @@ class Member:
     def answer(
         self, award: bytes, payload: bytes, adapter: bytes = b"", *, done: bool = True
     ) -> list[Action]:
-        """Send the answer to an awarded task; see `Provider.answer`."""
+        """End an awarded task and return the action that sends its signed answer; see `Provider.answer`."""
         return self._provider.answer(award, payload, adapter, done=done)
 
     def report_progress(self, award: bytes, payload: bytes) -> list[Action]:
-        """Send a partial answer; see `Provider.report_progress`."""
+        """Return the action that sends a partial answer to the requester, or none if the task has ended."""
         return self._provider.report_progress(award, payload)
 
     def reward(self, award: bytes, value: float) -> Bid:
-        """Report an answer's reward to the router; see `Requester.reward`."""
+        """Report an answer's reward, 0 to 1, to the router, and return its bid; see `Requester.reward`."""
         return self._requester.reward(award, value)
 
     # --- beacons, bids, awards and answers
 
     def _handle_beacon(self, peer: str, data: bytes, now: float) -> list[Action]:
+        """Validate a task announcement, and return this agent's bid, if any, and the forwards to neighbours.
+
+        Duplicates and the agent's own beacons are ignored. One that conflicts with an earlier beacon bans its author.
+        """
         if len(data) > BEACON_LIMIT:
             raise refusals.Oversized(f"the beacon has {len(data)} bytes; the limit is {BEACON_LIMIT}")
         hop, statement = unpack_beacon(data)
@@ -214,13 +221,17 @@ class Member:
         self._unsent += self._directory.look_up(skills, 0, request, now)
 
     def _handle_registered(self, peer: str, data: bytes, now: float) -> list[Action]:
+        """Pass a registry's confirmation of the lease to the directory. Raises WrongKind without a directory."""
         if self._directory is None:
             raise refusals.WrongKind("this agent did not register")
         self._directory.taken(peer, data, now)
         return []
 
     def _handle_found(self, peer: str, data: bytes, now: float) -> list[Action]:
-        """Handle a lookup's reply, which names either candidates for a request or neighbours."""
+        """Handle a lookup's reply: send a request's first beacon to its candidates, or replace the neighbours.
+
+        A reply about neighbours sets `scores`, and at most `DEGREE` `neighbours`. Non-members are ignored.
+        """
         if self._directory is None:
             raise refusals.WrongKind("this agent has no lookup open")
         request, returned_leases = self._directory.found(peer, data, now)
@@ -237,4 +248,5 @@ class Member:
 
 
 def _map_addresses(leases: Sequence[Lease]) -> dict[str, tuple[str, ...]]:
+    """Return each lease's addresses by its agent's did:key."""
     return {lease.agent: lease.addresses for lease in leases}

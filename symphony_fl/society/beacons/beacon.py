@@ -92,7 +92,14 @@ def seal_beacon(
     requirements: Requirements,
     addresses: Sequence[str] = (),
 ) -> tuple[Beacon, Hop]:
-    """Sign a beacon, and return it with the hop to send to the author's neighbours.
+    """Sign a task announcement, and return it with the hop to send to the author's neighbours.
+
+    Parameters
+    ----------
+    number, request : the ids of this beacon and of its request's first one, as Unix time in milliseconds.
+    deadline : Unix time in seconds, for the answer.
+    scope : the number of hops that it may travel.
+    addresses : where the author waits for bids.
 
     Raises
     ------
@@ -146,6 +153,7 @@ def check_hop(beacon: Beacon, hop: Hop) -> None:
 
 
 def _parse_beacon(author: str, fields: list[Any], data: bytes) -> Beacon:
+    """Validate a beacon's unpacked fields and build it, with `data` as its signed bytes. Raises Malformed."""
     try:
         _, sequence, request, deadline, scope, anchor, addresses, *requirement_fields = fields
         kind, urgency, skills, encoder, vector = requirement_fields
@@ -168,7 +176,7 @@ def _parse_beacon(author: str, fields: list[Any], data: bytes) -> Beacon:
 
 
 def _hash_chain(value: bytes, times: int) -> bytes:
-    """Return H^times(value)."""
+    """Apply SHA-256, truncated to `PROOF_BYTES`, to a value `times` times."""
     for _ in range(times):
         value = hashlib.sha256(value).digest()[:PROOF_BYTES]
     return value

@@ -50,7 +50,7 @@ class BeaconLog:
         return len(self._numbers)
 
     def accept(self, hop: Hop, data: bytes, now: float) -> Beacon | None:
-        """Validate a beacon and return it, or None for a duplicate. Cheap checks precede the signature's.
+        """Validate and remember a beacon, and return it, or None for a duplicate. Cheap checks precede the signature's.
 
         Raises
         ------
@@ -83,12 +83,15 @@ class BeaconLog:
         return beacon
 
     def contradicted(self, data: bytes) -> bytes:
-        """Return the earlier statement that conflicts with `data`. The pair proves an Equivocation."""
+        """Return the stored beacon with the same author and id as `data`, after `accept` has raised Equivocation.
+
+        The two signed beacons prove the equivocation. Raises KeyError if none is stored.
+        """
         beacon = self._open(data)
         return self._numbers[beacon.author, beacon.number]
 
     def convict(self, first: bytes, second: bytes, now: float) -> bool:
-        """Ban the author of two conflicting beacons. Return False if it is already banned.
+        """Ban the author of two different signed beacons with one id for `BAN` seconds. Return False if already banned.
 
         Raises
         ------
@@ -108,6 +111,7 @@ class BeaconLog:
         return True
 
     def _check_time(self, beacon: Beacon, now: float) -> None:
+        """Raise FromTheFuture or Expired unless the beacon is current, within `CLOCK_SKEW`, and before its deadline."""
         if beacon.issued > now + CLOCK_SKEW:
             raise refusals.FromTheFuture(f"the beacon is dated {beacon.issued - now:.0f} s in the future")
         if min(beacon.issued + LIFETIME + CLOCK_SKEW, beacon.deadline) < now:

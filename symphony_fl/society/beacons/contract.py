@@ -203,6 +203,7 @@ def check_payload(payload: bytes) -> None:
 
 
 def _parse_fields(kind: str, read: Callable[[], T]) -> T:
+    """Return `read()`, converting its TypeError or ValueError to Malformed for a message of this `kind`."""
     try:
         return read()
     except (TypeError, ValueError) as error:

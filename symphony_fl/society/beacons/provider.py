@@ -53,7 +53,10 @@ class Provider:
         self._tasks: dict[bytes, Beacon] = {}  # tasks in progress: award digest -> beacon
 
     def consider(self, beacon: Beacon, now: float) -> list[Action]:
-        """Bid on a beacon if `offer` returns terms. A request gets one bid, however many beacons it sends."""
+        """Record a bid and return the action that sends it, if `offer` returns terms for the beacon's task.
+
+        Return no action if the request already has an open bid, however many beacons it sends, or `MOST` bids are open.
+        """
         self._evict_expired(now)
         request_key = beacon.author, beacon.request
         if request_key in self._requests or len(self._open_bids) >= MOST:
@@ -67,7 +70,7 @@ class Provider:
         return [Send(beacon.author, "bid", seal_bid(self._key, digest, terms), beacon.addresses)]
 
     def awarded(self, data: bytes, now: float) -> list[Action]:
-        """Accept an awarded task.
+        """Verify a signed award, close its bid, and return the `Work` action that starts the task.
 
         Raises
         ------
@@ -92,7 +95,9 @@ class Provider:
     def answer(
         self, award: bytes, payload: bytes, adapter: bytes = b"", *, done: bool = True
     ) -> list[Action]:
-        """Send the answer to the award with the given digest. `done=False` abandons the task.
+        """End the task with the digest `award`, and return the action that sends its signed answer to the requester.
+
+        `adapter` is the digest of the adapter that answered. `done=False` abandons the task.
 
         Raises
         ------
@@ -106,14 +111,14 @@ class Provider:
         return [Send(beacon.author, "answer", sealed, beacon.addresses)]
 
     def report_progress(self, award: bytes, payload: bytes) -> list[Action]:
-        """Send a partial answer. Returns no action if the task has ended."""
+        """Return the action that sends a partial answer to the requester, or none if the task has ended."""
         beacon = self._tasks.get(award)
         if beacon is None:
             return []
         return [Send(beacon.author, "progress", pack_progress(award, payload), beacon.addresses)]
 
     def _evict_expired(self, now: float) -> None:
-        """Evict expired bids, oldest first. One that an early deadline ended waits for those before it."""
+        """Evict bids in the order in which they were made, stopping at the first that has not expired."""
         while self._open_bids:
             digest, bid = next(iter(self._open_bids.items()))
             if bid.until > now:

@@ -21,7 +21,7 @@ class RateLimit:
         return len(self._buckets)
 
     def take(self, key: str, now: float) -> bool:
-        """Take one token from a key's bucket. Return False if it is empty."""
+        """Take one token from a key's bucket. Return False if it is empty, or the key is new and the table is full."""
         tokens, when = self._buckets.pop(key, (self.burst, now))
         tokens = min(self.burst, tokens + max(0.0, now - when) * self.rate)
         if key not in self._buckets and len(self._buckets) >= self.most and not self._evict_full(now):

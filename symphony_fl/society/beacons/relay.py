@@ -26,7 +26,9 @@ def next_hops(
     neighbours: Mapping[str, Profile],
     most_fitting: int = FITTING,
 ) -> list[str]:
-    """Return the neighbours to which a beacon is forwarded.
+    """Return the neighbours to forward a beacon to: those whose skills match, and `OTHERS` more unless it ends there.
+
+    The list is empty once the beacon has used up its hops, and never holds its author or the previous relay.
 
     Parameters
     ----------

@@ -79,14 +79,21 @@ class _Request:
 
     @property
     def has_enough_bids(self) -> bool:
-        """Whether enough bids have arrived to stop waiting."""
+        """Whether to stop waiting for bids: the open ones cover the missing awards, and no more are expected.
+
+        That is when `bids_wanted` agents or all directly asked ones have bid, or the search is exhausted.
+        """
         all_in = len(self.bidders) >= self.bids_wanted or (
             bool(self.notified) and self.notified <= self.bidders
         )
         return (all_in or self.last_call) and len(self.bids) >= self.awards_needed
 
     def should_widen(self, now: float) -> bool:
-        """Return whether to search a larger scope: one must exist, be needed, and fit in the time left."""
+        """Return whether to send a beacon with the next larger hop limit, if there is one and search time remains.
+
+        That needs too few bids for the missing awards, or few bidders whose count is still growing within `NEAR` hops.
+        A request for one specific agent gets only one beacon.
+        """
         if self.stage + 1 == len(SCOPES) or now >= self.search_until:
             return False
         if self.requirements.agent:
@@ -131,7 +138,7 @@ class Requester:
         answers: int = 1,
         delay: float = 0.0,
     ) -> int:
-        """Open a request and return its number.
+        """Open a request to have the task `payload` solved, and return its id. `wake` sends its beacons.
 
         Parameters
         ----------
@@ -161,7 +168,10 @@ class Requester:
         return request_id
 
     def name(self, number: int, agents: Mapping[str, tuple[str, ...]], now: float) -> None:
-        """Add a registry's candidates, did:key -> addresses, to the first beacon, which the next `wake` sends."""
+        """Add a registry's candidates, did:key -> addresses, to the recipients of request `number`'s first beacon.
+
+        The next `wake` sends it. Does nothing if the request has ended or has already sent a beacon.
+        """
         request = self._requests.get(number)
         if request is not None and not request.beacons:
             request.named = {did: addresses for did, addresses in agents.items() if did != self._did}
@@ -173,7 +183,11 @@ class Requester:
         return min(map(_find_next_timeout, self._requests.values()), default=None)
 
     def wake(self, now: float, neighbours: Mapping[str, Profile]) -> list[Action]:
-        """Handle the timeouts that are due, and return the resulting actions."""
+        """Handle due timeouts, and return the resulting actions.
+
+        Drops overdue providers, ends requests at their deadline, sends further beacons through `neighbours`, and awards
+        tasks.
+        """
         actions: list[Action] = []
         for request in [request for request in self._requests.values() if _find_next_timeout(request) <= now]:
             for award in [award for award, (until, _) in request.waiting.items() if until <= now]:
@@ -187,7 +201,10 @@ class Requester:
         return actions
 
     def bid(self, peer: str, data: bytes, now: float) -> list[Action]:
-        """Record a peer's bid. Raises Refusal if it is malformed, repeated, another agent's, or for no open request."""
+        """Record a peer's signed bid, and return the award actions if enough bids have now arrived.
+
+        Raises Refusal if it is malformed, repeated, another agent's, beyond `MOST_BIDS`, or for no open request.
+        """
         bid = open_bid(data)
         if bid.provider != peer:
             raise refusals.UnknownSender(f"{peer} sent a bid that belongs to {bid.provider}")
@@ -208,7 +225,10 @@ class Requester:
         return self._advance(request, now)
 
     def answered(self, data: bytes, now: float) -> list[Action]:
-        """Record an answer. Raises NotAsked unless it is expected from its author, or the errors of `open_answer`."""
+        """Record a signed answer, and return the actions that finish its request or replace a provider that gave up.
+
+        Raises NotAsked unless the answer is expected from its author, or the errors of `open_answer`.
+        """
         result = open_answer(data)
         request = self._find_awaiting(result.award, result.provider)
         if result.done:
@@ -222,7 +242,10 @@ class Requester:
         return self._advance(request, now)
 
     def progressed(self, peer: str, data: bytes, now: float) -> list[Action]:
-        """Record a provider's progress and extend its timeout, up to the deadline. Raises as `answered` does."""
+        """Extend a provider's timeout to at least `SILENCE` seconds from now, and return its partial answer, if any.
+
+        The request's deadline still applies. Raises Refusal if the message is invalid or not expected from `peer`.
+        """
         award, payload = unpack_progress(data)
         request = self._find_awaiting(award, peer)
         until, choice = request.waiting[award]
@@ -230,6 +253,7 @@ class Requester:
         return [Progress(request.number, payload)] if payload else []
 
     def _find_awaiting(self, award: bytes, provider: str) -> _Request:
+        """Return the request that awaits `provider`'s answer to an award. Raises NotAsked if there is none."""
         request_id = self._awards.get(award)
         request = None if request_id is None else self._requests[request_id]
         if request is None or request.waiting[award][1].bid.provider != provider:
@@ -253,7 +277,10 @@ class Requester:
         return choice.bid
 
     def _widen_search(self, request: _Request, now: float, neighbours: Mapping[str, Profile]) -> list[Action]:
-        """Send a beacon with the next scope that has any recipients, if too few agents have bid."""
+        """Return the sends of a beacon with the next hop limit that has recipients, if too few agents have bid.
+
+        Also sets the time of the next attempt. If the search ends without any bid, it waits once more for a late one.
+        """
         request.widen_at = math.inf
         while request.should_widen(now):
             request.stage += 1
@@ -284,7 +311,10 @@ class Requester:
         return []
 
     def _advance(self, request: _Request, now: float) -> list[Action]:
-        """Make the missing awards once enough bids have arrived, or finish a complete or exhausted request."""
+        """Return the actions that award the task to the best-ranked bids, or finish a complete or exhausted request.
+
+        Return none while bids or answers are awaited. If a wider search is needed, it is made due for the next `wake`.
+        """
         if len(request.results) == request.answers:
             return self._finish(request)
         if request.awards_needed <= 0 or (request.widen_at < math.inf and not request.has_enough_bids):
@@ -303,6 +333,10 @@ class Requester:
         ]
 
     def _award_task(self, request: _Request, choice: Choice, now: float) -> Action:
+        """Sign an award for a bid, and return its send action.
+
+        The answer is awaited for twice the bid's estimated time plus a round-trip timeout.
+        """
         del request.bids[choice.bid.provider]
         data = seal_award(self._key, choice.bid, request.payload)
         award = digest_of(data)
@@ -312,11 +346,12 @@ class Requester:
         return Send(choice.bid.provider, "award", data)
 
     def _record_miss(self, request: _Request, award: bytes) -> None:
-        """Record that a provider abandoned a task or timed out."""
+        """Stop awaiting an award whose provider gave up or timed out, and report it to the router as unanswered."""
         del self._awards[award]
         self._router.learn(request.waiting.pop(award)[1], None)
 
     def _finish(self, request: _Request) -> list[Action]:
+        """Close a request and return its `Finished` action. The router learns that pending awards were not answered."""
         for award in list(request.waiting):
             self._record_miss(request, award)
         for digest in request.beacons:
@@ -325,12 +360,13 @@ class Requester:
         return [Finished(request.number, tuple(request.results))]
 
     def _next_number(self, now: float) -> int:
+        """Allocate a strictly increasing beacon id: the time in milliseconds, or one above the last id."""
         self._last_number = max(self._last_number + 1, round(now * 1000))
         return self._last_number
 
 
 def _first_stage(requirements: Requirements) -> int:
-    """Return the stage before the first beacon. An urgent request starts with a larger scope."""
+    """Return the index in `SCOPES` before the first beacon's: -1, or 0 so that an urgent request starts wider."""
     return 0 if requirements.urgency == 2 else -1
 
 

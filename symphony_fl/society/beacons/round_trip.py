@@ -14,7 +14,7 @@ class RoundTrip:
         self._deviation = 0.0
 
     def measured(self, seconds: float, hops: int) -> None:
-        """Record the round-trip time of a message with a scope of `hops`."""
+        """Update the smoothed per-hop time and its deviation with a round trip of `seconds` over `hops` hops."""
         sample = max(0.0, seconds) / hops
         if not self._mean:
             self._mean, self._deviation = sample, sample / 2
@@ -23,6 +23,9 @@ class RoundTrip:
         self._mean += (sample - self._mean) / 8
 
     def patience(self, hops: int) -> float:
-        """Return the timeout in seconds for a message with a scope of `hops`."""
+        """Return the timeout in seconds for a reply over `hops` hops.
+
+        Each hop gets the mean plus four deviations, at least `LEAST`, or `FIRST` before any measurement.
+        """
         per_hop = self._mean + 4 * self._deviation if self._mean else FIRST
         return hops * max(LEAST, per_hop)

@@ -60,7 +60,10 @@ class Directory:
         return min([self._renew_at, *(lookup.until for lookup in self._lookups.values())])
 
     def wake(self, now: float) -> list[Send]:
-        """Renew the lease if it is due, and retry timed-out requests with the next registry."""
+        """Return the messages that renew the lease if it is due, and that retry timed-out lookups.
+
+        A timeout switches to the next registry. A lookup is dropped after as many tries as there are registries.
+        """
         late = {lookup_id: lookup for lookup_id, lookup in self._lookups.items() if lookup.until <= now}
         renews = self._renew_at <= now
         silent = {lookup.asked for lookup in late.values()} | ({self._lease_to} if renews else set())
@@ -93,7 +96,9 @@ class Directory:
         return [lease for lease in leases if lease.holds(now)] if now < when + REMEMBER else None
 
     def look_up(self, skills: Sequence[str], memory: int, about: int, now: float) -> list[Send]:
-        """Request agents with one of the skills (any, if empty) and `memory` MiB. `found` returns the tag `about`.
+        """Open a lookup of agents with one of the skills and `memory` MiB, and return the message to the registry.
+
+        Without skills, it asks for a sample of all agents. `found` returns the caller's tag `about` with the reply.
 
         Raises
         ------
@@ -110,13 +115,19 @@ class Directory:
         return [Send(self._registry, "lookup", message)]
 
     def taken(self, peer: str, data: bytes, now: float) -> None:
-        """Handle a registry's confirmation of the lease. Raises Refusal if it is invalid."""
+        """Mark this agent as registered on a registry's confirmation, and schedule the lease's renewal.
+
+        Raises Refusal if the message is malformed or `peer` is not a registry.
+        """
         read_registered(data)
         self._check_registry(peer)
         self.registered, self._lease_to, self._renew_at = True, -1, now + RENEW
 
     def found(self, peer: str, data: bytes, now: float) -> tuple[int, list[Lease]]:
-        """Handle a lookup's reply and return (its tag, live leases). Raises Refusal if it is unrequested or forged."""
+        """Close a lookup with a registry's reply, cache it, and return (the lookup's `about` tag, live leases).
+
+        Raises Refusal if the reply is unrequested, forged or not from a registry.
+        """
         lookup_id, leases = read_found(data)
         self._check_registry(peer)
         lookup = self._lookups.pop(lookup_id, None)

@@ -79,7 +79,9 @@ def seal_lease(
     *,
     leaves: bool = False,
 ) -> bytes:
-    """Sign a lease that starts at the Unix time `now`.
+    """Sign an agent's registration, valid for `SECONDS` from the Unix time `now`.
+
+    `capabilities` is its signed capability statement, and `load` its busy fraction. `leaves` announces its departure.
 
     Raises
     ------
@@ -115,6 +117,10 @@ def open_lease(data: bytes, now: float) -> Lease:
 
 
 def _parse_fields(fields: list[Any]) -> tuple[int, bool, float, tuple[str, ...], bytes]:
+    """Validate a lease's fields, and return (issue time in ms, leaves, load, addresses, signed capabilities).
+
+    Raises Malformed.
+    """
     types = [int, int, bool, float, list, bytes]
     if [type(field) for field in fields] != types:
         raise refusals.Malformed("lease: not (version, number, leaves, load, addresses, capabilities)")

@@ -67,7 +67,10 @@ class Registry:
         }
 
     def receive(self, peer: str, kind: str, data: bytes, now: float) -> list[Send]:
-        """Handle a message from `peer`. A rejected one is counted by name and changes nothing."""
+        """Handle a registration, lookup or replication message from `peer`, and return the messages to send.
+
+        A rejection is counted by name and returns no messages.
+        """
         try:
             self._check_access(peer, kind)
             return self._receivers[kind](peer, data, now)
@@ -80,7 +83,10 @@ class Registry:
         return self._compare_at
 
     def wake(self, now: float) -> list[Send]:
-        """Evict expired leases, and send another registry a summary of one page."""
+        """Evict expired leases, schedule the next call, and return a summary message for another registry, if any.
+
+        It lists the fingerprints of one of the `PAGES` partitions of the leases; partitions and registries take turns.
+        """
         for lease in [lease for lease in self._leases.values() if not lease.matters(now)]:
             self._drop_lease(lease)
         self._compare_at = now + COMPARE
@@ -91,7 +97,10 @@ class Registry:
         return [Send(other, "held", pack_message(page, b"".join(sorted(self._read_page(page)))))]
 
     def find(self, skills: Collection[str], memory: int, now: float) -> list[Lease]:
-        """Return agents with at least one of the skills and `memory` MiB, by matching skills and then by idle score."""
+        """Return up to `MAX_FOUND` live leases of agents with at least one of the skills and `memory` MiB.
+
+        Those with the most matching skills come first, then those with the highest score times idle fraction.
+        """
         able: set[str] = set().union(*(self._by_skill.get(skill, ()) for skill in skills))
         leases = [self._leases[agent] for agent in able]
         leases = [
@@ -107,7 +116,7 @@ class Registry:
         return leases[:MAX_FOUND]
 
     def sample(self, agent: str, now: float) -> list[Lease]:
-        """Return candidate neighbours for an agent: a deterministic sample that differs between agents."""
+        """Return up to `MAX_FOUND` other live leases as candidate neighbours: a fixed sample for each `agent`."""
 
         def hash_pair(lease: Lease) -> bytes:
             return hashlib.sha256((agent + lease.agent).encode()).digest()
@@ -122,6 +131,10 @@ class Registry:
         return {"agents": len(live), "skills": skills, "refused": dict(self.refused)}
 
     def _check_access(self, peer: str, kind: str) -> None:
+        """Raise WrongKind, UnknownSender or WrongRole unless `peer` may send this kind of message.
+
+        Registrations and lookups need a role in `ROLES`; the other kinds must come from another registry.
+        """
         if kind not in self._receivers:
             raise refusals.WrongKind(f"unknown message kind {kind[:40]!r}")
         if kind not in ROLES:
@@ -135,6 +148,7 @@ class Registry:
             raise WrongRole(f"{peer} may not {kind}: must be {' or '.join(sorted(ROLES[kind]))}")
 
     def _handle_register(self, peer: str, data: bytes, now: float) -> list[Send]:
+        """Store a peer's own lease if it is new, and return its confirmation and the forwards to other registries."""
         lease = open_lease(data, now)
         if lease.agent != peer:
             raise refusals.UnknownSender(f"{peer} cannot register on behalf of {lease.agent}")
@@ -142,11 +156,16 @@ class Registry:
         return [Send(peer, "registered", pack_message(lease.number)), *forwards]
 
     def _handle_lookup(self, peer: str, data: bytes, now: float) -> list[Send]:
+        """Return the reply to a lookup: the matching leases, or a sample of neighbours if it names no skills."""
         lookup_id, skills, memory = read_lookup(data)
         leases = self.find(skills, memory, now) if skills else self.sample(peer, now)
         return [Send(peer, "found", pack_message(lookup_id, *(lease.data for lease in leases)))]
 
     def _handle_leases(self, peer: str, data: bytes, now: float) -> list[Send]:
+        """Verify and store leases from another registry, and return forwards of the new ones to the remaining ones.
+
+        Raises Refusal, before storing any, if one is invalid or its agent may not register.
+        """
         leases = [open_lease(one, now) for one in read_leases(data)]
         strangers = [lease.agent for lease in leases if not ROLES["register"] & set(self._roles(lease.agent))]
         if strangers:
@@ -156,14 +175,20 @@ class Registry:
         return self._store_leases(leases, peer)
 
     def _handle_summary(self, peer: str, data: bytes, now: float) -> list[Send]:
-        """Send the leases that the other registry lacks. Its own turn repairs the opposite direction."""
+        """Return messages with the leases that another registry's summary of one partition lacks.
+
+        The opposite direction is repaired when this registry sends its own summary.
+        """
         page, peer_pairs = read_held(data)
         missing = [lease.data for pair, lease in self._read_page(page).items() if pair not in peer_pairs]
         starts = range(0, len(missing), MAX_FOUND)
         return [Send(peer, "leases", pack_message(*missing[start : start + MAX_FOUND])) for start in starts]
 
     def _store_leases(self, leases: Sequence[Lease], came_from: str = "") -> list[Send]:
-        """Store the leases that are newer than the known ones, and forward them."""
+        """Store the leases that are newer than the known ones, and return forwards to all registries but `came_from`.
+
+        Raises NoRoom at a new agent beyond `MOST`; the leases before it stay stored.
+        """
         new = []
         for lease in leases:
             current = self._leases.get(lease.agent)
@@ -189,7 +214,7 @@ class Registry:
                 del self._by_skill[skill]
 
     def _read_page(self, page: int) -> dict[bytes, Lease]:
-        """Return a page's leases, keyed by their fingerprints."""
+        """Return the leases in one hash partition, keyed by fingerprint: 8 bytes of agent hash and 8 of issue time."""
         digests = {agent: hashlib.sha256(agent.encode()).digest() for agent in self._leases}
         return {
             digest[:8] + self._leases[agent].number.to_bytes(8, "big"): self._leases[agent]

@@ -52,7 +52,7 @@ def read_leases(data: bytes) -> list[bytes]:
 
 
 def read_held(data: bytes) -> tuple[int, set[bytes]]:
-    """Parse a page summary into (page, lease fingerprints)."""
+    """Parse a registry's summary of one partition of its leases into (partition index, lease fingerprints)."""
     page, pairs = _parse_fields(data, "held", (int, bytes))
     if len(pairs) % PAIR_BYTES:
         raise refusals.Malformed(f"held: {len(pairs)} bytes, must be a multiple of {PAIR_BYTES}")

@@ -53,7 +53,7 @@ class Audit:
 
 
 def audit(copy: Copy) -> Audit:
-    """Verify a copy against the signatures of its author and its witnesses."""
+    """Verify a copy of a log against its author's and witnesses' signatures. Problems are returned as findings."""
     replay = _Replay(copy)
     signed = replay.newest_signed()
     findings = [*_find_corruption(copy, replay, signed), *_check_cosignatures(copy, replay)]
@@ -116,7 +116,7 @@ class _Replay:
         return any(checkpoint.is_signed_by(did) for did in self.signers)
 
     def newest_signed(self) -> int:
-        """Return the size of the newest checkpoint that matches the records and has a valid signature, or 0."""
+        """Return the record count of the newest checkpoint that matches the records and is validly signed, or 0."""
         for checkpoint, signer in reversed(self.matching):
             if checkpoint.is_signed_by(signer):
                 return checkpoint.size
@@ -124,6 +124,10 @@ class _Replay:
 
 
 def _find_corruption(copy: Copy, replay: _Replay, signed: int) -> list[Finding]:
+    """Return findings for forged checkpoints, and for removed, truncated, moved, edited or unsigned records.
+
+    `signed` is the length of the prefix that a valid checkpoint proves.
+    """
     count = len(replay.records)
     first = next((index for index, one in enumerate(replay.others) if replay.is_true(one)), None)
     findings = []
@@ -146,7 +150,10 @@ def _find_corruption(copy: Copy, replay: _Replay, signed: int) -> list[Finding]:
 
 
 def _diagnose_mismatch(copy: Copy, signed: int, wrong: Checkpoint, *, removed: bool) -> Finding:
-    """Diagnose the change between the last matching checkpoint and the first mismatched one."""
+    """Classify the change between the `signed` intact records and the first mismatched checkpoint, `wrong`.
+
+    It is "moved" if the expected record appears later, else "removed" if `removed` is set, else "edited".
+    """
     which = (
         f"record {wrong.size}" if wrong.size == signed + 1 else f"one of records {signed + 1} to {wrong.size}"
     )
@@ -165,6 +172,7 @@ def _diagnose_mismatch(copy: Copy, signed: int, wrong: Checkpoint, *, removed: b
 
 
 def _check_cosignatures(copy: Copy, replay: _Replay) -> list[Finding]:
+    """Return a finding for each witness signature that is invalid, covers missing records, or has another root."""
     findings = []
     for cosignature in copy.cosignatures:
         if cosignature.log != copy.log or not cosignature.is_signed:
@@ -180,7 +188,10 @@ def _check_cosignatures(copy: Copy, replay: _Replay) -> list[Finding]:
 
 
 def _prove_fork(longer: Audit, other: Audit, leaves: Sequence[bytes]) -> Fork | None:
-    """Return a proof that the author signed two inconsistent copies, or None."""
+    """Return a proof that the author signed two inconsistent copies, or None.
+
+    `leaves` are the leaf hashes of the signed records of `longer`.
+    """
     later = {one.size: one for one in longer.copy.checkpoints}.get(longer.signed)
     earlier = {one.size: one for one in other.copy.checkpoints}.get(other.signed)
     if later is None or earlier is None:

@@ -26,9 +26,11 @@ class Weights(Protocol):
     """The bytes of a base model, in an order that is the same on every machine."""
 
     @property
-    def size(self) -> int: ...
+    def size(self) -> int:
+        """The total length in bytes."""
 
-    def read(self, start: int, length: int) -> bytes: ...
+    def read(self, start: int, length: int) -> bytes:
+        """Return `length` bytes from the byte offset `start`."""
 
 
 def solve(nonce: bytes, did: str, weights: Weights) -> bytes:

@@ -127,11 +127,13 @@ def signed_note(checkpoint: Checkpoint, signer: str, cosignatures: Iterable[Cosi
 
 
 def _format_signature_line(name: str, kind: bytes, signature: bytes) -> str:
+    """Return a C2SP signed-note line for the did:key `name`: its name, then its key id and signature in base64."""
     key_id = hashlib.sha256(name.encode() + b"\n" + kind + public_key_from_did(name)).digest()[:4]
     return f"— {name} {base64.b64encode(key_id + signature).decode()}\n"
 
 
 def _build_cosigned_text(log: str, size: int, root: bytes, time: int) -> bytes:
+    """Return the bytes that a witness signs: the C2SP cosignature header with `time`, then the checkpoint's text."""
     return f"cosignature/v1\ntime {time}\n{checkpoint_text(log, size, root)}".encode()
 
 

@@ -98,6 +98,7 @@ def export_copies(copies: Sequence[Copy]) -> bytes:
 
 
 def _read_export(file: Path) -> list[Copy]:
+    """Parse the unverified logs in an `export_copies` file. Raises ValueError if it is malformed or too large."""
     if file.stat().st_size > FILE_LIMIT:
         raise ValueError(f"more than {FILE_LIMIT} bytes")
     fields = unpack(file.read_bytes()[len(FILE_MARK) :], "exported ledger", _VERSION)
@@ -105,6 +106,7 @@ def _read_export(file: Path) -> list[Copy]:
 
 
 def _read_row(source: str, row: Any) -> Copy:
+    """Parse one exported log from the file `source`. It never counts as its author's own copy."""
     key, records, missing, checkpoints, cosignatures, fork = row
     log = did_from_public_key(key)
     if missing is not None and (type(missing) is not int or not 0 <= missing < len(records)):
@@ -136,6 +138,7 @@ def _read_database(file: Path) -> list[Copy]:
 
 
 def _read_log(database: sqlite3.Connection, source: str, log: str, own: int, fork: bytes | None) -> Copy:
+    """Read one log's records, checkpoints and cosignatures without verifying them, noting the first missing record."""
     public_key_from_did(log)
     records: list[bytes] = []
     missing = None

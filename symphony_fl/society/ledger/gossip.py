@@ -62,7 +62,10 @@ class LedgerGossip:
         self._key = private_key
 
     def receive(self, peer: str, data: bytes) -> None:
-        """Process a message from the neighbour with did:key `peer`. Rejections are counted by name."""
+        """Store a neighbour's reported log states, and its valid records, cosignatures and fork proofs, atomically.
+
+        `peer` is its did:key. An invalid message or item is skipped and counted by name, not raised.
+        """
         try:
             message = unpack_message(data)
         except Refusal as error:
@@ -79,13 +82,19 @@ class LedgerGossip:
                     self.refused[error.name] += 1
 
     def message_for(self, peer: str, now: float) -> bytes:
-        """Build the next message for a neighbour at the Unix time `now`."""
+        """Serialize this ledger's log states, with the records and proofs that the neighbour `peer` last lacked.
+
+        The neighbour's own log is cosigned with the Unix time `now`.
+        """
         return pack_message(self._build_message(peer, int(now)))
 
     # --- receiving
 
     def _store_item(self, item: Fork | Dispute | Part | Cosignature) -> None:
-        """Validate and store one item of a message."""
+        """Verify and store a fork proof, records or a cosignature. A dispute becomes a fork proof with the local copy.
+
+        Raises Refusal before writing anything.
+        """
         if isinstance(item, Fork):
             self.ledger.keep_fork(item)
         elif isinstance(item, Dispute):
@@ -161,7 +170,7 @@ class LedgerGossip:
         )
 
     def _build_part(self, log: str, start: int, bytes_left: int) -> Part:
-        """Return records from `start` to the last checkpoint within the budget, or at least to the next one."""
+        """Return records from `start` to the last checkpoint within `bytes_left`, or at least to the next one."""
         records: list[bytes] = []
         end: Checkpoint | None = None
         for checkpoint in self.ledger.checkpoints(log, start, MAX_LISTED):
@@ -175,5 +184,6 @@ class LedgerGossip:
         return Part(start, tuple(records), end)
 
     def _build_dispute(self, size: int, newest: Checkpoint) -> Dispute:
+        """Build a consistency proof from `size` records to `newest`, for a neighbour with another root at that size."""
         leaves = [leaf_hash(data) for data in self.ledger.records(newest.log)]
         return Dispute(size, newest, tuple(consistency_proof(leaves, size)))

@@ -71,6 +71,7 @@ class Tree:
         return root
 
     def _push(self, node: bytes, height: int) -> None:
+        """Append a perfect subtree of 2^height leaves by its root, merging subtrees of equal height."""
         self.size += 1 << height
         while self._subtrees and self._subtrees[-1][0] == height:
             node = _hash_children(self._subtrees.pop()[1], node)
@@ -116,6 +117,7 @@ def earlier_root(nodes: Sequence[bytes], earlier: int, size: int, root: bytes) -
 
 
 def _compute_root(leaves: Sequence[bytes]) -> bytes:
+    """Return the Merkle root over leaf hashes."""
     tree = Tree()
     for leaf in leaves:
         tree.append(leaf)

@@ -109,7 +109,10 @@ def profiles(
 
 
 def evidence_of(audits: Sequence[Audit], forked: Collection[str] = ()) -> list[Evidence]:
-    """Return all evidence that the logs' authors recorded about other agents, identified by their logs."""
+    """Return the outcomes that each log's author recorded about agents: merged updates and endorsed measurements.
+
+    Agents are named by their logs' did:keys where known. Unsigned records and the `forked` logs are skipped.
+    """
     names, records = _index_records(audits, forked)
     return [
         item for log, log_records in records.items() for item in _extract_evidence(log, log_records, names)
@@ -119,7 +122,7 @@ def evidence_of(audits: Sequence[Audit], forked: Collection[str] = ()) -> list[E
 def _index_records(
     audits: Sequence[Audit], forked: Collection[str]
 ) -> tuple[dict[str, str], dict[str, list[Record]]]:
-    """Return (signing did:key -> log, log -> records)."""
+    """Return (signing did:key -> log, log -> its decoded, signed records). A log in `forked` gets no records."""
     names = {did: one.copy.log for one in audits for did in one.signers}
     return names, {
         one.copy.log: [] if one.copy.log in forked else list(_decode_records(one)) for one in audits
@@ -136,7 +139,10 @@ def _decode_records(one: Audit) -> Iterator[Record]:
 
 
 def _extract_evidence(log: str, records: Sequence[Record], names: Mapping[str, str]) -> Iterator[Evidence]:
-    """Yield a log's evidence about other agents, counting repeated outcomes once."""
+    """Yield one success per distinct update that a log's author merged, and the measurements that it endorsed.
+
+    A measurement replaces an earlier one with the same subject, skill and digest. `names` maps signing keys to logs.
+    """
     hints = {sender_hint(public_key_from_did(did)): name for did, name in names.items()}
     updates = {
         (record.run, hint, round)
@@ -166,6 +172,7 @@ def _extract_evidence(log: str, records: Sequence[Record], names: Mapping[str, s
 def _find_capabilities(
     records: Sequence[Record], signers: Collection[str], now: float
 ) -> Capabilities | None:
+    """Return the log's last capability statement, or None if it is missing, invalid, expired or not by `signers`."""
     for record in reversed(records):
         if isinstance(record, CapabilityRecord):
             try:
@@ -179,7 +186,10 @@ def _find_capabilities(
 def _resolve_roles(
     records: Mapping[str, Sequence[Record]], names: Mapping[str, str], readers: Collection[str]
 ) -> Mapping[str, set[str]]:
-    """Return roles by log. Each grantor's latest grant or revocation counts, and holders of `core` may grant too."""
+    """Return roles by log, as granted by the trusted logs `readers` and, transitively, by holders of `core`.
+
+    Each grantor's latest record for a subject and role applies, so a revocation cancels only its own grant.
+    """
     roles: dict[str, set[str]] = defaultdict(set)
     grantors, visited = [log for log in records if log in readers], set(readers)
     while grantors:

@@ -170,6 +170,7 @@ def is_rotation(data: bytes) -> bool:
 
 
 def _check_rows(field: str, rows: Any, width: int, limit: int) -> Any:
+    """Return `rows`. Raises ValueError unless it is a tuple of at most `limit` rows of length `width`."""
     if type(rows) is not tuple or len(rows) > limit or any(len(row) != width for row in rows):
         raise ValueError(f"{field}: must be at most {limit} rows of {width}")
     return rows

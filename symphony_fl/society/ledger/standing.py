@@ -48,7 +48,11 @@ NOTHING = Outcomes(0.0, 0.0)
 
 
 def counted(evidence: Iterable[Evidence], readers: Collection[str]) -> Mapping[tuple[str, str], Outcomes]:
-    """Return the outcomes that count for these readers under the module's rules, by (agent, topic)."""
+    """Total the evidence by (subject, topic), as seen by the trusted observers `readers`.
+
+    Their own observations count in full. Another observer's reports on a topic are scaled down to total at most as many
+    outcomes as it has successes on that topic with `readers`, and its self-reports are ignored.
+    """
     direct: dict[tuple[str, str], Outcomes] = defaultdict(lambda: NOTHING)
     hearsay: dict[tuple[str, str], list[Evidence]] = defaultdict(list)  # by checker and topic
     for item in evidence:

@@ -103,7 +103,9 @@ class Ledger:
             return self._append(records)
 
     def append_once(self, record: bytes, place: int) -> None:
-        """Append a record idempotently. It was created when the agent's log had `place` records.
+        """Append a record to the agent's own log, unless it already appears at index `place` or later.
+
+        That index is the log's length when the record was created, so a retry after a crash adds nothing.
 
         Raises
         ------
@@ -121,6 +123,7 @@ class Ledger:
                 self._append([record])
 
     def _append(self, records: Sequence[bytes]) -> Checkpoint:
+        """Add records to the agent's own log and return its new signed checkpoint. The caller holds a transaction."""
         history = self.history(self.log)
         start = history.size
         for data in records:
@@ -178,7 +181,9 @@ class Ledger:
             return len(new)
 
     def keep_fork(self, fork: Fork) -> bool:
-        """Store a proof that an author signed two histories. Return False if the log is unknown or already has one.
+        """Store a proof that an author signed two histories, after which its log accepts no more copied records.
+
+        Return False if the log is unknown or already has such a proof.
 
         Raises
         ------
@@ -227,7 +232,7 @@ class Ledger:
         return [data for (data,) in self._database.execute(query, (log, start, end))]
 
     def checkpoints(self, log: str, start: int, most: int) -> list[Checkpoint]:
-        """Return a log's first `most` checkpoints beyond `start` records, in order."""
+        """Return up to `most` of a log's checkpoints that cover more than `start` records, shortest first."""
         query = "SELECT log, size, root, signature FROM checkpoint WHERE log = ? AND size > ? ORDER BY size LIMIT ?"
         return [Checkpoint(*row) for row in self._database.execute(query, (log, start, most))]
 
@@ -244,7 +249,7 @@ class Ledger:
         return None if row is None or row[0] is None else unpack_fork(row[0])
 
     def checkpoint_at(self, log: str, size: int) -> Checkpoint | None:
-        """Return a log's checkpoint at this size, if it is stored."""
+        """Return the log's checkpoint that covers exactly `size` records, or None if none is stored."""
         query = "SELECT log, size, root, signature FROM checkpoint WHERE log = ? AND size = ?"
         row = self._database.execute(query, (log, size)).fetchone()
         return None if row is None else Checkpoint(*row)
@@ -272,17 +277,21 @@ class Ledger:
     # --- neighbours' holdings
 
     def holdings_of(self, peer: str) -> bytes:
-        """Return a neighbour's last reported holdings, or empty bytes."""
+        """Return the serialized sizes and roots of the logs that a neighbour last reported, or empty bytes."""
         row = self._database.execute("SELECT holdings FROM peer WHERE name = ?", (peer,)).fetchone()
         return b"" if row is None else bytes(row[0])
 
     def keep_holdings(self, peer: str, holdings: bytes) -> None:
-        """Store a neighbour's reported holdings."""
+        """Replace a neighbour's last reported log sizes and roots, serialized by `wire.pack_holdings`."""
         self._database.execute("REPLACE INTO peer VALUES (?, ?)", (peer, holdings))
 
     # --- internals
 
     def _write(self, history: History, start: int, records: Sequence[bytes], checkpoint: Checkpoint) -> None:
+        """Insert records from index `start` with their checkpoint, and store `history` as the log's new state.
+
+        Creates the log if it is new. Nothing is verified, and the caller holds a transaction.
+        """
         rows = ((history.log, start + offset, data) for offset, data in enumerate(records))
         self._database.executemany("INSERT INTO record VALUES (?, ?, ?)", rows)
         row = (checkpoint.log, checkpoint.size, checkpoint.root, checkpoint.signature)
@@ -295,6 +304,7 @@ class Ledger:
         )
 
     def _prepare_database(self) -> None:
+        """Create the tables in an empty file, and enable full syncing. Raises LedgerError for another format."""
         if not self._query_int("SELECT count(*) FROM sqlite_master"):
             self._database.execute("PRAGMA journal_mode = WAL")
             self._database.executescript(f"BEGIN IMMEDIATE; {SCHEMA} COMMIT;")
@@ -303,7 +313,10 @@ class Ledger:
         self._database.execute("PRAGMA synchronous = FULL")
 
     def _open_own_log(self, rotations: bytes) -> str:
-        """Create the agent's log, or find it and record any new key rotations. Return its name."""
+        """Create the agent's log, or find it and record any new key rotations. Return the did:key that names it.
+
+        Raises LedgerError if the `rotations` do not lead from the log's key to this agent's.
+        """
         row = self._database.execute("SELECT name, signer, rotation FROM log WHERE own = 1").fetchone()
         if row is None:
             self._database.execute(
@@ -322,6 +335,7 @@ class Ledger:
         return self.log
 
     def _query_int(self, query: str, *values: object) -> int:
+        """Return the first column of a query's first row as an integer, or 0 for no row or NULL."""
         row = self._database.execute(query, values).fetchone()
         return int(row[0] or 0) if row else 0
 

@@ -128,7 +128,7 @@ def unpack_fork(data: bytes) -> Fork:
 
 
 def pack_holdings(holdings: Sequence[Holding]) -> bytes:
-    """Serialize a neighbour's holdings for storage."""
+    """Serialize a neighbour's log sizes and roots for storage, as a message that `unpack_message` reads."""
     return pack_message(Message(tuple(holdings)))
 
 
@@ -175,10 +175,12 @@ def checked(what: str, read: Callable[[], _T]) -> _T:
 
 
 def _encode_checkpoint(checkpoint: Checkpoint) -> list[object]:
+    """Return a checkpoint's wire fields: the log's public key, size, root and signature."""
     return [public_key_from_did(checkpoint.log), *checkpoint_fields(checkpoint)]
 
 
 def _read_checkpoint(row: Any) -> Checkpoint:
+    """Parse the output of `_encode_checkpoint`, without verifying it. Raises ValueError or TypeError."""
     log, *fields = row
     return read_checkpoint(did_from_public_key(log), fields)
 
@@ -193,6 +195,7 @@ def _read_fork(row: Any) -> Fork:
 
 
 def _read_holding(row: Any) -> Holding:
+    """Parse a neighbour's state of one log: [key hint, size, root prefix, forked]. Raises ValueError or TypeError."""
     log, size, root, forked = row
     check_number("size", size, 0, MAX_SIZE)
     if type(forked) is not bool:
@@ -201,6 +204,7 @@ def _read_holding(row: Any) -> Holding:
 
 
 def _read_part(row: Any) -> Part:
+    """Parse [start, records, checkpoint]. Raises ValueError unless the records are valid and end at the checkpoint."""
     start, records, checkpoint = row
     check_number("start", start, 0, MAX_SIZE)
     if not isinstance(records, list):
@@ -215,16 +219,19 @@ def _read_part(row: Any) -> Part:
 
 
 def _read_dispute(row: Any) -> Dispute:
+    """Parse [size, checkpoint, consistency proof], without verifying it. Raises ValueError or TypeError."""
     size, checkpoint, nodes = row
     check_number("size", size, 1, MAX_SIZE)
     return Dispute(size, _read_checkpoint(checkpoint), _read_list(nodes, _read_node))
 
 
 def _read_node(value: Any) -> bytes:
+    """Return a Merkle node's hash. Raises ValueError unless it has `HASH_BYTES` bytes."""
     return _check_bytes(value, HASH_BYTES)
 
 
 def _read_list(rows: Any, read: Callable[[Any], _T], most: int = MAX_LISTED) -> tuple[_T, ...]:
+    """Parse each row with `read`. Raises ValueError unless `rows` is a list of at most `most`."""
     if not isinstance(rows, list) or len(rows) > most:
         raise ValueError(f"must be a list of at most {most}")
     return tuple(map(read, rows))

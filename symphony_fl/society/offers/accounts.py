@@ -37,7 +37,10 @@ NOTHING = Account()
 
 
 def accounts(evidence: Iterable[Evidence], reader: str, done: Mapping[str, float]) -> dict[str, Account]:
-    """Return the account of every agent that has given or taken work.
+    """Return, by did:key, the work that each agent has done for others and received from them, as one agent sees it.
+
+    Credits from third parties are capped as in `standing.counted`. Work by the viewing agent is charged even if its
+    recipient did not record it.
 
     Parameters
     ----------

@@ -23,11 +23,14 @@ class Line(Generic[T]):
         return len(self._waiting)
 
     def add(self, one: T, precedence: float) -> None:
-        """Enqueue a request."""
+        """Enqueue the request `one`. A higher `precedence` is served sooner."""
         self._waiting.append((precedence, one))
 
     def take(self) -> T:
-        """Remove and return the next request. Raises IndexError if the queue is empty."""
+        """Remove and return the request with the highest precedence, or the oldest once it was skipped `PASSED` times.
+
+        Raises IndexError if the queue is empty.
+        """
         index = 0
         if self._passed < PASSED:
             index = max(range(len(self._waiting)), key=lambda n: self._waiting[n][0], default=0)

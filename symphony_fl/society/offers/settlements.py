@@ -20,7 +20,7 @@ GROWTH = 1.1  # record a total again once it has grown by this factor, so that t
 
 
 def price(unit: Unit, seconds: float) -> float:
-    """Return the price of an answer that takes `seconds`."""
+    """Return an answer's price: 0 for "none", 1 for "answers", and for "seconds" its duration, at most `MAX_COST`."""
     if unit == "none":
         return 0.0
     return 1.0 if unit == "answers" else min(seconds, MAX_COST)
@@ -46,14 +46,17 @@ class Settlements:
         self._recorded: dict[str, float] = {}  # agent -> total price last recorded in the ledger
 
     def judged(self, agent: str, terms: Terms, worth: float) -> None:
-        """Credit an agent for an answer with a reward from 0 to 1."""
+        """Add (reward x price, price) to an agent's credits, for an answer whose reward, 0 to 1, is the last argument.
+
+        The price is the bid's cost, capped at the unit's price for its estimated time.
+        """
         asked = min(terms.cost, price(self.unit, terms.seconds))
         if asked > 0:
             credited, before = self.credits.get(agent, (0.0, 0.0))
             self.credits = _update_total(self.credits, agent, (credited + worth * asked, before + asked))
 
     def worked(self, agent: str, asked: float) -> None:
-        """Record that this agent answered another's request at the price `asked`."""
+        """Add the price `asked` to the total work that this agent has done for the requester `agent`."""
         if asked > 0:
             self.done = _update_total(self.done, agent, self.done.get(agent, 0.0) + asked)
 
@@ -62,7 +65,10 @@ class Settlements:
         return [Evidence(did, agent, OFFERS, Outcomes(*totals)) for agent, totals in self.credits.items()]
 
     def records(self, private_key: bytes, now: float) -> list[bytes]:
-        """Return ledger records for the credits that have grown enough. Each supersedes the previous one."""
+        """Return signed ledger records of the credits whose total price has grown by `GROWTH` since their last record.
+
+        They are marked as recorded, so the caller must append them. Each supersedes its agent's previous one.
+        """
         new_records, unit = [], digest_of(self.unit.encode())
         for agent, (credited, asked) in self.credits.items():
             if asked < GROWTH * self._recorded.get(agent, 0.0):

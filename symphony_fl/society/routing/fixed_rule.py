@@ -34,13 +34,13 @@ class FixedRule:
         self._record = TrackRecord(keep=1.0, half_life=math.inf)
 
     def rank(self, requirements: Requirements, bids: Sequence[Bid], seconds: float) -> list[Choice]:
-        """Rank the bids, best first."""
+        """Rank the bids by their weighted features minus their weighted cost, best first."""
         choices = self._record.observe(requirements, bids, seconds)
         features = np.stack([choice.features for choice in choices])  # [K, F]
         return ranked(choices, features @ self._weights - self._cost_weight * costs(choices))
 
     def learn(self, choice: Choice, reward: float | None) -> None:
-        """Add to the agent's mean."""
+        """Add a reward to the agent's track record. None means that it did not answer, and counts as 0."""
         self._record.learn(choice, reward)
 
     def state(self) -> dict[str, Any]:

@@ -50,7 +50,7 @@ class LinUCB:
         self._b = self._prior.copy()
 
     def rank(self, requirements: Requirements, bids: Sequence[Bid], seconds: float) -> list[Choice]:
-        """Rank the bids, best first."""
+        """Rank the bids by predicted reward plus exploration bonuses, minus their weighted cost, best first."""
         choices = self._record.observe(requirements, bids, seconds)
         x = np.stack([choice.features for choice in choices])  # [K, F]
         inverse = np.linalg.inv(self._A)
@@ -61,7 +61,7 @@ class LinUCB:
         )
 
     def learn(self, choice: Choice, reward: float | None) -> None:
-        """Update the ridge regression and the agent's track record."""
+        """Update the discounted ridge regression and the agent's track record. None, for no answer, counts as 0."""
         x = choice.features
         self._A = self._gamma * self._A + np.outer(x, x) + (1 - self._gamma) * np.eye(x.size)
         self._b = self._gamma * self._b + (reward or 0.0) * x + (1 - self._gamma) * self._prior

@@ -46,13 +46,16 @@ class Discounted:
         self.sums: OrderedDict[str, tuple[float, float, int]] = OrderedDict()  # key -> (value, weight, count)
 
     def get(self, key: str, count: int) -> tuple[float, float]:
-        """Return (sum of values, sum of weights), decayed to `count`."""
+        """Return a key's (sum of values, sum of weights), halved per `half_life` from its last addition to `count`."""
         value, weight, then = self.sums.get(key, (0.0, 0.0, count))
         decay = 0.5 ** ((count - then) / self.half_life)
         return value * decay, weight * decay
 
     def add(self, key: str, count: int, value: float, weight: float = 1.0) -> None:
-        """Add a weighted observation."""
+        """Decay a key's sums to the step `count` and by `keep`, then add `value` and `weight` to them separately.
+
+        Beyond `most` keys, the least recently updated is evicted.
+        """
         old, old_weight = self.get(key, count)
         self.sums[key] = (old * self.keep + value, old_weight * self.keep + weight, count)
         self.sums.move_to_end(key)
@@ -75,12 +78,18 @@ class TrackRecord:
         self._answers = Discounted(0.9, 1000.0)  # by agent: answers, awards
 
     def observe(self, requirements: Requirements, bids: Sequence[Bid], seconds: float) -> list[Choice]:
-        """Return each bid with its FEATURES, float64 [F], all from 0 to 1."""
+        """Return each bid with its `FEATURES`, float64 [F] in [0, 1], for the first required skill. Records nothing.
+
+        `seconds` is the time left until the deadline.
+        """
         skill = requirements.skills[0] if requirements.skills else ""
         return [Choice(bid, skill, self._compute_features(bid, skill, seconds)) for bid in bids]
 
     def learn(self, choice: Choice, reward: float | None) -> None:
-        """Record a choice's reward, or None if the agent did not answer."""
+        """Update the agent's mean reward on the skill, its reputation and its availability.
+
+        A reward of None means that the agent did not answer, and counts as 0.
+        """
         agent, skill = choice.bid.provider, choice.skill
         actual, count = reward or 0.0, self.tasks.get("", 0)
         promised = choice.bid.terms.confidence * (1 - float(choice.features[_LATENCY]))
@@ -108,6 +117,10 @@ class TrackRecord:
             part.sums = OrderedDict((key, (value, weight, count)) for key, (value, weight, count) in items)
 
     def _compute_features(self, bid: Bid, skill: str, seconds: float) -> np.ndarray:
+        """Return a bid's values in the order of `FEATURES`, float64 [F], given the `seconds` until the deadline.
+
+        Past reward, reputation and availability are smoothed by `PRIOR` pseudo-outcomes.
+        """
         terms, count = bid.terms, self.tasks.get("", 0)
         actual, promised = self._promises.get(bid.provider, count)
         answers, awards = self._answers.get(bid.provider, count)

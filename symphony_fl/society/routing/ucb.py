@@ -33,7 +33,7 @@ class UCB:
         self._record = TrackRecord(keep=1.0, half_life=500.0)
 
     def rank(self, requirements: Requirements, bids: Sequence[Bid], seconds: float) -> list[Choice]:
-        """Rank the bids, best first."""
+        """Rank the bids by mean reward plus the UCB bonus, minus their weighted cost. Untried agents come first."""
         choices = self._record.observe(requirements, bids, seconds)
         cells = [self._record.outcomes_of(choice) for choice in choices]
         total = max(1.0, sum(outcomes for _, outcomes in cells))
@@ -47,7 +47,7 @@ class UCB:
         return ranked(choices, scores - self._cost_weight * costs(choices))
 
     def learn(self, choice: Choice, reward: float | None) -> None:
-        """Add to the mean of the agent and skill."""
+        """Add a reward to the mean of the choice's agent and skill. None, for no answer, counts as 0."""
         self._record.learn(choice, reward)
 
     def state(self) -> dict[str, Any]:
