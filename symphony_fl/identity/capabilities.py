@@ -151,6 +151,7 @@ def open_capabilities(data: bytes, now: float, known: Capabilities | None = None
 
 
 def _parse_statement(issuer: str, fields: list[Any], data: bytes) -> Capabilities:
+    """Validate a signed statement's fields and verify its endorsements, but not its expiry. Raises Refusal."""
     try:
         _, counter, issued, expires, resources, skills, endorsements = fields
         check_number("counter", counter, 0, COUNTER_LIMIT)

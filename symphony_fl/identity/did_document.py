@@ -24,7 +24,7 @@ _CONTEXT = [
 
 
 def did_document(did: str, services: Iterable[Sequence[str]] = ()) -> dict[str, Any]:
-    """Return the document as JSON-compatible values.
+    """Derive the W3C DID document of a did:key, with its signing and encryption keys, as JSON-compatible values.
 
     Parameters
     ----------
@@ -54,4 +54,5 @@ def did_document(did: str, services: Iterable[Sequence[str]] = ()) -> dict[str, 
 
 
 def _describe_method(did: str, kind: str, key: str) -> dict[str, str]:
+    """Return a DID verification method of type `kind` for the multibase-encoded public `key`."""
     return {"id": f"{did}#{key}", "type": kind, "controller": did, "publicKeyMultibase": key}

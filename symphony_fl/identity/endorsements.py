@@ -104,7 +104,10 @@ def wilson_interval(mean: float, count: float) -> tuple[float, float]:
 def seal_endorsement(
     private_key: bytes, subject: str, weights: bytes, issued: int, measured: Measurement
 ) -> bytes:
-    """Sign a measurement of another agent. Raises ValueError if a field is out of range."""
+    """Sign a measurement of the agent with did:key `subject`. Raises ValueError if a field is out of range.
+
+    `weights` is the 16-byte digest of the measured weights, and `issued` is Unix time.
+    """
     check_digest("weights", weights)
     check_number("issued", issued, 0, TIME_LIMIT)
     fields = [_VERSION, public_key_from_did(subject), weights, issued, measured.fields()]

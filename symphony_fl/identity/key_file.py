@@ -87,7 +87,9 @@ class Record:
 
 
 def open_key_file(path: Path, *, accept: bool = False) -> KeyFile:
-    """Load the identity at `path`, generating a key on first use.
+    """Load the identity at `path`, generating a key on first use, and record it in the folder's `identity.json`.
+
+    A raw key is rewritten with a checksum.
 
     Parameters
     ----------
@@ -131,7 +133,9 @@ def open_key_file(path: Path, *, accept: bool = False) -> KeyFile:
 
 
 def rotate_key(path: Path) -> KeyFile:
-    """Replace the key with a new one, signed by the old. The caller must hold the directory's lock.
+    """Replace the key file's key with a new one, signed by the old, and return the new contents.
+
+    The caller must hold the directory's lock.
 
     Raises
     ------
@@ -152,7 +156,10 @@ def rotate_key(path: Path) -> KeyFile:
 
 
 def check_pins(folder: Path, refusal: Callable[[str], Exception]) -> None:
-    """Record that the pins file exists, or raise the given exception if it existed before and is now missing."""
+    """Note in `identity.json` that the folder has `peers.json`, the file of pinned peer keys.
+
+    If it had one before and the file is now missing, raise the exception that the second argument builds.
+    """
     record = read_record(folder)
     if os.path.lexists(folder / PINS_FILE):
         _write_record(folder, record, replace(record, pins=True))
@@ -189,6 +196,7 @@ def read_record(folder: Path) -> Record:
 
 
 def _write_record(folder: Path, old: Record, new: Record) -> None:
+    """Write `new` to `identity.json` atomically, unless it equals `old` and the file exists."""
     if new != old or not (folder / RECORD_FILE).exists():
         data = json.dumps(add_version({"did": new.did, "pins": new.pins}, RECORD_FILE)).encode()
         try:
@@ -222,10 +230,12 @@ def _parse_key_file(path: Path, data: bytes) -> KeyFile:
 
 
 def _has_state(folder: Path) -> bool:
+    """Return whether the folder holds a saved agent state, directly or under `homes/`."""
     return any(True for pattern in STATE for _ in folder.glob(pattern))
 
 
 def _has_only_legacy_state(folder: Path) -> bool:
+    """Return whether the folder has readable state files, and release 0.1 wrote all of them."""
     versions = {read_state_version(file) for pattern in STATE for file in folder.glob(pattern)}
     return versions - {0} == {LEGACY_STATE_VERSION}
 
@@ -237,6 +247,7 @@ def _build_permission_error(reason: str) -> KeyFileError:
 
 
 def _check_folder(folder: Path) -> None:
+    """Raise KeyFileError if, on POSIX, the group or other users may write to the folder."""
     mode = stat.S_IMODE(folder.stat().st_mode)
     if os.name == "posix" and mode & 0o022:
         raise KeyFileError(

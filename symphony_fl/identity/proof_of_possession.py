@@ -26,7 +26,7 @@ def new_nonce() -> bytes:
 
 
 def prove(private_key: bytes, run: str, nonce: bytes, agent: int) -> bytes:
-    """Sign the server's handshake nonce, and return the 64-byte Ed25519 signature.
+    """Sign the server's handshake nonce as agent `agent` of `run`, and return the 64-byte Ed25519 signature.
 
     Raises
     ------
@@ -52,6 +52,7 @@ def check_proof(did: str, run: str, nonce: bytes, agent: int, proof: bytes) -> N
 
 
 def _build_message(run: str, nonce: bytes, agent: int) -> bytes:
+    """Return the bytes that a proof signs. Raises ValueError unless the nonce has `NONCE_BYTES` bytes."""
     if len(nonce) != NONCE_BYTES:
         raise ValueError(f"the nonce has {len(nonce)} bytes, expected {NONCE_BYTES}")
     return signed_message(_DOMAIN, run.encode(), nonce + str(agent).encode())

@@ -99,6 +99,7 @@ def earlier_keys(did: str, rotations: Sequence[Rotation]) -> list[str]:
 
 
 def _parse_rotation(data: bytes) -> Rotation:
+    """Parse one rotation's counter and keys, without verifying its signatures."""
     start, middle = _COUNTER_BYTES, _COUNTER_BYTES + KEY_BYTES
     old, new = did_from_public_key(data[start:middle]), did_from_public_key(data[middle:_BODY_BYTES])
     return Rotation(int.from_bytes(data[:start], "big"), old, new, data)

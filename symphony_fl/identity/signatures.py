@@ -98,7 +98,10 @@ def known_signer(senders: Collection[str], hint: bytes, signature: bytes, messag
 
 
 def seal_statement(domain: bytes, private_key: bytes, fields: Sequence[object]) -> bytes:
-    """Sign a statement that anyone can verify. The first of `fields` is the format's version."""
+    """Return public key + packed `fields` + signature: a statement that anyone can verify with `open_statement`.
+
+    `domain` separates the kinds of statements. The first of `fields` is the format's version.
+    """
     key = load_private_key(private_key)  # also computes the public key
     data = key.public_key().public_bytes_raw() + pack(fields)
     return data + key.sign(signed_message(domain, b"", data))
