@@ -114,7 +114,7 @@ class Endpoint:
         self._accepting = self.loop.start(self._accept())
 
     def serve(self, handler: MailHandler | None) -> None:
-        """Set the handler for deliveries. None rejects every peer."""
+        """Set the handler of incoming deliveries and challenges, and return at once. None rejects them all."""
         self._handler = handler
 
     def addresses(self) -> list[str]:
@@ -133,26 +133,32 @@ class Endpoint:
         return int(sockets[0].rpartition(":")[2]) if sockets else 0
 
     def hand_over(self, letters: Mapping[int, Destination]) -> dict[int, str]:
-        """Deliver concurrently, and return each agent's failure reason, or "" if it accepted.
+        """Send each destination its data concurrently, and return by agent id the failure reason, or "" if it accepted.
 
         Blocks at most until the slowest delivery's deadline.
         """
         return self._wait(self._hand_over(letters), None)
 
     def ask(self, question: Destination, seconds: float) -> bytes | None:
-        """Return a neighbour's answer to a challenge: empty after `seconds`, None if it rejects or is unreachable."""
+        """Send a neighbour a resource challenge and block for its answer.
+
+        Return empty bytes after `seconds`, or None if the neighbour rejects it or is unreachable.
+        """
         return self._wait(self._ask(question, seconds), None)
 
     def call(self, request: Destination) -> bytes | None:
-        """Return a sponsor's answer to a joiner's request: empty after a timeout, None if it is unreachable."""
+        """Send a join request to a member of a run and block for its reply.
+
+        Return empty bytes after a timeout, or None if the member rejects the connection or is unreachable.
+        """
         return self._wait(self.call_async(request), None)
 
     async def call_async(self, request: Destination) -> bytes | None:
-        """Do the same as `call` on the endpoint's own thread."""
+        """Send a join request from the endpoint's loop. Return the reply: empty after a timeout, None on failure."""
         return await self._ask(request, _compute_timeout(JOIN_REPLY_BYTES), JOIN, JOIN_REPLY_BYTES)
 
     def close(self) -> None:
-        """Close the socket, aborting any deliveries in progress."""
+        """Close the socket and stop the endpoint's thread, aborting any deliveries in progress."""
         self._handler = None
         try:
             self._wait(self._close(), 2 * STEP_SECONDS)
@@ -163,6 +169,7 @@ class Endpoint:
     # --- sending
 
     async def _hand_over(self, destinations: Mapping[int, Destination]) -> dict[int, str]:
+        """Send at most `DELIVERIES` at a time, and return by agent id the failure reason, or "" on success."""
         slots = asyncio.Semaphore(DELIVERIES)
 
         async def send_one(destination: Destination) -> str:
@@ -178,7 +185,7 @@ class Endpoint:
         )
 
     async def _connect(self, to: Destination, protocol: bytes) -> Any:
-        """Connect to a peer, or return None on failure or timeout."""
+        """Connect to a peer, or return None if it is blocked, the attempt fails or `CONNECT_SECONDS` pass."""
         if to.did in self.blocked:
             return None
         try:
@@ -192,6 +199,10 @@ class Endpoint:
     async def _ask(
         self, question: Destination, seconds: float, protocol: bytes = CHALLENGE, limit: int = ANSWER_BYTES
     ) -> bytes | None:
+        """Send a request on a new connection, and return the reply of at most `limit` bytes.
+
+        Return empty bytes after `seconds`, or None if the connection fails.
+        """
         connection = await self._connect(question, protocol)
         if connection is None:
             return None
@@ -209,6 +220,10 @@ class Endpoint:
             connection.close(0, b"done")
 
     async def _send(self, destination: Destination) -> str:
+        """Send one delivery on a new connection, and return "" if the peer accepted it.
+
+        Otherwise return `NO_ADDRESS`, `UNREACHABLE`, `TIMED_OUT`, `BROKEN`, or the name of the peer's validation error.
+        """
         if not destination.addresses and not self.relay:
             return NO_ADDRESS
         connection = await self._connect(destination, ALPN)
@@ -233,6 +248,7 @@ class Endpoint:
     # --- receiving
 
     async def _accept(self) -> None:
+        """Start a task for each incoming connection until the endpoint closes. Beyond `HANDSHAKES`, it is rejected."""
         while True:
             incoming = await self._endpoint.accept_next()
             if incoming is None:
@@ -245,7 +261,7 @@ class Endpoint:
                 task.add_done_callback(self._tasks.discard)
 
     async def _handle_incoming(self, incoming: Any, crowded: bool) -> None:
-        """Handle one connection attempt, so that its failure affects no other."""
+        """Serve one connection attempt, or reject it if `crowded`. Connection errors are logged, not raised."""
         try:
             if crowded:
                 self._record_rejection(refusals.Crowded("too many concurrent handshakes"))
@@ -256,6 +272,10 @@ class Endpoint:
             logger.warning("endpoint: a connection failed: %s", _summarize_error(error))
 
     async def _receive(self, incoming: Any) -> None:
+        """Complete a handshake and dispatch the connection by its protocol: join, short messages or delivery.
+
+        An unvalidated address only gets a QUIC retry. A rejection is recorded, and closes the connection with its name.
+        """
         if not await incoming.remote_addr_validated():
             await incoming.retry()
             return
@@ -277,7 +297,10 @@ class Endpoint:
             connection.close(1, error.name.encode())
 
     async def _admit(self, connection: Any, did: str) -> None:
-        """Answer one request of a joiner."""
+        """Read one join request and send the reply of the `sponsor` callback, which runs on a worker thread.
+
+        Raises UnknownSender without a callback, Slow on a timeout, or NoRoom on an OSError.
+        """
         sponsor = self.sponsor
         if sponsor is None:
             raise refusals.UnknownSender(f"{did} asked to join, but this device is in no autonomous run")
@@ -322,6 +345,7 @@ class Endpoint:
             self._busy.discard(did)
 
     async def _answer(self, connection: Any, did: str, handler: MailHandler) -> None:
+        """Read a neighbour's challenge, send the handler's answer, computed on a worker thread, and close."""
         async with asyncio.timeout(STEP_SECONDS):
             stream = await connection.accept_bi()
             question = bytes(await stream.recv().read_to_end(QUESTION_BYTES))
@@ -330,7 +354,7 @@ class Endpoint:
         await self._await_close(connection)
 
     async def _await_close(self, connection: Any) -> None:
-        """Wait for the peer to close, because closing first could lose the answer."""
+        """Close the connection once the peer has, or after `STEP_SECONDS`: closing first could lose the answer."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(STEP_SECONDS):
                 await connection.closed()
@@ -357,6 +381,7 @@ class Endpoint:
         return bytes(data)
 
     def _record_rejection(self, error: Refusal) -> None:
+        """Log a rejection, and report it to the delivery handler if there is one."""
         logger.warning("endpoint: rejected: %s: %s", error.name, error)
         if self._handler is not None:
             self._handler.refused(error)
@@ -364,7 +389,10 @@ class Endpoint:
     # --- the loop
 
     async def _bind(self, key: bytes, bind: str) -> Any:
-        """Bind the sockets. iroh opens all interfaces of a family that has no address, so loopback names both."""
+        """Bind and return the iroh endpoint. Raises EndpointError on failure.
+
+        iroh opens all interfaces of an address family that has no address, so a loopback `bind` names both families.
+        """
         other = "[::1]:0" if bind.startswith("127.") else "127.0.0.1:0" if bind.startswith("[::1]") else ""
         try:
             try:
@@ -379,6 +407,7 @@ class Endpoint:
             ) from None
 
     def _build(self, key: bytes, addresses: list[str]) -> Any:
+        """Return an unbound iroh endpoint builder with this key, all protocols and the non-empty bind `addresses`."""
         builder, modes = self._iroh.EndpointBuilder(), self._iroh.RelayMode
         builder.apply_minimal()
         builder.relay_mode(modes.custom_from_urls([self.relay]) if self.relay else modes.disabled())
@@ -397,6 +426,7 @@ class Endpoint:
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
     def _wait(self, work: Coroutine[Any, Any, T], seconds: float | None) -> T:
+        """Run a coroutine on the endpoint's thread and block for its result. Raises EndpointError after `seconds`."""
         try:
             return self.loop.wait(work, seconds)
         except TimeoutError:
@@ -406,7 +436,10 @@ class Endpoint:
 def open_device_endpoint(
     device: Path, key: bytes, bind: str = "", announce: str = "", relay: str = ""
 ) -> Endpoint:
-    """Bind a device's endpoint. Without a given port it reuses its last one, so that peers find it after a restart."""
+    """Bind a device's endpoint. Without a given port it reuses its last one, so that peers find it after a restart.
+
+    That port is stored in the folder `device`, and replaced if it is taken. See `Endpoint` for the other arguments.
+    """
     host, _, port = (bind or "0.0.0.0:0").rpartition(":")
     if port != "0":
         return Endpoint(key, bind, announce, relay)

@@ -48,6 +48,7 @@ class Invitation(NamedTuple):
     relay: StrictStr
 
     def __str__(self) -> str:
+        """Return the text for `parse_invitation`, with a checksum. It includes the secret key."""
         data = pack([_VERSION, *self])
         return PREFIX + base64.urlsafe_b64encode(data + hash_blob(data)[:_CHECKSUM_BYTES]).decode().rstrip(
             "="
@@ -60,11 +61,11 @@ class Invitation(NamedTuple):
 
     @property
     def number(self) -> int:
-        """The number that the invitation grants."""
+        """The member id that the invitation grants, or `ANY_NUMBER` if each joiner derives one from its key."""
         return open_grant(self.grant, self.run)[1].number
 
     def claim(self, did: str) -> bytes:
-        """Sign the request to admit a key."""
+        """Return a request to admit the did:key `did`, signed with the invitation's secret key."""
         return seal_claim(self.secret, self.run, self.grant, did)
 
 
@@ -72,12 +73,15 @@ _MANIFEST, _INVITATION = TypeAdapter(Manifest), TypeAdapter(Invitation)
 
 
 def seal_manifest(operator_key: bytes, run: bytes, manifest: Manifest) -> bytes:
-    """Sign a manifest."""
+    """Serialize and sign a run's description for joiners, with the operator's private key."""
     return seal_signed("manifest", operator_key, run, manifest)
 
 
 def open_manifest(data: bytes, run: bytes, operator: str) -> Manifest:
-    """Verify a manifest. Raises Refusal."""
+    """Verify and parse the description of the run with digest `run`.
+
+    Raises BadSignature unless the did:key `operator` signed it, or the errors of `open_signed`.
+    """
     signer, manifest = open_signed("manifest", data, run, MAX_MANIFEST_BYTES, _MANIFEST)
     if signer != operator:
         raise BadSignature("the manifest was not signed by this run's operator")
@@ -93,7 +97,11 @@ def issue_invitation(
     sponsors: Mapping[str, Sequence[str]],
     relay: str = "",
 ) -> Invitation:
-    """Create an invitation that expires after `seconds`. It lists the first `MAX_SPONSORS` of the sponsors."""
+    """Create an invitation to join as member `number`, with a fresh one-off key. It expires after `seconds`.
+
+    `name` and `run` are the run's name and digest. `sponsors` maps the did:keys of members that a joiner may contact to
+    their addresses; the first `MAX_SPONSORS` are listed. `relay` is the URL of the run's iroh relay, if any.
+    """
     secret = generate_private_key()
     grant = Grant(number, did_from_public_key(public_key_of(secret)), int(time.time() + seconds))
     listed = [(did, list(addresses)) for did, addresses in sponsors.items()][:MAX_SPONSORS]

@@ -67,7 +67,11 @@ _WELCOME, _BYTES = TypeAdapter(Welcome), TypeAdapter(StrictBytes)
 
 
 def answer_joiner(loop: RoundLoop[Any], addresses: list[str], did: str, request: bytes) -> bytes:
-    """Answer a request from the holder of the key `did`. Rejections are counted. `addresses` are the sponsor's."""
+    """Check a joiner's claim, and return the serialized reply to its `manifest`, `start` or `join` request.
+
+    `start` gets a chunk of the initial weights. `join` admits the key `did` and gets a `Welcome`, which includes this
+    member's `addresses`. A rejection is counted, logged and returned by name, not raised.
+    """
     try:
         try:
             _, action, claim, offset = _REQUEST.validate_python(unpack(request, "join request", _VERSION))
@@ -131,7 +135,10 @@ class Joiner:
         return self._ask("manifest", read)
 
     def fetch_start(self, size: int, is_valid: Callable[[bytes], bool]) -> bytes:
-        """Download the initial weights, which have `size` bytes."""
+        """Download the run's initial weights of `size` bytes, starting over at another member if `is_valid` fails.
+
+        Raises JoinError if no attempt yields valid weights.
+        """
         data = bytearray()
 
         def read(chunk: object) -> None:
@@ -149,7 +156,11 @@ class Joiner:
         raise JoinError("the members' initial weights do not match the run's manifest")
 
     def join(self, now: float) -> tuple[Assignment, Welcome]:
-        """Become a member, and return the assignment to store. Call `fetch_manifest` first. `now` is Unix time."""
+        """Have a member record this key's join, and return the assignment to store and that member's reply.
+
+        The join is repeated at the other listed members, and their records and addresses are merged. Call
+        `fetch_manifest` first. `now` is Unix time. Raises JoinError.
+        """
         run, operator = self._invitation.run, self._invitation.operator
         agent_id = open_claim(self._invitation.claim(self._did), run, operator).number
 
@@ -180,6 +191,11 @@ class Joiner:
         return assignment, welcome
 
     def _ask(self, action: Action, read: Callable[[object], T], offset: int = 0) -> T:
+        """Send a request to each listed member in turn, until `read` parses a reply, and return its result.
+
+        Members that fail move to the end of the list. `offset` is the byte offset for "start" and the earliest round
+        for "join". If all fail, raises InvitationRejectedError if any rejected the invitation, else JoinError.
+        """
         request, rejection = pack([_VERSION, action, self._invitation.claim(self._did), offset]), ""
         for sponsor in list(self._sponsors):
             reply = self._endpoint.call(Destination(sponsor[0], tuple(sponsor[1]), request))

@@ -37,9 +37,11 @@ logger = getLogger("flwr")
 class MessageHandler(Protocol):
     """A receiver of messages. It is called on the endpoint's thread and must not block."""
 
-    def admits(self, did: str) -> bool: ...
+    def admits(self, did: str) -> bool:
+        """Return whether the agent with this did:key may send messages."""
 
-    def receive(self, did: str, kind: str, data: bytes) -> None: ...
+    def receive(self, did: str, kind: str, data: bytes) -> None:
+        """Handle a message of type `kind` from the authenticated did:key `did`."""
 
 
 class Links:
@@ -79,7 +81,10 @@ class Links:
         return list(self._open)
 
     async def send(self, to: str, addresses: Sequence[str], kind: str, data: bytes) -> bool:
-        """Send a message and return whether it was written. It may still be lost in transit."""
+        """Send a message to the did:key `to`, dialling `addresses` if needed and retrying once on a broken connection.
+
+        Return whether it was written; it may still be lost in transit. A blocked peer is disconnected instead.
+        """
         message = bytes([len(kind)]) + kind.encode() + data
         if self._is_blocked(to):
             self.disconnect(to)
@@ -99,7 +104,10 @@ class Links:
         return False
 
     async def accept(self, connection: Any, did: str) -> None:
-        """Receive messages on an incoming connection. Raises as `_serve` does."""
+        """Pass an incoming connection's messages to the handler until it ends, counting it in `accepted` meanwhile.
+
+        Raises UnknownSender if the agent is not admitted, and Slow, Truncated or Malformed for an invalid message.
+        """
         self.accepted += 1
         try:
             await self._serve(connection, did)
@@ -107,7 +115,7 @@ class Links:
             self.accepted -= 1
 
     async def _serve(self, connection: Any, did: str) -> None:
-        """Receive messages until the connection ends.
+        """Register a connection for sending, and pass its messages to the handler until it ends.
 
         Raises
         ------
@@ -133,7 +141,10 @@ class Links:
             self._remove_connection(did, connection)
 
     def _get_handler(self, did: str) -> MessageHandler:
-        """Return the current handler, which may have changed since the connection opened. Raises UnknownSender."""
+        """Return the current handler, which may have changed since the connection opened.
+
+        Raises UnknownSender if there is none, or if `did` is blocked or not admitted.
+        """
         handler = self.handler
         if handler is None or self._is_blocked(did) or not handler.admits(did):
             raise refusals.UnknownSender(f"{did} may not send messages to this agent")
@@ -145,7 +156,7 @@ class Links:
             connection.close(0, b"silent")
 
     def close(self) -> None:
-        """End all connections."""
+        """Close all connections, cancel pending dials, and remove the handler."""
         self.handler = None
         for connection in [one for connections in self._open.values() for one in connections]:
             connection.close(0, b"done")
@@ -153,6 +164,7 @@ class Links:
             task.cancel()
 
     async def _read_message(self, stream: Any) -> tuple[str, bytes]:
+        """Read a whole stream as (kind, data). Raises Slow after `MESSAGE_SECONDS`, Truncated or Malformed."""
         try:
             async with asyncio.timeout(MESSAGE_SECONDS):
                 message = bytes(await stream.read_to_end(MESSAGE_LIMIT))
@@ -166,6 +178,7 @@ class Links:
         return kind.decode(), message[1 + message[0] :]
 
     async def _get_connection(self, to: str, addresses: Sequence[str]) -> Any:
+        """Return the newest open connection to a did:key, or dial one; None on failure. Callers share one dial."""
         for connection in reversed(self._open.get(to, [])):
             if connection.close_reason() is None:
                 self._open.move_to_end(to)
@@ -175,6 +188,7 @@ class Links:
         return await asyncio.shield(self._opening[to])
 
     async def _dial(self, to: str, addresses: Sequence[str]) -> Any:
+        """Open a connection and start receiving on it in the background. Return it, or None on failure."""
         try:
             connection = await self._connect(Destination(to, tuple(addresses), b""))
             if connection is not None:
@@ -187,7 +201,7 @@ class Links:
             del self._opening[to]
 
     async def _serve_outgoing(self, connection: Any, did: str) -> None:
-        """Receive messages on a connection that this side opened."""
+        """Receive messages on a connection that this side opened. A rejection is logged and closes it."""
         try:
             await self._serve(connection, did)
         except Refusal as error:
@@ -195,6 +209,7 @@ class Links:
             connection.close(1, error.name.encode())
 
     def _add_connection(self, did: str, connection: Any) -> None:
+        """Register a connection. Close a peer's oldest beyond `EACH`, and the idlest peer's beyond `MOST_PEERS`."""
         connections = self._open.setdefault(did, [])
         connections.append(connection)
         self._open.move_to_end(did)
@@ -206,6 +221,7 @@ class Links:
                 one.close(0, b"unused")
 
     def _remove_connection(self, did: str, connection: Any) -> None:
+        """Forget a connection without closing it."""
         remaining = [one for one in self._open.get(did, []) if one is not connection]
         if remaining:
             self._open[did] = remaining

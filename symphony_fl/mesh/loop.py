@@ -160,7 +160,7 @@ class RoundLoop(ABC, Generic[R]):
 
     @abstractmethod
     def _change_members(self, schedule: Schedule, joiners: Mapping[int, str]) -> None:
-        """Admit the joiners' keys, and recompute and persist the state under a schedule."""
+        """Accept the `joiners`' did:keys, recompute the state from the updates that `schedule` allows, and save it."""
 
     @abstractmethod
     def _fold(self, rounds: int) -> None:
@@ -172,7 +172,7 @@ class RoundLoop(ABC, Generic[R]):
 
     @abstractmethod
     def _parse_checkpoint(self, data: bytes) -> Checkpoint:
-        """Validate a serialized checkpoint."""
+        """Parse a peer's serialized checkpoint. Raises Refusal if it is invalid."""
 
     @abstractmethod
     def _commit(self) -> None:
@@ -180,7 +180,7 @@ class RoundLoop(ABC, Generic[R]):
 
     @abstractmethod
     def _advance(self, round: int) -> R:
-        """Evaluate the previous round if that is due. Otherwise train `round`, commit, and call `publish`."""
+        """Evaluate the previous round if due, else train `round`, commit and call `publish`. Return the report."""
 
     @abstractmethod
     def _evaluate_final(self, round: int) -> tuple[R, dict[str, Any]]:
@@ -205,7 +205,11 @@ class RoundLoop(ABC, Generic[R]):
 
     @property
     def _own_round(self) -> int:
-        """The last round that this member must not sign again; peers may hold more than a restored backup."""
+        """The last round that this member must not train again.
+
+        It is the latest of its committed round, its newest stored update (peers may hold more than a restored backup),
+        and the round before its join.
+        """
         return max(self.round, self._newest.get(self.number, 0), min(self._first_round - 1, self.last_round))
 
     @property
@@ -214,7 +218,10 @@ class RoundLoop(ABC, Generic[R]):
         return self.replicator.is_newcomer(self.number, self.round)
 
     def step(self, *, paused: bool = False) -> R | None:
-        """Merge the received updates, then train or evaluate if one is due and return its report."""
+        """Merge the received updates, then train or evaluate if one is due and return its report.
+
+        Return None if the member is paused, waits for peers or has finished; `phase` shows the reason.
+        """
         with self.lock:
             now = self.clock()
             received, missing = dict(self.replicator.received), self.replicator.list_missing(now)
@@ -245,19 +252,23 @@ class RoundLoop(ABC, Generic[R]):
         return self._advance(round)
 
     def count(self, metrics: Mapping[str, float]) -> None:
-        """Add to the metrics of the next report."""
+        """Add each value to the counter of that name, for the next report. Thread-safe."""
         with self.lock:
             for name, value in metrics.items():
                 self.counts[name] += value
 
     def count_rejection(self, kind: str, error: Refusal) -> None:
-        """Count a rejected invitation or revocation. Thread-safe."""
+        """Count a rejected "invitation" or "revocation" (`kind`), in `rejected` and in the metrics. Thread-safe."""
         with self.lock:
             self.rejected[f"{kind} {error.name}"] += 1
             self.count({f"refused/{error.name}": 1})
 
     def publish(self, merged: Mapping[BlobId, bytes] | None = None) -> None:
-        """Offer the stored updates and the checkpoint to the peers. The member's own updates are committed by now."""
+        """Offer the stored updates and the checkpoint to the peers. The member's own updates must be committed by now.
+
+        `merged` names downloads that have been processed. If the offered set or the membership has changed, the final
+        evaluation is discarded, so that it runs again.
+        """
         blobs, checkpoint = self._list_updates(), self.checkpoint
         self._newest = {blob.author: blob.round for blob in sorted(blobs)}
         if checkpoint.data:
@@ -274,7 +285,10 @@ class RoundLoop(ABC, Generic[R]):
             self.replicator.publish(blobs, checkpoint.info, set(merged or ()))
 
     def announce(self, *, paused: bool) -> None:
-        """Update the status in this member's heartbeats, and persist the records and a stop order. Thread-safe."""
+        """Set the round and phase of this member's heartbeats, and persist new membership records and a stop order.
+
+        Also enters or leaves the "paused" phase. Thread-safe.
+        """
         with self.lock:
             done = bool(self.ended_by)
             self.replicator.status = self.replicator.status._replace(
@@ -289,7 +303,7 @@ class RoundLoop(ABC, Generic[R]):
             self.save_orders()
 
     def save_orders(self) -> None:
-        """Persist new records and a new stop order. Thread-safe."""
+        """Write the membership records and the operator's stop order to the assignment if they changed. Thread-safe."""
         with self.lock:
             orders = {"stop": self.replicator.stop.hex(), "records": self.replicator.log.list_records()}
             if any(getattr(self.assignment, name) != value for name, value in orders.items()):
@@ -298,7 +312,11 @@ class RoundLoop(ABC, Generic[R]):
                     setattr(self.assignment, name, value)
 
     def check_claim(self, data: bytes, did: str) -> None:
-        """Verify that the holder of `did` may join with this claim, or already has. Thread-safe."""
+        """Verify that the holder of `did` may join with the signed claim `data`, or already has. Thread-safe.
+
+        Raises the errors of `open_claim`, Replayed if the claim is used or for another key, Revoked, Expired, TooMany
+        if the run is full, or WrongPeer if the device's owner has not pinned a required key.
+        """
         with self.lock:
             replicator = self.replicator
             claim = open_claim(data, replicator.terms.run, self.assignment.operator)
@@ -321,7 +339,10 @@ class RoundLoop(ABC, Generic[R]):
                 raise WrongPeer(f"this device's owner has not pinned a key for number {claim.number}")
 
     def admit(self, claim: bytes, did: str, earliest: int = 0) -> None:
-        """Record a join from the next round on, or from `earliest` if that is later. Thread-safe."""
+        """Check a joiner's claim, and persist its join from the next round on, or from `earliest` if that is later.
+
+        A repeated join changes nothing. Raises as `check_claim` does. Thread-safe.
+        """
         with self.lock:
             self.check_claim(claim, did)
             if did not in self.replicator.log.list_joiners().values():
@@ -330,7 +351,11 @@ class RoundLoop(ABC, Generic[R]):
                 )
 
     def revoke(self, order: bytes) -> tuple[int, int]:
-        """Record a revocation from the next round on, and return its number and round. Thread-safe."""
+        """Persist the operator's signed revocation, and return (member id, first round without it). Thread-safe.
+
+        It applies from the next round. Counts and raises the errors of `open_revocation`, Replayed for a repeat,
+        WrongPeer if it names this member, or TooMany if the log is full.
+        """
         with self.lock:
             log = self.replicator.log
             try:
@@ -350,17 +375,21 @@ class RoundLoop(ABC, Generic[R]):
             return member, log.schedule.removed[member]
 
     def _has_place(self, number: int) -> bool:
+        """Return whether the run's capacity allows a member with this id. By default, any id is allowed."""
         return True
 
     def _add_record(self, record: Record) -> None:
+        """Verify a join or revocation, apply it to the roster, and persist it."""
         self.replicator.add_records([record], now=self.clock())
         self.save_orders()
 
     def _find_next_round(self) -> int:
+        """Return one more than the latest of this member's round, the live members' median and the checkpoint's."""
         frontier = self._find_frontier(self.replicator.list_alive(self.clock()))
         return max(self._own_round, frontier, self.replicator.status.checkpoint.round) + 1
 
     def _apply_records(self) -> None:
+        """If the membership records have changed, persist them, recompute the state under them, and publish it."""
         with self.lock:
             log = self.replicator.log
             if log.digest == self._applied:
@@ -372,18 +401,23 @@ class RoundLoop(ABC, Generic[R]):
         self.publish()
 
     def _count_joined(self) -> int:
+        """Return the number of agents that are or have been members, including this one."""
         with self.lock:
             return len(self.replicator.roster.keys() | self.replicator.log.schedule.removed.keys())
 
     def _has_caught_up(self, elected: CheckpointInfo) -> bool:
-        """Return whether a newcomer holds the state of the round in which it was admitted."""
+        """Return whether a late joiner has reached the `elected` checkpoint, and data of the round before its first."""
         newest = max([self.checkpoint.info.round, *self._newest.values()])
         return newest >= self._own_round and elected <= self.checkpoint.info
 
     def _reconcile(
         self, received: Mapping[BlobId, bytes], alive: Mapping[int, Status], elected: CheckpointInfo
     ) -> None:
-        """Merge updates, and advance or replace the checkpoint."""
+        """Merge the downloaded updates, and bring the checkpoint in line with the `elected` one.
+
+        That is adopted once downloaded. Otherwise the oldest `window` rounds move into the checkpoint when the median
+        round is two windows ahead, or peers have already done so. A changed checkpoint is committed and published.
+        """
         before, window = self.checkpoint.info, self.options.window
         if elected != before and (elected.blob in received or not elected.round):
             self._adopt(elected, received.get(elected.blob, b""))
@@ -402,6 +436,10 @@ class RoundLoop(ABC, Generic[R]):
         self.publish()
 
     def _adopt(self, elected: CheckpointInfo, data: bytes) -> None:
+        """Replace the checkpoint with the downloaded `data`, or with the initial one if that is empty.
+
+        If it is invalid or differs from `elected`, count a rejection instead.
+        """
         try:
             checkpoint = self._parse_checkpoint(data) if data else Checkpoint()
             if checkpoint.info != elected:
@@ -414,7 +452,10 @@ class RoundLoop(ABC, Generic[R]):
         logger.warning("adopted the network's checkpoint of round %d", elected.round)
 
     def _find_frontier(self, alive: Mapping[int, Status]) -> int:
-        """Return the median round of the live members that train. A minority cannot raise it."""
+        """Return the upper median round of the newest stored updates of this member and its live, unpaused peers.
+
+        A minority cannot raise it. Late joiners without an update are left out.
+        """
         members = [member for member, status in alive.items() if status.phase != "paused"]
         rounds = {member: self._newest.get(member, 0) for member in [self.number, *members]}
         voting = [round for member, round in rounds.items() if not self.replicator.is_newcomer(member, round)]
@@ -435,19 +476,24 @@ class RoundLoop(ABC, Generic[R]):
         return lead > 1 or (lead >= 0 and self.clock() - self._idle_since > self.options.peer_timeout)
 
     def _is_finishing(self, agent: int) -> bool:
+        """Return whether `agent` owes an update for this member's last round, and has delivered the one before."""
         return self._newest.get(agent, 0) == self._own_round - 1 and self.replicator.log.schedule.counts(
             agent, self._own_round
         )
 
     def _choose_round(self, alive: Mapping[int, Status]) -> int | None:
-        """Return the round to train next, or None to wait."""
+        """Return the round to train next: after this member's last and the checkpoint, within `max_lag` of the median.
+
+        A late joiner starts no earlier than the median. Subclasses may return None to wait.
+        """
         behind = self._find_frontier(alive) - (0 if self.is_newcomer else self.max_lag)
         return max(self._own_round + 1, self.checkpoint.info.round + 1, behind)
 
     def _settle(self, alive: Mapping[int, Status]) -> R | None:
-        """Evaluate once the live members hold the same updates, and again if more arrive.
+        """Run the final evaluation once the live members hold the same updates, and return its report, else None.
 
-        Peers that keep training or disagree delay this only until the member has been idle for a while.
+        It runs again only if more updates arrive. Peers that keep training or disagree delay it only until this member
+        has been idle for `SETTLE_TIMEOUTS` peer timeouts.
         """
         if self.final is not None:
             return None
@@ -462,14 +508,17 @@ class RoundLoop(ABC, Generic[R]):
 
     @property
     def _settle_seconds(self) -> float:
+        """The idle time after which the final evaluation no longer waits for peers to agree."""
         return SETTLE_TIMEOUTS * self.options.peer_timeout
 
     def _is_agreed(self, alive: Mapping[int, Status]) -> bool:
+        """Return whether all live, unpaused peers have ended with this member's updates and membership records."""
         return all(
             status.inventory == self.inventory for status in alive.values() if status.phase != "paused"
         )
 
     def _total_counts(self) -> dict[str, float]:
+        """Move the replicator's rejections into `counts`, and return a copy of `counts` without clearing it."""
         with self.lock:
             self.count({f"refused/{name}": count for name, count in self.replicator.rejections.items()})
             self.replicator.rejections.clear()

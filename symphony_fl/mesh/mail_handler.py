@@ -11,18 +11,20 @@ from symphony_fl.refusals import Refusal
 class MailHandler(Protocol):
     """A handler of incoming deliveries. It is called from the endpoint's thread, and rejects by raising Refusal."""
 
-    def admits(self, did: str) -> bool: ...
+    def admits(self, did: str) -> bool:
+        """Return whether the agent with this did:key may send deliveries and challenges."""
 
     def announced(self, did: str, head: bytes) -> int:
-        """Validate a header and return the size of the body that follows."""
+        """Validate the header of a delivery from `did`, and return the body's size in bytes. Raises Refusal."""
 
     def deliver(self, did: str, head: bytes, body: bytes) -> None:
-        """Persist a delivery before returning."""
+        """Persist a delivery from `did`, which is acknowledged once this returns. Raises Refusal to reject it."""
 
     def answer(self, did: str, question: bytes) -> bytes:
-        """Return the answer to a challenge."""
+        """Return the answer to a resource challenge from the neighbour `did`. Runs on a worker thread."""
 
-    def refused(self, error: Refusal) -> None: ...
+    def refused(self, error: Refusal) -> None:
+        """Record that the endpoint rejected a connection or a delivery with `error`."""
 
 
 @dataclass(frozen=True)

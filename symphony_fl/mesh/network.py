@@ -55,7 +55,7 @@ class DirectNetwork:
         self._task = endpoint.loop.start(self._run())
 
     def close(self) -> None:
-        """Stop sending, and close the connections."""
+        """Stop sending, close the replication connections, stop answering joiners, and unblock removed members."""
 
         async def disconnect() -> None:
             self._endpoint.replication.close()
@@ -71,9 +71,14 @@ class DirectNetwork:
         self._endpoint.loop.call(self._event.set)
 
     def admits(self, did: str) -> bool:
+        """Return whether a did:key belongs to a current member of the run."""
         return did in self._replicator.roster.values()
 
     def receive(self, did: str, kind: str, data: bytes) -> None:
+        """Pass a packet that arrived over QUIC to the replicator, count its bytes, and trigger the next poll.
+
+        If `did` also signed the packet, that peer counts as directly connected. `kind` is ignored.
+        """
         with self._loop.lock:
             self.received += len(data)
             sender = self._process(data)
@@ -83,7 +88,10 @@ class DirectNetwork:
         self._event.set()
 
     def learn_addresses(self, addresses: Mapping[int, tuple[str, ...]]) -> None:
-        """Persist the peers' addresses. Those in a live peer's signed heartbeat override the server's."""
+        """Merge members' `addresses` into the assignment, and save it if it changed.
+
+        Addresses in live peers' signed heartbeats are merged too, and take precedence.
+        """
         with self._loop.lock:
             assignment = self._loop.assignment
             merged = assignment.addresses | {
@@ -125,15 +133,21 @@ class DirectNetwork:
         return peers
 
     def _is_direct(self, peer: int) -> bool:
+        """Return whether the peer has sent a packet over QUIC within half the peer timeout."""
         return self._loop.clock() - self._direct.get(peer, -math.inf) < self._replicator.members.timeout / 2
 
     def _answer_joiner(self, did: str, request: bytes) -> bytes:
+        """Return the reply to a join request, and wake the packet and training loops in case a member was added."""
         reply = answer_joiner(self._loop, self._endpoint.addresses(), did, request)
         self.flush()
         self._wake()
         return reply
 
     def _process(self, data: bytes) -> int | None:
+        """Pass a packet to the replicator, and return its sender's id, or None if it was rejected.
+
+        Calls `wake` if a download completed, or if the membership or a peer's phase or final inventory changed.
+        """
         replicator = self._replicator
         before = len(replicator.received), replicator.log.digest, self._list_phases()
         sender = replicator.receive(data, self._loop.clock())
@@ -142,21 +156,27 @@ class DirectNetwork:
         return sender
 
     def _list_phases(self) -> list[tuple[str, bytes]]:
+        """Return each known heartbeat's (phase, inventory digest), for detecting changes."""
         return [
             (beat.status.phase, beat.status.inventory)
             for beat in self._replicator.members.heartbeats.values()
         ]
 
     def _poll(self) -> None:
+        """Block removed members, and queue the replicator's packets that are due."""
         self._block_removed()
         for peer, data in self._replicator.poll(self._loop.clock()).items():
             self._enqueue(peer, data)
 
     def _enqueue(self, peer: int, data: bytes) -> None:
+        """Queue a packet for a peer, dropping its oldest beyond `MAX_QUEUED`."""
         self._queues[peer].append(data)
 
     def _block_removed(self) -> None:
-        """Cut off removed members on all of the endpoint's protocols, without waiting for a round to end."""
+        """Cut off removed members on all of the endpoint's protocols, without waiting for a round to end.
+
+        If this member is removed itself, it cuts off all others.
+        """
         log, keys = self._replicator.log, self._replicator.keys
         removed = log.schedule.removed
         if self._loop.number in removed:
@@ -165,6 +185,10 @@ class DirectNetwork:
         self._endpoint.blocked = frozenset(did for member, did in members if member in removed)
 
     async def _run(self) -> None:
+        """Until cancelled, send due packets and persist addresses and records, after each event or idle interval.
+
+        An OSError is logged and does not end the loop.
+        """
         while True:
             self._event.clear()
             try:
@@ -185,7 +209,10 @@ class DirectNetwork:
             await asyncio.sleep(BATCH_SECONDS)
 
     async def _introduce(self, peer: int, did: str) -> None:
-        """Repeat this member's join at a silent peer, which rejects its packets if it missed the record."""
+        """Repeat this member's join at a silent peer, which rejects its packets if it missed the record.
+
+        Tries at most four times per peer timeout until the peer replies, then merges the reply's membership records.
+        """
         with self._loop.lock:
             now, timeout = self._loop.clock(), self._replicator.members.timeout
             if self._is_direct(peer) or now < self._introduce_at.setdefault(peer, now + timeout / 8):
@@ -198,7 +225,10 @@ class DirectNetwork:
             self._wake()
 
     async def _send(self, peer: int, queue: deque[bytes]) -> None:
-        """Send a peer's packets in order."""
+        """Send a peer's queued packets in order, and discard the rest if one fails or the peer has left the run.
+
+        A silent peer is first redialled, once per timeout, and sent this member's join again if that is due.
+        """
         did, links, now = self._replicator.roster.get(peer), self._endpoint.replication, self._loop.clock()
         if did is None:
             queue.clear()
