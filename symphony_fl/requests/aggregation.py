@@ -47,7 +47,10 @@ class Answer:
 
 
 def elected(answers: Sequence[Answer]) -> tuple[Answer, float]:
-    """Return the winning answer and its share of the votes. Among equal answers, take the most confident one.
+    """Return the winner of a confidence-weighted vote among answers, and its share of the total weight.
+
+    Texts are compared ignoring case and spacing, and each weight is clipped to [0.25, 0.75]. Of the answers with the
+    winning text, the most confident is returned.
 
     Raises
     ------
@@ -66,4 +69,5 @@ def elected(answers: Sequence[Answer]) -> tuple[Answer, float]:
 
 
 def _normalize_text(text: str) -> str:
+    """Lowercase a text and collapse its whitespace."""
     return " ".join(text.lower().split())

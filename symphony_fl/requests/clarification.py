@@ -42,7 +42,11 @@ class ClarifyingQuestion:
 
 
 def question_about(clauses: Sequence[Clause]) -> ClarifyingQuestion | None:
-    """Return the question about the first unclear clause, or None if all are clear."""
+    """Return a clarifying question for the first unclear clause, or None.
+
+    A clause is unclear if several skills match it, or its argument is missing or not accepted. Clauses that match no
+    skill are skipped.
+    """
     for index, clause in enumerate(clauses):
         if not clause.cards:
             continue
@@ -63,7 +67,7 @@ def question_about(clauses: Sequence[Clause]) -> ClarifyingQuestion | None:
 def clarified(
     clauses: Sequence[Clause], question: ClarifyingQuestion, answer: str, interpreter: Interpreter
 ) -> list[Clause]:
-    """Apply the requester's reply to the unclear clause, and return all clauses.
+    """Return a copy of the clauses in which the reply `answer` has set the unclear one's skill or arguments.
 
     Raises
     ------

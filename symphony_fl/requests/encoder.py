@@ -59,6 +59,7 @@ class Encoder:
         return states
 
     def _apply_layer(self, name: str, states: Tensor) -> Tensor:
+        """Apply the BERT block `name`, post-norm self-attention and feed-forward, to hidden states [B, T, D]."""
         query, key, value = (
             self._apply_linear(f"{name}.attention.self.{part}", states)
             .view(*states.shape[:2], HEADS, -1)

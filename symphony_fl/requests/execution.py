@@ -83,7 +83,10 @@ class Executor:
         self._follow = follow or _ignore_event
 
     async def run(self, graph: TaskGraph, request: Request) -> list[Solved | StepFailed]:
-        """Run all steps and return their outcomes in order."""
+        """Run all steps within `request.seconds`, each once its dependencies are solved, and return outcomes in order.
+
+        A failed step and its dependents are returned as `StepFailed`; any other exception is raised.
+        """
         deadline = asyncio.get_running_loop().time() + request.seconds
         tasks: list[asyncio.Task[Solved]] = []
         for index, step in enumerate(graph.steps):
@@ -105,6 +108,11 @@ class Executor:
         request: Request,
         deadline: float,
     ) -> Solved:
+        """Await a step's dependencies, ask the network its filled-in question, and vote among the answers.
+
+        Its events go to the `follow` callback. `deadline` is in the event loop's time. Raises StepFailed if a
+        dependency failed or no answer arrived.
+        """
         answers = {needed: (await earlier[needed]).elected.text for needed in sorted(step.needs)}
         question = step.filled(answers)
         remaining = deadline - asyncio.get_running_loop().time()
@@ -143,7 +151,11 @@ class Executor:
 
 
 def _select_chat(request: Request, graph: TaskGraph, index: int) -> Chat | None:
-    """Return a step's chat options. Decoding options apply only to the steps whose answers the user gets."""
+    """Return step `index`'s chat options, or None if the request has none.
+
+    Decoding options apply only to steps whose answers the user gets, and streaming only if there is one such answer.
+    Skills that compute their answer from the question get no history.
+    """
     chat = request.chat
     if chat is None:
         return None

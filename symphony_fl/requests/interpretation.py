@@ -56,7 +56,7 @@ class Interpreter(Protocol):
         ...
 
     def values(self, takes: Takes, text: str) -> tuple[str, ...]:
-        """Extract the values from a reply to a question about missing arguments."""
+        """Extract arguments of the type `takes`, such as numbers, from the reply to a clarifying question."""
         ...
 
 

@@ -101,7 +101,10 @@ class Orchestrator:
         return asked
 
     async def answer(self, request: Request, graph: TaskGraph, follow: Follow | None = None) -> Response:
-        """Solve the subtasks, verify the answers where possible, and report their rewards to the router."""
+        """Solve the subtasks, verify the answers where possible, and report their rewards to the router.
+
+        `follow` receives each step's index and progress events. Failed steps are part of the response, not raised.
+        """
         outcomes = await self._run_graph(request, graph, follow)
         rewards = {
             award: value
@@ -118,6 +121,11 @@ class Orchestrator:
     async def _run_graph(
         self, request: Request, graph: TaskGraph, follow: Follow | None
     ) -> list[Solved | StepFailed]:
+        """Run a graph's steps and return their outcomes.
+
+        A graph with a fallback step gets `PLAN_SHARE` of the time. If its last step fails, the fallback runs in the
+        remaining time and replaces that outcome.
+        """
         executor = Executor(self.network, follow)
         if graph.fallback is None:
             return await executor.run(graph, request)
@@ -135,7 +143,7 @@ class Orchestrator:
 
 
 def _verify_answers(solved: Solved) -> list[tuple[bytes, float]]:
-    """Return (award, reward) for each answer to a step, or nothing if its skill cannot compute the solution."""
+    """Return (award digest, reward) for each answer to a step; empty if its skill cannot compute the solution."""
     skill = get_skill(solved.step.skill)
     task = requested_task(skill, solved.question)
     if task is None or not task.answer:
@@ -154,7 +162,11 @@ def understand(
 def _replay_dialogue(
     interpreter: Interpreter, request: Request, answers: Sequence[str]
 ) -> tuple[list[ClarifyingQuestion], list[Clause]]:
-    """Return the interpreter's questions that were answered, and the resulting clauses. Answers may be left over."""
+    """Parse a request, apply the requester's clarifying `answers` in order, and return (questions answered, clauses).
+
+    Answers beyond the interpreter's questions are left for the planner. Raises RequestError for too many or invalid
+    answers, or if no skill matches.
+    """
     if len(answers) > MAX_QUESTIONS:
         raise RequestError(f"{len(answers)} answers to clarifying questions: must be at most {MAX_QUESTIONS}")
     if any(map(half_pair, answers)):
@@ -184,7 +196,10 @@ def _plan_request(
     *,
     ask: bool = False,
 ) -> TaskGraph | ClarifyingQuestion:
-    """Apply the planner, if any, with the answers after the first `used`. `ask`: only repeat its question.
+    """Return the planner's clarifying question or its decomposition of a request; `graph` if no planner applies.
+
+    An answer after the first `used` is the reply to the planner, and is appended to the request. With `ask`, only
+    return the planner's question, or else `graph`. Raises RequestError for surplus or overlong answers.
 
     The planner asks at most once. Its question is not needed to apply the answer, because a model may not repeat it
     after a restart.
@@ -218,4 +233,5 @@ def _has_context(request: Request) -> bool:
 
 
 def _reject_answer(answer: str) -> RequestError:
+    """Return, without raising it, the error for a reply that has no clarifying question."""
     return RequestError(f"answer = {answer[:60]!r}: there is no clarifying question to answer")

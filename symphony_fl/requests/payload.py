@@ -47,13 +47,17 @@ class Question:
     chat: Chat | None = None
 
     def words(self, guidance: Mapping[str, str] | None = None) -> str:
-        """Return the full text: experts' guidance and the document as quoted data, constraints, question."""
+        """Return the text to prompt with: `guidance` and the document quoted as data, then constraints and question.
+
+        `guidance` maps labels to the texts of expert guides.
+        """
         data = dict(guidance or {}) | ({"document": self.document} if self.document else {})
         asked = (*self.constraints, self.question)
         marked = quoted(data, asked) if data else ""
         return "\n".join(filter(None, (RULE if guidance else "", marked, *asked)))
 
     def to_bytes(self) -> bytes:
+        """Serialize the question for `read_question`."""
         chat = [] if self.chat is None else [json.dumps(asdict(self.chat), ensure_ascii=False)]
         return pack([_VERSION, self.skill, self.question, list(self.constraints), self.document, *chat])
 
@@ -68,7 +72,10 @@ class Reply:
     source: str = ""
 
     def to_bytes(self, question: Question) -> bytes:
-        """Encode the reply in the shortest form that `question` allows."""
+        """Serialize the reply for `read_reply`.
+
+        Without chat options in `question` or a source, only the first text and the confidence are encoded.
+        """
         if question.chat is None and not self.source and self.completions:
             return pack([_VERSION, self.completions[0].text, self.confidence])
         completions = [list(astuple(completion)) for completion in self.completions]
@@ -105,7 +112,7 @@ def read_question(data: bytes) -> Question:
 
 
 def read_reply(data: bytes) -> Reply:
-    """Decode an answer of either form. Errors are those of `read_question`."""
+    """Decode the short or long form of `Reply.to_bytes`. Raises WrongVersion or Malformed."""
     _, *fields = unpack(data, "answer", _VERSION)
     if [type(field) for field in fields] == [str, float]:
         fields = [[[fields[0], 0, False]], fields[1], 0, ""]
@@ -123,7 +130,10 @@ def read_reply(data: bytes) -> Reply:
 
 
 def read_answer(data: bytes) -> tuple[str, float]:
-    """Decode an answer as (text, confidence in [0, 1]). Errors are those of `read_question`."""
+    """Decode a reply as (first completion's text, confidence in [0, 1]).
+
+    Raises WrongVersion, or Malformed if the reply is invalid or has no completion.
+    """
     reply = read_reply(data)
     if not reply.completions:
         raise refusals.Malformed("answer: has no text")
@@ -139,7 +149,10 @@ def computes_answer(skill: str) -> bool:
 def prepare_task(
     asked: Question, skills: Sequence[str], experts: Experts | None
 ) -> tuple[Task | None, Sequence[Record]]:
-    """Return a question's task, or None if these skills do not take it, and the guides in its prompt."""
+    """Return the task for a question, and the guides of `experts` that its prompt includes.
+
+    The task is None if the question's skill is not among `skills` or does not accept it.
+    """
     if asked.skill not in skills:
         return None, ()
     guides = [] if experts is None or computes_answer(asked.skill) else experts.guides(asked.skill)
@@ -149,7 +162,7 @@ def prepare_task(
 def solve(
     payload: bytes, skills: Sequence[str], generate: Generate, experts: Experts | None = None
 ) -> bytes | None:
-    """Answer a question with any `Generate`, by the skill's plain prompt.
+    """Generate an answer to a serialized question from its skill's plain prompt, and return the serialized reply.
 
     Returns None for a question that these skills do not take, and for a chat request.
 

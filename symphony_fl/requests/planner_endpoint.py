@@ -23,6 +23,7 @@ class EndpointModel:
             raise RequestError(f"planner: {error}") from None
 
     def __call__(self, messages: Messages, schema: Mapping[str, Any], max_tokens: int) -> str:
+        """Request a reply in `schema` at temperature 0, and return it unvalidated. Raises PlanError on failure."""
         request = {
             "messages": messages,
             "temperature": 0,

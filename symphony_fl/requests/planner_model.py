@@ -48,6 +48,7 @@ class LocalModel:
         self._prefix_cache: Any = None
 
     def __call__(self, messages: Messages, schema: Mapping[str, Any], max_tokens: int) -> str:
+        """Return a greedy JSON reply that follows `schema`. Raises PlanError on failure or beyond `max_tokens`."""
         grammar = LLMatcher.grammar_from_json_schema(dict(schema), overrides={"whitespace_flexible": False})
         with self._lock, torch.inference_mode():
             try:
@@ -56,6 +57,10 @@ class LocalModel:
                 raise PlanError(f"{type(error).__name__}: {error}") from error
 
     def _generate(self, messages: Messages, matcher: LLMatcher, max_tokens: int) -> str:
+        """Decode greedily among the tokens that `matcher` allows, until its grammar is complete, and return the text.
+
+        Raises PlanError if the prompt or the reply is too long, or the grammar fails.
+        """
         prompt = self._encode(messages, add_generation_prompt=True)
         if self._base.context is not None and len(prompt) + max_tokens > self._base.context:
             raise PlanError(f"the prompt has {len(prompt)} tokens, too many for the model's context")
@@ -80,7 +85,10 @@ class LocalModel:
         return self._vocabulary.decode_str(written)
 
     def _reuse_prefix(self, prefix: list[int], prompt: list[int]) -> tuple[Any, int]:
-        """Return a key-value cache of the instruction and demonstrations, and its length."""
+        """Return a copy of the key-value cache of `prefix`, and its length; (None, 0) unless `prompt` starts with it.
+
+        The prefix holds the instruction and demonstrations, and its cache is recomputed only when it changes.
+        """
         if prompt[: len(prefix)] != prefix:  # some templates render the last turn differently
             return None, 0
         if prefix != self._prefix:
@@ -88,6 +96,10 @@ class LocalModel:
         return deepcopy(self._prefix_cache), len(prefix)
 
     def _forward(self, tokens: list[int], cache: Any) -> tuple[torch.Tensor, Any]:
+        """Run tokens after a key-value cache, and return (last logits on the CPU, new cache).
+
+        Raises PlanError if the model returns no cache.
+        """
         ids = torch.tensor([tokens], device=self._base.device)
         output = self._base.model(input_ids=ids, past_key_values=cache, use_cache=True, logits_to_keep=1)
         if (cache := getattr(output, "past_key_values", None)) is None:
@@ -95,6 +107,7 @@ class LocalModel:
         return output.logits[0, -1].float().cpu(), cache
 
     def _encode(self, messages: Messages, *, add_generation_prompt: bool) -> list[int]:
+        """Apply the chat template and return token ids. Special tokens inside the messages become plain text."""
         special = [token.content for token in self._tokenizer.added_tokens_decoder.values() if token.special]
         plain = [{**message, "content": with_plain_text(message["content"], special)} for message in messages]
         text = self._tokenizer.apply_chat_template(

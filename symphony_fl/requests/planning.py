@@ -60,6 +60,7 @@ class Plan(BaseModel):
 
 
 def _decompose(*steps: str) -> Plan:
+    """Return a plan with these sub-questions and no clarifying question."""
     return Plan(ambiguity="none", question="", steps=steps)
 
 
@@ -109,7 +110,10 @@ class Planner:
         self._get_plan = lru_cache(maxsize=256)(self._request_plan)  # a dialogue is replayed with every reply
 
     def plan(self, text: str) -> Plan:
-        """Return the plan of a request. On failure, log the reason and return an empty plan."""
+        """Return the model's clarifying question or sub-questions for a request, cached by text.
+
+        On failure, log the reason and return an empty plan, which is not cached.
+        """
         try:
             return self._get_plan(text)
         except PlanError as error:
@@ -117,6 +121,11 @@ class Planner:
             return _WHOLE
 
     def _request_plan(self, text: str) -> Plan:
+        """Ask the model for a plan, and validate it.
+
+        Raises PlanError if it breaks the schema, a step is blank, unprintable or refers to no earlier step, or the
+        request with its steps exceeds half of `MAX_TEXT`.
+        """
         messages = [*self._messages, {"role": "user", "content": text}]
         try:
             plan = Plan.model_validate_json(
@@ -135,7 +144,10 @@ class Planner:
 
 
 def build_graph(whole: Step, subquestions: Sequence[tuple[str, str]]) -> TaskGraph:
-    """Return the steps of validated (skill, sub-question) pairs, followed by the whole request with their answers."""
+    """Return a graph of validated (skill, sub-question) pairs, followed by the request `whole` with their answers.
+
+    `whole` alone is the graph's fallback, or its only step if there are fewer than two sub-questions.
+    """
     if len(subquestions) < 2:  # a single step only rephrases the request
         return TaskGraph((whole,))
     steps = [Step(skill, _parse_references(text)) for skill, text in subquestions]
@@ -144,5 +156,6 @@ def build_graph(whole: Step, subquestions: Sequence[tuple[str, str]]) -> TaskGra
 
 
 def _parse_references(text: str) -> tuple[Part, ...]:
+    """Split a sub-question into literal text and step indices: "#1" becomes the integer 0."""
     parts = enumerate(_REFERENCE.split(text))
     return tuple(int(part) - 1 if index % 2 else part for index, part in parts if part)

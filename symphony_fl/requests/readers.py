@@ -71,6 +71,11 @@ def interpreter_of(skills: Sequence[str], reader: ReaderName, planner: str = "")
 def _build_classifier(
     whole: Sequence[SkillCard], parsed: Sequence[SkillCard], reader: ReaderName
 ) -> SkillClassifier | None:
+    """Build the classifier that routes among the free-text skills `whole` and, as one class, the `parsed` ones.
+
+    Return None for "phrases" or without training examples. If the encoder cannot be downloaded, raise NotDownloaded
+    for "model", else warn and return None.
+    """
     if reader == "phrases" or not (examples := collect_examples(whole, parsed)):
         return None
     from symphony_fl.learning.model.modules.hub import NotDownloaded
@@ -86,6 +91,10 @@ def _build_classifier(
 
 
 def _build_planner(name: str, whole: Sequence[SkillCard]) -> Planner:
+    """Build a planner on the HTTP(S) endpoint or local model `name`, for the skills in `whole` that take any text.
+
+    Raises RequestError if there is none.
+    """
     summaries = [card.summary for card in whole if is_open_ended(card)]
     if not summaries:
         raise RequestError("planner: needs a skill that takes free text, and this run has none")
@@ -100,11 +109,12 @@ def _build_planner(name: str, whole: Sequence[SkillCard]) -> Planner:
 
 
 def _build_parser(cards: Sequence[SkillCard], reader: ReaderName) -> Interpreter:
-    """Use the latest parser that describes one of the skills, or else the bundled one, which matches phrases."""
+    """Build the interpreter of the last registered parser that lists one of the cards, else of the bundled one."""
     parsers = _list_parsers()
     matching = [parser for parser in parsers if any(card in parser.cards for card in cards)]
     return (matching[-1] if matching else parsers[0]).build(cards, reader)
 
 
 def _list_parsers() -> list[RequestParser]:
+    """Return the request parsers in the order of their registration."""
     return [parser for parser, _ in registry.items("request_parsers").values()]

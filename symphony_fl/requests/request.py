@@ -89,6 +89,7 @@ class Chat:
 
 
 def _is_text(value: object, shortest: int, longest: int) -> bool:
+    """Return whether `value` is a UTF-8-encodable string of `shortest` to `longest` characters."""
     return type(value) is str and shortest <= len(value) <= longest and not half_pair(value)
 
 

@@ -71,6 +71,11 @@ class SkillRouter:
         return (text,) if takes == "text" else self._parser.values(takes, text)
 
     def clauses(self, text: str) -> list[Clause]:
+        """Route a request to a free-text skill or to the parser, and return its clauses.
+
+        If the skill cannot be decided, return one clause with all candidates, so that the requester is asked. Raises
+        RequestError if no skill matches.
+        """
         readings = self._list_readings(text)
         if not readings:
             return self._parser.clauses(text)
@@ -102,9 +107,10 @@ class SkillRouter:
         return unparsed
 
     def apply_choice(self, text: str, reply: str) -> tuple[ClarifyingQuestion, list[Clause]] | None:
-        """Return the question about the skill and the chosen clauses, or None if the reply is not such a choice.
+        """Treat `reply` as a choice among the skills that match `text`, by name or summary.
 
-        The classifier is not consulted: it may have been unavailable when the question was asked.
+        Return (the question that offered the choice, the chosen clauses), or None if there was no choice or the reply
+        names none. The classifier is not consulted: it may have been unavailable when the question was asked.
         """
         readings = self._list_readings(text)
         chosen = [card for card in readings if reply.strip() in (card.summary, card.skill or card.summary)]
@@ -114,19 +120,25 @@ class SkillRouter:
         return None if question is None else (question, readings[chosen[0]])
 
     def get_planner(self, graph: TaskGraph) -> Planner | None:
-        """Return the planner if there is one and the graph is a whole request for an open-ended skill."""
+        """Return the planner if there is one and the graph's first skill takes any text unparsed, else None."""
         card = self._whole.get(graph.steps[0].skill)
         return self._planner if card is not None and is_open_ended(card) else None
 
     def decompose(self, whole: Step, subquestions: Sequence[str], *, reroute: bool) -> TaskGraph:
-        """Return the graph of a plan. Sub-questions go to the request's skill, unless `reroute` finds a better one."""
+        """Build the task graph that answers `subquestions` before the request `whole`.
+
+        They go to the request's skill, or with `reroute` to the free-text skills that the classifier picks.
+        """
         cards = [card for card in self._whole.values() if reroute and is_open_ended(card)]
         routed = [self._classify(text, cards) if len(cards) > 1 else None for text in subquestions]
         skills = [whole.skill if card is None else card.skill for card in routed]
         return build_graph(whole, list(zip(skills, subquestions, strict=True)))
 
     def _list_readings(self, text: str) -> _Readings:
-        """Return the ways to act on a request; none if no skill takes it whole."""
+        """Return the candidate clauses by skill card, for each free-text skill that accepts the request.
+
+        If there is any, and the parser understands all of the request, its clauses are added under a `PARSED` card.
+        """
         readings = {
             card: [Clause(text, (card,), (text,))]
             for card in self._whole.values()
@@ -141,6 +153,7 @@ class SkillRouter:
         return readings
 
     def _route(self, text: str, readings: _Readings) -> SkillCard | None:
+        """Choose a candidate card: the only one, one that the text names explicitly, or the classifier's; else None."""
         for card, clauses in readings.items():
             explicit = _is_command(text, clauses) if card.skill == PARSED else _has_prefix(text, card.skill)
             if explicit or len(readings) == 1:
@@ -148,6 +161,7 @@ class SkillRouter:
         return self._classify(text, list(readings))
 
     def _classify(self, text: str, cards: Sequence[SkillCard]) -> SkillCard | None:
+        """Return the classifier's choice among `cards`, or None without a classifier trained on all of them."""
         by_name = {card.skill: card for card in cards}
         if self._classifier is None or not by_name.keys() <= self._classifier.names:
             return None
@@ -155,7 +169,10 @@ class SkillRouter:
 
 
 def collect_examples(whole: Sequence[SkillCard], parsed: Sequence[SkillCard]) -> dict[str, list[str]]:
-    """Return the classifier's training texts by class; empty if it would have nothing to decide."""
+    """Return the classifier's training texts by free-text skill in `whole`, with all `parsed` skills under `PARSED`.
+
+    Empty if there are fewer than two classes, or, with a warning, if a skill that takes any text is undescribed.
+    """
     if len(whole) + bool(parsed) < 2:
         return {}
     examples = {card.skill: _list_texts(card) for card in whole if card.is_described}
@@ -171,11 +188,13 @@ def collect_examples(whole: Sequence[SkillCard], parsed: Sequence[SkillCard]) ->
 
 
 def _list_texts(card: SkillCard) -> list[str]:
+    """Return a card's summary, example requests, and phrases with a sample argument filled in."""
     value = "dbca" if card.takes == "word" else "27"
     return [card.summary, *card.examples, *(phrase.replace("{}", value) for phrase in card.phrases)]
 
 
 def _has_prefix(text: str, skill: str) -> bool:
+    """Return whether the text starts with "SKILL:", ignoring case. Spaces may replace the name's underscores."""
     name = re.escape(skill).replace("_", "[_ ]")
     return re.match(rf"\s*{name}\s*:", text, re.IGNORECASE) is not None
 

@@ -121,7 +121,7 @@ CARDS: tuple[SkillCard, ...] = (
 
 
 def cards_of(skills: Iterable[str]) -> tuple[SkillCard, ...]:
-    """Return the cards of these skills, in order."""
+    """Return the cards of these skills, in order: a parser's, else a built-in one, else a default for free text."""
     registered = (card for parser, _ in registry.items("request_parsers").values() for card in parser.cards)
     by_skill = {card.skill: card for card in (*CARDS, *registered)}
     return tuple(by_skill.get(skill) or _build_default_card(skill) for skill in skills)
@@ -133,7 +133,7 @@ def is_open_ended(card: SkillCard) -> bool:
 
 
 def question_of(card: SkillCard, values: Sequence[Part]) -> tuple[Part, ...]:
-    """Return the first question in one of the card's forms that its skill accepts, or () if there is none.
+    """Fill `values` into the first of the card's templates that gives a question its skill accepts; else return ().
 
     Literal values can be in any order ("take 3 from 42"). In a subtraction that involves an earlier step's
     answer, the order is fixed.
@@ -168,6 +168,7 @@ def _fill_form(form: str, values: Sequence[Part]) -> tuple[Part, ...]:
 
 
 def _build_default_card(name: str) -> SkillCard:
+    """Build a free-text card from a skill's `description`, or else its name, and its `example_requests`."""
     skill = SKILLS.get(name)
     summary = " ".join(getattr(skill, "description", "").split()) or name.replace("_", " ")
     return SkillCard(name, summary, "text", examples=tuple(getattr(skill, "example_requests", ())))

@@ -38,16 +38,17 @@ class SkillClassifier:
         self._get_weights = lru_cache(maxsize=32)(self._fit_weights)
 
     def classify(self, text: str, names: Sequence[str]) -> str:
-        """Return the most probable of two or more classes."""
+        """Return the most probable of two or more class `names`. A model is fitted and cached per list of names."""
         weights, biases = self._get_weights(tuple(names))
         return names[int(np.argmax(weights @ self._extract_features([text])[0] + biases))]
 
     def _extract_features(self, texts: Sequence[str]) -> np.ndarray:
+        """Embed the texts, one row each, without their final punctuation."""
         # Some datasets omit the question mark, which says nothing about a user's request.
         return self._embed([text.rstrip(" \n.?!") for text in texts])
 
     def _fit_weights(self, names: tuple[str, ...]) -> tuple[np.ndarray, np.ndarray]:
-        """Return the weights [K, D] and biases [K]."""
+        """Fit logistic regressions on balanced subsamples, and return their mean weights [K, D] and biases [K]."""
         from sklearn.linear_model import LogisticRegression
 
         classes = [self._features[name] for name in names]

@@ -37,10 +37,13 @@ class SocietyNetwork:
     async def ask(
         self, question: Question, seconds: float, answers: int, watch: Watch | None = None, agent: str = ""
     ) -> Sequence[Answer]:
-        """Collect answers as in `execution.Network`. An unreadable answer gets a reward of 0.
+        """Return up to `answers` answers from different agents within `seconds`, only from the did:key `agent` if set.
 
-        A question that the skill does not accept, such as a sum of too large numbers, is not sent: agents see
-        a question only after the award, and each would decline it.
+        `watch` receives awards and progress. An unreadable answer is dropped and gets a reward of 0. Raises StepFailed
+        if the question is too long to send or for the agents' context.
+
+        A question that the skill does not accept, such as a sum of too large numbers, is not sent and gets no answers:
+        agents see a question only after the award, and each would decline it.
         """
         if requested_task(get_skill(question.skill), question.words()) is None:
             return ()
