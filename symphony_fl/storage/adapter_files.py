@@ -51,13 +51,13 @@ class SavedAdapter:
     layers: tuple[str, ...]
 
     def matches_targets(self, targets: Sequence[str]) -> bool:
-        """Check that each adapted layer is a target and each target is adapted."""
+        """Return whether every adapted layer matches one of the module names `targets`, and every name matches one."""
         used = [{name for name in targets if _is_target(layer, name)} for layer in self.layers]
         return all(used) and set().union(*used) == set(targets)
 
 
 def adapters_in(folder: Path) -> list[Path]:
-    """Return the adapter folders that a path names: itself, or those of all agents of a run."""
+    """Return `[folder]` if it holds PEFT weights, else the `agents/*/adapter` folders in it that do, sorted."""
     if (folder / WEIGHTS).is_file():
         return [folder]
     return sorted(file.parent for file in folder.glob(f"agents/*/adapter/{WEIGHTS}"))
@@ -81,6 +81,10 @@ def read_adapter(folder: Path) -> SavedAdapter:
 
 
 def _read_settings(config: dict[str, Any], names: list[str]) -> SavedAdapter:
+    """Derive the settings from a parsed `adapter_config.json` and the `names` of the saved tensors.
+
+    rsLoRA's scaling is folded into alpha. Raises AdapterFileError for unsupported settings or tensors.
+    """
     rank, alpha, experts = config.get("r", 0), config.get("lora_alpha", 0), config.get("target_parameters")
     if experts and not config.get("use_rslora"):  # PEFT doubles rank and alpha of fused expert weights
         ranks, alphas = config.get("rank_pattern") or {}, config.get("alpha_pattern") or {}
@@ -119,4 +123,5 @@ def _read_settings(config: dict[str, Any], names: list[str]) -> SavedAdapter:
 
 
 def _is_target(layer: str, target: str) -> bool:
+    """Return whether a layer's dotted name is `target` or ends in `.target`, as PEFT matches modules."""
     return f".{layer}".endswith(f".{target}")

@@ -39,7 +39,10 @@ def compute_legacy_checksum(text: str, arrays: Mapping[str, np.ndarray]) -> str:
 
 
 def read_committed_adapter(home: Path) -> tuple[np.ndarray, int]:
-    """Return the flat adapter and the round of an agent's last commit. Raises FolderError if no copy is intact."""
+    """Return the flat adapter and round from the state file in an agent's state directory, or else from its copy.
+
+    Raises FolderError if neither is present with a valid checksum.
+    """
     for path in filter(Path.is_file, (home / "state.safetensors", home / "state.copy.safetensors")):
         with (
             suppress(SafetensorError, KeyError, TypeError, ValueError),

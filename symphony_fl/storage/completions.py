@@ -38,7 +38,10 @@ def read_completions(folder: Path) -> list[Completion]:
 
 
 def store_completions(folder: Path, completions: Iterable[Completion]) -> None:
-    """Replace the sample of these completions' round and split."""
+    """Write completions to the folder's `completions.json`, replacing stored ones of the same round and split.
+
+    Texts are cut to `MAX_CHARACTERS`, prompts from the left, and only the last `MAX_STORED` rows are retained.
+    """
     new = [
         row._replace(
             prompt=row.prompt[-MAX_CHARACTERS:],

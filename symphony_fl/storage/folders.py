@@ -32,7 +32,7 @@ class FolderError(RuntimeError):
 
 
 def made(path: Path) -> Path:
-    """Create a directory and its parents if needed, and return it. Raises FolderError on failure."""
+    """Create a directory with mode 0700, and its parents, if missing, and return it. Raises FolderError on failure."""
     try:
         path.mkdir(parents=True, exist_ok=True, mode=0o700)
     except OSError as error:
@@ -72,9 +72,10 @@ def closed_folder(path: Path) -> Path:
 
 
 def closed_run_folder(path: Path) -> Path:
-    """Restrict a run's directory as `closed_folder` does, and also the Symphony directory if the run is inside it.
+    """Make a run's directory owner-only, creating it if needed, and return it. Raises FolderError on failure.
 
-    A directory with unrelated contents keeps its mode, since the run's own files are private anyway.
+    The Symphony directory is restricted too if the run is inside it. A non-empty directory without `recipe.json` keeps
+    its mode, since the run's own files are private anyway.
     """
     root = symphony_folder()
     if path.is_relative_to(root):
@@ -102,7 +103,10 @@ def record_run(folder: Path) -> None:
 
 
 def list_run_folders(name: str, runs: Path | None = None) -> list[Path]:
-    """Return the run directories that hold the file `name`: those in `runs`, and those linked in `run-links`."""
+    """Return the sorted run directories that hold the file `name`: those in `runs`, and those linked in `run-links`.
+
+    `runs` defaults to the `runs` folder of the Symphony directory.
+    """
     runs = runs or symphony_folder() / "runs"
     links = [link for link in (runs.parent / RUN_LINKS).glob("*") if link.is_symlink()]
     folders = {*runs.glob("*"), *(link.readlink() for link in links)}
@@ -111,6 +115,8 @@ def list_run_folders(name: str, runs: Path | None = None) -> list[Path]:
 
 def named_run(named: str | Path) -> Path:
     """Resolve a path or a bare run name to a directory. An existing path takes precedence over a run of that name.
+
+    A name that matches no run is resolved as a path, so the result may not exist.
 
     Raises
     ------
@@ -148,7 +154,10 @@ def home_folder(run: Path, agent: int) -> Path:
 
 
 def default_tracking_uri() -> str:
-    """Return the URI of MLflow's SQLite store, which all runs under one Symphony directory share."""
+    """Return the URI of MLflow's SQLite store, which all runs under one Symphony directory share.
+
+    Creates that directory if needed, and makes it and an existing database owner-only.
+    """
     file = closed_folder(symphony_folder()) / "mlflow.db"
     if file.exists() and stat.S_IMODE(file.stat().st_mode) & 0o077:
         file.chmod(0o600)
@@ -161,7 +170,10 @@ def sqlite_file(uri: str) -> Path | None:
 
 
 def safe_name(text: str) -> str:
-    """Sanitize `text` for use in a file name."""
+    """Return `text` as a file name: other characters than ASCII letters, digits and `._-` become "-".
+
+    Repeats of them collapse, leading and trailing "-" and "." are stripped, and an empty result becomes "run".
+    """
     return re.sub(r"[^A-Za-z0-9._-]+", "-", text).strip("-.") or "run"
 
 
@@ -222,6 +234,7 @@ def write_all_atomically(paths: Sequence[Path], data: bytes, mode: int = 0o600) 
 
 
 def _name_temporary(path: Path) -> Path:
+    """Return the hidden sibling `.NAME.new`, which is written first and then renamed to `path`."""
     return path.with_name(f".{path.name}.new")
 
 

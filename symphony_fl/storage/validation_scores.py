@@ -38,7 +38,10 @@ def read_validation_scores(folder: Path) -> ValidationScores:
 
 
 def store_validation_score(folder: Path, round: int, score: float, rows: str, count: int) -> None:
-    """Add or replace a round's score. Scores on other rows are dropped."""
+    """Add or replace a round's score in the folder's `validation.json`, which retains the last `MAX_STORED` rounds.
+
+    `rows` is the digest of the `count` validation rows. Stored scores with another digest are dropped.
+    """
     stored = read_validation_scores(folder)
     scores = sorted(((stored.scores if stored.rows == rows else {}) | {round: score}).items())
     write_json(

@@ -24,7 +24,10 @@ class Verdict(NamedTuple):
 
 
 def read_verdicts(folder: Path) -> list[Verdict]:
-    """Return the stored sample, oldest first; none if the file is missing or corrupt. Raises FormatError."""
+    """Return the checked self-play proposals in the folder's `proposals.json`: accepted ones first, each oldest first.
+
+    The list is empty if the file is missing or corrupt. Raises FormatError if a newer release wrote it.
+    """
     try:
         values = json.loads((folder / FILE).read_bytes())
         check_version(values, folder / FILE)
@@ -34,7 +37,10 @@ def read_verdicts(folder: Path) -> list[Verdict]:
 
 
 def store_verdicts(folder: Path, verdicts: Iterable[Verdict]) -> None:
-    """Add distinct verdicts to the sample, and drop the oldest."""
+    """Add checked self-play proposals to the folder's `proposals.json`, without duplicates.
+
+    Texts are cut to `MAX_CHARACTERS`. Only the last `MAX_STORED` accepted ones, and as many rejected, are retained.
+    """
     new = [
         Verdict(prompt[-MAX_CHARACTERS:], answer[:MAX_CHARACTERS], fault)
         for prompt, answer, fault in verdicts

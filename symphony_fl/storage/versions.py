@@ -40,7 +40,7 @@ class FormatError(LocalError, FolderError):
 
 
 def add_version(values: dict[str, Any], name: str) -> dict[str, Any]:
-    """Return `values` with the current version of the format `name`."""
+    """Return a copy of `values` with a `version` key: the current version of the file format `name` in `VERSIONS`."""
     return values | {"version": VERSIONS[name]}
 
 
