@@ -96,13 +96,18 @@ class BeaconLog:
         Raises
         ------
         Refusal
-            The proof is invalid, or the ban list is full.
+            The proof is invalid or older than `BAN`, its author is not a member, or the ban list is full.
         """
         one, two = self._open(first), self._open(second)
         if (one.author, one.number) != (two.author, two.number) or first == second:
             raise refusals.Malformed("invalid proof of equivocation: the two beacons do not conflict")
         if self._banned.get(one.author, 0.0) > now:
             return False
+        # Otherwise, invented keys could fill the ban list, and a replayed proof could renew a ban for ever.
+        if not self._admits(one.author):
+            raise refusals.UnknownSender(f"{one.author} is not a member")
+        if one.issued + BAN <= now:
+            raise refusals.Expired(f"the proof of equivocation is {now - one.issued:.0f} s old")
         for author in [author for author, until in self._banned.items() if until <= now]:
             del self._banned[author]
         if len(self._banned) >= MAX_AUTHORS:

@@ -28,7 +28,7 @@ from symphony_fl.society.beacons.beacon import (
     seal_beacon,
     unpack_beacon,
 )
-from symphony_fl.society.beacons.beacon_log import AUTHOR_BURST, BeaconLog
+from symphony_fl.society.beacons.beacon_log import AUTHOR_BURST, BAN, BeaconLog
 from symphony_fl.society.refusals import Banned, TooFast, WrongHops
 from symphony_fl.society.requirements import Requirements
 
@@ -170,6 +170,17 @@ def test_two_beacons_of_one_number_convict_their_author() -> None:
     for useless in ((first, first), (first, beacon(NUMBER + 1)[1])):
         with pytest.raises(refusals.Malformed):
             far.convict(*useless, NOW)
+
+
+def test_proofs_against_strangers_and_replayed_proofs_ban_no_one():
+    seen = log()
+    with pytest.raises(refusals.UnknownSender):
+        seen.convict(*(beacon(key=OTHER, skill=skill)[1] for skill in ("add", "sort")), NOW)
+    proof = [beacon(skill=skill)[1] for skill in ("add", "sort")]
+    assert seen.convict(*proof, NOW)
+    with pytest.raises(refusals.Expired):
+        seen.convict(*proof, NOW + BAN)
+    assert seen.accept(*beacon(NUMBER + round(BAN * 1000)), NOW + BAN) is not None
 
 
 def test_authors_are_rate_limited() -> None:
