@@ -233,7 +233,7 @@ def stream_table(
 
 def is_dataset_folder(folder: Path, ignore: str = "") -> bool:
     """Return whether a folder holds data for `read_table`, other than the file `ignore`."""
-    tables = {os.path.realpath(folder / file) for file in _list_data_files(folder)}
+    tables = {os.path.realpath(folder / file) for file in list_data_files(folder)}
     tables.discard(os.path.realpath(os.path.expanduser(ignore)))
     return bool(tables) or _is_saved_dataset(folder) or _needs_builder(folder)
 
@@ -257,7 +257,7 @@ def _needs_builder(folder: Path) -> bool:
     return any(file.suffix in archives for file in files) and not any(map(get_format, files))
 
 
-def _list_data_files(folder: Path) -> list[Path]:
+def list_data_files(folder: Path) -> list[Path]:
     """Return the sorted relative paths of table files up to three levels deep, except .txt, metadata and hidden."""
     paths = (file.relative_to(folder) for depth in ("*", "*/*", "*/*/*") for file in folder.glob(depth))
     return sorted(
@@ -276,7 +276,7 @@ def _find_files(folder: Path, split: str, notes: list[str]) -> list[Path]:
 
     Raises `DataError` if there are none, or if the split exists in several formats.
     """
-    files = _list_data_files(folder)
+    files = list_data_files(folder)
 
     def select(*words: str) -> list[Path]:
         pattern = re.compile(rf"(?<![a-z])({'|'.join(map(re.escape, words))})(?![a-z])", re.IGNORECASE)

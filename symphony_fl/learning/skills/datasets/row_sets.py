@@ -15,7 +15,7 @@ import numpy as np
 
 from symphony_fl.data.examples import Example, Examples, RoleCheck, load_examples
 from symphony_fl.data.partitions import partition_rows
-from symphony_fl.data.tables import DataError
+from symphony_fl.data.tables import DataError, list_data_files
 from symphony_fl.learning.skills.answers import check_answer
 from symphony_fl.learning.skills.base import RESERVED_ONE_IN
 
@@ -101,12 +101,12 @@ def hash_prompt(prompt: str) -> int:
 
 
 def read_stamp(source: str) -> Stamp:
-    """Return the modification time (ns) and size of a file, or of a folder's direct children, to detect changes.
+    """Return the modification time (ns) and size of a file, or of a folder's children and nested data files.
 
     A missing path, such as a hub name, gives an empty tuple.
     """
     path = Path(source).expanduser()
-    files = sorted(path.iterdir()) if path.is_dir() else [path]
+    files = sorted({*path.iterdir(), *map(path.joinpath, list_data_files(path))}) if path.is_dir() else [path]
     return tuple((file.stat().st_mtime_ns, file.stat().st_size) for file in files if file.exists())
 
 
