@@ -28,7 +28,7 @@ from typing import Any
 from symphony_fl.data.labels import fold_label, split_labels
 from symphony_fl.data.tool_calls import CALL_START
 from symphony_fl.learning.executors.python import Call, run_calls
-from symphony_fl.learning.executors.python_syntax import same_value
+from symphony_fl.learning.executors.python_syntax import is_plain, same_value
 from symphony_fl.learning.skills.base import SkillError
 from symphony_fl.learning.skills.metrics import (
     exact_match,
@@ -115,8 +115,8 @@ def check_answer(metric: str, answer: str) -> str | None:
         return f"answer {answer[:60]!r} has no numeric result (metric 'numeric')"
     if metric == "python" and not _parse_cases(gold):
         return (
-            f"answer {answer[:60]!r} must be 1 to {MAX_CASES} pairs [[arguments, value], ...] as JSON "
-            "(metric 'python')"
+            f"answer {answer[:60]!r} must be 1 to {MAX_CASES} pairs [[arguments, value], ...] as JSON, "
+            "with finite numbers and at most ten levels in the arguments (metric 'python')"
         )
     if metric == "json" and find_json(unwrap_answer(gold)) is None:
         return (
@@ -284,7 +284,9 @@ def _parse_cases(answer: str) -> list[Any]:
     """Return the `[arguments, value]` test cases in a JSON answer; none if malformed or over `MAX_CASES`."""
     try:
         cases = json.loads(answer)
-        valid = len(cases) <= MAX_CASES and all(isinstance(arguments, list) for arguments, _ in cases)
+        valid = len(cases) <= MAX_CASES and all(
+            isinstance(arguments, list) and is_plain(arguments) for arguments, _ in cases
+        )
     except (ValueError, TypeError, RecursionError):
         return []
     return list(cases) if valid else []

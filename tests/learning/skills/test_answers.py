@@ -86,7 +86,9 @@ def test_an_answer_is_accepted_exactly_if_it_scores_one(metric: str, answer: str
     assert (check_answer(metric, answer) is None) == (score_answer(metric, [answer], answer) == 1)
 
 
-@pytest.mark.parametrize("answer", ["x", "[]", "[[1, 2]]", "3", '{"ab": 1}'])
+@pytest.mark.parametrize(
+    "answer", ["x", "[]", "[[1, 2]]", "3", '{"ab": 1}', "[[[NaN], 1]]", f"[[{'[' * 12}{']' * 12}, 1]]"]
+)
 def test_malformed_test_cases_are_reported(answer: str) -> None:
     assert "as JSON" in str(check_answer("python", answer))
 
