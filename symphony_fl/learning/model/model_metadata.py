@@ -70,6 +70,14 @@ class ModelMetadata:
         )
 
 
+def read_context_length(config: Any) -> int | None:
+    """Return the context length in a transformers configuration, or None if positions are unbounded (Bloom)."""
+    text_config = config.get_text_config()
+    # MPT uses max_seq_len.
+    lengths = (getattr(text_config, name, None) for name in ("max_position_embeddings", "max_seq_len"))
+    return next((int(length) for length in lengths if length), None)
+
+
 def list_llama_shapes(config: Mapping[str, Any]) -> dict[str, tuple[int, ...]]:
     """Return the shape of every tensor of a Llama with this configuration."""
     hidden, inner = config["hidden_size"], config["intermediate_size"]

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from symphony_fl.learning.model.base_model import _source, load_tokenizer
 from symphony_fl.learning.model.model_check import ModelError, check_model
+from symphony_fl.learning.model.model_metadata import read_context_length
 from symphony_fl.learning.model.modules.hub import check_hub_model
 
 if TYPE_CHECKING:
@@ -35,11 +36,7 @@ def load_text_model(name: str, revision: str = "") -> TextModel:
     check_hub_model(name, revision)
     source = _source(name)
     try:
-        config = AutoConfig.from_pretrained(
-            source, revision=revision or "main", trust_remote_code=False
-        ).get_text_config()
-        return TextModel(
-            name, load_tokenizer(source, revision), getattr(config, "max_position_embeddings", None)
-        )
+        config = AutoConfig.from_pretrained(source, revision=revision or "main", trust_remote_code=False)
+        return TextModel(name, load_tokenizer(source, revision), read_context_length(config))
     except (OSError, ValueError) as error:
         raise ModelError(f"model.name = {name!r}: cannot be loaded: {error}") from error

@@ -8,12 +8,21 @@ import numpy as np
 import pytest
 import torch
 from peft import PeftModel
-from random_models import ARCHITECTURES, VOCABULARY, character_tokenizer, random_model
+from random_models import (
+    ARCHITECTURES,
+    POSITIONS,
+    VOCABULARY,
+    character_tokenizer,
+    random_model,
+    save_random_model,
+)
 from transformers import AutoModelForCausalLM, Gemma3Config
 
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.model.base_model import Base
 from symphony_fl.learning.model.model_check import ModelError
+from symphony_fl.learning.model.modules.peft_adapters import adapter_off
+from symphony_fl.learning.model.text_model import load_text_model
 
 KINDS = ("lora", "lora_fa", "lora_sb")
 FAST = {("gpt2", "lora_sb"), ("mixtral", "lora_sb"), ("mixtral", "lora"), ("qwen2", "lora_fa")}
@@ -55,6 +64,18 @@ def test_every_parameter_learns_and_the_export_is_the_same_model(
         merged = loaded.merge_and_unload()
         torch.testing.assert_close(merged(input_ids=IDS).logits, adapted, rtol=1e-4, atol=2e-5)
         assert torch.equal(merged.get_input_embeddings().weight, bare.get_input_embeddings().weight)
+
+
+def test_frozen_factors_stay_frozen_after_an_error_with_the_adapter_off():
+    model = _policy(random_model("qwen2"), "lora_fa").model
+    trainable = [parameter.requires_grad for parameter in model.parameters()]
+    with pytest.raises(MemoryError), adapter_off(model):
+        raise MemoryError
+    assert [parameter.requires_grad for parameter in model.parameters()] == trainable
+
+
+def test_the_context_length_of_mpt_is_read_without_the_weights(tmp_path):
+    assert load_text_model(str(save_random_model(tmp_path, "mpt"))).context == POSITIONS
 
 
 def test_bases_of_a_transposed_weight_match_the_layers_linear_map() -> None:

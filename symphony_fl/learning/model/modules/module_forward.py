@@ -19,6 +19,7 @@ from symphony_fl.learning.model.heap import checkpoint_layer, trim_heap
 from symphony_fl.learning.model.llama_forward import Factors, Llama
 from symphony_fl.learning.model.llama_weights import LlamaWeights
 from symphony_fl.learning.model.memory_budget import MemoryBudgetError, ModelShape
+from symphony_fl.learning.model.model_metadata import read_context_length
 from symphony_fl.learning.model.modules.caches import OpaqueCache, can_fork_cache, create_cache
 from symphony_fl.learning.model.packed_linear import apply_linear, use_packed_weights
 
@@ -192,10 +193,7 @@ def _allows_gaps(model: Any) -> bool:
 
 def context_of(model: Any) -> int | None:
     """Return a model's context length, or None if its positions are unbounded (Bloom)."""
-    config = model.config.get_text_config()
-    # MPT uses max_seq_len.
-    lengths = (getattr(config, name, None) for name in ("max_position_embeddings", "max_seq_len"))
-    return next((int(length) for length in lengths if length), None)
+    return read_context_length(model.config)
 
 
 def forward_of_modules(model: torch.nn.Module) -> Forward:

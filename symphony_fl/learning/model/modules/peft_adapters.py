@@ -107,10 +107,12 @@ def adapter_parameters(model: PeftModel) -> list[tuple[str, torch.nn.Parameter]]
 def adapter_off(model: PeftModel) -> Iterator[None]:
     """Disable the adapter inside the context, and refreeze the factors that peft unfreezes on exit."""
     frozen = [p for p in model.parameters() if not p.requires_grad]
-    with model.disable_adapter():
-        yield
-    for parameter in frozen:
-        parameter.requires_grad_(False)
+    try:
+        with model.disable_adapter():
+            yield
+    finally:
+        for parameter in frozen:
+            parameter.requires_grad_(False)
 
 
 def share_weights(model: Module) -> Module:
