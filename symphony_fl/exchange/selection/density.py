@@ -151,7 +151,10 @@ def density_for_budget(budget: int, size: int, bits: float, shared: bool, overhe
     # The cost grows with k, except that the index cost may fall near k = P. The result still fits the budget.
     while low < high:
         middle = (low + high + 1) // 2
-        if overhead + middle * (bits + (0.0 if shared else _estimate_index_bits(middle, size))) / 8 <= budget:
+        if (
+            overhead + middle * (bits + (0.0 if shared else _estimate_bits_per_index(middle, size))) / 8
+            <= budget
+        ):
             low = middle
         else:
             high = middle - 1
@@ -162,7 +165,7 @@ def density_for_budget(budget: int, size: int, bits: float, shared: bool, overhe
     return Constant(low / size)
 
 
-def _estimate_index_bits(count: int, size: int) -> float:
+def _estimate_bits_per_index(count: int, size: int) -> float:
     """Return the bits per index of a random subset of `count` out of `size`: its entropy plus 0.1 for the code."""
     p = count / size
     entropy = 0.0 if count == size else -(p * math.log2(p) + (1 - p) * math.log2(1 - p)) / p
