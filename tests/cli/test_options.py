@@ -29,6 +29,7 @@ def test_every_key_and_component_is_named() -> None:
     assert all(item.meaning for key in KEYS for item in key.components)
 
 
+@pytest.mark.integration
 def test_owners_are_the_components_with_the_option() -> None:
     titles = {key.title: key for key in KEYS}
     assert titles["exchange.rule.eta (epidemic)"].admits == "number, at least 0 and at most 100"

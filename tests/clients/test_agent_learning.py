@@ -58,6 +58,7 @@ def alone(tmp_path_factory: pytest.TempPathFactory) -> np.ndarray:
     return _rounds(tmp_path_factory.mktemp("alone"))[0]
 
 
+@pytest.mark.integration
 def test_the_shared_reward_changes_the_update_by_its_weight_only(tmp_path: Path, alone: np.ndarray) -> None:
     zero, reports = _rounds(tmp_path / "zero", "reward=shared", "reward.use=baseline", "reward.weight=0")
     half, _ = _rounds(tmp_path / "half", "reward=shared", "reward.use=baseline", "reward.weight=0.5")
@@ -86,6 +87,7 @@ def test_a_liar_is_cut_off_by_the_honest(tmp_path: Path) -> None:
     assert value is not None and min(honest) - 1e-6 <= value <= max(honest) + 1e-6
 
 
+@pytest.mark.integration
 def test_self_play_remembers_and_repeats_a_killed_round(tmp_path: Path) -> None:
     recipe = load_recipe("smoke", [*PAIR, *PLAY])
     agent = _open(tmp_path, 0, recipe)
@@ -104,6 +106,7 @@ def test_self_play_remembers_and_repeats_a_killed_round(tmp_path: Path) -> None:
     assert calm.train(2).adapter == killed
 
 
+@pytest.mark.integration
 def test_replay_and_curriculum_draw_from_memory(tmp_path: Path, alone: np.ndarray) -> None:
     plain, _ = _rounds(tmp_path / "plain", "memory=episodic", "memory.capacity=500")
     replayed, _ = _rounds(tmp_path / "replay", "memory=episodic", "memory.capacity=500", "memory.replay=0.5")
@@ -143,6 +146,7 @@ def _second_round(folder: Path, told: dict[str, tuple[float, int]] | None, *over
     return adapter
 
 
+@pytest.mark.integration
 def test_what_others_report_moves_an_agent_with_skills_of_its_own(tmp_path: Path) -> None:
     """The split is disjoint: agent 0 has `reverse`, agent 1 has `sort`. The other agent's reward in `sort`
     decides how much agent 0 practises it.

@@ -48,6 +48,7 @@ def trained(history: History, name: str) -> list[float | None]:
     return [e.metrics.get(name) for e in history.events("train") if e.agent == 0]
 
 
+@pytest.mark.integration
 def test_one_server_and_workers_without_lag_give_the_same_bits(tmp_path: Path) -> None:
     short = (*SMALL, "rounds=3", "tasks.evaluate_every=3")
     alone, _ = whole(tmp_path / "alone", "sync_centralized", *short, "agents=1")
@@ -82,6 +83,7 @@ def test_where_links_are_slow_changes_are_fresher_than_weights(tmp_path: Path) -
     assert max(v for v in found["async2_full"] if v is not None) >= 6
 
 
+@pytest.mark.integration
 def test_a_run_that_stops_anywhere_goes_on_with_the_same_bits(tmp_path: Path) -> None:
     """The run may stop after any reply. Agents are reopened from disk, and their outboxes are posted again."""
     recipe = small("async2_decentralized", "rounds=6", "agents=4")
@@ -179,6 +181,7 @@ LIES: dict[str, Lie] = {
 }
 
 
+@pytest.mark.integration
 def test_a_lie_is_refused_by_its_name_and_the_run_goes_on(tmp_path: Path) -> None:
     """A worker tells another lie in every step but the first and the last."""
     told = dict(enumerate(sorted(LIES), start=2))  # step -> lie
@@ -314,6 +317,7 @@ def _form(network: Network) -> Form:
     return agent.form
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("dtype", ["bfloat16", "float16"])
 def test_16_bit_rollouts_are_accepted_unless_forged(tmp_path: Path, dtype: str) -> None:
     network = Network(small("async1_centralized", f"model.dtype={dtype}"), tmp_path)

@@ -79,6 +79,7 @@ def _outbox(answer: RecordDict) -> dict[str, bytes]:
     return unpack_envelopes(answer, OUTBOX)
 
 
+@pytest.mark.integration
 def test_accepted_deliveries_are_merged_after_a_restart_and_bypass_the_server(pair: Pair) -> None:
     first = pair.ask("train", 0, 1)
     assert _metrics(first)["delivered"] == 1 and _outbox(first) == {}
@@ -106,6 +107,7 @@ def test_undelivered_messages_stay_in_the_outbox_until_accepted(pair: Pair) -> N
     assert _metrics(twice)["merged"] == 1, "it came both ways"
 
 
+@pytest.mark.integration
 def test_an_unreachable_agent_is_backed_off_until_its_address_changes(
     pair: Pair, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -124,6 +126,7 @@ def test_an_unreachable_agent_is_backed_off_until_its_address_changes(
     assert _metrics(pair.ask("train", 0, 7))["delivered"] == 1
 
 
+@pytest.mark.integration
 def test_corrupt_delivery_files_lose_only_their_messages(pair: Pair) -> None:
     pair.ask("train", 0, 1)
     (pair.folder / "1" / "inbox" / "0-1").write_bytes(b"\xff" * 9)

@@ -19,6 +19,7 @@ MIXED = """
 """.split()
 
 
+@pytest.mark.integration
 def test_tasks_evaluations_and_rewards_travel_where_adapters_cannot(tmp_path: Path) -> None:
     recipe = check_recipe(load_recipe("default", MIXED))
     small, large = (Agent(Home(tmp_path / str(n)), n, recipe, "a-run") for n in range(2))

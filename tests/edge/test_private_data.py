@@ -103,6 +103,7 @@ def _check_run(run: Path, owners: list[Owner], devices: list[Path], server: byte
         assert not owner.find_secrets(server + _read_all(run, devices[1 - number]))
 
 
+@pytest.mark.integration
 def test_no_reply_holds_a_row(tmp_path: Path, owners: list[Owner], start: Callable[[int], Path]) -> None:
     devices, replies = [start(0), start(1)], []
 
@@ -117,6 +118,7 @@ def test_no_reply_holds_a_row(tmp_path: Path, owners: list[Owner], start: Callab
     _check_run(tmp_path / "run", owners, devices, b"".join(replies))
 
 
+@pytest.mark.integration
 def test_errors_quote_rows_only_in_the_own_log(owners: list[Owner], start: Callable[[int], Path]) -> None:
     device, owner = start(0), owners[0]
 

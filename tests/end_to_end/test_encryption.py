@@ -18,6 +18,7 @@ EXCHANGE = """
 """.split()
 
 
+@pytest.mark.integration
 def test_a_hostile_relay_changes_nothing_and_every_attempt_is_named(
     play: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

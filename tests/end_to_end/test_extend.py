@@ -33,6 +33,7 @@ def find_tracked(result):
     return run
 
 
+@pytest.mark.integration
 def test_a_renamed_and_extended_run_equals_an_uninterrupted_one(play, tmp_path):
     expected = play("smoke", *SMALL, "rounds=3", folder="whole")
     first = play("smoke", *SMALL, "rounds=1")
@@ -54,6 +55,7 @@ def test_a_renamed_and_extended_run_equals_an_uninterrupted_one(play, tmp_path):
     assert read_run_name(folder) == "run"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", ["async_gossip", "sync_centralized", "async2_decentralized"])
 def test_other_strategies_can_be_extended(play, tmp_path, name):
     play(name, *SMALL, "agents=4", "learner.samples=2", "tracking.agents=false", "rounds=4")
@@ -63,6 +65,7 @@ def test_other_strategies_can_be_extended(play, tmp_path, name):
     assert not any(history.mean("train", "rollouts/missing").values())
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("version", [1, 2])
 def test_a_pinned_recipe_can_be_extended_twice(symphony_home, tmp_path, version):
     recipe = load_recipe("smoke", [*SMALL, "rounds=1"]).model_copy(update={"version": version})
@@ -80,6 +83,7 @@ def test_a_pinned_recipe_can_be_extended_twice(symphony_home, tmp_path, version)
         Home(tmp_path / "new-run", home).check(extended)
 
 
+@pytest.mark.integration
 def test_a_resume_that_agents_reject_changes_nothing(play, tmp_path):
     result, folder = play("smoke", *SMALL), tmp_path / "run"
     for file in folder.glob("agents/*/founding.json"):
@@ -91,6 +95,7 @@ def test_a_resume_that_agents_reject_changes_nothing(play, tmp_path):
     assert find_tracked(result).status == "FINISHED"
 
 
+@pytest.mark.integration
 def test_invalid_overrides_change_nothing(play, tmp_path, capsys):
     play("fedavg", *SMALL, "rounds=2")
     before = read_files(tmp_path)

@@ -28,6 +28,7 @@ REFUSED = {
 }
 
 
+@pytest.mark.integration
 def test_hostile_envelopes_are_refused_by_name_and_the_run_completes(
     symphony_home: Path, tmp_path: Path
 ) -> None:

@@ -23,6 +23,7 @@ from symphony_fl.launch.local_superlink import LaunchError
 Run = Callable[..., dict[str, Any]]
 
 
+@pytest.mark.integration
 def test_fedavg_is_flowers_own_and_ends_in_one_adapter(play: Run) -> None:
     result = play("smoke", "strategy=fedavg", "tracking.plots=false")
     assert len(set(result["adapter_digests"].values())) == 1
@@ -31,6 +32,7 @@ def test_fedavg_is_flowers_own_and_ends_in_one_adapter(play: Run) -> None:
     assert result["bytes_received_per_agent"] == result["bytes_sent_per_agent"]
 
 
+@pytest.mark.integration
 def test_fedavg_in_bfloat16_halves_the_bytes_and_rounds_the_adapter(play: Run, tmp_path: Path) -> None:
     job = ("smoke", "strategy=fedavg", "rounds=1", "tracking.plots=false")
     full = play(*job, folder="full")

@@ -16,6 +16,7 @@ SMALL = """
 """.split()
 
 
+@pytest.mark.integration
 def test_a_small_form_of_the_main_job_learns(play: Callable[..., dict[str, Any]]) -> None:
     """Two agents, a skill each. Both know both at the end: 0.79, where this was written, of 0.48."""
     result = play("default", *SMALL)

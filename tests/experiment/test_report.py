@@ -82,6 +82,7 @@ def html(rows: list[Row], planned: list[Planned]) -> str:
     return report.render(rows, {item.paradigm: item.recipe for item in planned}, ASKED, MACHINE)
 
 
+@pytest.mark.integration
 def test_every_section_table_and_plot_is_there(html: str, rows: list[Row]) -> None:
     page = Page(html)
     places = [page.headings.index(section) for section in SECTIONS]
@@ -110,6 +111,7 @@ def test_text_is_escaped_and_plots_take_the_pages_colour(html: str) -> None:
     assert "currentColor" in html and "#010203" not in html
 
 
+@pytest.mark.integration
 def test_one_paradigm_alone_has_a_page_and_a_quick_run_says_so(
     rows: list[Row], planned: list[Planned]
 ) -> None:
@@ -120,6 +122,7 @@ def test_one_paradigm_alone_has_a_page_and_a_quick_run_says_so(
     assert "A quick run" in text and "trains two or more agents" in text
 
 
+@pytest.mark.integration
 def test_page_tables_and_rows_are_written(
     tmp_path: Path,
     html: str,

@@ -34,6 +34,7 @@ def test_dense_gossip_equals_fedavg_with_unequal_clients(rule, sampling):
             assert dict(getattr(actual, name)[number]) == pytest.approx(dict(metrics))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("topology", ["full", "ring", "random_pairs"])
 def test_sparse_gossip_learns_and_keeps_buffers_valid(topology):
     grid = create_grid()
@@ -298,6 +299,7 @@ def test_a_deep_tree_equals_fedavg_despite_a_failing_relay(fault):
     assert grid.seen["evaluate", 5, 0][1]["shared-reward"] == pytest.approx(50 + 240 / 45)
 
 
+@pytest.mark.integration
 def test_a_sparse_tree_learns_with_flat_traffic():
     traffic = []
     for nodes in (4, 32):

@@ -53,6 +53,7 @@ def read_bytes(result):
     return [array.data for array in result.arrays.values()]
 
 
+@pytest.mark.integration
 def test_dense_peers_compute_fedavg_across_checkpoints(tmp_path, monkeypatch):
     monkeypatch.setenv("SYMPHONY_HOME", str(tmp_path / "home"))
     uri = empty_store(tmp_path)
@@ -97,6 +98,7 @@ def test_only_the_invitation_admits_a_peer(tmp_path):
     assert read_bytes(first) == read_bytes(second)
 
 
+@pytest.mark.integration
 def test_a_directory_resumes_only_its_own_run(tmp_path):
     (first,) = run_peers(tmp_path, 1, 2)
     assert read_bytes(run_peers(tmp_path, 1, 2)[0]) == read_bytes(first)

@@ -24,6 +24,7 @@ def restore_process_settings(monkeypatch):
     monkeypatch.setattr("symphony_fl.learning.model.memory_budget._budget", None)
 
 
+@pytest.mark.integration
 @needs_cpu_build
 def test_auto_explains_the_cpu_without_importing_torch():
     code = """

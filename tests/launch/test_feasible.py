@@ -76,6 +76,7 @@ def asked(cache: Path, *names: str, **environment: str) -> list[str]:
     return list(json.loads(done.stdout))
 
 
+@pytest.mark.integration
 def test_a_model_is_looked_up_in_the_cache_and_on_the_hub(hub: str, tmp_path: Path) -> None:
     there, nowhere = asked(tmp_path, "owner/there", "owner/nowhere", HF_ENDPOINT=hub)
     assert there == ""

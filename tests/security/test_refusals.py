@@ -66,6 +66,7 @@ def _changed(section: str, key: str, value: object) -> Recipe:
     return recipe.model_copy(update={section: changed})
 
 
+@pytest.mark.integration
 def test_no_value_of_the_environment_comes_back(device: Path) -> None:
     for text in ("${oc.env:PLANTED}", "${oc.env:HOME}", "${oc.decode:${oc.env:PLANTED}}"):
         said = _refused(device, "hello", _greeting(json.dumps({"strategy": text})))
@@ -116,6 +117,7 @@ def test_of_what_the_owner_listed_nothing_more_is_told_than_that_it_cannot_be_us
     assert not list(device.glob("homes/*"))
 
 
+@pytest.mark.integration
 def test_errors_that_nobody_foresaw_are_a_name_and_a_reference(device: Path) -> None:
     said = _refused(
         device,

@@ -40,6 +40,7 @@ def store(trained_run, monkeypatch):
     mlflow.set_tracking_uri(None)
 
 
+@pytest.mark.integration
 def test_adapter_with_a_local_base_loads_from_any_directory(trained_run, tmp_path, monkeypatch):
     monkeypatch.setenv("HF_HUB_OFFLINE", "1")
     assert main(["export", "--run", str(trained_run.folder), "--to", str(tmp_path / "out")]) == 0

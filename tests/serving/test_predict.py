@@ -42,6 +42,7 @@ def read_csv(file):
         return list(csv.DictReader(stream))
 
 
+@pytest.mark.integration
 def test_raw_predictions_are_the_completions_of_eval(trained_run, predict):
     rows = read_csv(predict(trained_run.test, "--no-constrain"))
     assert list(rows[0]) == ["text", "intent", "prediction", "confidence"]

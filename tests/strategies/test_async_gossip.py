@@ -49,6 +49,7 @@ def within(history: History, seconds: float, agents: int) -> int:
     )
 
 
+@pytest.mark.integration
 def test_a_slow_agent_holds_nobody_up_and_behind_a_barrier_it_does(play: Play) -> None:
     horizon = 60.0 * 6
     slow = recipe_of("async_gossip", *FAST, "agents=8", "rounds=6", "clock.speeds=[1,1,1,1,1,1,1,0.1]")
@@ -62,6 +63,7 @@ def test_a_slow_agent_holds_nobody_up_and_behind_a_barrier_it_does(play: Play) -
     assert 7 * in_step <= 0.2 * without
 
 
+@pytest.mark.integration
 def test_the_virtual_clock_makes_mail_independent_of_real_order_and_lost_replies(play: Play) -> None:
     recipe = recipe_of("async_gossip", *FAST, "rounds=6", "topology=ring", "tasks.evaluate_every=2")
     calm, other = network(recipe), network(recipe, seed=1)
@@ -88,6 +90,7 @@ def test_the_virtual_clock_makes_mail_independent_of_real_order_and_lost_replies
         assert {e.agent for e in histories[0].events("evaluate") if e.round == number} == {0, 1, 2, 3}
 
 
+@pytest.mark.integration
 def test_slow_links_and_outages_delay_everybody_alike_whatever_really_happened_when(play: Play) -> None:
     base = (*FAST, "rounds=6", "topology=ring", "tasks.evaluate_every=2", "clock.jitter=0")
     # A scripted envelope has 15 bytes and goes to two neighbours: 60 s up and 60 s down, and a second each of latency.
@@ -114,6 +117,7 @@ def test_every_update_reaches_every_neighbour_once_and_in_order(play: Play) -> N
             assert sorted(rounds) == list(range(1, len(rounds) + 1)), "none is skipped; the last may be left"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("kind", ["virtual", "wall"])
 def test_an_agent_that_leaves_is_replaced_by_the_others_and_is_welcome_back(play: Play, kind: str) -> None:
     recipe = recipe_of(
@@ -156,6 +160,7 @@ def test_of_an_agent_that_worked_ahead_no_round_is_skipped(play: Play) -> None:
     assert {"2/1/0", "2/2/0", "2/3/0"} <= set(heard)
 
 
+@pytest.mark.integration
 def test_who_comes_late_takes_part_under_its_own_key(play: Play) -> None:
     recipe = recipe_of("async_gossip", *FAST, "rounds=30", "clock=wall", "strategy.start_with=3")
     loop = network(recipe)
@@ -198,6 +203,7 @@ class Halting:
         return replies
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("kind", ["virtual", "wall"])
 def test_a_reply_that_never_ends_holds_nobody_up(play: Play, kind: str) -> None:
     recipe = recipe_of(
@@ -231,6 +237,7 @@ def test_where_updates_are_not_passed_on_agents_hear_of_their_neighbours_only(pl
     assert told == {agent: {(agent - 1) % 6, (agent + 1) % 6} for agent in range(6)}
 
 
+@pytest.mark.integration
 def test_one_that_always_fails_is_left_behind_and_all_failing_is_an_error(play: Play) -> None:
     recipe = recipe_of("async_gossip", *FAST, "rounds=4")
     loop = network(recipe)

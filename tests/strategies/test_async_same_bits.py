@@ -15,6 +15,7 @@ def digests(history: History, round: int) -> dict[int, str]:
     return {e.agent: e.adapter for e in history.events("evaluate") if e.round == round}
 
 
+@pytest.mark.integration
 def test_in_step_it_is_synchronous_gossip_to_the_last_bit(play: Play, tmp_path: Path) -> None:
     small = (
         "tracking.agents=false",

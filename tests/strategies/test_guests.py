@@ -142,6 +142,7 @@ def _figures(network: Network, round: int, agent: int) -> dict[str, float]:
     return network.history.metrics("train", round, agent)
 
 
+@pytest.mark.integration
 def test_a_late_joiner_continues_from_the_shared_state_and_the_others_learn_from_it(tmp_path: Path) -> None:
     network = Network(tmp_path, "guests.most=1", "guests.after=6", liars=[0])
     network.join()
@@ -175,6 +176,7 @@ def test_a_late_joiner_continues_from_the_shared_state_and_the_others_learn_from
     assert network.states(*range(5)) == 1, "it missed two rounds, and was given what it lacked"
 
 
+@pytest.mark.integration
 def test_a_state_that_most_agents_do_not_vouch_for_is_rejected(tmp_path: Path) -> None:
     network = Network(tmp_path, "guests.most=1", liars=[0, 1])
     network.play(5)
@@ -197,6 +199,7 @@ def test_a_state_that_most_agents_do_not_vouch_for_is_rejected(tmp_path: Path) -
     )
 
 
+@pytest.mark.integration
 def test_a_late_joiner_converges_after_an_earlier_update_is_reverted(tmp_path: Path) -> None:
     """Agent 3 equivocates on its first round's update, which is part of the sum that the joiner received."""
     network = Network(tmp_path, "guests.most=1")
@@ -209,6 +212,7 @@ def test_a_late_joiner_converges_after_an_earlier_update_is_reverted(tmp_path: P
     assert network.roster.guests == {GUEST} and network.states(0, 1, 2, GUEST) == 1
 
 
+@pytest.mark.integration
 def test_an_update_sent_only_to_the_late_joiner_reaches_all_agents(tmp_path: Path) -> None:
     silent = ("adversary.agents=[0]", "adversary.attack=silent", "adversary.rounds=[2]")
     network = Network(tmp_path, "guests.most=1", *silent)
@@ -219,6 +223,7 @@ def test_an_update_sent_only_to_the_late_joiner_reaches_all_agents(tmp_path: Pat
     assert network.roster.guests == {GUEST} and network.states(1, 2, 3, GUEST) == 1
 
 
+@pytest.mark.integration
 def test_unused_joiner_slots_change_nothing(tmp_path: Path) -> None:
     found = []
     for most in (0, 1):
@@ -248,6 +253,7 @@ def test_runs_without_support_for_late_joiners_reject_the_option(overrides: tupl
         check_recipe(load_recipe("given_tasks", ("guests.most=1", *overrides)))
 
 
+@pytest.mark.integration
 def test_large_state_travels_in_chunks_and_resumes_after_a_lost_reply(tmp_path, monkeypatch):
     ask, offsets = Guests._query_agents, []
 

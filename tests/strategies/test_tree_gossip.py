@@ -25,6 +25,7 @@ def undisturbed(tmp_path_factory):
     return run_here("given_tasks", SMALL, tmp_path_factory.mktemp("tree") / "run")
 
 
+@pytest.mark.integration
 def test_agents_share_one_state_and_the_networks_reward(undisturbed):
     assert get_digest(undisturbed) and undisturbed["parts"]["exchange"]["merged"] == 5
     assert undisturbed["parts"]["shared reward"]["mean"] > 0
@@ -32,6 +33,7 @@ def test_agents_share_one_state_and_the_networks_reward(undisturbed):
     assert undisturbed["bytes_busiest_agent"] > 2 * undisturbed["bytes_sent_per_agent"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("moment", ["before the sums", "after the sums", "after delivery"])
 @pytest.mark.parametrize("round", [2, 3])
 def test_an_interrupted_run_resumes_to_the_same_adapter(undisturbed, moment, round, tmp_path, monkeypatch):
@@ -52,6 +54,7 @@ def test_an_interrupted_run_resumes_to_the_same_adapter(undisturbed, moment, rou
     assert get_digest(run_here("given_tasks", SMALL, tmp_path)) == get_digest(undisturbed)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("root_fails", [False, True])
 def test_a_relay_that_dies_holding_updates_loses_none(root_fails, tmp_path):
     honest, failed = real_agents(tmp_path), set()
@@ -75,6 +78,7 @@ def test_a_relay_that_dies_holding_updates_loses_none(root_fails, tmp_path):
     assert get_digest(extended) != get_digest(result)
 
 
+@pytest.mark.integration
 def test_bytes_per_agent_do_not_grow_with_the_network(tmp_path):
     idle = [*SMALL, "rounds=1", "learner.steps=0", "exchange.rule.fan_in=8", "reward=local"]
     small, large = (run_here("given_tasks", [*idle, f"agents={n}"], tmp_path / str(n)) for n in (4, 24))

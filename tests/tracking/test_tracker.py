@@ -91,6 +91,7 @@ def test_a_run_continues_if_its_store_cannot_be_opened(uri: str, tmp_path: Path)
     assert tracker.pending > 2, "all of it waits for a replay"
 
 
+@pytest.mark.integration
 def test_a_store_killed_during_creation_is_recreated(tmp_path: Path) -> None:
     """MLflow cannot open a file in which only some of its tables are."""
     uri = f"sqlite:///{tmp_path / 'mlflow.db'}"

@@ -111,6 +111,7 @@ def test_a_difference_within_its_interval_is_marked():
     ]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("rate", "diverges"), [(0.5, True), (1e-3, False)])
 def test_a_diverging_run_stops_and_names_the_rate(tmp_path, monkeypatch, caplog, rate, diverges):
     monkeypatch.setenv("SYMPHONY_HOME", str(tmp_path / "home"))

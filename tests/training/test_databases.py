@@ -193,6 +193,7 @@ def read_adapters(folder):
     }
 
 
+@pytest.mark.integration
 def test_a_run_shares_rewards_by_shape_and_is_reproducible(plan, shop, tmp_path):
     recipe = plan(shop, *QUICK, "agents=2", "tasks.rows.shapes=[join]")
     assert [play(recipe, tmp_path / name)["status"] for name in "ab"] == ["completed"] * 2

@@ -142,6 +142,7 @@ def length_reward(tmp_path):
     return "--reward", f"{tmp_path / 'rewards.py'}:length"
 
 
+@pytest.mark.integration
 def test_a_model_whose_template_opens_reasoning_learns_the_answer(train):
     run = train(ask(["yes"] * 40), "learner.steps=60", "learner.learning_rate=0.01", model=(R1,))
     result = run.evaluate(ask(["yes"] * 3))
@@ -178,6 +179,7 @@ def test_a_reward_leaves_the_reasoning_block_open(dry_run, length_reward):
     assert run.render(run.skill.get_task(0)).text.endswith("<think>\n")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("special", [THINK, ()], ids=["special", "ordinary"])
 def test_reasoning_tags_are_kept_in_completions_and_targets(train, special):
     tokens = ("<think>", "hmm.", "</think>", "yes")

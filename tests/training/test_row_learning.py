@@ -74,6 +74,7 @@ def test_a_changed_file_is_read_again(plan, write_tickets):
     assert min(draw_numbers(plan(write_tickets(numbers=range(200, 300))), 0)) >= 200
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("supervised", "learns"), [(0, False), (12, True)])
 def test_supervised_targets_teach_labels_that_are_never_sampled(
     plan, write_tickets, make_learner, supervised, learns

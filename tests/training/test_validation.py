@@ -90,6 +90,7 @@ def test_an_epoch_draws_every_row_once(plan_rewarded):
     assert sorted(first) == sorted(second) == rows and first != second
 
 
+@pytest.mark.integration
 def test_a_supervised_run_logs_curves_and_a_table_of_completions(plan, write_tickets, tmp_path, caplog):
     from mlflow import MlflowClient
 
@@ -114,6 +115,7 @@ def test_a_supervised_run_logs_curves_and_a_table_of_completions(plan, write_tic
     assert not (tmp_path / "run/evaluations").exists()
 
 
+@pytest.mark.integration
 def test_the_best_adapter_is_exported_and_every_adapter_is_evaluated_once(plan_rewarded, tmp_path, capsys):
     recipe = plan_rewarded("falling", "rounds=2", "tasks.patience=0")
     result, home = play(recipe, tmp_path / "run"), tmp_path / "run/agents/0001"
@@ -160,6 +162,7 @@ def test_a_plateau_ends_the_run(plan_rewarded, tmp_path, override, caplog):
     assert "cut off at the token limit" in caplog.text
 
 
+@pytest.mark.integration
 def test_a_plateau_holds_until_the_rounds_change(plan_rewarded, tmp_path):
     run = tmp_path / "run"
     play(plan_rewarded("flat", "rounds=9", "tasks.patience=2", "tasks.validate_every=1"), run)
@@ -168,6 +171,7 @@ def test_a_plateau_holds_until_the_rounds_change(plan_rewarded, tmp_path):
     assert (extended["rounds"], extended["stopped_by"], extended["refused"]) == (6, "plateau", {})
 
 
+@pytest.mark.integration
 def test_a_time_limit_ends_the_run_and_a_resume_continues_it(plan_rewarded, tmp_path):
     run = tmp_path / "run"
     result = play(plan_rewarded("flat", "rounds=3", "limits.minutes=1e-9"), run)

@@ -89,6 +89,7 @@ def test_an_interrupted_run_resumes(unpack, release, name):
     check_resumed(run, unpack(release, f"finished/{name}"))
 
 
+@pytest.mark.integration
 def test_a_train_run_resumes_evaluates_and_exports(unpack, monkeypatch, tmp_path):
     monkeypatch.setenv("HOME", str(unpack("b85a6fcd", "inputs").parent))
     run, finished = unpack("b85a6fcd", "interrupted/rows"), unpack("b85a6fcd", "finished/rows")
@@ -103,6 +104,7 @@ def test_a_train_run_resumes_evaluates_and_exports(unpack, monkeypatch, tmp_path
     assert read_verdicts(finished / "agents/0000")
 
 
+@pytest.mark.integration
 def test_a_run_resumes_after_a_kill_at_every_step_of_its_migration(unpack):
     run = unpack("0.1", "interrupted/default")
     agents = json.loads((run / "agents.json").read_text())

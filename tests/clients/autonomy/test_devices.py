@@ -94,6 +94,7 @@ def test_restarted_device_rejoins_without_the_server(tmp_path, start):
     assert not call(tmp_path, 0, SYNC, {CONFIRMED: 12})[CONFIG][REPORTS]
 
 
+@pytest.mark.integration
 def test_devices_without_addresses_meet_through_the_mailbox(tmp_path, start):
     def carry_mail(number=None, mail=None):
         for sender in range(3) if number is None else [number]:

@@ -20,6 +20,7 @@ def test_every_update_counts_once(tmp_path, loss):
     assert len(list(tmp_path.glob("*/adapter/adapter_model.safetensors"))) == 4
 
 
+@pytest.mark.integration
 def test_restart_partition_and_permanent_loss(tmp_path):
     network = Network(tmp_path, "rounds=12")
     network.run_to_round(2)
@@ -54,6 +55,7 @@ def test_partitions_that_finished_separately_export_again(tmp_path):
     assert len({path.read_bytes() for path in tmp_path.glob("*/adapter/adapter_model.safetensors")}) == 1
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("robust", ["none", "clip", "median"])
 def test_checkpoints_bound_storage_without_changing_the_state(tmp_path, robust):
     network = Network(
@@ -67,6 +69,7 @@ def test_checkpoints_bound_storage_without_changing_the_state(tmp_path, robust):
     assert loop.backlog.count() == (4, 9)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("sides", [{3: "b"}, {2: "b", 3: "b"}, {1: "b", 2: "c", 3: "d"}])
 def test_partition_longer_than_the_window_converges(tmp_path, sides):
     network = Network(tmp_path, "rounds=12", "strategy.window=2")
@@ -199,6 +202,7 @@ def test_tree_survives_a_relay_that_dies_holding_updates(tmp_path, position):
     assert_nothing_is_lost(network)
 
 
+@pytest.mark.integration
 def test_tree_heals_after_a_partition(tmp_path):
     network = Network(tmp_path, *TREE, "rounds=8")
     network.run_to_round(2)

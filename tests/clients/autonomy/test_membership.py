@@ -22,6 +22,7 @@ def build_did(seed):
     return did_from_public_key(public_key_of(bytes([seed]) * 32))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("robust", "loss"), [("none", 0.0), ("clip", 0.2)])
 def test_rounds_average_over_their_members(tmp_path, robust, loss):
     options = "agents=3 rounds=8 reward=shared curriculum=learnability memory=episodic".split()
@@ -185,6 +186,7 @@ def test_a_directory_cannot_resume_under_another_number(tmp_path):
         Agent(Home(tmp_path / "0"), 1, network.recipe, "run")
 
 
+@pytest.mark.integration
 def test_a_peer_that_is_ahead_is_not_awaited(tmp_path):
     network = Network(tmp_path, "agents=3", "rounds=12", "strategy.window=2", "strategy.max_wait=3000")
     network.run_to_round(1)

@@ -33,6 +33,7 @@ def test_updates_in_transit_during_a_rotation_reach_all_agents(tmp_path: Path) -
     assert states(network, 0, 1, 2, 3) == 1
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("new_key", [False, True])
 def test_a_rotation_does_not_hide_an_earlier_equivocation(tmp_path: Path, new_key: bool) -> None:
     """Agent 3 sent agent 0 a different update for round 3, signed by its old or its new key."""
@@ -48,6 +49,7 @@ def test_a_rotation_does_not_hide_an_earlier_equivocation(tmp_path: Path, new_ke
     assert found == [{network.roster[3] if new_key else old_did: [3, 3]}] * 3
 
 
+@pytest.mark.integration
 def test_the_old_key_cannot_sign_later_rounds(tmp_path: Path) -> None:
     network, old_key, _ = rotated(tmp_path)
     network.play(1)

@@ -108,6 +108,7 @@ def test_a_merge_that_breaks_training_is_undone(tmp_path: Path) -> None:
     assert np.abs(agent.state.adapter - committed).max() < 0.1
 
 
+@pytest.mark.integration
 def test_an_agent_that_rolled_back_receives_the_lost_updates_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -128,6 +129,7 @@ def test_an_agent_that_rolled_back_receives_the_lost_updates_again(
     assert not network.open(1).exchange.rule.seen.is_new(0, 2)  # type: ignore[attr-defined]
 
 
+@pytest.mark.integration
 def test_the_defence_does_not_affect_honest_agents(tmp_path: Path) -> None:
     """None of them is cut or left out, so their adapters are the same to the bit."""
     shared = []

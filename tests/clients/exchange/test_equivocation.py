@@ -20,6 +20,7 @@ def states(network: Neighbourhood, *numbers: int) -> int:
     return len({network.shared(number).tobytes() for number in numbers})
 
 
+@pytest.mark.integration
 def test_an_author_of_two_updates_is_excluded_and_the_split_heals(tmp_path: Path) -> None:
     network = Neighbourhood(tmp_path, "given_tasks", *RING, *LIAR, "exchange.robust=clip")
     network.play(5)
@@ -38,6 +39,7 @@ def test_an_author_of_two_updates_is_excluded_and_the_split_heals(tmp_path: Path
     assert states(network, 0, 1, 2, 3) == 1
 
 
+@pytest.mark.integration
 def test_an_update_that_only_one_neighbour_got_reaches_all(tmp_path: Path) -> None:
     network = Neighbourhood(tmp_path, "given_tasks", *RING)
     for _ in range(4):  # honest agents send nothing twice

@@ -70,6 +70,7 @@ def states(network: Neighbourhood) -> int:
     return len({network.shared(number).tobytes() for number in (0, 1)})
 
 
+@pytest.mark.integration
 def test_an_update_sent_to_one_agent_at_any_time_counts_for_all_or_none(
     silent: Neighbourhood, tmp_path: Path
 ) -> None:

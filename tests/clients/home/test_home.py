@@ -314,6 +314,7 @@ for round in range(first + 1, 100000):
 """
 
 
+@pytest.mark.integration
 def test_kill_9_at_any_instant_leaves_a_whole_round(tmp_path: Path) -> None:
     delays = np.random.default_rng(0).uniform(0.0, 0.12, size=10 if THOROUGH else 4)
     before = -1

@@ -87,6 +87,7 @@ def _figures(answer: RecordDict) -> tuple[str, float, dict[str, bytes]]:
     )
 
 
+@pytest.mark.integration
 def test_a_lasting_agent_answers_as_one_opened_anew_for_every_message(
     tmp_path: Path, recipe: Recipe, device: Path
 ) -> None:
@@ -120,6 +121,7 @@ def test_a_lasting_agent_answers_as_one_opened_anew_for_every_message(
     assert not list(device.glob("homes/*/key")), "one key for all runs"
 
 
+@pytest.mark.integration
 def test_killed_over_a_round_it_answers_after_its_restart_and_stops_when_told(
     tmp_path: Path, start: Start
 ) -> None:
@@ -152,6 +154,7 @@ def test_killed_over_a_round_it_answers_after_its_restart_and_stops_when_told(
     assert state is not None and state.round == 1
 
 
+@pytest.mark.integration
 def test_the_dead_take_up_no_place_and_no_time(tmp_path: Path, start: Start) -> None:
     """Nodes die one after another while the agent trains. Health checks are still answered, so it is not killed."""
     long = load_recipe("smoke", ("agents=2", "rounds=6", "learner.steps=60"))

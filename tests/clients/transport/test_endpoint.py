@@ -108,6 +108,7 @@ def test_an_unknown_key_is_rejected(endpoints: dict[str, Endpoint], handler: Mai
     assert endpoints["ann"].hand_over(letter(endpoints, delivery)) == {1: ""}
 
 
+@pytest.mark.integration
 def test_the_peer_at_an_address_must_hold_the_expected_key(
     endpoints: dict[str, Endpoint], handler: MailHandler
 ) -> None:
@@ -240,6 +241,7 @@ def test_handshakes_are_bounded(
     assert set(handler.counts) == {refusals.Crowded.name}
 
 
+@pytest.mark.integration
 def test_idle_and_closed_endpoints_accept_no_deliveries() -> None:
     ann, bob = Endpoint(KEYS["ann"], "127.0.0.1:0"), Endpoint(KEYS["bob"], "127.0.0.1:0")
     to_bob = {1: Destination(DIDS["bob"], tuple(bob.addresses()), pack_direct_message(RUN, 1, [b"x"]))}

@@ -162,6 +162,7 @@ def test_strangers_and_invalid_messages_are_rejected(devices: list[Device]) -> N
     assert result.payload == b"min"
 
 
+@pytest.mark.integration
 def test_the_others_are_found_though_registries_die(
     devices: list[Device], monkeypatch: pytest.MonkeyPatch
 ) -> None:

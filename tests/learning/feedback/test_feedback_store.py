@@ -187,6 +187,7 @@ def test_a_foreign_file_is_rejected(tmp_path: Path) -> None:
             FeedbackStore(tmp_path / name)
 
 
+@pytest.mark.integration
 def test_an_import_that_was_killed_is_finished_by_the_next(tmp_path: Path) -> None:
     """Killed while it writes; what is there then is whole batches, and the next import doubles none of them."""
     file = lines(tmp_path / "in.jsonl", *(PAIR | {"prompt": f"q{i}"} for i in range(30_000)))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import numpy as np
+import pytest
 import torch
 
 from symphony_fl.build.components import held_out_tasks
@@ -17,6 +18,7 @@ from symphony_fl.learning.tasks.task_sampler import TaskSampler
 torch.set_num_threads(1)
 
 
+@pytest.mark.integration
 def test_the_better_answer_is_the_more_probable_one() -> None:
     recipe = load_recipe("given_tasks", ["tasks.held_out=15", "learner.learning_rate=1e-3"])
     policy = recipe_policy(recipe)

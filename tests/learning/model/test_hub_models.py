@@ -189,6 +189,7 @@ def test_a_cached_model_equals_the_downloaded_one(quantization: str, run_python,
     assert (config["base_model_name_or_path"], config["revision"]) == ("owner/model", "v1")
 
 
+@pytest.mark.integration
 def test_a_plugin_model_is_not_looked_up_on_the_hub(run_python, tmp_path: Path) -> None:
     plugin = tmp_path / "models.py"
     plugin.write_text(

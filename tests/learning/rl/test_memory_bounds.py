@@ -103,6 +103,7 @@ STEPS = {
 }
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("plain", [True, False])
 @pytest.mark.parametrize("name", STEPS)
 def test_every_loss_has_the_same_gradient_at_any_budget(name, plain):

@@ -82,6 +82,7 @@ def test_settings_change_the_update(config: dict[str, object]) -> None:
     assert np.linalg.norm(changed - default) > 1e-3 * np.linalg.norm(default)
 
 
+@pytest.mark.integration
 def test_only_truncated_completions_are_masked() -> None:
     short = "learner.max_new_tokens=1"
     assert _compute_gradient(_build_learner(short, entropy_coef=0.1)).any()
@@ -95,6 +96,7 @@ def test_only_truncated_completions_are_masked() -> None:
     assert not learner._has_ended(Prompt("", stop=("c",)), ids)
 
 
+@pytest.mark.integration
 def test_smaller_budgets_split_then_checkpoint_then_reject() -> None:
     learner = _build_learner()
     expected = _compute_gradient(learner)

@@ -88,6 +88,7 @@ def test_every_question_that_is_generated_can_be_proposed(
     )
 
 
+@pytest.mark.integration
 @given(
     st.sampled_from(SYMBOLIC), st.integers(1, 7), st.text("abct059+-=<>", max_size=10) | st.text(max_size=8)
 )
@@ -182,6 +183,7 @@ def test_a_free_proposer_needs_a_common_prompt_prefix(base: Base) -> None:
         free_prompt([SYMBOLIC[0], Shouted()], base.tokenizer)
 
 
+@pytest.mark.integration
 def test_a_free_proposer_is_taught_its_form_and_trained(base: Base, tmp_path: Path) -> None:
     policy, memory = fresh(base), Memory(tmp_path / "m.sqlite", capacity=1000)
     free = replace(PLAY, free=True)
@@ -210,6 +212,7 @@ def play(policy: Policy, file: Path, rounds: int) -> list[LearnReport]:
     return reports
 
 
+@pytest.mark.integration
 def test_only_own_tasks_are_trained_on_and_runs_repeat(
     base: Base, lesson: np.ndarray, tmp_path: Path
 ) -> None:
@@ -318,6 +321,7 @@ def test_a_weight_of_zero_leaves_the_proposer_out(base: Base) -> None:
     assert not torch.allclose(gradients[0], gradients[2], atol=1e-5)
 
 
+@pytest.mark.integration
 def test_an_anchor_pulls_back_to_an_earlier_adapter(taught: Policy) -> None:
     """With no advantage at all only the anchor acts: nothing at the anchor itself, and back to it from elsewhere."""
     start = taught.get()
