@@ -95,5 +95,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if item.get_closest_marker("slow") and item.path.parent.name in ALWAYS_IN_CI:
             item.add_marker(pytest.mark.integration)
+        elif item.get_closest_marker("integration"):
+            item.add_marker(pytest.mark.slow)
     positions = {name: index for index, name in enumerate(LONG)}
     items.sort(key=lambda item: positions.get(item.path.stem, len(LONG)))

@@ -25,7 +25,7 @@ result = sf.resume("renamed", rounds=2, in_process=True, progress=None)
 print(sf.__file__, strategies.fedavg.OWNER, result.figures["rounds"])
 """
 
-pytestmark = [pytest.mark.slow, pytest.mark.integration]
+pytestmark = pytest.mark.integration
 
 
 @pytest.fixture(scope="module")

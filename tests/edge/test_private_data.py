@@ -142,7 +142,6 @@ def test_errors_quote_rows_only_in_the_own_log(owners: list[Owner], start: Calla
     check_rejection("evaluate")
 
 
-@pytest.mark.slow
 @pytest.mark.integration
 def test_two_devices_on_a_network(tmp_path: Path, owners: list[Owner]) -> None:
     loopback, run = Loopback(tmp_path), tmp_path / "run"

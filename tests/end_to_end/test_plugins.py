@@ -46,7 +46,6 @@ def _check(result: api.Result) -> None:
     assert len(result.plot().axes) == 2
 
 
-@pytest.mark.slow
 @pytest.mark.integration
 def test_through_flower_it_is_the_same(symphony_home: Path) -> None:
     here = api.run(MINE, in_process=True, progress=None)

@@ -59,7 +59,6 @@ def test_a_run_that_cannot_work_is_booked_as_failed(play: Run, tmp_path: Path) -
     assert result["status"] == "failed" and "missing 0, 1, 2" in result["error"]
 
 
-@pytest.mark.slow
 @pytest.mark.integration
 def test_a_run_that_cannot_work_is_reported_as_failed(run: Run) -> None:
     with pytest.raises(LaunchError, match="failed"):

@@ -16,7 +16,6 @@ SHARING = """
 """.split()
 
 
-@pytest.mark.slow
 @pytest.mark.integration
 def test_letters_reach_the_neighbour_and_are_counted(
     run: Callable[..., dict[str, Any]], tmp_path: Path

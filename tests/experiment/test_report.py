@@ -95,6 +95,7 @@ def test_every_section_table_and_plot_is_there(html: str, rows: list[Row]) -> No
     assert "A quick run" not in html
 
 
+@pytest.mark.integration
 def test_nothing_is_fetched_and_ids_are_unique(html: str) -> None:
     page = Page(html)
     links = [link for link in page.links if not link.startswith("data:image/png;base64,")]  # the heat maps
@@ -106,6 +107,7 @@ def test_nothing_is_fetched_and_ids_are_unique(html: str) -> None:
     assert targets <= set(page.ids), "a reference into nowhere"
 
 
+@pytest.mark.integration
 def test_text_is_escaped_and_plots_take_the_pages_colour(html: str) -> None:
     assert "&lt;unknown&gt; &amp; slow" in html
     assert "currentColor" in html and "#010203" not in html

@@ -19,7 +19,7 @@ import symphony_fl
 print(symphony_fl.__file__, "torch" in sys.modules)
 """
 
-pytestmark = [pytest.mark.slow, pytest.mark.integration]
+pytestmark = pytest.mark.integration
 
 
 def call(*command, **options):

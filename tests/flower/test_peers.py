@@ -166,7 +166,6 @@ def start_process(stack, app, folder, partition, *words, die=10**9):
     return process, process.stdout.readline().split()[-1]
 
 
-@pytest.mark.slow
 @pytest.mark.integration
 def test_a_peer_that_missed_a_join_and_the_founders_death_meets_the_joiner(app, tmp_path):
     with ExitStack() as stack:
@@ -181,7 +180,6 @@ def test_a_peer_that_missed_a_join_and_the_founders_death_meets_the_joiner(app, 
     np.testing.assert_array_equal(first, second)
 
 
-@pytest.mark.slow
 @pytest.mark.integration
 def test_survivors_agree_after_the_founder_dies_one_restarts_and_one_joins_late(app, tmp_path):
     with ExitStack() as stack:

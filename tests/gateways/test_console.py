@@ -51,7 +51,6 @@ def _signed_in(browser: Browser, served: str, parts: Parts, width: int = 1280) -
     return page
 
 
-@pytest.mark.slow
 @pytest.mark.integration
 @needs_browser
 def test_ask_score_and_compare_by_keyboard_alone(browser: Browser, served: str, parts: Parts) -> None:
@@ -80,7 +79,6 @@ def test_ask_score_and_compare_by_keyboard_alone(browser: Browser, served: str, 
         assert parts.judging.next_pair(parts.access.did) is None
 
 
-@pytest.mark.slow
 @pytest.mark.integration
 @needs_browser
 def test_markup_in_requests_stays_text(browser: Browser, served: str, parts: Parts) -> None:
@@ -93,7 +91,6 @@ def test_markup_in_requests_stays_text(browser: Browser, served: str, parts: Par
     assert page.locator("article img").count() == 0
 
 
-@pytest.mark.slow
 @pytest.mark.integration
 @needs_browser
 def test_markup_in_answers_stays_text_on_every_page(browser: Browser, served: str, parts: Parts) -> None:
@@ -106,7 +103,6 @@ def test_markup_in_answers_stays_text_on_every_page(browser: Browser, served: st
         assert "taken" not in page.title() and page.locator("main img, main script").count() == 0
 
 
-@pytest.mark.slow
 @pytest.mark.integration
 @needs_browser
 def test_an_expert_takes_a_template_by_keyboard(browser: Browser, served: str, parts: Parts) -> None:
@@ -124,7 +120,6 @@ def test_an_expert_takes_a_template_by_keyboard(browser: Browser, served: str, p
     assert parts.judging.next_pair(parts.access.did) is None
 
 
-@pytest.mark.slow
 @pytest.mark.integration
 @needs_browser
 def test_an_answer_is_corrected_and_its_errors_named_by_tab_and_enter(
@@ -164,7 +159,6 @@ def _tab_to(page: Page, selector: str) -> None:
     raise AssertionError(f"Tab does not reach {selector}")
 
 
-@pytest.mark.slow
 @pytest.mark.integration
 @needs_browser
 def test_pages_are_accessible_and_fit_a_phone(browser: Browser, served: str, parts: Parts) -> None:

@@ -23,7 +23,6 @@ def run_with_device(*arguments, path="", **variables):
     return done.stdout
 
 
-@pytest.mark.slow
 @pytest.mark.integration
 def test_learners_serving_and_devices_follow_the_rules_of_a_gpu(tmp_path):
     options = ["-q", "--tb=short", "--fail-on-skip", "-p", "no:cacheprovider", f"--basetemp={tmp_path}"]

@@ -31,7 +31,10 @@ from clients.protocol.messages import unpack_details
 from symphony_fl.cli.main import main
 from symphony_fl.config.recipe import load_recipe
 
-pytestmark = pytest.mark.skipif(not sys.platform.startswith("linux"), reason="reads /proc")
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.skipif(not sys.platform.startswith("linux"), reason="reads /proc"),
+]
 
 HARMLESS = (
     "/ray.rpc.InternalKVGcsService/InternalKVKeys",
@@ -268,14 +271,12 @@ def test_gossip_books_add_up(result: Result) -> None:
     )
 
 
-@pytest.mark.slow
 def test_a_run_that_is_stopped_leaves_nothing_open(tmp_path_factory: pytest.TempPathFactory) -> None:
     with running_simulation(tmp_path_factory, "rounds=500", "tasks.evaluate_every=500") as run:
         run.stop()
         assert run.left_open() == {} and run.left_running() == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("above", "says"),
     [

@@ -24,7 +24,7 @@ from proxied import PULL, PUSH, new_node, signed
 from symphony_fl.edge.network import CONNECTION
 from symphony_fl.launch.local_superlink import APP_FOLDER
 
-pytestmark = [pytest.mark.slow, pytest.mark.integration]
+pytestmark = pytest.mark.integration
 MEGABYTE = 1 << 20
 
 

@@ -67,7 +67,6 @@ def test_run_eval_and_plain_peft_agree(run: Trained, tmp_path: Path) -> None:
     assert_same_accuracy(run, tmp_path)
 
 
-@pytest.mark.slow
 @pytest.mark.integration
 def test_run_eval_and_plain_peft_agree_on_smollm2(tmp_path: Path) -> None:
     smollm2_or_skip()
@@ -165,7 +164,6 @@ def test_a_device_evaluates_and_exports_its_adapter(run: Trained, tmp_path: Path
     assert ".csv" not in (tmp_path / "export/README.md").read_text()
 
 
-@pytest.mark.slow
 @pytest.mark.integration
 def test_devices_answer_each_other_with_the_run_prompts(tmp_path: Path) -> None:
     pytest.importorskip("iroh")

@@ -39,7 +39,6 @@ def files(plan, write_tickets, tmp_path):
     ]
 
 
-@pytest.mark.slow
 @pytest.mark.integration
 def test_compare_tunes_on_other_rows_and_pairs_by_row(started, files, tmp_path, capsys):
     assert main(["compare", *files, "--rates", "1e-7", "1e-2", "--json", str(tmp_path / "out.json")]) == 0
@@ -56,7 +55,6 @@ def test_compare_tunes_on_other_rows_and_pairs_by_row(started, files, tmp_path, 
         assert sum(run["solved_rows"]) / 12 == pytest.approx(run["accuracy_after"]) and run["loss_after"] > 0
 
 
-@pytest.mark.slow
 @pytest.mark.integration
 def test_frontier_reuses_its_tuning_runs(started, files, tmp_path, capsys):
     words = [

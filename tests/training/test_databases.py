@@ -202,7 +202,6 @@ def test_a_run_shares_rewards_by_shape_and_is_reproducible(plan, shop, tmp_path)
     assert metrics["shapes/join"] == 1 and f"reward_shared/0.{LEVELS['join']}" in metrics
 
 
-@pytest.mark.slow
 @pytest.mark.integration
 def test_an_agent_that_is_killed_at_any_write_resumes_to_the_same_adapter(plan, shop, tmp_path):
     questions = write_questions(tmp_path / "q.jsonl", list_age_questions(48))
@@ -214,7 +213,6 @@ def test_an_agent_that_is_killed_at_any_write_resumes_to_the_same_adapter(plan, 
     assert network.kills["train"] >= 10 and network.different == []
 
 
-@pytest.mark.slow
 @pytest.mark.integration
 def test_train_eval_chat_ask_and_export(chat_model, shop, tmp_path, capsys, monkeypatch):
     pets = run_script(
@@ -246,7 +244,6 @@ def test_train_eval_chat_ask_and_export(chat_model, shop, tmp_path, capsys, monk
     assert "customers" not in (tmp_path / "out/README.md").read_text()
 
 
-@pytest.mark.slow
 @pytest.mark.integration
 def test_no_name_or_cell_leaves_a_device(chat_model, shop, tmp_path, play_on_devices):
     overrides = [*QUICK, f"tracking.uri={empty_store(tmp_path)}"]

@@ -111,7 +111,6 @@ def test_bad_arguments_name_the_fix(
     assert message in capsys.readouterr().err
 
 
-@pytest.mark.slow
 @pytest.mark.integration
 def test_train_eval_and_export(chat_model, tmp_path, capsys):
     run, folder = str(tmp_path / "run"), write_documents(tmp_path / "docs")
@@ -132,7 +131,6 @@ def test_train_eval_and_export(chat_model, tmp_path, capsys):
     assert "zorvath" not in (tmp_path / "out/README.md").read_text()
 
 
-@pytest.mark.slow
 @pytest.mark.integration
 def test_no_text_or_file_name_leaves_a_device(chat_model, tmp_path, play_on_devices):
     overrides = [

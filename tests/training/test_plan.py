@@ -159,7 +159,6 @@ def test_a_dry_run_saves_the_recipe_and_never_overwrites_one(chat_model, write_t
     assert sf.load_recipe(tmp_path / "run" / "recipe.yaml").rounds == 3
 
 
-@pytest.mark.slow
 @pytest.mark.integration
 def test_a_dataset_without_answers_trains_on_a_callable_reward(chat_model, tmp_path):
     from datasets import Dataset

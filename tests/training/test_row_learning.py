@@ -114,7 +114,6 @@ def test_proposals_take_the_label_of_their_seed_and_must_be_new(plan, write_tick
     assert [parse_proposal(seed, text) for text in (" ", "Late", "6 parcel", "300 parcel")] == [None] * 4
 
 
-@pytest.mark.slow
 @pytest.mark.integration
 def test_only_proposals_that_the_solver_agrees_with_are_trained_on(plan, write_tickets, make_learner):
     recipe = plan(
@@ -159,7 +158,6 @@ def test_reward_functions_give_the_advantage_and_the_metric_gives_the_score(plan
     assert scores.tolist() == [[1, 0, 0], [0, 0, 0]]
 
 
-@pytest.mark.slow
 @pytest.mark.integration
 def test_the_main_job_on_rows_shares_rewards_by_label_and_is_reproducible(plan, write_tickets, tmp_path):
     recipe = plan(

@@ -34,7 +34,6 @@ def test_a_device_keeps_its_assignment_and_checkpoint(unpack):
     assert [agent.round for agent in read_autonomous_state(root / "run").agents.values()] == [8, 8, 8]
 
 
-@pytest.mark.slow
 @pytest.mark.integration
 def test_an_autonomous_run_extends_on_its_devices(unpack, tmp_path_factory):
     short = tmp_path_factory.mktemp("a") / "n"  # a socket's path is limited to 100 bytes

@@ -24,7 +24,7 @@ from symphony_fl.storage.versions import STATE_VERSION, VERSIONS, FormatError, r
 from symphony_fl.tracking.spool import Spool
 
 RELEASES = ["0.1", "0.2", "b85a6fcd"]
-INTEGRATION = [pytest.mark.slow, pytest.mark.integration]
+INTEGRATION = pytest.mark.integration
 # Converts a home as an agent's first commit does, and is killed before the nth rename.
 KILLED_MIGRATION = """
 import itertools, os, signal, sys
@@ -134,7 +134,6 @@ def test_a_run_opens_and_exports_unchanged(unpack, tmp_path, release, state):
     assert read_files(run) == before
 
 
-@pytest.mark.slow
 @pytest.mark.integration
 @pytest.mark.parametrize(("release", "flags"), [("0.1", []), ("0.2", ["--in-process"])])
 def test_a_finished_run_reports_and_extends(unpack, release, flags):

@@ -74,7 +74,6 @@ def are_finished(states):
     return {(state["phase"], state["state"]) for state in states} == {("finished", states[0]["state"])}
 
 
-@pytest.mark.slow
 @pytest.mark.integration
 def test_restarted_device_rejoins_without_the_server(tmp_path, start):
     processes = [start(number) for number in range(3)]
@@ -111,7 +110,6 @@ def test_devices_without_addresses_meet_through_the_mailbox(tmp_path, start):
     wait_for(tmp_path, lambda states: all(peer["route"] == "direct" for peer in states[0]["peers"].values()))
 
 
-@pytest.mark.slow
 @pytest.mark.integration
 def test_owner_pauses_stops_and_continues_alone(tmp_path, start):
     for number in range(3):

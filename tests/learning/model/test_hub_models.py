@@ -125,7 +125,6 @@ def test_hub_failures_are_told_apart(run_python) -> None:
         assert line.startswith(f"model.name = 'owner/{name}'") and message in line
 
 
-@pytest.mark.slow
 @pytest.mark.integration
 def test_the_named_revision_is_loaded_and_saved(run_python, tmp_path: Path) -> None:
     names = ("model model.revision=v1", "model", "locked model.revision=v1")
@@ -147,7 +146,6 @@ for words in sys.argv[1:]:
 """
 
 
-@pytest.mark.slow
 @pytest.mark.integration
 def test_the_launcher_downloads_a_model_only_if_it_fits(run_python, tmp_path: Path) -> None:
     run = "run smoke rounds=1 agents=2 tracking.plots=false --in-process model.revision=v1 model.name=owner/"
@@ -176,7 +174,6 @@ for attempt in ("downloaded", "cached"):
 
 
 @pytest.mark.parametrize("quantization", ["none", "nf4"])
-@pytest.mark.slow
 @pytest.mark.integration
 def test_a_cached_model_equals_the_downloaded_one(quantization: str, run_python, tmp_path: Path) -> None:
     if quantization == "nf4":

@@ -131,7 +131,6 @@ def test_an_offline_node_error_is_returned_without_a_retry() -> None:
     assert nodes.asked == {11: 1, 12: 1} and nodes.clock.now == 0.0
 
 
-@pytest.mark.slow
 @pytest.mark.integration
 def test_real_agents_end_as_if_nothing_had_been_lost(play: Callable[..., History], tmp_path: Path) -> None:
     """A finished round's reply is lost. The retry gives the same reply, and the recorded metrics are correct."""
