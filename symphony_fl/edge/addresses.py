@@ -55,6 +55,7 @@ def check_free(host: str, port: int) -> None:
 
 
 def _is_ip(host: str) -> bool:
+    """Return whether a host is a bare IPv4 address, or an IPv6 address in brackets."""
     bracketed = host.startswith("[") and host.endswith("]")
     try:
         return ipaddress.ip_address(host[1:-1] if bracketed else host).version == (6 if bracketed else 4)
@@ -63,4 +64,5 @@ def _is_ip(host: str) -> bool:
 
 
 def _is_name(host: str) -> bool:
+    """Return whether a host has the syntax of a DNS name. Underscores and a final dot are allowed."""
     return len(host) <= 253 and all(map(_LABEL.fullmatch, host.removesuffix(".").split(".")))

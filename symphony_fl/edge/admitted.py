@@ -49,12 +49,14 @@ class Admitted:
         self._next_scan = 0.0
 
     def signer(self, headers: Sequence[tuple[bytes, bytes]]) -> bytes:
-        """Verify the authentication headers and return the signer's key as sent. Header names must be lower case.
+        """Verify a request's Flower authentication headers, and return the signer's public key as PEM.
+
+        Header names must be lower case.
 
         Raises
         ------
         NotAdmitted
-            No admitted key signed the request.
+            No admitted key signed the request, or its timestamp is too old or in the future.
         """
         encoded_key, signed_at, signature = (
             [value for name, value in headers if name == wanted]
@@ -79,12 +81,14 @@ class Admitted:
         return key
 
     def _get_keys(self) -> dict[bytes, ec.EllipticCurvePublicKey]:
+        """Return the admitted keys by their PEM, rescanning the folder at most every `LOOK_SECONDS`."""
         if time.monotonic() >= self._next_scan:
             self._next_scan = time.monotonic() + LOOK_SECONDS
             self._scan_folder()
         return self._keys
 
     def _scan_folder(self) -> None:
+        """Reload the keys from the `*.pub` files, skipping those that are unreadable, oversized or invalid."""
         files = {}
         for path in sorted(self.folder.glob("*.pub")):
             try:
@@ -104,7 +108,7 @@ class Admitted:
 
 
 def read_key(file: bytes) -> tuple[bytes, ec.EllipticCurvePublicKey] | None:
-    """Parse a public key file into (PEM as Flower's nodes send it, key). Return None unless it is an ECDSA key."""
+    """Parse the bytes of an OpenSSH public key into (PEM as Flower's nodes send it, key); None unless it is ECDSA."""
     try:
         key = load_ssh_public_key(file.strip())
     except (ValueError, UnsupportedAlgorithm):

@@ -31,7 +31,9 @@ def parse_bindings(
     questions: Sequence[str] = (),
     writer: Sequence[str] = (),
 ) -> Bindings:
-    """Parse the values of the options of `symphony up` with these names. Paths are relative to the working directory.
+    """Parse the `NAME=VALUE` options of `symphony up` that give a skill local data, rewards or a writer model.
+
+    Each argument holds the values of one option. Paths are resolved against the working directory.
 
     Raises
     ------
@@ -62,12 +64,15 @@ def parse_bindings(
 
 
 def write_bindings(device: Path, bindings: Bindings) -> None:
-    """Replace the bindings in a device's folder."""
+    """Save the owner's data paths, rewards and writer models in a device's folder, replacing the earlier ones."""
     write_atomically(device / BINDINGS_FILE, json.dumps(asdict(bindings), indent=1).encode())
 
 
 def read_bindings(device: Path) -> Bindings:
-    """Return the bindings of the last `symphony up`. Raises EdgeError if their file is corrupt."""
+    """Load the data paths, rewards and writer models given to the last `symphony up`; empty if none were saved.
+
+    Raises EdgeError if the file is unreadable.
+    """
     path = device / BINDINGS_FILE
     if not os.path.lexists(path):
         return Bindings()
@@ -78,6 +83,7 @@ def read_bindings(device: Path) -> Bindings:
 
 
 def _parse_paths(option: str, entries: Sequence[str]) -> dict[str, str]:
+    """Parse `NAME=PATH` values into absolute paths by name. Raises EdgeError for a repeated name or a missing path."""
     paths: dict[str, str] = {}
     for name, value in _split_entries(option, entries, "PATH"):
         if name in paths:
@@ -89,6 +95,10 @@ def _parse_paths(option: str, entries: Sequence[str]) -> dict[str, str]:
 
 
 def _split_entries(option: str, entries: Sequence[str], form: str) -> Iterator[tuple[str, str]]:
+    """Yield (name, value) of each `NAME=VALUE`, with `~` expanded.
+
+    Raises EdgeError for a malformed one, naming `option` and the expected `form` of the value.
+    """
     for entry in entries:
         name, _, value = entry.partition("=")
         if not name.isidentifier() or not value:

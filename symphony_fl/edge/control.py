@@ -37,7 +37,10 @@ class Control(BaseModel):
 
 
 def read_control(device: Path) -> Control:
-    """Return the stored settings, or the defaults. Raises EdgeError if the file is unreadable."""
+    """Return the owner's settings from a device's folder; the defaults if there is no file.
+
+    Raises EdgeError if the file is unreadable or invalid.
+    """
     path = device / CONTROL_FILE
     try:
         return Control.model_validate_json(path.read_text(encoding="utf-8-sig", errors="replace"))
@@ -63,7 +66,10 @@ def update_control(
     self_play: bool | None = None,
     quote_documents: bool | None = None,
 ) -> Control:
-    """Store the given settings atomically, keep the others, and return all. Raises EdgeError."""
+    """Change the settings that are not None in a device's `control.json`, atomically, and return all settings.
+
+    Raises EdgeError if `cpu_share` is out of range, or the file is invalid or locked by another command.
+    """
     if cpu_share is not None and not MIN_CPU_SHARE <= cpu_share <= 1:
         raise EdgeError(f"--cpu-share {cpu_share:g}: must be from {MIN_CPU_SHARE} to 1, such as 0.5 for half")
     requested = {

@@ -111,7 +111,10 @@ class Needs:
 
 
 def up(device: Device, needs: Needs, say: Callable[[str], None]) -> int:
-    """Run the device until it is stopped, and return the number of the stopping signal.
+    """Check and set up the device, then supervise its agent process and SuperNode until SIGTERM or Ctrl-C.
+
+    Return that signal's number. The setup creates missing keys, saves the owner's settings and downloads the models.
+    `say` receives status lines for the user.
 
     Raises
     ------
@@ -162,7 +165,10 @@ def up(device: Device, needs: Needs, say: Callable[[str], None]) -> int:
 
 
 def _register(device: Device, registered: threading.Event, say: Callable[[str], None]) -> None:
-    """Set `registered` once the device may connect to its server. Without a server, that never happens."""
+    """Retry `device.register`, if any, while the network is unreachable, then set `registered`.
+
+    The event stays unset if the device has no server, or after any other failure, which is reported to `say`.
+    """
     while device.register is not None:
         time.sleep(REGISTER_SECONDS)
         try:
@@ -178,7 +184,7 @@ def _register(device: Device, registered: threading.Event, say: Callable[[str], 
 
 
 def check_options(device: Device) -> None:
-    """Raise EdgeError for invalid options, which would otherwise make the programs restart endlessly."""
+    """Raise EdgeError for an invalid address or root certificate, which would make the programs restart endlessly."""
     if device.superlink:
         check_address("--superlink", device.superlink)
     if device.direct:
@@ -197,7 +203,7 @@ def check_options(device: Device) -> None:
 
 
 def check(folder: Path, needs: Needs) -> list[str]:
-    """Check the device's requirements and return one line per resource.
+    """Check the free memory, the free disk of `folder` and the accelerator, and return a status line for each.
 
     Raises
     ------
@@ -220,7 +226,7 @@ def check(folder: Path, needs: Needs) -> list[str]:
 
 
 def health(folder: Path) -> dict[str, object] | None:
-    """Return the agent process's health report; None if it does not answer."""
+    """Ask the agent process of the device in `folder` for its status; None if it fails to answer in time."""
     try:
         with connect(folder / "agent.sock", HEALTH_SECONDS) as connection:
             send_frame(connection, HEALTH, b"")
@@ -232,7 +238,10 @@ def health(folder: Path) -> dict[str, object] | None:
 
 
 def environment(folder: Path, threads: int) -> dict[str, str]:
-    """Return the environment of a device's or network's programs, with Flower's files in `folder`."""
+    """Return the environment variables of a device's or network's programs, with Flower's files in `folder`.
+
+    They turn off Flower's telemetry and installs. `threads` limits OpenMP, unless it is 0.
+    """
     return {
         **build_child_environment(),
         **FLOWER,
@@ -250,6 +259,7 @@ def free_port() -> int:
 
 
 def _agent(device: Device, folder: Path) -> Program:
+    """Describe the agent process for the supervisor: its command line and its health check."""
     command = [*PYTHON, "-m", "clients.service.agent_process"]
     command += ["--device", str(folder), "--number", str(device.number)]
     command += ["--direct", device.direct, "--announce", device.announce]
@@ -259,13 +269,13 @@ def _agent(device: Device, folder: Path) -> Program:
 
 
 def _is_healthy(report: dict[str, object] | None, longest: float) -> bool:
-    """Return whether an agent process answers and is not stuck on one message."""
+    """Return whether an agent process sent a report and has spent under `longest` seconds on its current message."""
     busy = None if report is None else report.get("busy_seconds")
     return isinstance(busy, int | float) and busy < longest
 
 
 def _node(device: Device, folder: Path) -> Sequence[Program]:
-    """Build the SuperNode and the executor. Their shared secret and the node's port are new at every start."""
+    """Describe the SuperNode and its executor for the supervisor, with a new port and a newly written shared secret."""
     address = f"127.0.0.1:{free_port()}"
     command = [*PYTHON, "-m", "clients.device.supernode", "--superlink", device.superlink]
     command += ["--port", address.rpartition(":")[2]]

@@ -13,12 +13,14 @@ from symphony_fl.storage.private import EdgeError
 
 
 def download_models(entries: Iterable[str], budget: int, say: Callable[[str], None]) -> None:
-    """Download the Hugging Face models among `entries`, each NAME or NAME@REVISION.
+    """Download the Hugging Face models among the given NAME or NAME@REVISION strings, and skip other names.
+
+    A failed download is only a warning to `say`, which also receives the progress.
 
     Raises
     ------
     EdgeError
-        A model cannot fit `budget` bytes under any recipe.
+        A model cannot fit `budget` bytes of memory under any recipe.
     """
     for entry in entries:
         name, _, revision = entry.partition("@")
@@ -37,7 +39,7 @@ def download_models(entries: Iterable[str], budget: int, say: Callable[[str], No
 
 
 def _estimate_smallest_size(name: str, revision: str) -> int:
-    """Return the memory of a model under the most frugal recipe, or 0 if its size is unknown."""
+    """Return the bytes of memory that a model's weights need with 4-bit quantization; 0 if unknown."""
     metadata = read_model_metadata(name, revision)
     if metadata is None:
         return 0

@@ -107,6 +107,10 @@ class FleetProxy:
     async def _serve_connection(
         self, client_socket: socket.socket, address: str, context: ssl.SSLContext
     ) -> None:
+        """Serve one TLS connection: a single join request, or the Fleet requests of one admitted key until it is idle.
+
+        A rejected request is counted, answered with an error and ends the connection. Its slot is always released.
+        """
         key: bytes | None = None
         wire: Wire | None = None
         orderly = False
@@ -168,7 +172,7 @@ class FleetProxy:
         await wire.send(h11.EndOfMessage())
 
     def _authenticate(self, request: h11.Request) -> bytes:
-        """Validate a request's path, signature and declared size, and return the signer's key."""
+        """Validate a request's path, signature and declared size, and return the signer's key. Raises `Refused`."""
         if request.method != b"POST" or request.target not in PATHS:
             raise Refused("not_on_the_list", 404, f"{request.method.decode()} {request.target.decode()}")
         try:
@@ -181,7 +185,11 @@ class FleetProxy:
         return signer
 
     async def _forward(self, wire: Wire, request: h11.Request, key: bytes) -> None:
-        """Stream a request to the SuperLink and the response back. A rejection is sent only if no response began."""
+        """Stream a request that `key` signed to the SuperLink, and the response back.
+
+        Raises `Refused` with a 5xx status if too many requests are in flight or the SuperLink fails. That error
+        reaches the device only if no response began.
+        """
         if self._in_flight[key] >= REQUESTS_EACH or self._in_flight.total() >= REQUESTS_ALL:
             raise Refused("too_many_requests", 503)
         self._in_flight[key] += 1
@@ -219,6 +227,7 @@ class FleetProxy:
 
 
 async def _handshake(client_socket: socket.socket, context: ssl.SSLContext) -> Wire:
+    """Perform the server's TLS handshake on an accepted socket, within `FIRST_SECONDS`."""
     loop = asyncio.get_running_loop()
     reader = asyncio.StreamReader(limit=PIECE, loop=loop)
     protocol = asyncio.StreamReaderProtocol(reader, loop=loop)

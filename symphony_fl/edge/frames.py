@@ -50,20 +50,20 @@ def encode_head(word: str, size: int) -> bytes:
 
 
 def send_frame(connection: socket.socket, word: str, body: bytes) -> None:
-    """Write one frame."""
+    """Send a command or reply status (`word`) with its body. Raises FrameError if either is too long."""
     connection.sendall(encode_head(word, len(body)))
     if body:  # the peer may reply and close as soon as it has the header of an empty frame
         connection.sendall(body)
 
 
 def receive_frame(connection: socket.socket) -> tuple[str, bytes]:
-    """Read one frame: (word, body). Raises FrameError as `receive_head` does."""
+    """Read one frame and return (command or reply status, body). Raises FrameError as `receive_head` does."""
     word, size = receive_head(connection)
     return word, receive_body(connection, size)
 
 
 def receive_head(connection: socket.socket) -> tuple[str, int]:
-    """Read a frame's header and return (word, body size).
+    """Read a frame's header and return (command or reply status, body size in bytes).
 
     Raises
     ------
@@ -145,7 +145,7 @@ def connect(path: Path, timeout: float | None) -> socket.socket:
 
 
 def _receive_exactly(connection: socket.socket, size: int) -> bytes:
-    """Read exactly `size` bytes. Memory grows with the received data, not with the announced size."""
+    """Read exactly `size` bytes, or raise Disconnected. Memory grows with the received data, not with `size`."""
     data = bytearray()
     while len(data) < size:
         chunk = connection.recv(min(size - len(data), 1 << 20))

@@ -72,7 +72,10 @@ def read_invitation(text: str) -> Invitation:
 
 
 def split_invitation(text: str) -> tuple[Invitation | None, run_invitations.Invitation | None]:
-    """Parse a text into its invitations to a network and to a run. Raise EdgeError if it is malformed."""
+    """Parse a `--join` value into (invitation to a network's server, invitation to an autonomous run).
+
+    A part that the text lacks is None. Raises EdgeError if it is malformed, or is for a Flower app's peer.
+    """
     text = "".join(text.split())
     head, _, tail = text.rpartition("/")
     if not tail.startswith(run_invitations.PREFIX):
@@ -89,7 +92,10 @@ def split_invitation(text: str) -> tuple[Invitation | None, run_invitations.Invi
 
 
 def remove_invited(network: Path, number: int) -> bool:
-    """Delete the keys and open invitations of a number, and return whether there were any."""
+    """Delete the admitted keys and unused invitations of agent `number` from a network's folder.
+
+    Return whether there were any. Keys that were copied into `nodes/` by hand stay.
+    """
     used = list(network.glob(f"nodes/invited-*.{number}.pub"))
     for file in network.glob(f"{FOLDER}/{'?' * 22}"):
         with suppress(OSError, ValueError):
@@ -100,7 +106,7 @@ def remove_invited(network: Path, number: int) -> bool:
 
 
 def invite(network: Path, superlink: str, number: int, hours: float) -> Invitation:
-    """Create an invitation to the network that runs in the folder `network`.
+    """Create a single-use invitation for agent `number`, and store its token's digest in the folder `network`.
 
     Parameters
     ----------
@@ -131,7 +137,7 @@ class Invitations:
         write_atomically(self._folder / AUTHORITY, authority)
 
     def accept(self, body: bytes) -> None:
-        """Admit the key in a join request. Repeating the request with the same key has no effect.
+        """Admit the public key in a JSON join request, and use up its token. A repeat with the same key has no effect.
 
         Raises
         ------
@@ -153,6 +159,7 @@ class Invitations:
             raise NotInvited("invitation_used")
 
     def _admit(self, invitation: Path, key: bytes) -> None:
+        """Store a key in `nodes/` and delete its invitation's file. Raises NotInvited if that is missing or expired."""
         try:
             terms = json.loads(invitation.read_bytes())
         except FileNotFoundError:

@@ -37,12 +37,12 @@ CA, CERTIFICATE, KEY = "ca.pem", "server.pem", "server.key"
 
 
 def identity(folder: Path) -> str:
-    """Return the device's did:key, creating its key on first use.
+    """Return the did:key of the device in `folder`, creating its key on first use.
 
     Raises
     ------
     KeyFileError
-        The key is readable by others, corrupt or lost, or the owner's pins are missing.
+        The key is readable by others, corrupt or lost, or the owner's file of pinned peer keys has disappeared.
     """
     check_pins(folder, KeyFileError)
     return open_key_file(folder / KEY_FILE).did
@@ -138,6 +138,7 @@ def _read_bytes(path: Path) -> bytes:
 
 
 def _generate_certificates(paths: tuple[Path, Path, Path], names: Sequence[str]) -> None:
+    """Write a new CA certificate, a server certificate for the hosts `names` and the server's key to `paths`."""
     authority, server = ec.generate_private_key(ec.SECP256R1()), ec.generate_private_key(ec.SECP256R1())
     issuer = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "Symphony-FL network")])
     root = (
@@ -185,6 +186,7 @@ def _start_certificate(
 
 
 def _build_key_usage(*, signs: bool) -> x509.KeyUsage:
+    """Return the key usage of a certificate authority if `signs`, or else that of a TLS server."""
     return x509.KeyUsage(
         digital_signature=not signs,
         content_commitment=False,

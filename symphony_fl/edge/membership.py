@@ -59,12 +59,16 @@ class OperatedRun:
 
     @property
     def revoked(self) -> set[int]:
-        """The numbers whose revocation was signed."""
+        """The ids of the agents whose revocation was signed, whether or not a member has recorded it yet."""
         signed = (file.stem for file in (self.folder / REVOCATIONS).glob("*.order"))
         return {*self.log.schedule.removed, *(int(name) for name in signed if name.isdecimal())}
 
     def invite(self, number: int, hours: float, device: Path | None = None) -> Invitation:
-        """Sign an invitation. A running `device` of this machine adds the addresses that it knows."""
+        """Sign an invitation, valid for `hours`, to join as agent `number` through the members' known addresses.
+
+        `device` is the folder of a running local member, which adds the addresses that it knows. Raises EdgeError if
+        the id is taken, revoked or beyond the run's capacity, or if no member's address is known.
+        """
         sponsors = {} if device is None else self._read_sponsors(device)
         for agent_id, agent in sorted(self.state.agents.items(), key=lambda item: -item[1].contact):
             if agent_id not in self.revoked and agent_id in self.keys:
@@ -86,7 +90,10 @@ class OperatedRun:
         return issue_invitation(self._key, self.name, self.log.run, number, 3600 * hours, sponsors, relay)
 
     def revoke(self, number: int) -> str:
-        """Sign a revocation and store it for the server. Return it as a token."""
+        """Sign the removal of agent `number`, store it for the server to deliver, and return it in hexadecimal.
+
+        Raises EdgeError if the id is beyond the run's capacity.
+        """
         if number >= self.recipe.capacity:
             raise EdgeError(f"{number}: run {self.name} has no such number; see `symphony devices`")
         order = seal_revocation(self._key, self.log.run, number)
@@ -94,6 +101,10 @@ class OperatedRun:
         return order.hex()
 
     def _read_sponsors(self, device: Path) -> dict[str, tuple[str, ...]]:
+        """Return the addresses of a local device and its live peers by did:key, and add its members to `keys`.
+
+        Raises EdgeError if the device is down or not in this run.
+        """
         status = device_status(device)
         if status.get("run") != self.name or "autonomous" not in status:
             raise EdgeError(f"--device {device}: is not in run {self.name}")
@@ -111,14 +122,17 @@ class OperatedRun:
 
 
 def find_last_run(network: Path) -> Path | None:
-    """Return the directory of the network's last autonomous run. Its devices serve requests even after its end."""
+    """Return the directory of the network's last autonomous run, or None if none has started.
+
+    Its devices serve requests even after its end.
+    """
     marker = network / ACTIVE_RUN
     folder = Path(marker.read_text()) if marker.exists() else None
     return None if folder is None or read_autonomous_state(folder) is None else folder
 
 
 def find_active_run(network: Path) -> Path | None:
-    """Return the directory of the network's autonomous run, unless that has ended."""
+    """Return the directory of the network's autonomous run; None if there is none, or it was stopped or completed."""
     folder = find_last_run(network)
     if folder is None or (folder / STOP_FILE).exists():
         return None
@@ -134,13 +148,19 @@ def list_revocations(folder: Path) -> list[bytes]:
 
 
 def deliver_revocation(device: Path, token: str) -> tuple[int, int]:
-    """Hand a token to a device on this machine. Return the revoked number and round. Raises EdgeError."""
+    """Hand a hexadecimal revocation to a local device, and return (revoked agent id, first round without it).
+
+    Raises EdgeError if the device is down or rejects it.
+    """
     agent_id, round = json.loads(send_order(device, REVOKE, token))
     return agent_id, round
 
 
 def start_run(recipe: Recipe, folder: Path, device: Path) -> OperatedRun:
-    """Create an autonomous run with a device of this machine as its first member. Raises EdgeError."""
+    """Create an autonomous run in `folder`, and launch it without a server on a local device, its first member.
+
+    Raises EdgeError if the device is down, has an id outside the recipe's agents, or rejects the run.
+    """
     assert isinstance(recipe.strategy, AutonomousOptions)
     if (agent_id := device_status(device)["agent"]) >= recipe.agents:
         raise EdgeError(
@@ -209,6 +229,10 @@ def list_peer_devices(device: Path) -> list[DeviceEntry]:
 
 
 def _ask_founder(device: Path, request: dict[str, Any]) -> dict[str, Any]:
+    """Have a local device open a new run, and launch it if the request has a manifest. Raises EdgeError.
+
+    Return its `did`, `number` and `addresses`, and the digests of its base model (`base`) and adapter (`start`).
+    """
     reply: dict[str, Any] = json.loads(
         send_order(device, FOUND, json.dumps(request).encode().hex(), LOAD_SECONDS)
     )

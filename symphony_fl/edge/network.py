@@ -65,7 +65,9 @@ class Network:
 
 
 def network(network: Network, say: Callable[[str], None]) -> int:
-    """Run the network until a signal stops it, and return the signal's number.
+    """Supervise the SuperLink, its public proxy and the ServerApp executor until a signal, and return its number.
+
+    Missing certificates and credentials are created first. `say` receives status lines for the user.
 
     Raises
     ------
@@ -125,12 +127,14 @@ def check_runs(folder: Path) -> None:
 
 @contextmanager
 def network_superlink(folder: Path) -> Iterator[SuperLink]:
-    """Yield the SuperLink of the local network in `folder`, and leave it running.
+    """Yield the connection settings of the running network in `folder` once its SuperLink responds.
+
+    The operator's credential is handed to Flower's command line. The SuperLink keeps running after the block.
 
     Raises
     ------
     EdgeError
-        No network is running, or its credential is readable by others.
+        No network is running, its SuperLink does not respond, or its credential is readable by others.
     """
     check_runs(folder)
     configuration = folder / "flwr" / "config.toml"
@@ -141,7 +145,7 @@ def network_superlink(folder: Path) -> Iterator[SuperLink]:
 
 
 def _wait_for_superlink(folder: Path, address: str) -> None:
-    """Wait until the SuperLink of a network that has just started accepts connections."""
+    """Wait until the SuperLink accepts connections. Raises EdgeError if the network stops or the wait times out."""
     host, _, port = address.rpartition(":")
     deadline = time.monotonic() + STARTUP_SECONDS
     while time.monotonic() < deadline:
@@ -168,7 +172,7 @@ class Admission:
         self._pending: tuple[Path, bytes, subprocess.Popen[str]] | None = None
 
     def look(self) -> None:
-        """Advance without blocking: poll the pending registration, or start the next one."""
+        """Poll the running `flwr supernode register`, or start one for the next unregistered key. Never blocks."""
         if self._pending is not None:
             self._poll_registration()
         elif time.monotonic() >= self._next_scan:
@@ -201,6 +205,7 @@ class Admission:
         return key
 
     def _poll_registration(self) -> None:
+        """If the registration has ended, report an admitted or invalid key. Any other failure is retried later."""
         assert self._pending is not None
         path, key, process = self._pending
         if process.poll() is None:
@@ -218,6 +223,10 @@ class Admission:
 def _build_superlink(
     local: str, folder: Path, inner: tuple[Path, Path, Path], operator: Path, fleet: Path
 ) -> Program:
+    """Describe the guarded SuperLink on the loopback address `local` for the supervisor.
+
+    `inner` is its (CA, certificate, key); `operator` and `fleet` are the credential files of operators and the proxy.
+    """
     host, _, port = local.rpartition(":")
     command = [*PYTHON, "-m", "strategies.superlink.guard"]
     command += ["--operator", str(operator), "--fleet", str(fleet), "--", "--host", host, "--port", port]
@@ -236,6 +245,10 @@ def _build_proxy(
     inner: Path,
     fleet: Path,
 ) -> Program:
+    """Describe the public proxy for the supervisor.
+
+    It forwards to the SuperLink at `local`, trusts the CA file `inner`, and presents the credential file `fleet`.
+    """
     command = [*PYTHON, "-m", "symphony_fl.edge.fleet_proxy"]
     command += ["--listen", f"{network.host}:{network.port}"]
     for name, path in zip(("authority", "certificate", "key"), public_certificates, strict=True):
@@ -246,6 +259,7 @@ def _build_proxy(
 
 
 def _build_executor(local: str, folder: Path, authority: Path) -> Program:
+    """Describe the ServerApp executor for the supervisor. It reaches the SuperLink at `local`, trusting `authority`."""
     command = [*PYTHON, "-m", "strategies.superlink.executor"]
     command += ["--runtime-api-address", local, "--root-certificates", str(authority)]
     return Program(
@@ -254,6 +268,10 @@ def _build_executor(local: str, folder: Path, authority: Path) -> Program:
 
 
 def _resolve_certificates(network: Network, folder: Path) -> tuple[Path, Path, Path]:
+    """Return the public (CA, certificate, key) files: the operator's own, or else generated ones in `folder`.
+
+    Raises EdgeError if only some were given, or the key is not private.
+    """
     paths = (network.authority, network.certificate, network.key)
     if not any(paths):
         return certificates(folder, network.names)

@@ -84,7 +84,7 @@ def why_node_ended(tail: str) -> str:
 
 
 def last_words(tail: str) -> str:
-    """Return the last log line that is not an INFO, DEBUG or WARNING message."""
+    """Return the last log line that is not an INFO, DEBUG or WARNING message, cut to `LONGEST` characters, or ""."""
     lines = [
         line.strip() for line in tail.splitlines() if line.strip() and not _ROUTINE_LINE.match(line.strip())
     ]

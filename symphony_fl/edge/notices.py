@@ -26,14 +26,14 @@ class Notices:
         self._due = 0.0
 
     def look(self) -> None:
-        """Poll the agent if that is due."""
+        """Poll the agent's health at most every `POLL_SECONDS`, and report its changes to the user."""
         if time.monotonic() >= self._due:
             self._due = time.monotonic() + POLL_SECONDS
             if (health := self._read_health()) is not None:
                 self.report(health)
 
     def report(self, health: Mapping[str, Any]) -> None:
-        """Print the lines that differ from the last report's."""
+        """Report each change in the agent's problem, notice, port mapping or run membership, and a problem's end."""
         problem, progress = health.get("problem"), health.get("autonomous") or {}
         lines = {
             "problem": f"warning: {problem}; see {self._log}" if problem else "",

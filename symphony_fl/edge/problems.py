@@ -32,7 +32,10 @@ _BY_CLASS = {  # by name, so that this module imports neither torch nor `clients
 
 
 def classify_failure(error: BaseException) -> str:
-    """Return the kind of the innermost cause that has one."""
+    """Map an exception to one of the fixed `KINDS` of text, which are safe to send to the server.
+
+    A full disk wins, then the innermost cause of a known class. `OTHER` is the default.
+    """
     kind, cause = OTHER, error
     for _ in range(16):
         if isinstance(cause, OSError) and cause.errno in (errno.ENOSPC, errno.EDQUOT):

@@ -14,7 +14,7 @@ LOG = getLogger("symphony_fl.edge")
 
 
 def read_refused_runs(device: Path) -> dict[str, int]:
-    """Return the counts by reason; empty if the file is missing or corrupt."""
+    """Return the number of run messages that a device has rejected, by reason; empty without a valid file."""
     try:
         values = json.loads((device / FILE).read_text(encoding="utf-8"))
     except (OSError, ValueError):
@@ -25,7 +25,10 @@ def read_refused_runs(device: Path) -> dict[str, int]:
 
 
 def count_refused_run(device: Path, name: str) -> None:
-    """Increment a reason's counter. A write error is only logged, so that the rejection still takes effect."""
+    """Add one to a device's stored count of run messages rejected for the reason `name`.
+
+    A write error is only logged, so that the rejection still takes effect.
+    """
     counts = read_refused_runs(device)
     counts[name] = min(counts.get(name, 0) + 1, MOST)
     try:

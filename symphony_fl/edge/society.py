@@ -43,10 +43,10 @@ class DeviceService(Society, Protocol):
     """The agent process's side of `DeviceSociety`."""
 
     def send_feedback(self, agent: str, award: bytes, records: str) -> bool:
-        """Send records to the agent that answered, and return whether it stored them."""
+        """Send JSON feedback records on the answer with id `award` to its agent, and return whether it stored them."""
 
     def list_agents(self) -> Roster:
-        """Return the agents of the run."""
+        """Return (id, did:key, held-out score by skill) of each agent of the run."""
 
 
 class DeviceSociety:
@@ -74,7 +74,10 @@ class DeviceSociety:
         answers: int = 1,
         watch: Watch | None = None,
     ) -> tuple[Result, ...]:
-        """Request answers from other devices; see `interface.Society`."""
+        """Have other devices solve the task `payload`, and return up to `answers` signed results within `seconds`.
+
+        `watch` receives the chosen bids and partial answers. See `interface.Society`.
+        """
         skills, *wanted = astuple(requirements)
         message = pack([_VERSION, payload, float(seconds), answers, list(skills), *wanted])
         reply = self._call(ASK if watch is None else WATCH, message, seconds, watch)
@@ -85,15 +88,19 @@ class DeviceSociety:
         self._call(REWARD, pack([_VERSION, result.data, float(value)]), 0.0)
 
     def send_feedback(self, agent: str, award: bytes, records: Sequence[Record]) -> None:
-        """Send feedback to the agent that answered an award. Raises EdgeError unless it confirms the storage."""
+        """Send feedback on the answer with id `award` to its agent. Raises EdgeError unless that confirms storage."""
         text = json.dumps([formats.write(record) for record in records], ensure_ascii=False)
         self._call(FEEDBACK, pack([_VERSION, agent, award, text]), SLACK)
 
     def list_agents(self) -> Roster:
-        """Return the agents of the run. Scores may lag by a minute."""
+        """Return (id, did:key, held-out score by skill) of each agent of the run. Scores may lag by a minute."""
         return [tuple(row) for row in json.loads(self._call(AGENTS, pack([_VERSION]), 0.0))]
 
     def _call(self, word: str, message: bytes, seconds: float, watch: Watch | None = None) -> bytes:
+        """Send the command `word` to the agent process, pass its events to `watch`, and return the reply's body.
+
+        Raises EdgeError if it reports an error, or is silent for `seconds + SLACK`.
+        """
         try:
             with connect(self._socket, seconds + SLACK) as connection:
                 send_frame(connection, word, message)
@@ -113,7 +120,9 @@ class DeviceSociety:
 def answer_user(
     society: DeviceService, word: str, message: bytes, notify: Callable[[bytes], None] = lambda event: None
 ) -> bytes:
-    """Return the agent process's reply to a frame. `notify` receives the bodies of event frames, on any thread.
+    """Execute a user's command (`word`, one of `USER_WORDS`) in the agent process, and return the reply's body.
+
+    For "watch", `notify` receives the bodies of event frames, on any thread.
 
     Raises
     ------

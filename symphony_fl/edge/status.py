@@ -67,7 +67,7 @@ def device_status(folder: Path) -> dict[str, Any]:
 
 
 def _describe_connection(device: Path) -> str:
-    """Read the connection's state from the SuperNode's log, in which an outage is always the latest entry."""
+    """Return "connected", "unreachable" or "not connected" from the SuperNode's log, which ends with any outage."""
     log = device / "logs" / "node.log"
     text = tail(log) if log.exists() else ""
     since_start = text.rpartition(START)[2]
@@ -78,7 +78,7 @@ def _describe_connection(device: Path) -> str:
 
 
 def describe_server(folder: Path, now: float) -> str:
-    """Return whether a run's server is running, unreachable or finished."""
+    """Return a phrase on a run's server at the Unix time `now`: running, unreachable, asked to stop or finished."""
     if (folder / "result.json").exists():
         return f"finished; the run {read_result(folder)['status']}"
     state = find_server_problem(folder, now) or "running"
@@ -145,7 +145,7 @@ def newest_run(runs: Path) -> Path:
 
 
 def device_lines(word: dict[str, Any]) -> str:
-    """Format a device's status for a terminal."""
+    """Format the result of `device_status` as aligned name-value lines for a terminal."""
     rows = [
         (name.replace("_", " "), value)
         for name, value in word.items()
@@ -160,6 +160,7 @@ def device_lines(word: dict[str, Any]) -> str:
 
 
 def _describe_autonomy(progress: dict[str, Any]) -> list[tuple[str, str]]:
+    """Return (label, text) rows on an autonomous agent's phase, shared state, unsent reports and peers."""
     ended = f" (ended by {progress['ended_by']})" if progress["ended_by"] else ""
     rows = [
         ("phase", progress["phase"] + ended),
@@ -224,6 +225,7 @@ def align_columns(lines: Sequence[Sequence[str]]) -> str:
 
 
 def _apply_event(agent: AgentStatus, event: dict[str, Any]) -> None:
+    """Add one event of `history.jsonl` to an agent's rejections, bytes, round, last contact and skill scores."""
     metrics: dict[str, float] = event["metrics"]
     agent.refused += sum(int(value) for name, value in metrics.items() if name.startswith("refused/"))
     if event["kind"] == "bytes":

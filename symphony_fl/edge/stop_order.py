@@ -22,7 +22,10 @@ DEVICE_SECONDS = 30.0
 
 
 def load_operator_key(folder: Path) -> bytes:
-    """Return the run's private key. It is created only before the launch, because devices accept no other later."""
+    """Return the private key that signs a run's stop order, invitations and revocations.
+
+    It is created only before the launch, because devices accept no other later. Raises EdgeError if it is lost.
+    """
     path = folder / OPERATOR_KEY
     lost = not path.exists() and (folder / STATE_FILE).exists()
     key = b"" if lost else private_file(path, generate_private_key())
@@ -32,7 +35,10 @@ def load_operator_key(folder: Path) -> bytes:
 
 
 def reserve_network(network: Path, folder: Path, autonomous: bool) -> None:
-    """Raise EdgeError while the network serves an autonomous run, which would keep taking the devices back."""
+    """Check that a network is free for the run in `folder`, and record that run as its active one if `autonomous`.
+
+    Raises EdgeError while it serves an autonomous run, which would keep taking the devices back.
+    """
     marker = network / ACTIVE_RUN
     if marker.exists() and is_served(active := Path(marker.read_text())) and not (active / RESULT).exists():
         if (active / STOP_FILE).exists():
@@ -45,7 +51,10 @@ def reserve_network(network: Path, folder: Path, autonomous: bool) -> None:
 
 
 def issue_stop(folder: Path) -> str:
-    """Sign the stop order and store it for the server. Return it as a token. Raises EdgeError."""
+    """Sign the order that ends an autonomous run, store it for the server to deliver, and return it in hexadecimal.
+
+    Raises EdgeError if `folder` holds no autonomous run, or its key is lost.
+    """
     if not (folder / RECIPE).is_file():
         raise EdgeError(f"{folder}: is not a run directory (no {RECIPE})")
     recipe = load_recipe(str(folder / RECIPE))
@@ -59,12 +68,18 @@ def issue_stop(folder: Path) -> str:
 
 
 def deliver_stop(device: Path, token: str) -> None:
-    """Hand a token to a device on this machine, which verifies and forwards it. Raises EdgeError."""
+    """Hand a hexadecimal stop order to a local device, which verifies it and forwards it to its peers.
+
+    Raises EdgeError if the device is down or rejects it.
+    """
     send_order(device, "stop", token)
 
 
 def send_order(device: Path, kind: str, token: str, seconds: float = DEVICE_SECONDS) -> bytes:
-    """Send a hexadecimal order to a device on this machine, and return its reply. Raises EdgeError."""
+    """Send a local device the command `kind` (stop, revoke or found) with a hexadecimal body, and return the reply.
+
+    Raises EdgeError if `token` is malformed, or the device rejects it or is silent for `seconds`.
+    """
     try:
         order = bytes.fromhex("".join(token.split()))
     except ValueError:

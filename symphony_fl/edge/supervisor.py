@@ -121,6 +121,7 @@ class Supervisor:
         self._stopped_by = signum
 
     def _supervise(self, unit: Unit) -> None:
+        """Poll a unit once: start it if due, handle a program's exit, or periodically rotate logs and check health."""
         now = time.monotonic()
         if not unit.running:
             if now >= unit.not_before:
@@ -139,6 +140,7 @@ class Supervisor:
             self._check_health(unit, now)
 
     def _start(self, unit: Unit, now: float) -> None:
+        """Start a unit's programs. On an OSError, stop those that started, report it and schedule a retry."""
         try:
             self._launch(unit)
         except OSError as error:  # such as a full disk, which may clear later
@@ -159,6 +161,7 @@ class Supervisor:
         return pause
 
     def _launch(self, unit: Unit) -> None:
+        """Spawn each of a unit's programs in its own session, logging to its file, and add it to `unit.running`."""
         for program in unit.programs():
             with self._get_log_path(program).open("ab") as output:
                 process = subprocess.Popen(
@@ -194,6 +197,7 @@ class Supervisor:
     def _handle_exit(
         self, unit: Unit, program: Program, process: subprocess.Popen[bytes], now: float
     ) -> None:
+        """Stop the rest of a unit after `program` has ended, schedule its restart, and report the cause."""
         stop(process for _, process in unit.running)
         unit.running.clear()
         pause = self._schedule_restart(unit, now)
@@ -204,6 +208,10 @@ class Supervisor:
         )
 
     def _check_health(self, unit: Unit, now: float) -> None:
+        """Run a unit's health checks, and kill a program at the third failure in a row.
+
+        Failures do not count during the unit's grace period, until a check has passed.
+        """
         for program, process in unit.running:
             if program.healthy is None:
                 continue

@@ -129,6 +129,7 @@ class Wire:
         return True
 
     async def _next_event(self) -> object:
+        """Read until h11 yields an event. Raises `Refused` for malformed HTTP, and `Gone` for a broken connection."""
         try:
             while True:
                 event = self.state.next_event()
@@ -169,7 +170,7 @@ class Crowd:
         return not self._unauthenticated and not self._authenticated
 
     def leave(self, address: str, key: bytes | None) -> None:
-        """Release a closed connection's slot."""
+        """Release a closed connection's slot: that of its authenticated `key`, or of its address if that is None."""
         if key is None:
             self._unauthenticated[address] -= 1
             self._unauthenticated += Counter()  # drops zero counts
@@ -187,7 +188,10 @@ class ProposalStats:
         self._next: dict[str, float] = {}
 
     def count(self, name: str, address: str, what: str = "") -> None:
-        """Count a rejection and log it if due. The detail is untrusted, so it is truncated and escaped."""
+        """Count a rejection for the reason `name`, and log it at most every `SAY_SECONDS`.
+
+        The optional detail is untrusted, so it is truncated and escaped.
+        """
         self.counts[name] += 1
         now = time.monotonic()
         if now >= self._next.get(name, 0.0):
