@@ -50,7 +50,10 @@ def build_parser() -> argparse.ArgumentParser:
 
 
 def run_peer(options: argparse.Namespace) -> None:
-    """Train to the run's end. Raises GossipError."""
+    """Found a run with the app's ServerApp, or join one with `--join`, and train until it ends.
+
+    Saves the final arrays if `--to` is given. Raises GossipError.
+    """
     app, overrides = AppFolder(options.app), parse_config("--run-config", options.run_config)
     app.check_overrides(overrides)
     founding = {

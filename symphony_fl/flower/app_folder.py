@@ -37,7 +37,7 @@ class AppFolder:
             raise GossipError(f"{self._file}: has no table [tool.flwr.app.components]") from None
 
     def load(self, component: str) -> Any:
-        """Import the `clientapp` or the `serverapp`."""
+        """Import and return the "clientapp" or "serverapp", adding the folder to `sys.path`. Raises GossipError."""
         if str(self._file.parent) not in sys.path:
             sys.path.insert(0, str(self._file.parent))
         try:
@@ -78,9 +78,10 @@ def parse_config(option: str, text: str) -> dict[str, Any]:
 def run_server_app(
     server_app: Callable[[Any, Context], None], peer: Peer, *, keeps_timeout: bool = False, **options: Any
 ) -> Result:
-    """Run a ServerApp with the peer in place of its strategy's loop. `options` go to `Peer.start`.
+    """Run a ServerApp with `Strategy.start` patched to call `peer.start` with `options`, and return its result.
 
-    A `timeout` that the ServerApp passes becomes the peer's, unless `keeps_timeout`.
+    A `timeout` that the ServerApp passes becomes the peer's, unless `keeps_timeout`. Raises GossipError if the
+    ServerApp uses its grid, or does not start exactly one strategy.
     """
     results: list[Result] = []
 
@@ -123,6 +124,7 @@ def run_server_app(
 
 
 def _flatten(table: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
+    """Flatten nested tables to dotted keys."""
     flat: dict[str, Any] = {}
     for key, value in table.items():
         flat |= _flatten(value, f"{prefix}{key}.") if isinstance(value, dict) else {prefix + key: value}

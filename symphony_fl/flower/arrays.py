@@ -39,7 +39,11 @@ class Model(NamedTuple):
 
 
 def describe_arrays(record: ArrayRecord, patterns: Sequence[str]) -> list[ArraySpec]:
-    """Classify the initial arrays. ``patterns`` name further buffers."""
+    """Return each array's name, shape and dtype, and whether it is a buffer, which is averaged without compression.
+
+    Buffers are the non-float arrays, BatchNorm statistics and matches of the glob ``patterns``. Raises GossipError for
+    an unmatched pattern, an unsupported dtype or a model without weights.
+    """
     arrays = {name: array.numpy() for name, array in record.items()}
     for pattern in patterns:
         if not any(fnmatchcase(name, pattern) for name in arrays):
@@ -73,7 +77,10 @@ class ModelFormat:
         self.nbytes = 4 * self.layout.size + self.buffer_bytes
 
     def read_record(self, record: ArrayRecord) -> Model:
-        """Validate and flatten the app's arrays."""
+        """Flatten the app's arrays into a float32 weight vector and buffer bytes.
+
+        Raises GossipError if names or shapes differ from the initial arrays, or a value is not finite or out of range.
+        """
         names = {spec.name for spec in self.specs}
         if set(record) != names:
             raise GossipError(
@@ -104,7 +111,10 @@ class ModelFormat:
         )
 
     def build_record(self, model: Model, *, exact: bool = False) -> ArrayRecord:
-        """Restore the original order, shapes and dtypes. ``exact`` keeps float16 weights in float32."""
+        """Convert a model to the app's arrays, in their original order, shapes and dtypes.
+
+        ``exact`` keeps float16 weights in float32.
+        """
         flat = {name: model.weights[part] for name, part in self.layout.slices().items()}
         flat |= self.read_buffers(model.buffers)
         record = ArrayRecord()
@@ -114,7 +124,7 @@ class ModelFormat:
         return record
 
     def read_bytes(self, data: bytes) -> Model:
-        """Validate a fetched model: the weights, then the buffers."""
+        """Parse a serialized model, float32 weights and then buffers. Raises GossipError for a bad size or value."""
         if len(data) != self.nbytes:
             raise GossipError(f"the model has {len(data)} bytes, expected {self.nbytes}")
         model = Model(np.frombuffer(data, "<f4", self.layout.size), data[4 * self.layout.size :])
@@ -124,7 +134,7 @@ class ModelFormat:
         return model
 
     def read_buffers(self, data: bytes) -> dict[str, np.ndarray]:
-        """Return flat views of the buffers, which must be finite."""
+        """Split buffer bytes into flat array views by name. Raises GossipError for NaN or infinity."""
         arrays, offset = {}, 0
         for spec, dtype in self._buffers:
             array = arrays[spec.name] = np.frombuffer(data, dtype, math.prod(spec.shape), offset)
@@ -134,7 +144,7 @@ class ModelFormat:
         return arrays
 
     def average_buffers(self, buffers: Sequence[bytes], weights: Sequence[float]) -> bytes:
-        """Return the weighted mean. Integers are rounded, and values on which all clients agree stay exact."""
+        """Return the weighted mean of clients' buffer bytes. Integers are rounded, and unanimous values stay exact."""
         clients, parts = [self.read_buffers(data) for data in buffers], []
         for spec, dtype in self._buffers:
             values = np.stack([client[spec.name] for client in clients])

@@ -27,6 +27,7 @@ class CountingGrid:
         return getattr(self._grid, name)
 
     def send_and_receive(self, messages: Iterable[Message], *, timeout: float | None = None) -> list[Message]:
+        """Forward the messages, and add the bytes of their arrays and those of the replies to `traffic`."""
         messages = list(messages)
         for message in messages:
             size, node = _count_bytes(message), message.metadata.dst_node_id
@@ -43,7 +44,10 @@ class CountingGrid:
 
 
 def watch_strategy(strategy: Strategy, logger: RoundLogger) -> None:
-    """Make this instance's ``start`` log to ``logger``. Its messages and results stay the same."""
+    """Patch this instance's ``start`` to log its metrics and bytes to ``logger``; messages and results stay the same.
+
+    Raises GossipError for a `GossipStrategy`, or a ``start`` without a parameter ``grid``.
+    """
     start = strategy.start
     signature = inspect.signature(start)
     if hasattr(start, "opens_gossip"):
@@ -94,6 +98,7 @@ def watch_strategy(strategy: Strategy, logger: RoundLogger) -> None:
 
 
 def _count_bytes(message: Message) -> int:
+    """Return the bytes of a message's ArrayRecords, without its configs and metrics."""
     return (
         sum(record.count_bytes() for record in message.content.array_records.values())
         if message.has_content()

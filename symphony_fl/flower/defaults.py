@@ -16,9 +16,11 @@ COMPRESSION = ("selection", "density", "codec", "step_size", "residual_decay")
 def choose_exchange(
     requested: GossipSettings, given: set[str], *, size: int, rounds: int, nodes: int, sampled: int
 ) -> dict[str, Any]:
-    """Return values for the settings that the user left open. ``given`` names the arguments that were passed.
+    """Return automatic overrides of the rule and compression, for ``size`` weights and ``sampled`` nodes per round.
 
-    Any argument of the compression turns the choice off, so that the others keep their fixed defaults.
+    ``given`` names the arguments that the user passed. Any argument of the compression turns the choice off, so that
+    the others keep their fixed defaults; so do ``average`` and a small model. Dense int4 is chosen for a tree, or if
+    a client trains in fewer than `SPARSE_VISITS` rounds.
     """
     if given & set(COMPRESSION) or requested.rule == "average" or size <= SMALL_MODEL:
         return {}
@@ -32,6 +34,9 @@ def choose_exchange(
 
 
 def _choose_rule(rounds: int, nodes: int, sampled: int) -> Literal["epidemic", "tree"]:
-    """Compare the packets of a round: every update to every node, or all to a root and its result to every node."""
+    """Return "tree" if flooding needs over `TREE_MARGIN` times a tree's packets per round, or else "epidemic".
+
+    Flooding sends every update to every node; a tree sends all to a root, and its result to every node.
+    """
     flooded, summed = sampled * nodes, 2 * sampled + 1 + nodes
     return "tree" if flooded > TREE_MARGIN * summed else "epidemic"

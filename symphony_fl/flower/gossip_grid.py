@@ -62,7 +62,11 @@ class GossipGrid:
         return replies
 
     def post(self, replies: Sequence[Message]) -> bool:
-        """Post the updates of these replies. If the strategy changed one, post none and return False."""
+        """End the round by queueing the updates of these train replies for delivery to the clients, and return True.
+
+        If the strategy changed a reply's arrays or example count, queue none and return False, so that it aggregates
+        the models itself. Without ``shows_models``, that raises GossipError.
+        """
         updates, self._updates = self._updates or {}, None
         packets = {}
         for reply in replies:
@@ -80,17 +84,23 @@ class GossipGrid:
         return is_unchanged
 
     def fetch_model(self) -> ArrayRecord | None:
-        """Return the current model, or None if no node returned it."""
+        """Return the current model and clear `is_stale`; None if it had to come from a node and none replied."""
         if (arrays := self.relay.fetch_model()) is not None:
             self._known, self.is_stale = _list_contents(arrays), False
         return arrays
 
     def _holds_model(self, message: Message) -> bool:
+        """Return whether a message is a train or evaluate task with an ArrayRecord under ``arrayrecord_key``."""
         category = message.metadata.message_type.partition(".")[0]
         is_task = category in (MessageType.TRAIN, MessageType.EVALUATE) and message.has_content()
         return is_task and self._settings.arrayrecord_key in message.content.array_records
 
     def _relay_all(self, messages: Sequence[Message], timeout: float | None) -> list[Message]:
+        """Send messages of one type with pending updates instead of the model, and return FedAvg-style replies.
+
+        Train updates are held until `post`, and an unusable reply becomes an error reply. Raises GossipError if a node
+        is addressed twice.
+        """
         if self._updates is not None:  # the strategy aggregated the last replies by itself
             self.post([])
         self._adopt_model(messages)
@@ -123,7 +133,10 @@ class GossipGrid:
         return replies
 
     def _adopt_model(self, messages: Sequence[Message]) -> None:
-        """Make the messages' model the clients' next one, if the strategy has changed it."""
+        """Make the messages' model the clients' next one, if the strategy has changed it.
+
+        Raises GossipError if the messages hold different models.
+        """
         records = [message.content.array_records[self._settings.arrayrecord_key] for message in messages]
         contents = _list_contents(records[0])
         if any(_list_contents(record) != contents for record in records[1:]):
@@ -138,6 +151,7 @@ class GossipGrid:
             self._known, self._has_warned, self.is_stale = contents, True, False
 
     def _describe_update(self, packet: Packet, content: RecordDict) -> _Update:
+        """Pair a packet with its reply's arrays and example count, so that `post` can detect changes to them."""
         arrays = content.array_records.get(self._settings.arrayrecord_key, ArrayRecord())
         key = self._settings.weighted_by_key
         examples = next((metrics[key] for metrics in content.metric_records.values() if key in metrics), None)

@@ -22,13 +22,16 @@ class Mailbox:
         return sum(one.packet.nbytes for one in self.deliveries if one.packet is not None)
 
     def acknowledge(self, round: int) -> None:
-        """Drop the deliveries that were due up to ``round``."""
+        """Record that the node has merged all deliveries due up to ``round``, and drop them."""
         self.merged = round
         self.deliveries = [one for one in self.deliveries if one.due > round]
 
 
 def compute_delays(topology: Topology, nodes: Sequence[int], origin: int, round: int) -> dict[int, int]:
-    """Return the extra rounds that an update needs to each node, at one hop per round."""
+    """Return, by node id, the extra rounds that an update of node ``origin`` needs to arrive, at one hop per round.
+
+    ``nodes`` lists the ids in the topology's order. Neighbours get 0, and unreachable nodes ``len(nodes)``.
+    """
     delays = {nodes.index(origin): 0}
     senders = set(delays)
     for delay in range(len(nodes)):
@@ -44,7 +47,10 @@ def compute_delays(topology: Topology, nodes: Sequence[int], origin: int, round:
 def weigh_packets(
     packets: Mapping[int, Packet], mixing: Mapping[int, float] | None = None
 ) -> dict[int, float]:
-    """Return the senders' shares of the examples, times any ``mixing`` weights. Shares of zero are left out."""
+    """Return each sender's aggregation weight: its examples times any ``mixing`` weight, normalized to sum to 1.
+
+    Senders with a weight of zero are left out.
+    """
     weights = {
         node: packet.examples * (1.0 if mixing is None else mixing.get(node, 0.0))
         for node, packet in packets.items()

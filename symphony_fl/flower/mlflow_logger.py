@@ -84,7 +84,7 @@ class MlflowLogger:
         return strategy
 
     def start(self, parameters: dict[str, object]) -> None:
-        """Create the run, with its spool in the directory ``self.folder``."""
+        """Start an MLflow run with these parameters, queueing its records in the new, locked directory ``folder``."""
         uri = self._uri or os.environ.get("MLFLOW_TRACKING_URI") or folders.default_tracking_uri()
         experiment = self._experiment or os.environ.get("MLFLOW_EXPERIMENT_NAME") or EXPERIMENT
         settings = {"seed": 0} | parameters | self._parameters
@@ -156,12 +156,17 @@ class MlflowLogger:
             )
 
     def _is_accuracy(self, stage: Stage, key: str) -> bool:
+        """Return whether a metric matches ``accuracy_key``, or without one is a non-training "acc" or "accuracy"."""
         if self._accuracy_key is None:
             return "train" not in f"{stage}/{key}".lower() and ACCURACY.search(key) is not None
         return self._accuracy_key in (key, f"{stage}/{key}")
 
     def _log_accuracy(self, failed: bool) -> dict[int, float]:
-        """Choose one metric for the whole run, the shortest name of the preferred stage, and return its curve."""
+        """Log one accuracy metric of the whole run as ``accuracy/mean``, and return its values by round.
+
+        The server's precede the clients' evaluation and training, then the shortest name wins. Without any, return
+        an empty dict, and warn unless the run ``failed``.
+        """
         if not self._accuracies:
             if not failed:
                 _log.warning(
@@ -178,15 +183,17 @@ class MlflowLogger:
         return self._accuracies[name]
 
     def _count_bytes(self) -> dict[str, float]:
+        """Return the ``bytes/*`` metrics: the cumulative traffic divided by the number of nodes."""
         names, nodes = ("sent", "received", "bootstrap", "fetched"), max(self._traffic.nodes, 1)
         return {f"bytes/{name}": getattr(self._traffic, name) / nodes for name in names}
 
     def _append(self, action: str, **fields: object) -> None:
+        """Queue a timestamped tracking record for delivery; ``action`` is create, metrics, tags or finish."""
         self._spool.append({"do": action, "run": PARENT, "at": int(time.time() * 1000), **fields})
 
     @contextmanager
     def _report_failure(self) -> Iterator[None]:
-        """Warn once instead of raising. MLflow passes on arbitrary errors of its database drivers."""
+        """Suppress any exception of the block, and warn once per run. MLflow passes on arbitrary driver errors."""
         try:
             yield
         except Exception as error:
@@ -196,7 +203,7 @@ class MlflowLogger:
 
 
 def _flatten_metrics(metrics: MetricRecord) -> Iterator[tuple[str, float]]:
-    """Yield the scalars first, so that a long list cannot displace them."""
+    """Yield (name, value) pairs: scalars first, so that no list displaces them, then items as ``<key>/<index>``."""
     yield from ((key, float(value)) for key, value in metrics.items() if not isinstance(value, list))
     for key, values in metrics.items():
         if isinstance(values, list):

@@ -33,6 +33,7 @@ def gossip_mod() -> Callable[[Message, Context, Handler], Message]:
 
 
 def _handle_message(message: Message, context: Context, call_next: Handler) -> Message:
+    """Handle a gossip request, and pass any other message to the app. Gossip errors become an "invalid" reply."""
     if KEY not in message.content:
         return call_next(message, context)
     try:
@@ -42,6 +43,11 @@ def _handle_message(message: Message, context: Context, call_next: Handler) -> M
 
 
 def _handle_request(request: Request, message: Message, context: Context, call_next: Handler) -> Message:
+    """Merge the delivered updates, then run the app, return the model or sum packets, as the request asks.
+
+    A trained model is replaced by its signed update. The client's state is saved unless the app fails. The reply is
+    "lost" if the request needs a state that the client lacks.
+    """
     peer = GossipClient.load(context.state, request, message.content)
     if peer is None:
         return _build_reply(message, Reply("lost"))
@@ -70,7 +76,10 @@ def _build_reply(message: Message, reply: Reply) -> Message:
 
 
 def build_content(peer: GossipClient, received: RecordDict) -> RecordDict:
-    """Return the content that FedAvg would have sent."""
+    """Return the content that FedAvg would have sent: the app's records with the client's merged model.
+
+    The config also gets ``shared-<metric>``, the shared metric's network average, if there is one.
+    """
     settings = peer.settings
     content = RecordDict({name: record for name, record in received.items() if name != KEY})
     content[settings.arrayrecord_key] = peer.format.build_record(peer.model)
@@ -83,7 +92,10 @@ def build_content(peer: GossipClient, received: RecordDict) -> RecordDict:
 
 
 def extract_update(peer: GossipClient, content: RecordDict) -> Packet:
-    """Remove the trained model from a reply and return its update. Other records stay."""
+    """Remove the trained model from a train reply, and return its signed, compressed update. Other records stay.
+
+    Raises GossipError if the model, a valid example count or the shared metric is missing.
+    """
     key, names = peer.settings.arrayrecord_key, list(content.array_records)
     if key not in names and len(names) != 1:
         raise GossipError(

@@ -72,7 +72,10 @@ class GossipClient:
 
     @classmethod
     def load(cls, store: RecordDict, request: Request, content: RecordDict) -> GossipClient | None:
-        """Restore the client, or bootstrap it from the message. Return None if the request needs a lost state."""
+        """Restore the client from ``Context.state``, or start it from the model in ``content`` if a setup is sent.
+
+        Return None if the stored state is missing or does not fit the request, so that the server resends the model.
+        """
         state, arrays = None, {}
         with suppress(GossipError):  # no state, or that of another version
             state = decode_record(store, PeerState)
@@ -107,7 +110,7 @@ class GossipClient:
         return cls(state, arrays)
 
     def save(self, store: RecordDict) -> None:
-        """Replace the stored state in one assignment."""
+        """Write the weights and the exchange state to ``Context.state`` (``store``), in one assignment."""
         record = encode_record(self.state)
         for name, array in (self._rule_arrays | {"weights": self._weights}).items():
             record[name] = Array(array)
@@ -132,7 +135,11 @@ class GossipClient:
         return self._open_packet(self._session, packet, round, set())
 
     def merge_deliveries(self, request: Request) -> None:
-        """Merge each round's deliveries once, however often they arrive."""
+        """Apply the request's unmerged updates to the model, and advance to round ``request.through``.
+
+        Repeated deliveries are ignored, and invalid ones counted in `rejected`. If this client's own update was not
+        delivered, its error-feedback residual is dropped.
+        """
         fresh = [one for one in request.deliveries if self.state.merged < one.due <= request.through]
         seen: set[tuple[str, int]] = set()
         for due, batch in groupby(sorted(fresh, key=lambda one: one.due), key=lambda one: one.due):
@@ -151,7 +158,11 @@ class GossipClient:
         return sum(value * examples for _, value, examples in self.state.reports) / total if total else None
 
     def seal_update(self, record: ArrayRecord, examples: float, metric: float | None) -> Packet:
-        """Compress and sign the result of the next round's training."""
+        """Compress and sign the update from the trained arrays ``record``, and hold it as pending for the next round.
+
+        ``metric`` is the shared metric's value. Unsent changes go into the residual; under ``average``, the trained
+        weights become the client's instead. Raises GossipError for invalid arrays or an excessive change.
+        """
         trained, rule, round = self.format.read_record(record), self._build_rule(), self.state.merged + 1
         start = self._weights
         if any(spec.dtype == "float16" for spec in self.format.specs):  # rounding is not an update
@@ -192,7 +203,10 @@ class GossipClient:
         return Model(weights, buffers)
 
     def sum_packets(self, inputs: Inputs) -> Packet | None:
-        """Return the example-weighted mean of the valid packets of the pending round, if there are any."""
+        """Return a signed packet with the example-weighted mean of the next round's updates and partial sums.
+
+        Invalid packets are skipped and counted in `rejected`. Return None if no examples remain.
+        """
         round, wide, seen = self.state.merged + 1, widen_session(self._session), set[tuple[str, int]]()
         updates, buffers, weights = [], [], []
         for session, packets in ((self._session, inputs.updates), (wide, inputs.sums)):
@@ -251,6 +265,7 @@ class GossipClient:
         ), sealed.update.values
 
     def _build_rule(self) -> Rule:
+        """Create the merge rule: `Average` with its stored state, or a fresh `Epidemic` for the other two rules."""
         size, settings = self.format.layout.size, self.settings
         step = settings.step_size or 1.0
         if settings.rule != "average":  # the updates arrive weighted, so the combiner only sums them
@@ -261,6 +276,10 @@ class GossipClient:
         return rule
 
     def _merge_batch(self, due: int, deliveries: Iterable[Delivery], seen: set[tuple[str, int]]) -> None:
+        """Verify the deliveries due in one round, and merge them into the weights, buffers and shared metric.
+
+        Invalid ones, and those whose (sender, round) is in ``seen``, are counted in `rejected`.
+        """
         rule, reports = self._build_rule(), list(self.state.reports)
         received, all_buffers = [], []
         for sender, (_, round, weight, packet) in enumerate(deliveries):
@@ -286,6 +305,10 @@ class GossipClient:
     def _open_packet(
         self, session: Session, packet: Packet, round: int, seen: set[tuple[str, int]]
     ) -> tuple[Update, bytes]:
+        """Verify a packet of ``round``, add (sender, round) to ``seen``, and return its update and buffer bytes.
+
+        Raises `Refusal` or GossipError if it is invalid or already in ``seen``.
+        """
         sender = did_from_public_key(packet.public_key)
         newest = round if (sender, round) in seen else round - 1
         update = open_envelope(
@@ -301,4 +324,5 @@ class GossipClient:
 
 
 def _digest_attachments(buffers: bytes, examples: float) -> bytes:
+    """Hash a packet's buffers and example count, so that the envelope's signature covers them."""
     return hashlib.sha256(struct.pack("<d", examples) + buffers).digest()[:DIGEST_BYTES]

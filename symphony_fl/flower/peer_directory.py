@@ -49,7 +49,10 @@ class PeerDirectory:
         self._updates = made(folder / "updates")
 
     def read_assignment(self) -> Assignment | None:
-        """Return the assignment, or None before the peer has entered a run. Raises GossipError."""
+        """Load the run's signed manifest, membership records and addresses; None before the peer has entered a run.
+
+        Raises GossipError if the file is corrupt.
+        """
         path = self.folder / ASSIGNMENT
         try:
             return Assignment.model_validate_json(path.read_bytes()) if path.exists() else None
@@ -61,7 +64,7 @@ class PeerDirectory:
         write_atomically(self.folder / name, bytes([VERSION]) + hash_blob(data) + data)
 
     def read(self, name: str) -> bytes:
-        """Return the content of a file that `write` wrote; empty if it is missing. Raises GossipError."""
+        """Return the data that `write` stored; empty if missing. Raises GossipError for a bad checksum or version."""
         if not (self.folder / name).exists():
             return b""
         stored = (self.folder / name).read_bytes()
@@ -71,11 +74,11 @@ class PeerDirectory:
         return data
 
     def write_progress(self, progress: Progress) -> None:
-        """Commit a round."""
+        """Save the last trained round with its update, residual and metrics, in one atomic write."""
         self.write("progress", msgpack.packb(progress))
 
     def read_progress(self) -> Progress:
-        """Return the last commit. Raises GossipError."""
+        """Return the last saved progress, or that of round 0 if there is none. Raises GossipError if it is corrupt."""
         data = self.read("progress")
         return (
             _PROGRESS.validate_python(msgpack.unpackb(data, strict_map_key=False))
@@ -84,7 +87,7 @@ class PeerDirectory:
         )
 
     def write_updates(self, stored: Mapping[str, bytes]) -> None:
-        """Make the folder of updates hold exactly these."""
+        """Write the missing updates, one file per key, and delete the files of all keys that are not in `stored`."""
         wanted = {key.replace("/", "_"): data for key, data in stored.items()}
         present = {file.name for file in self._updates.iterdir()}
         for name in wanted.keys() - present:

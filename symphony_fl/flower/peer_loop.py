@@ -109,7 +109,7 @@ class PeerLoop(RoundLoop[int]):
         return self.replica.checkpoint
 
     def is_complete(self) -> bool:
-        """Return whether the final model is evaluated and no live peer needs anything more from this one."""
+        """Return whether the final model is evaluated and no downloaded update is waiting to be merged."""
         with self.lock:
             return self.final is not None and not self.replicator.received
 
@@ -123,6 +123,7 @@ class PeerLoop(RoundLoop[int]):
         return dict(self.replica.keys)
 
     def _list_neighbours(self, number: int) -> Sequence[int]:
+        """Return the members within `NEIGHBOURS` steps of `number` on a ring of sorted ids, itself included."""
         ring = sorted({number, *self.replicator.roster})
         index = ring.index(number)
         return [ring[(index + offset) % len(ring)] for offset in range(-NEIGHBOURS, NEIGHBOURS + 1)]
@@ -152,6 +153,7 @@ class PeerLoop(RoundLoop[int]):
         self._directory.write_updates(self.replica.stored)
 
     def _is_finishing(self, agent: int) -> bool:
+        """Return whether `agent` owes an update for this peer's last round, however far behind it is."""
         round = self._own_round
         return self._newest.get(agent, 0) < round and self.replica.schedule.counts(agent, round)
 
@@ -184,7 +186,10 @@ class PeerLoop(RoundLoop[int]):
         return round, {"round": round}
 
     def _evaluate(self, round: int) -> None:
-        """Evaluate the current model as that after `round`. Clients do not evaluate the initial one."""
+        """Evaluate the model after `round` with the ClientApp and `evaluate_fn`, and record their metrics.
+
+        The ClientApp is skipped for the initial model, and for good if it has no evaluate handler.
+        """
         self._evaluated = round
         if round and self._evaluates:
             try:
@@ -200,6 +205,10 @@ class PeerLoop(RoundLoop[int]):
                 self._record(round, "server", RecordDict({"metrics": metrics}))
 
     def _call_app(self, stage: Stage, round: int, client: GossipClient) -> RecordDict:
+        """Send the ClientApp FedAvg's train or evaluate message with `client`'s model, and return the reply's content.
+
+        Raises GossipError for an error reply.
+        """
         terms = self.replica.terms
         values: dict[str, Any] = terms.train_config if stage == "train" else terms.evaluate_config
         config = RecordDict({terms.settings.configrecord_key: ConfigRecord(values | {"server-round": round})})
@@ -212,6 +221,10 @@ class PeerLoop(RoundLoop[int]):
         return reply.content
 
     def _record(self, round: int, stage: Stage, content: RecordDict) -> None:
+        """Add a reply's metrics, without the example count, to `progress` and report them.
+
+        Also logs and resets the counts of rejected messages.
+        """
         metrics = {
             name: value for record in content.metric_records.values() for name, value in record.items()
         }

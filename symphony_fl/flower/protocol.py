@@ -89,7 +89,7 @@ class Reply(NamedTuple):
 
 
 def encode_value(value: tuple[Any, ...]) -> bytes:
-    """Serialize a message."""
+    """Serialize a protocol tuple as a version byte and msgpack."""
     return bytes([VERSION]) + bytes(msgpack.packb(value))
 
 
@@ -105,13 +105,13 @@ def encode_reports(reports: Reports) -> ArrayRecord:
 
 
 def decode_reports(records: RecordDict) -> Reports:
-    """Return the reports that came with a bootstrap, if any."""
+    """Return the (round, shared metric, examples) of recent updates that came with an initial model; empty if none."""
     array = records.array_records[KEY].get("reports")
     return () if array is None else decode_record(RecordDict({KEY: ArrayRecord({"data": array})}), Reports)
 
 
 def decode_record(records: RecordDict, kind: type[T], max_bytes: int | None = None) -> T:
-    """Parse and validate the message in ``records``. Raises `GossipError` for anything else."""
+    """Parse the gossip record in ``records`` as ``kind``. Raises `GossipError` if it is missing, invalid or too big."""
     record = records.get(KEY)
     if not isinstance(record, ArrayRecord) or "data" not in record:
         raise GossipError(f"the record name {KEY!r} is reserved for gossip; rename your record")

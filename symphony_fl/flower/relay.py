@@ -106,7 +106,11 @@ class Relay:
         return self._round
 
     def address(self, contents: Mapping[int, RecordDict], action: str) -> list[Message]:
-        """Build each node's message from the app's records and the node's mailbox."""
+        """Build each node's message for ``action``: the app's records, with pending updates instead of the model.
+
+        A node without a mailbox gets the whole model, which may first be fetched from another node. The messages are
+        remembered for `collect`.
+        """
         has_newcomers = action != "fetch" and contents.keys() - self._mailboxes.keys()
         if has_newcomers and self._mailboxes and self.needs_snapshot:
             self.fetch_model()
@@ -114,7 +118,11 @@ class Relay:
         return [self._build_message(node, content, action) for node, content in contents.items()]
 
     def collect(self, replies: Iterable[Message], *, retry: bool = True) -> dict[int, Answer]:
-        """Return the successful replies in partition order. A client that lost its state repeats its task."""
+        """Return the successful replies to the last `address` by node, in partition order, and clear merged updates.
+
+        With ``retry``, a client that lost its state gets the model and repeats its task. Failures are logged; if no
+        reply is usable before the run's first update, an invalid one raises GossipError.
+        """
         sent, self._sent = self._sent, {}
         answers, lost, errors, action = {}, {}, [], ""
         for message in replies:
@@ -148,7 +156,10 @@ class Relay:
         return {node: answers[node] for node in self._sort(answers)}
 
     def post(self, round: int, packets: Mapping[int, Packet]) -> None:
-        """Put a round's updates into the mailboxes."""
+        """End a round: queue its updates, given by sender, for delivery. Under ``tree``, clients sum them first.
+
+        A node whose backlog has grown too large will get the whole model instead.
+        """
         if self._settings.rule == "tree":
             self._post_result(round, packets)
         else:
@@ -158,12 +169,12 @@ class Relay:
         self._supersede([node for node, box in self._mailboxes.items() if self._is_overfull(box)])
 
     def replace_model(self, arrays: ArrayRecord) -> None:
-        """Make every client continue from these arrays."""
+        """Replace the server's model and drop all pending updates, so that every client next downloads these arrays."""
         self._snapshot.replace(self._format.read_record(arrays), self._round)
         self._supersede(list(self._mailboxes))
 
     def preview_update(self, packet: Packet) -> ArrayRecord | None:
-        """Return the snapshot with one update of the next round applied; None if the update is invalid."""
+        """Return the server's model with one update of the next round applied, changing nothing; None if invalid."""
         try:
             return self._format.build_record(self._snapshot.peer.preview_update(packet, self._round + 1))
         except (Refusal, GossipError) as error:
@@ -171,12 +182,16 @@ class Relay:
             return None
 
     def _supersede(self, nodes: Sequence[int]) -> None:
+        """Drop these nodes' mailboxes, so that their next message carries the whole model."""
         self._superseded.update(nodes)
         for node in nodes:
             del self._mailboxes[node]
 
     def _post_result(self, round: int, packets: Mapping[int, Packet]) -> None:
-        """Ask the nodes that replied to sum their updates, and post the result."""
+        """Have the senders sum their updates along a tree, then merge the result and queue it for every node.
+
+        If there is no result, the round ends without a change.
+        """
         nodes = self._sort(weigh_packets(packets))
         if not nodes:
             self._snapshot.merge(round, [])
@@ -197,6 +212,10 @@ class Relay:
     def _request_sums(
         self, nodes: Sequence[int], groups: Mapping[int, Mapping[int, _Sum]], is_result: bool
     ) -> dict[int, _Sum]:
+        """Ask each summing node, an index into ``nodes``, to combine its group's packets, and return the sums by index.
+
+        A sum is left out if it is missing, or claims no examples or more than its inputs. ``is_result`` marks the root.
+        """
         self._inputs = {
             nodes[relay]: Inputs(
                 [one.packet for one in group.values() if len(one.nodes) == 1],
@@ -215,6 +234,11 @@ class Relay:
         return sums
 
     def _post_updates(self, round: int, packets: Mapping[int, Packet]) -> None:
+        """Queue a round's updates with their aggregation weights.
+
+        Under ``epidemic`` they go to all nodes, delayed by the topology, and into the server's model. Under
+        ``average`` they go only to the sender and its neighbours.
+        """
         nodes = self._sort((self._mailboxes.keys() & set(self._grid.get_node_ids())) | packets.keys())
         topology = self._get_topology(len(nodes)) if len(nodes) > 1 else None
 
@@ -255,6 +279,7 @@ class Relay:
         return self._format.build_record(self._snapshot.peer.model)
 
     def _fetch_snapshot(self) -> bool:
+        """Replace the server's model by a connected node's, asking the most recent first. Return whether one came."""
         tracked = [node for node in self._sort(self._grid.get_node_ids()) if node in self._mailboxes]
         for node in sorted(tracked, key=lambda node: -self._mailboxes[node].merged):
             for answer in self._exchange({node: RecordDict()}, "fetch", retry=False).values():
@@ -266,10 +291,15 @@ class Relay:
         return False
 
     def _exchange(self, contents: Mapping[int, RecordDict], action: str, *, retry: bool) -> dict[int, Answer]:
+        """Send each node its records with a request for ``action``, wait, and return the successful replies."""
         replies = self._grid.send_and_receive(self.address(contents, action), timeout=self._timeout)
         return self.collect(replies, retry=retry)
 
     def _build_message(self, node: int, content: RecordDict, action: Any) -> Message:
+        """Build a node's request with its due updates, or with the whole model if it has no mailbox.
+
+        Counts its bytes and remembers it for `collect`.
+        """
         key = self._settings.arrayrecord_key
         records = RecordDict({name: record for name, record in content.items() if name != key})
         mailbox, setup = self._mailboxes.get(node), None
@@ -296,6 +326,10 @@ class Relay:
         return Message(records, node, template.message_type, ttl=template.ttl, group_id=template.group_id)
 
     def _read_reply(self, message: Message, action: str) -> Reply | None:
+        """Decode a reply and count its bytes. Return None for a Flower error, and status "invalid" for a bad reply.
+
+        Raises GossipError if the client lacks the gossip mod.
+        """
         node = message.metadata.src_node_id
         if message.has_error():
             reason = message.error.reason or ""
@@ -321,6 +355,10 @@ class Relay:
         return reply
 
     def _is_overfull(self, mailbox: Mailbox) -> bool:
+        """Return whether a node should get the whole model instead of its pending updates, since these are larger.
+
+        Where a model would skip the topology's delays, they must exceed both `BACKLOG_ROUNDS` and `BACKLOG_MODELS`.
+        """
         if not self._has_delays:
             return mailbox.nbytes > self._snapshot_bytes
         is_old = self._round - mailbox.merged > BACKLOG_ROUNDS

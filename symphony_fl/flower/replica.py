@@ -55,11 +55,11 @@ class Replica:
 
     @property
     def max_update_bytes(self) -> int:
-        """The size limit of a stored update."""
+        """The size limit of one serialized update, in bytes."""
         return self._reader.max_packet_bytes
 
     def merge(self, messages: Iterable[bytes]) -> Counter[str]:
-        """Verify and store updates. Return the rejections by reason."""
+        """Verify serialized updates and add them to `stored`. Return the counts of rejections as metrics, by reason."""
         rejections: Counter[str] = Counter()
         numbers = {did: agent_id for agent_id, did in self.keys.items()}
         for data in messages:
@@ -79,7 +79,10 @@ class Replica:
         return rejections
 
     def build_client(self, round: int, residual: np.ndarray | None = None) -> GossipClient:
-        """Return a client that holds the model of the rounds before `round`, and seals the update of `round`."""
+        """Return a client with the shared model of the rounds before `round`, ready to sign an update for `round`.
+
+        `residual` is this peer's error feedback from its previous round.
+        """
         rounds = {earlier: updates for earlier, updates in self._group_rounds().items() if earlier < round}
         self._update_total(rounds)
         change = self._total * (UNIT * (self.terms.settings.step_size or 1.0))
@@ -112,14 +115,14 @@ class Replica:
         self.load_checkpoint(self.checkpoint.extend(last, count, {TOTAL: total}))
 
     def load_checkpoint(self, checkpoint: Checkpoint) -> None:
-        """Replace the checkpoint, and drop the updates that no longer count."""
+        """Replace the checkpoint, and drop the stored updates outside the span of rounds that follows it."""
         self.checkpoint = checkpoint
         self._total = self._read_checkpoint_total()
         self._summed: dict[int, list[Signed]] = {}  # the updates that are in the total, by round
         self.reschedule(self.schedule)
 
     def reschedule(self, schedule: Schedule) -> None:
-        """Replace the schedule, and drop the updates that no longer count."""
+        """Replace the membership schedule, and drop stored updates of non-members or outside the span of rounds."""
         self.schedule = schedule
         self.stored = {
             format_key(blob): data
@@ -128,14 +131,16 @@ class Replica:
         }
 
     def _is_in_span(self, round: int) -> bool:
+        """Return whether a round is among the `3 * window` after the checkpoint, and within the run."""
         first = self.checkpoint.info.round
         return first < round <= min(first + 3 * self.window, self.terms.num_rounds)
 
     def _read_checkpoint_total(self) -> np.ndarray:
+        """Return a copy of the checkpoint's fixed-point sum of updates, int64 [P]; zeros for an empty checkpoint."""
         return np.array(self.checkpoint.read_arrays().get(TOTAL, np.zeros(self.format.layout.size)), np.int64)
 
     def _group_rounds(self) -> dict[int, list[Signed]]:
-        """Return the updates that count and have examples, ordered by round and author."""
+        """Return the stored updates by round, sorted by author, without those that conflict or have no examples."""
         blobs, rounds = parse_updates(self.stored), defaultdict(list)
         for blob in select_unambiguous(blobs):
             if (update := self._decode(blobs[blob]))[1].examples:
@@ -143,6 +148,7 @@ class Replica:
         return dict(rounds)
 
     def _update_total(self, rounds: Mapping[int, list[Signed]]) -> None:
+        """Make the running sum cover exactly these updates, recomputing only the rounds that have changed."""
         for round in rounds.keys() | self._summed.keys():
             before, after = self._summed.get(round, []), rounds.get(round, [])
             if before != after:
@@ -151,12 +157,14 @@ class Replica:
         self._summed = dict(rounds)
 
     def _add_round(self, total: np.ndarray, updates: list[Signed], sign: int) -> None:
+        """Add `sign` times the example-weighted mean of a round's updates to the fixed-point `total`, in place."""
         examples = sum(packet.examples for _, packet in updates)
         for round, packet in updates:
             update, _ = self._open(round, packet)
             total[update.indices] += sign * to_grid(update.values * np.float32(packet.examples / examples))
 
     def _average_buffers(self, rounds: Mapping[int, list[Signed]]) -> bytes:
+        """Return the example-weighted mean of the newest round's buffers; the initial buffers without any round."""
         if not (rounds and self.format.buffer_bytes):
             return self.initial.buffers
         newest = rounds[max(rounds)]
@@ -164,6 +172,7 @@ class Replica:
         return self.format.average_buffers(buffers, [packet.examples for _, packet in newest])
 
     def _decode(self, data: bytes) -> Signed:
+        """Parse a stored update without verifying its signature. Raises Malformed unless it is in canonical form."""
         try:
             round, packet = decode_value(data, tuple[int, Packet], self.max_update_bytes)
         except GossipError as error:
@@ -173,6 +182,7 @@ class Replica:
         return round, packet
 
     def _open(self, round: int, packet: Packet) -> tuple[Update, bytes]:
+        """Verify a packet of `round`, and return its update and buffer bytes. Raises `Refusal` if it is invalid."""
         try:
             return self._reader.open_update(packet, round)
         except GossipError as error:

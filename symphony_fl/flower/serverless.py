@@ -183,7 +183,10 @@ class Peer:
 
     @contextmanager
     def _open(self, run_name: str, relay: str) -> Iterator[tuple[PeerDirectory, bytes, Endpoint]]:
-        """Lock the directory and bind the endpoint. Errors of the layers below become `GossipError`."""
+        """Lock the peer's directory, and yield it with the private key and a bound endpoint.
+
+        Errors of the layers below, also within the block, become `GossipError`.
+        """
         node = self.node_config.get(
             "partition-id", hashlib.sha256(repr(self.node_config).encode()).hexdigest()[:8]
         )
@@ -204,6 +207,7 @@ class Peer:
     def _enter_run(
         self, directory: PeerDirectory, key: bytes, endpoint: Endpoint, invitation: Invitation
     ) -> Assignment:
+        """Download the manifest and initial model from a member, join, and save and return the membership state."""
         joiner = Joiner(endpoint, invitation, _derive_did(key))
         manifest = joiner.fetch_manifest()
         size = ModelFormat(RunTerms.decode(manifest.settings).arrays).nbytes
@@ -225,6 +229,11 @@ class Peer:
         evaluate_fn: EvaluateFn | None,
         logger: RoundLogger | None,
     ) -> Result:
+        """Connect to the peers, publish the invitation, and train from the saved state to the run's end.
+
+        Return the final arrays and this peer's metrics. Raises GossipError if the stored initial model or key does
+        not belong to the run.
+        """
         manifest = open_manifest(assignment.manifest, invitation.run, assignment.operator)
         terms, did, initial = RunTerms.decode(manifest.settings), _derive_did(key), directory.read("initial")
         if hash_blob(initial) != manifest.start:
@@ -276,7 +285,10 @@ class Peer:
     def _drive(
         self, loop: PeerLoop, network: DirectNetwork, wakeup: threading.Event, refresh: Callable[[], None]
     ) -> None:
-        """Step the loop to the run's end."""
+        """Step the loop until the run is complete, calling `refresh` after each step and logging long waits.
+
+        Raises GossipError if a late joiner that has not trained yet reaches no member for four peer timeouts.
+        """
         reported = contact = time.monotonic()
         while not loop.is_complete():
             wakeup.clear()
@@ -306,7 +318,7 @@ class Peer:
         time.sleep(LINGER_SECONDS)
 
     def _publish_invitation(self, loop: PeerLoop, endpoint: Endpoint, invitation: Invitation) -> None:
-        """Address the invitation to this peer and the live ones, so that it outlives the founder."""
+        """Update `invitation` and its file with this and the live peers' addresses, so that it outlives the founder."""
         with loop.lock:
             roster, book = loop.replicator.roster, loop.assignment.addresses
             alive = [
@@ -325,6 +337,7 @@ class Peer:
 def _found_run(
     directory: PeerDirectory, key: bytes, operator_key: bytes, name: str, terms: RunTerms, arrays: ArrayRecord
 ) -> Assignment:
+    """Create a run with this peer as member 0: save its initial model, id and signed manifest in the directory."""
     model = ModelFormat(terms.arrays).read_record(arrays)
     initial, run = model.weights.astype("<f4").tobytes() + model.buffers, hash_run(name, terms.encode())
     directory.write("initial", initial)
@@ -338,10 +351,12 @@ def _found_run(
 
 
 def _derive_did(key: bytes) -> str:
+    """Return the did:key of a private key."""
     return did_from_public_key(public_key_of(key))
 
 
 def _check_addresses(listen: str, announce: str) -> None:
+    """Raise GossipError unless `listen`, and `announce` if set, are IP:PORT. `listen` may use a wildcard or port 0."""
     host, _, port = listen.rpartition(":")
     reachable = {"0.0.0.0": "127.0.0.1", "[::]": "[::1]"}.get(host, host)
     for name, value, address in (

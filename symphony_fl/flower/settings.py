@@ -52,7 +52,10 @@ class GossipSettings(BaseModel):
     configrecord_key: str
 
     def resolve_defaults(self, size: int) -> GossipSettings:
-        """Choose the selection, density, codec and step that were left open, for a model of ``size`` weights."""
+        """Return a copy with the unset selection, density, codec and step size chosen for ``size`` weights.
+
+        Raises GossipError for settings that contradict each other.
+        """
         averages = self.rule == "average"
         if averages and ((self.step_size or 1) > 1 or self.residual_decay):
             raise GossipError("rule='average' needs a step_size of at most 1, and has no residual_decay")
@@ -80,7 +83,10 @@ class GossipSettings(BaseModel):
         )
 
     def build_session(self, run: bytes, layout: Layout) -> Session:
-        """Return the terms under which envelopes are sealed and opened. The defaults must be resolved."""
+        """Return the run id, layout, sparsifier and codec under which updates are signed and verified.
+
+        Raises GossipError unless `resolve_defaults` has been applied.
+        """
         if not (self.selection and self.density and self.codec):
             raise GossipError("the settings lack a selection, a density or a codec")
         density = _AtMost(self.density) if self.selection == "topk" else self.density

@@ -26,6 +26,7 @@ class Snapshot:
 
     @property
     def round(self) -> int:
+        """The last round whose updates are in the model."""
         return self.peer.state.merged
 
     @property
@@ -36,7 +37,7 @@ class Snapshot:
         return self._record
 
     def replace(self, model: Model, round: int) -> None:
-        """Take another model, and keep the reports of the shared metric."""
+        """Make ``model`` the server's model after ``round``, and keep the reports of the shared metric."""
         reports = self.peer.state.reports if hasattr(self, "peer") else ()
         state = PeerState(self._setup, b"", b"", round, model.buffers, reports=reports)
         self.peer: GossipClient = GossipClient(state, {"weights": model.weights})

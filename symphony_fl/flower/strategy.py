@@ -175,7 +175,10 @@ class GossipStrategy(FedAvg):
     start = _run_with_gossip(start)
 
     def choose_peer_settings(self, size: int, rounds: int, peers: int) -> GossipSettings:
-        """Return the exchange of a run without a server, for a model of ``size`` weights."""
+        """Return the resolved compression settings of a run without a server, for a model of ``size`` weights.
+
+        Raises GossipError if the rule, the topology or ``fetch_every`` needs a server.
+        """
         if self._requested.rule != "epidemic" or self.topology != "full" or self.fetch_every is not None:
             raise GossipError(
                 "rule, topology and fetch_every need a server; peers spread every update to all"
@@ -205,7 +208,11 @@ class GossipStrategy(FedAvg):
     def aggregate_train(
         self, server_round: int, replies: Iterable[Message]
     ) -> tuple[ArrayRecord | None, MetricRecord | None]:
-        """Post the updates of these replies and aggregate their metrics. Return arrays as ``fetch_every`` says."""
+        """Queue the replies' updates for delivery to the clients, and return the model and the aggregated metrics.
+
+        The model is None unless it has changed and is due by ``fetch_every`` or in the last round. If a subclass
+        changed the replies' models or example counts, FedAvg aggregates them instead.
+        """
         gossip, arrays = self._get_grid(), None
         valid = [reply for reply in replies if not reply.has_error()]
         if not gossip.post(valid):  # a subclass changed their models or weights
@@ -226,6 +233,10 @@ class GossipStrategy(FedAvg):
     def _open_run(
         self, grid: Grid, initial: ArrayRecord, rounds: int, timeout: float, *, evaluates: bool
     ) -> Iterator[GossipGrid]:
+        """Choose the settings, start the logger and yield the run's `GossipGrid`; finish the logger afterwards.
+
+        ``evaluates`` tells whether there is an ``evaluate_fn``, which needs the model in every round.
+        """
         model_format = ModelFormat(describe_arrays(initial, self.buffers))
         size = model_format.layout.size
         self.settings = self._choose_settings(grid, size, rounds)
@@ -252,6 +263,7 @@ class GossipStrategy(FedAvg):
         _log.info("Bytes over all nodes: %s", self.traffic)
 
     def _choose_settings(self, grid: Grid, size: int, rounds: int) -> GossipSettings:
+        """Wait for the minimum number of nodes, then choose and log the unset settings for ``size`` weights."""
         self._requested.resolve_defaults(size)  # rejects bad arguments before any wait
         required = max(self.min_available_nodes, self.min_train_nodes, 1)
         while (nodes := len(list(grid.get_node_ids()))) < required:
@@ -270,6 +282,7 @@ class GossipStrategy(FedAvg):
         return settings
 
     def _get_grid(self) -> GossipGrid:
+        """Return the current run's `GossipGrid`. Raises GossipError outside of `start`."""
         if self._gossip is None:
             raise GossipError(
                 "run GossipStrategy through its start(). An overriding start() must name its parameters grid, "
@@ -278,11 +291,14 @@ class GossipStrategy(FedAvg):
         return self._gossip
 
     def _fetch_final_model(self) -> ArrayRecord:
+        """Return the current model. Raises GossipError if it has to come from a node and none replies."""
         if (arrays := self._get_grid().fetch_model()) is None:
             raise GossipError("no node returned the final model; keep a node connected until the run ends")
         return arrays
 
     def _wrap_evaluation(self, evaluate_fn: EvaluateFn) -> EvaluateFn:
+        """Wrap ``evaluate_fn`` to log its metrics, and to return None in rounds whose model was not fetched."""
+
         def evaluate(server_round: int, arrays: ArrayRecord) -> MetricRecord | None:
             if self._get_grid().is_stale:
                 return None
@@ -293,6 +309,10 @@ class GossipStrategy(FedAvg):
     def _aggregate_metrics(
         self, server_round: int, stage: Stage, replies: Sequence[Message]
     ) -> MetricRecord | None:
+        """Aggregate the replies' metrics as FedAvg does, and log them; None without replies or examples.
+
+        Raises GossipError unless each has one MetricRecord, with an example count and the same names.
+        """
         if not replies:
             return None
         _log.info("aggregate_%s: Received %d results", stage, len(replies))
@@ -313,11 +333,13 @@ class GossipStrategy(FedAvg):
         return self._record(server_round, stage, aggregate([one.content for one in replies], key))
 
     def _record(self, server_round: int, stage: Stage, metrics: MetricRecord | None) -> MetricRecord | None:
+        """Pass the metrics and the traffic so far to the logger, if any, and return the metrics."""
         if self.logger is not None and metrics is not None:
             self.logger.log_round(server_round, stage, metrics, self.traffic)
         return metrics
 
     def _describe(self) -> dict[str, object]:
+        """Return the settings that apply to the current rule, by name, for logging."""
         settings = {
             name: value for name, value in self.settings if value is not None and not name.endswith("_key")
         }
@@ -327,6 +349,7 @@ class GossipStrategy(FedAvg):
         return {"topology": "custom" if callable(self.topology) else self.topology, **settings}
 
     def _build_topology(self, nodes: int) -> Topology:
+        """Build the configured topology, or warn and use a ring if it does not fit this number of nodes."""
         try:
             if callable(self.topology):
                 return self.topology(nodes)

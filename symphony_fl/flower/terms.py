@@ -57,7 +57,10 @@ class RunTerms(BaseModel):
 
 
 def convert_strategy(strategy: object) -> GossipStrategy:
-    """Return the `GossipStrategy` that peers can follow in place of a strategy. Raises GossipError."""
+    """Return a `GossipStrategy` for peers, with the options of a FedAvg or FedProx, or with the defaults for None.
+
+    A `GossipStrategy` is returned as it is. Any other class or subclass raises GossipError: its code needs a server.
+    """
     if strategy is None:
         return GossipStrategy()
     if not isinstance(strategy, FedAvg) or type(strategy) not in (FedAvg, FedProx, GossipStrategy):
@@ -80,7 +83,10 @@ def choose_terms(
     peers: int,
     configs: tuple[Mapping[str, Any], Mapping[str, Any], Mapping[str, Any]],
 ) -> RunTerms:
-    """Return a run's terms, given its run, train and evaluate configs. Raises GossipError."""
+    """Validate and bundle the settings that all peers of a run share. Raises GossipError.
+
+    `configs` are the run, train and evaluate configs, and `peers` is the number that round 1 waits for.
+    """
     for name, value, limit in (("num_rounds", num_rounds, MAX_ROUNDS), ("peers", peers, MAX_MEMBERS)):
         if type(value) is not int or not 1 <= value <= limit:
             raise GossipError(f"{name}={value!r}: must be a whole number from 1 to {limit:,}")
