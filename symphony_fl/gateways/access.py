@@ -73,7 +73,7 @@ class Access:
         self._used_lock = threading.Lock()
 
     def issue(self, did: str, roles: Sequence[str], seconds: float = SECONDS) -> str:
-        """Issue an access token for an agent."""
+        """Sign an access token for an agent with these roles, valid for `seconds`. Roles are checked only on use."""
         return self._sign_token(TOKEN, did, roles, seconds)
 
     def link(self) -> str:
@@ -81,7 +81,7 @@ class Access:
         return self._sign_token(LINK, self.did, sorted(self._roles(self.did)), LINK_SECONDS)
 
     def open_link(self, link: str, seconds: float) -> str:
-        """Redeem a sign-in link for an access token.
+        """Redeem a sign-in link for an access token of the gateway's own agent, valid for `seconds`.
 
         Raises
         ------
@@ -143,6 +143,7 @@ class Access:
         return Caller(did, frozenset(str(claims.get("scope", "")).split()) & set(self._roles(did)))
 
     def _use_once(self, signature: str, until: float, now: float) -> None:
+        """Mark a signature as used until the Unix time `until`. Raises AccessDenied for a replay or a full cache."""
         with self._used_lock:
             while self._used and (oldest := next(iter(self._used))) and self._used[oldest] < now:
                 del self._used[oldest]
@@ -154,7 +155,7 @@ class Access:
 
 
 def _read_subject(assertion: str) -> str:
-    """Return an assertion's subject without verifying the signature."""
+    """Return a JWT's subject without verifying the signature. Raises AccessDenied if it is malformed or too long."""
     if len(assertion) > MAX_TOKEN:
         raise AccessDenied("assertion: too long")
     try:
@@ -196,7 +197,7 @@ def assertion_of(private_key: bytes, network: str) -> str:
 
 
 def _verify_token(token: str, kind: str, key: OKPKey, now: float) -> tuple[dict[str, object], int]:
-    """Verify a token's signature, type and expiry. Return its claims and expiry time."""
+    """Verify a JWT's signature, type (`kind`) and expiry, and return its claims and expiry. Raises AccessDenied."""
     if len(token) > MAX_TOKEN:
         raise AccessDenied("token: too long")
     try:

@@ -134,7 +134,7 @@ def create_app(parts: Parts, url: str) -> FastAPI:
 
 
 def _identify_sender(access: Access, connection: HTTPConnection) -> str | None:
-    """Return the did:key authenticated by a request's header or console cookie, or None if it has no role."""
+    """Return the did:key behind a request's bearer token or console cookie; None without a valid token and a role."""
     token = connection.headers.get("authorization", "").removeprefix("Bearer ")
     try:
         caller = access.check(token or connection.cookies.get(session.COOKIE, ""))

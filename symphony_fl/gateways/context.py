@@ -72,7 +72,7 @@ def identified(
 
 
 def within_rate(gateway: Parts, caller: Caller) -> None:
-    """Reject (429) a caller that exceeds its rate limit, which all routes share."""
+    """Count a request against the caller's rate limit, which all routes share, and fail with 429 above it."""
     if not gateway.limit.take(caller.did, gateway.clock()):
         raise Refused(
             HTTPStatus.TOO_MANY_REQUESTS, f"rate limit exceeded: more than {RATE:g} requests per second", 1
@@ -80,6 +80,8 @@ def within_rate(gateway: Parts, caller: Caller) -> None:
 
 
 def _require_role(*roles: str) -> Callable[[Caller], Caller]:
+    """Return a FastAPI dependency that authenticates the caller, and fails with 403 unless it has any of the roles."""
+
     def check(caller: Annotated[Caller, Depends(identified)]) -> Caller:
         if caller.roles.isdisjoint(roles):
             raise Refused(HTTPStatus.FORBIDDEN, f"{caller.did}: needs the role {' or '.join(roles)}")

@@ -122,7 +122,9 @@ class Desk:
     async def take(
         self, author: str, request: Request, said: Sequence[str] = (), follow: Follow | None = None
     ) -> Entry:
-        """Store a request and start answering it.
+        """Parse and store a request, start answering it in the background, and return it without waiting.
+
+        It is stored as `input-required` if it needs clarifying, or as `rejected` if it cannot be parsed.
 
         Parameters
         ----------
@@ -152,13 +154,16 @@ class Desk:
         return entry
 
     def _find_agent(self, name: str) -> str:
+        """Return the did:key of the agent with this id or did:key. Fail with 404 if there is none."""
         try:
             return self.agents.run.find_agent(name).did
         except RequestError as error:
             raise Refused(HTTPStatus.NOT_FOUND, str(error)) from None
 
     async def say(self, entry: Entry, answer: str) -> Entry:
-        """Accept the reply to a request's open clarifying question.
+        """Store the reply to a request's clarifying question, and return the updated request.
+
+        It then either has another question or is being answered in the background.
 
         Raises
         ------
@@ -196,7 +201,10 @@ class Desk:
         return result
 
     async def finished(self, entry: Entry) -> Entry:
-        """Wait until a request has ended or needs clarification, and return it."""
+        """Wait for a request that is being answered, and return its final state; any other is returned as it is.
+
+        Cancelling the wait does not cancel the request.
+        """
         task = self._open.get(entry.id)
         return entry if task is None else await asyncio.shield(task)
 
@@ -246,6 +254,10 @@ class Desk:
             self._answering.leave(entry.author)
 
     async def _process_request(self, entry: Entry, graph: TaskGraph | None, follow: Follow | None) -> Entry:
+        """Wait for the author's turn, answer the request, persist it and return it. Its slot is always released.
+
+        A completed request is also passed to both callbacks, and its price is charged to the author.
+        """
         try:
             async with self._answering.turn(entry.author):
                 began = time.perf_counter()
@@ -276,9 +288,11 @@ class Desk:
                 await asyncio.sleep(RETRY)
 
     def _charge_author(self, entry: Entry) -> None:
+        """Add the total price of a request's answers to its author's consumption."""
         self.agents.worked(entry.author, asked_for(entry))
 
     def _get_precedence(self, author: str) -> float:
+        """Return an author's queue priority: its contributions minus its consumption, at least 0."""
         return self.agents.account(author).precedence
 
     def _run_callback(self, callback: Callable[[Entry], None], entry: Entry) -> None:
@@ -289,7 +303,10 @@ class Desk:
             logger.exception("request %s: failed to record feedback from its answers", entry.id)
 
     async def _solve(self, entry: Entry, graph: TaskGraph | None, follow: Follow | None) -> Entry:
-        """Answer a request. An internal error fails only this request, with a reference to the log."""
+        """Have the agents answer a request, tracking its progress, and return it with its new state, unsaved.
+
+        An internal error fails only this request, with a reference to the log.
+        """
         try:
             if graph is None:
                 entry, graph = await run_in_threadpool(self._parse_request, entry)

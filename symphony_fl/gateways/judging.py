@@ -90,9 +90,9 @@ class Judging:
                     self._store_feedback(answer, self._did, "judge", step.skill, [content])
 
     def have_compared(self, entry: Entry) -> None:
-        """If the author consented, have a panel compare each unverifiable elected answer with an alternative.
+        """Have a panel of agents compare each step's unverifiable winning answer with another, and store preferences.
 
-        This takes as long as several answers.
+        Does nothing without panels or the author's consent. This takes as long as several answers.
         """
         if self._panels is None or not entry.request.consent:
             return
@@ -112,7 +112,7 @@ class Judging:
                 self._store_preference(self._did, "judge", entry.request, step, better, worse, "")
 
     def next_answer(self, judge: str) -> tuple[Entry, StepView, AnswerView] | None:
-        """Return the newest answer that this rater has not scored."""
+        """Return (request, step, answer) of the newest answer that the rater `judge` has not scored, or None."""
         entry = self._store.to_score(judge)
         if entry is None:
             return None
@@ -121,7 +121,7 @@ class Judging:
         return next((candidate for candidate in candidates if candidate[2].id not in judged), None)
 
     def next_pair(self, judge: str) -> Pair | None:
-        """Return the newest pair of different answers that this rater has not compared."""
+        """Return the newest pair of different answers that the rater `judge` has not compared, or None."""
         skipped = 0
         while entries := self._store.to_compare(skipped):
             pairs = list(_iter_pairs(entries, judge))
@@ -143,8 +143,9 @@ class Judging:
         hallucination: bool = False,
         correction: str = "",
     ) -> None:
-        """Store an answer's reward (0 to 1), with optional errors and a correction.
+        """Store a rater's reward (0 to 1), with optional errors and a correction, as the answering agent's feedback.
 
+        `judge` is the rater's did:key. The router also gets the reward, unless a verifier has scored the answer.
         Fail with 404 if the request has no such answer, and with 409 if this rater has already scored it.
         """
         step, answer = _find_answer(entry, answer_id)
@@ -160,7 +161,10 @@ class Judging:
             self._reward_router(answer, reward)
 
     def prefer(self, judge: str, role: str, pair: Pair, first: bool, rationale: str) -> None:
-        """Store a preference with both answering agents. Fail with 409 if this rater has compared the pair."""
+        """Store a rater's preference for the `first` or else the second answer, as feedback of both their agents.
+
+        Fail with 409 if this rater has compared the pair.
+        """
         better, worse = (pair.first, pair.second) if first else (pair.second, pair.first)
         with self._rate_once(pair.id, judge):
             self._store_preference(judge, role, pair.entry.request, pair.step, better, worse, rationale)
@@ -207,6 +211,7 @@ class Judging:
         worse: AnswerView,
         rationale: str,
     ) -> None:
+        """Store a preference for `better` over `worse` as feedback of both answering agents."""
         content = Preference(prompt_of(request, step), better.text, worse.text, rationale)
         for answer in (better, worse):
             self._store_feedback(answer, judge, role, step.skill, [content])
@@ -214,7 +219,10 @@ class Judging:
     def _store_feedback(
         self, answer: AnswerView, judge: str, role: str, domain: str, contents: list[Content]
     ) -> None:
-        """Store feedback with the agent that answered. Raters are not asked whether it may be exported."""
+        """Add feedback on the skill `domain` to the answering agent's store. Raters are not asked about its export.
+
+        With `send`, it goes to the agent's device first; fail with 503 if that does not store it.
+        """
         provenance = Provenance(judge, role, int(time.time()), domain)
         records, home = [Record(content, provenance) for content in contents], self._homes[answer.agent]
         if self._send is not None:
@@ -232,7 +240,7 @@ class Judging:
             store.add(records)
 
     def _reward_router(self, answer: AnswerView, value: float) -> None:
-        """Report a reward to the router, unless it has lost the award in a restart."""
+        """Report an answer's reward to the router, unless that is unreachable or forgot the answer in a restart."""
         award = bytes.fromhex(answer.id)
         try:
             self._network.reward(Answer(answer.text, answer.agent, answer.confidence, award=award), value)
@@ -259,6 +267,7 @@ def _iter_steps(entries: Iterable[Entry]) -> Iterator[tuple[Entry, StepView]]:
 
 
 def _iter_pairs(entries: Iterable[Entry], judge: str) -> Iterator[Pair]:
+    """Yield all pairs of different answers to one step, each in a pseudo-random order that is fixed per rater."""
     for entry, step in _iter_steps(entries):
         for one, other in combinations(step.answers, 2):
             if one.text != other.text:
@@ -268,6 +277,7 @@ def _iter_pairs(entries: Iterable[Entry], judge: str) -> Iterator[Pair]:
 
 
 def _find_answer(entry: Entry, answer_id: str) -> tuple[StepView, AnswerView]:
+    """Return a request's answer with this id, and its step. Fail with 404 if there is none."""
     for step in view_of(entry).steps:
         for answer in step.answers:
             if answer.id == answer_id:

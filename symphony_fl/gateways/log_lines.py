@@ -24,6 +24,7 @@ class Seldom(logging.Filter):
         self._passed: dict[tuple[str, str], tuple[float, int]] = {}  # kind -> (window start, count)
 
     def filter(self, record: logging.LogRecord) -> bool:
+        """Pass at most `MOST` records per logger and message template in each window of `SECONDS`."""
         kind = record.name, str(record.msg)
         since, count = self._passed.get(kind, (record.created, 0))
         if record.created > since + SECONDS:
@@ -39,7 +40,7 @@ def _replace_unprintable(text: str) -> str:
 
 
 def install() -> None:
-    """Configure logging for the whole process, replacing uvicorn's configuration."""
+    """Log warnings and errors to stderr, sanitized and rate-limited, replacing all logging setup such as uvicorn's."""
     handler = logging.StreamHandler()
     handler.addFilter(Seldom())
     handler.setFormatter(OwnLines("%(asctime)s %(levelname)s %(name)s: %(message)s"))

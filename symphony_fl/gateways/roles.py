@@ -56,6 +56,7 @@ class LedgerRoles:
             self._read_at = -FRESH
 
     def _read_roles(self) -> dict[str, set[str]]:
+        """Replay the ledger's grants and revocations, and return the current roles by did:key."""
         roles: dict[str, set[str]] = defaultdict(set)
         with closing(self._open_ledger()) as ledger:
             for record in map(decode, ledger.records(ledger.log)):

@@ -125,7 +125,10 @@ class RequestStore:
             connection.execute(_requests.update().where(_requests.c.id == entry.id).values(row))
 
     def reply(self, unclear: Entry, told: Entry) -> bool:
-        """Store a request with one more reply than `unclear`. Return False if another reply came first."""
+        """Overwrite the request `unclear`, which awaits a reply, by its clarified version in the second argument.
+
+        Return False and change nothing if another reply came first.
+        """
         asked = (_requests.c.id == unclear.id) & (_requests.c.said == _to_row(unclear)["said"])
         with self._engine.begin() as connection:
             changed = connection.execute(
@@ -158,7 +161,7 @@ class RequestStore:
         return self._fetch_entries(query.order_by(_requests.c.created.desc()).limit(most))[::-1]
 
     def show(self, entry: Entry, answers: Collection[str]) -> None:
-        """Make these answers available for rating once their request is completed."""
+        """Offer exactly these answer ids of a request for rating, from the time that it is completed."""
         with self._engine.begin() as connection:
             connection.execute(_shown.delete().where(_shown.c.request == entry.id))
             if answers:
@@ -183,7 +186,7 @@ class RequestStore:
         return entries[0] if entries else None
 
     def with_answer(self, answer: str) -> Entry | None:
-        """Return the request that an answer belongs to, if the answer is available for rating."""
+        """Return the completed request that has this answer id on offer for rating, or None."""
         if not _ID.fullmatch(answer):
             return None
         query = _requests.select().join(_shown, _shown.c.request == _requests.c.id)
@@ -191,12 +194,12 @@ class RequestStore:
         return entries[0] if entries else None
 
     def judge(self, subject: str, judge: str, when: float) -> None:
-        """Record that a rater has rated an answer or a pair."""
+        """Record that the rater `judge` rated the answer or pair with the id `subject`, at the Unix time `when`."""
         with self._engine.begin() as connection:
             connection.execute(_judgements.insert().values(subject=subject, judge=judge, time=when))
 
     def judged_by(self, judge: str, subjects: Collection[str]) -> set[str]:
-        """Return the subjects that this rater has already rated."""
+        """Return those of the answer or pair ids `subjects` that the rater `judge` has already rated."""
         query = sql.select(_judgements.c.subject).where(
             _judgements.c.judge == judge, _judgements.c.subject.in_(subjects)
         )

@@ -33,6 +33,7 @@ class Trail:
 
 
 def _compute_update(step: StepView, event: Event) -> dict[str, Any]:
+    """Return the fields of a step's view that an event changes: its question, bids or answers."""
     if isinstance(event, Solved):
         return solved_fields(event, {})
     if isinstance(event, Draft):

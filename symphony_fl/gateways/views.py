@@ -152,7 +152,7 @@ def answered_outcome(response: Response, steps: Sequence[StepView], learnt: str)
 
 
 def solved_fields(solved: Solved, rewards: Mapping[bytes, float]) -> dict[str, Any]:
-    """Return the `StepView` fields of a solved step. `rewards` maps awards to verified rewards."""
+    """Return the `StepView` fields of a solved step. `rewards` maps answer ids, as bytes, to verified rewards."""
     answers = [
         AnswerView(
             id=answer.award.hex(),

@@ -59,6 +59,7 @@ def graph_of(steps: Sequence[StepView]) -> Graph:
 
 
 def _get_step_state(step: StepView) -> str:
+    """Return "failed", "solved", "asked" once the step's question has been sent, or else "waits"."""
     if step.error:
         return "failed"
     if step.answers:

@@ -61,7 +61,10 @@ MOST_COUNTED = 1000  # only this many newest requests are counted
 
 
 def collaboration(parts: Parts) -> Collaboration:
-    """Compute the interaction success of the requests so far."""
+    """Count the ended requests, and compare the rewards of vote-winning answers with those of single agents.
+
+    Rewards come from the newest `MOST_COUNTED` completed requests.
+    """
     counts = parts.store.counts()
     completed, failed = counts.get(COMPLETED, 0), counts.get(FAILED, 0)
     counted, elected, alone = [], [], []
@@ -79,7 +82,10 @@ def collaboration(parts: Parts) -> Collaboration:
 
 
 def impact(parts: Parts, did: str) -> list[SkillImpact]:
-    """Compute the metrics of every skill. `did` identifies the viewing user."""
+    """Return each skill's answer rewards, feedback counts and held-out accuracy. `did` identifies the viewing user.
+
+    Rewards come from the newest `MOST_COUNTED` completed requests.
+    """
     rewards: dict[str, list[float]] = defaultdict(list)
     for entry in parts.store.newest(COMPLETED, MOST_COUNTED):
         for step in view_of(entry).steps:
@@ -100,7 +106,7 @@ def impact(parts: Parts, did: str) -> list[SkillImpact]:
 
 
 def answered(parts: Parts) -> Counter[str]:
-    """Count the elected answers per agent."""
+    """Count, by did:key, the answers that won their step's vote in the newest `MOST_COUNTED` completed requests."""
     counts: Counter[str] = Counter()
     for entry in parts.store.newest(COMPLETED, MOST_COUNTED):
         for step in view_of(entry).steps:
@@ -113,6 +119,7 @@ def _mean(rewards: list[float]) -> float | None:
 
 
 def _average_halves(rewards: list[float]) -> tuple[float | None, float | None]:
+    """Return the means of the first and the second half; both None with fewer than two values."""
     middle = len(rewards) // 2
     return (fmean(rewards[:middle]), fmean(rewards[middle:])) if middle else (None, None)
 

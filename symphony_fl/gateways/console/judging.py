@@ -90,6 +90,7 @@ def compare(
 def _render_next_answer(
     request: Request, caller: Caller, gateway: Parts, template: str, note: str = ""
 ) -> HTMLResponse:
+    """Render a template with the next answer that the caller has not scored, if any, and a status `note`."""
     candidate = gateway.judging.next_answer(caller.did)
     entry, step, answer = candidate or (None, None, None)
     return page(request, template, caller, entry=entry, step=step, answer=answer, rubric=RUBRIC, note=note)

@@ -43,6 +43,7 @@ def network_map(request: Request, caller: Visitor, gateway: Gateway) -> HTMLResp
 
 
 def _build_map_context(gateway: Parts) -> dict[str, Any]:
+    """Return the network map's template variables: the agents, their positions, the edges and the busy agents."""
     agents = gateway.run.agents
     positions = [_compute_position(index, len(agents)) for index in range(len(agents))]
     lines = [(*positions[one], *positions[other]) for one, other in gateway.run.edges]

@@ -59,7 +59,7 @@ def login(request: Request, gateway: Gateway, token: Annotated[str, Form(max_len
 
 
 def _sign_in(request: Request, gateway: Parts, token: str) -> Response:
-    """Verify a token, store it in the session cookie, and redirect to the first permitted page."""
+    """Store a valid token in the session cookie and redirect to the first permitted page, or show the form (401)."""
     try:
         caller = gateway.access.check(token.strip())
     except AccessDenied as error:

@@ -110,7 +110,7 @@ Expert = Annotated[Caller, Depends(partial(with_role, "partner"))]
 def page(
     request: Request, template: str, caller: Caller | None, status: int = 200, /, **shown: Any
 ) -> HTMLResponse:
-    """Render a page or an htmx fragment."""
+    """Render a page or an htmx fragment with the variables `shown`, the caller's menu and the security headers."""
     menu = menu_of(caller) if caller else []
     numbers = {agent.did: agent.number for agent in request.app.state.parts.run.agents}
     common = {"menu": menu, "caller": caller, "numbers": numbers, "graph_of": graph_of, "asked_of": asked_of}

@@ -66,7 +66,10 @@ class BodyLimit:
                 self._large += Counter()  # drops zero counts
 
     def _admit(self, scope: Scope) -> str:
-        """Authenticate the sender of a large body, reserve a slot, and return its did:key."""
+        """Authenticate the sender of a large body, reserve a slot, and return its did:key.
+
+        Fail with 413 without a valid token, and with 429 if no slot is free.
+        """
         sender = self._sender(HTTPConnection(scope))
         if sender is None:
             raise HTTPException(

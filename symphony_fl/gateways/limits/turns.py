@@ -58,6 +58,7 @@ class Turns:
             raise
 
     def _reserve_slot(self, author: str) -> None:
+        """Count one more open request of an author. Fail with 429 at the author's limit or the total one."""
         if self._admitted[author] >= self._most_each:
             reason = f"you already have {self._most_each} requests in progress"
         elif len(self) >= self._most:
@@ -99,6 +100,7 @@ class _Slots:
         self._line: Line[asyncio.Future[None]] = Line()
 
     async def take(self, precedence: float) -> None:
+        """Acquire a slot, waiting if none is free. Waiters with a higher `precedence` go first."""
         if self._free:
             self._free -= 1
             return
@@ -114,6 +116,7 @@ class _Slots:
             raise
 
     def give(self) -> None:
+        """Release a slot, handing it to the next waiter if there is one."""
         while self._line:
             turn = self._line.take()
             if not turn.cancelled():  # a cancelled task may not have left the queue yet

@@ -75,6 +75,7 @@ class _BoundedTaskStore(InMemoryTaskStore):
         self._contexts: dict[str, ServerCallContext] = {}
 
     async def save(self, task: Task, context: ServerCallContext) -> None:
+        """Save a task, and evict the caller's oldest, or else the oldest of all, if a limit is exceeded."""
         await super().save(task, context)
         if task.id in self._contexts:
             return
@@ -142,7 +143,7 @@ class NetworkExecutor(AgentExecutor):
 
 
 def agent_card(parts: Parts, url: str) -> AgentCard:
-    """Build the signed agent card."""
+    """Build the A2A agent card that advertises the run's skills at the gateway's `url`, signed with its key."""
     card = AgentCard(
         name="Symphony-FL network",
         description="Agents that learn from each other and from feedback on their answers.",

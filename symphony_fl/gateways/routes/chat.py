@@ -92,7 +92,10 @@ async def complete(
 
 
 def _parse_model(name: str, gateway: Parts) -> tuple[str, str] | None:
-    """Return the skill and the agent's did:key that a model name selects, or None if it is unknown."""
+    """Parse `symphony`, `SKILL`, `agent-N` or `SKILL@agent-N` into (skill, did:key), or None if it is unknown.
+
+    A part that the name leaves open is empty.
+    """
     skills = {MODEL: ""} | {skill: skill for skill in gateway.run.skills}
     agents = {f"agent-{agent.number}": agent.did for agent in gateway.run.agents}
     if name in skills:
@@ -126,7 +129,10 @@ def _find_request(
 def _list_questions(
     text: str, skill: str, replies: Sequence[str], orchestrator: Orchestrator
 ) -> list[str] | None:
-    """Return the clarifying questions about a request, if `replies` answers them."""
+    """Return the clarifying questions that the request `text` gets with these `replies`, as assistant messages.
+
+    Return None if the request or a reply is invalid.
+    """
     try:
         asked = orchestrator.asked_back(Request(text, skill=skill), replies)
     except RequestError:

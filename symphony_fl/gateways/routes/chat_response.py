@@ -36,14 +36,15 @@ class Drafts:
             self._loop.call_soon_threadsafe(self._put, event.texts)
 
     def close(self, *_: object) -> None:
-        """End the drafts."""
+        """Mark the end of the partial texts, so that `take` returns None after the queued ones."""
         self._queue.put_nowait(None)
 
     async def take(self) -> tuple[str, ...] | None:
-        """Wait for the next draft. None follows the last one."""
+        """Wait for the next partial texts, one per choice and each from its start. None follows the last."""
         return await self._queue.get()
 
     def _put(self, texts: tuple[str, ...]) -> None:
+        """Queue partial texts, or drop them if a slow client has let the queue fill up."""
         if self._queue.qsize() < 64:  # a slow client skips drafts; each one holds the whole text so far
             self._queue.put_nowait(texts)
 
@@ -54,7 +55,10 @@ def format_question(text: str, choices: Sequence[str]) -> str:
 
 
 def read_outcome(entry: Entry, n: int) -> Outcome:
-    """Return the choices of an ended request. Fail with 400 or 503 if no agent answered any step."""
+    """Convert an ended request, or its clarifying question, into `n` choices with token usage and sources.
+
+    If it failed without any answer, fail with 400 for an overlong prompt, or else with 503.
+    """
     view = view_of(entry)
     answers = [one for step in view.steps for one in step.answers]
     text = (
@@ -111,7 +115,11 @@ async def stream_completion(
     n: int,
     include_usage: bool,
 ) -> AsyncIterator[str]:
-    """Yield each draft's new text, then the rest of the signed answer, or an error if the two disagree."""
+    """Yield a chat completion as server-sent events: the growth of the partial texts, then the rest of the answer.
+
+    `first` is the partial text already taken from `drafts`, and `head` holds the fields that every chunk repeats.
+    The stream ends with an error event if the request fails, or its signed answer does not continue the sent text.
+    """
 
     def encode(choices: list[dict[str, Any]], **fields: object) -> str:
         return _encode_event({**head, "object": "chat.completion.chunk", "choices": choices, **fields})

@@ -65,7 +65,10 @@ class ChatRequest(BaseModel):
     seed: Annotated[int, Field(ge=-(1 << 62), le=1 << 62)] | None = None
 
     def build_chat(self, history: Sequence[ChatMessage]) -> Chat:
-        """Return the options for the agents. Raises RequestError if the history is too long."""
+        """Return the decoding options and earlier messages for the agents, with a random seed if none was given.
+
+        Raises RequestError if the history is too long.
+        """
         temperature = self.temperature or 0.0
         return Chat(
             history=tuple(("system" if one.role == "developer" else one.role, one.text) for one in history),
@@ -79,7 +82,7 @@ class ChatRequest(BaseModel):
         )
 
     def list_warnings(self) -> list[str]:
-        """Name the unsupported options that would change the answer."""
+        """Return a warning for each unsupported option that would change the answer, up to `MAX_WARNINGS`."""
         extra: dict[str, Any] = self.model_extra or {}
         names = [name for name, value in extra.items() if value and name not in _NO_EFFECT]
         return [f"{name[:40]!r} is not supported and was ignored" for name in names[:MAX_WARNINGS]]

@@ -50,7 +50,7 @@ def mine(caller: Requester, gateway: Gateway, page: Annotated[Page, Query()]) ->
 
 
 def _get_own_request(request_id: str, caller: Requester, gateway: Gateway) -> Entry:
-    """Return the caller's request with this id."""
+    """Return the caller's request with this id. Fail with 404 if it is unknown or another author's."""
     return gateway.desk.own(caller.did, request_id)
 
 
