@@ -13,7 +13,10 @@ from symphony_fl.serving.local_network import LocalNetwork
 
 
 def assistant_of(run: FinishedRun, reader: ReaderName = "phrases") -> tuple[Orchestrator, LocalNetwork]:
-    """Return the orchestrator for a run's agents, and these agents. See `interpreter_of` for `reader`."""
+    """Return an orchestrator that answers requests with a run's agents in this process, and their network.
+
+    `reader` selects the request parser; see `interpreter_of`.
+    """
     network = LocalNetwork(run)
     return build_orchestrator(network, reader), network
 
@@ -32,5 +35,8 @@ def device_assistant(device: Path, reader: ReaderName = "phrases") -> Orchestrat
 def build_orchestrator(
     network: LocalNetwork | DeviceNetwork, reader: ReaderName, planner: str = ""
 ) -> Orchestrator:
-    """Return the orchestrator for the skills of a network's run."""
+    """Return an orchestrator that parses requests into the run's skills, and has `network` solve them.
+
+    `reader` selects the request parser, and `planner` a model that decomposes requests; see `interpreter_of`.
+    """
     return Orchestrator(interpreter_of(network.run.skills, reader, planner=planner), SocietyNetwork(network))

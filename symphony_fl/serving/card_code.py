@@ -98,7 +98,10 @@ def answer(text, skill={{ tasks.skills[0] | repr }}):
 
 
 def build_card_code(recipe: Recipe, base: str, revision: str = "", *, merged: bool = False) -> str:
-    """Return a program that defines ``answer(text, skill)``. It holds no rows and no data paths."""
+    """Return Python source that loads an export and defines ``answer(text, skill)``, without any rows or data paths.
+
+    `base` is the base model's hub name, or "base" for the export's own copy. With `merged`, no adapter is loaded.
+    """
     chat = recipe.tasks.prompt == "chat"
     skills = {name: describe_skill(recipe, name) for name in recipe.tasks.skills}
     tokenizer = load_text_model(recipe.model.name, recipe.model.revision).tokenizer if chat else None
@@ -122,7 +125,11 @@ def build_card_code(recipe: Recipe, base: str, revision: str = "", *, merged: bo
 
 
 def describe_skill(recipe: Recipe, name: str) -> dict[str, Any]:
-    """Return a skill's fixed text and stop strings. A skill without free input takes complete prompts."""
+    """Return a skill's prompt format for exports: the text `before` and `after` the input, and its `stop` strings.
+
+    `system`, `skips_reasoning`, `example` and `stop_after` are added where they apply. A skill without free input
+    takes complete prompts.
+    """
     skill = get_skill(name)
     if isinstance(skill, DatabaseSkill):  # its tables are private
         task: Task | None = Task(name, _PLACEHOLDER, "")
@@ -151,6 +158,7 @@ def describe_skill(recipe: Recipe, name: str) -> dict[str, Any]:
 
 
 def _has_system_role(recipe: Recipe) -> bool:
+    """Return whether the model's chat template accepts a system message and renders its text."""
     tokenizer = load_text_model(recipe.model.name, recipe.model.revision).tokenizer
     messages = [{"role": "system", "content": _PLACEHOLDER}, {"role": "user", "content": "?"}]
     try:

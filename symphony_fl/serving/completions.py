@@ -45,7 +45,11 @@ class Job:
 
 
 def complete_jobs(policy: Policy, jobs: Sequence[Job]) -> list[Reply | None]:
-    """Return each job's reply, or None if it missed its deadline or generation failed."""
+    """Generate each job's reply, batching those with equal decoding options.
+
+    A reply is None if it missed its deadline or generation failed, and has no completions if the prompt fills the
+    model's context.
+    """
     base = policy.base
     texts = [(job.prompt.text, job.prompt.whole) for job in jobs]
     replies: list[Reply | None] = [None] * len(jobs)
@@ -69,6 +73,10 @@ def complete_jobs(policy: Policy, jobs: Sequence[Job]) -> list[Reply | None]:
 
 
 def _complete_batch(policy: Policy, jobs: Sequence[Job], limit: int) -> list[Reply | None]:
+    """Generate up to `limit` tokens for all choices of jobs with equal sampling options, streaming partial texts.
+
+    Return one reply per job, or None for a job that passed its deadline.
+    """
     tokenizer = policy.base.tokenizer
     rows = [(index, choice) for index, job in enumerate(jobs) for choice in range(job.chat.n)]
     drafts = [[""] * job.chat.n for job in jobs]
@@ -115,4 +123,5 @@ def _complete_batch(policy: Policy, jobs: Sequence[Job], limit: int) -> list[Rep
 
 
 def _derive_seed(seed: int, choice: int) -> int:
+    """Derive an independent sampling seed for one of a request's `n` completions."""
     return int(np.random.SeedSequence([seed % (1 << 64), choice]).generate_state(1)[0])

@@ -21,12 +21,12 @@ CURVE_FILE = "confidence.json"
 
 
 def write_curve(home: Path, curve: Sequence[float]) -> None:
-    """Write (offset, slope) to an agent's state directory."""
+    """Save the (offset, slope) that calibrates an agent's confidence, in its state directory."""
     write_json(home / CURVE_FILE, list(curve))
 
 
 def read_curve(home: Path) -> np.ndarray:
-    """Return the curve as float64 [2], or the identity (0, 1) before the first evaluation."""
+    """Load the (offset, slope) that calibrates an agent's confidence; the identity (0, 1) before any evaluation."""
     file = home / CURVE_FILE
     return np.array(json.loads(file.read_text(encoding="utf-8")) if file.is_file() else (0.0, 1.0))
 
@@ -47,7 +47,7 @@ class CorrectedConfidence:
         stop: Sequence[Stop] = (),
         seed: int = 0,
     ) -> list[Generated]:
-        """See `Generate`."""
+        """Generate as `Generate` does, and calibrate each confidence unless `choices` restricts the answers."""
         replies = self._generate(
             prompts, choices=choices, max_new_tokens=max_new_tokens, stop=stop, seed=seed
         )

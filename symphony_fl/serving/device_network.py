@@ -59,6 +59,7 @@ class LiveRun(FinishedRun):
         return [agent for agent in self.agents if agent.skills and agent.number not in self._silent]
 
     def _read_status(self) -> None:
+        """Reload the agents, the unreachable peers and the round from the device. Raises EdgeError if it is down."""
         self.agents = tuple(
             RunAgent(agent_id, did, self._home / "sent" / did.rpartition(":")[2], scores)
             for agent_id, did, scores in self._society.list_agents()

@@ -66,6 +66,7 @@ def _list_exports(parent: Path) -> list[Path]:
 
 
 def _read_recipe(folder: Path) -> Recipe:
+    """Load the recipe stored in an agent's state directory. Raises FolderError if its file is corrupt."""
     file = folder / "founding.json"
     try:
         text = json.loads(file.read_text(encoding="utf-8"))["recipe_json"]

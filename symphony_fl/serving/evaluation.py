@@ -125,7 +125,10 @@ def evaluated(policy: Policy, file: Path, metric: str, most: int, recipe: Recipe
 
 
 def _describe_row(task: Task, row: Answered) -> Answered:
-    """Add the fields, the source row and the label of a task from a dataset."""
+    """Return a dataset task's result with its per-field scores, input text, source row and predicted label added.
+
+    The results of other tasks are returned as they are.
+    """
     skill = get_skill(task.skill)
     if not isinstance(skill, PromptAnswer):
         return row
@@ -142,6 +145,11 @@ def _describe_row(task: Task, row: Answered) -> Answered:
 
 
 def _draw_held_out(recipe: Recipe, skill_name: str, changes: Mapping[str, Any]) -> list[Task]:
+    """Return the run's held-out tasks of one skill, or of all if the name is empty.
+
+    `changes` are scoring options, which are installed in the global skill registry. Raises SkillError if they would
+    select other rows, or a skill scores its own tasks.
+    """
     if skill_name:
         select_skill(recipe, skill_name)
     names = [skill_name] if skill_name else recipe.tasks.skills
@@ -165,7 +173,10 @@ def _prepare_dataset(
     limit: int | None,
     report: Progress,
 ) -> tuple[list[Task], list[Prompt]]:
-    """Install the skill that scores a dataset, and return its tasks and their prompts."""
+    """Load the dataset `source`, register the skill that scores it, and return its first `limit` tasks and prompts.
+
+    `skill` supplies the prompt format; with None, the rows are complete prompts. Raises SkillError for unusable data.
+    """
     if isinstance(skill, PromptAnswer):
         rows = skill if source in (skill.source, skill.test) else replace(skill, config="", test_split="test")
     else:
@@ -203,6 +214,10 @@ def _join_answers(task: Task) -> str:
 
 
 def _apply_changes(skill: PromptAnswer, changes: Mapping[str, Any]) -> PromptAnswer:
+    """Return a copy of a dataset's skill with the options of `symphony eval` applied, and its rewards loaded.
+
+    Raises SkillError for options that conflict or do not apply to the skill.
+    """
     values: dict[str, Any] = {
         key: tuple(value) if isinstance(value, list) else value for key, value in changes.items()
     }
@@ -242,7 +257,10 @@ def _apply_changes(skill: PromptAnswer, changes: Mapping[str, Any]) -> PromptAns
 
 
 def _load_dataset(skill: PromptAnswer, changes: Mapping[str, Any], report: Progress) -> PromptAnswer:
-    """Read the test data. Columns named `prompt` and `answer` stand in for missing columns of the run."""
+    """Read a skill's test data, report skipped rows, and return the skill that can read it. Raises SkillError.
+
+    Columns named `prompt` and `answer` stand in for missing columns of the run.
+    """
     try:
         data = skill.load_test(report)
     except SkillError as error:

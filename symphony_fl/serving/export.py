@@ -48,7 +48,9 @@ ADAPTER_ONLY = ExportForm()
 def export(
     run: FinishedRun, agent: RunAgent, folder: Path, *, last: bool = False, form: ExportForm = ADAPTER_ONLY
 ) -> Path:
-    """Write the export directory and return its path. With validation, `last` replaces the best adapter.
+    """Export an agent's adapter with a model card to the new directory `folder`, and return that.
+
+    With `last`, a run that used validation exports its last adapter instead of its best one.
 
     Raises
     ------
@@ -74,7 +76,10 @@ def export(
 def export_checkpoint(
     run: Path, agent: int, folder: Path, *, last: bool = False, form: ExportForm = ADAPTER_ONLY
 ) -> int:
-    """Export an agent's best trained or last committed adapter of an incomplete run, and return its round."""
+    """Export an agent's adapter from an unfinished run to `folder`, and return the adapter's round.
+
+    It is the best trained one by validation; with `last`, or without such an adapter, the last committed one.
+    """
     recipe = load_recipe(str(run / "recipe.json"))
     adapter, round = read_committed_adapter(home_folder(run, agent))
     if not last and (best := read_best_adapter(home_folder(run, agent))) is not None and best.round:
@@ -104,6 +109,10 @@ def hide_base_path(folder: Path) -> Iterator[None]:
 def _write_export(
     folder: Path, save: Callable[[Path], object], recipe: Recipe, title: str, origin: str, form: ExportForm
 ) -> Path:
+    """Create `folder` atomically, with the adapter that `save` writes, a model card and the extras of `form`.
+
+    A local base model is copied in. `title` and `origin` are texts of the card. Raises RecipeError if `folder` exists.
+    """
     if folder.exists():
         raise RecipeError(f"--to {folder}: already exists; choose a new directory")
     modelfile = build_modelfile(recipe, form.skill, form.report) if form.ollama else ""
@@ -130,6 +139,7 @@ def _write_export(
 
 
 def _set_base(folder: Path, base: str) -> None:
+    """Rewrite the base model's name or path in a PEFT folder's adapter configuration."""
     config = json.loads((folder / CONFIG).read_text(encoding="utf-8")) | {"base_model_name_or_path": base}
     (folder / CONFIG).write_text(json.dumps(config, indent=2, sort_keys=True), encoding="utf-8")
 
@@ -165,6 +175,7 @@ Set `folder` to this directory, run the code and call `answer("your input")`. It
 
 
 def _describe_results(run: FinishedRun, agent: RunAgent) -> str:
+    """Return Markdown tables of the run's size and traffic and the agent's held-out scores, for the model card."""
     recipe = run.recipe
     result = read_result(run.folder)
     rounds = result.get("rounds", recipe.rounds)  # fewer after an early stop

@@ -42,7 +42,7 @@ class RunAgent:
 
     @property
     def private_key(self) -> bytes:
-        """32 raw bytes."""
+        """The agent's Ed25519 private key as 32 raw bytes, read from its state directory."""
         return open_key_file(self.home / KEY_FILE).private_key
 
 
@@ -89,11 +89,12 @@ class FinishedRun:
         self._seen = stamp
 
     def _read_stamp(self) -> tuple[int, bool]:
-        """Return a value that changes whenever the inputs of `measured` do."""
+        """Return the history's size and whether the run has ended, which change whenever a new evaluation appears."""
         history = self.folder / HISTORY
         return history.stat().st_size if history.is_file() else 0, (self.folder / ENDED).is_file()
 
     def _load_agents(self, evaluation: Measured) -> None:
+        """Set `agents` and `rounds` from `agents.json` and an evaluation. Raises RecipeError for a missing adapter."""
         roster = json.loads((self.folder / "agents.json").read_text(encoding="utf-8"))
         self.rounds = evaluation.rounds
         self.agents = tuple(
@@ -114,7 +115,7 @@ class FinishedRun:
 
     @property
     def progress(self) -> str:
-        """For people: how far agents that still learn are; "" where the run has ended."""
+        """A text such as "3 of 10 training rounds"; empty once the run has ended."""
         return "" if self.rounds is None else f"{self.rounds} of {self.recipe.rounds} training rounds"
 
     def find_agent(self, name: str) -> RunAgent:
@@ -127,16 +128,17 @@ class FinishedRun:
 
     @cached_property
     def skills(self) -> tuple[str, ...]:
-        """Every skill that was measured."""
+        """The names of all skills on which any agent was evaluated."""
         return tuple(dict.fromkeys(skill for agent in self.agents for skill in agent.skills))
 
     @cached_property
     def edges(self) -> tuple[tuple[int, int], ...]:
-        """Pairs of agents that exchanged updates in the last round."""
+        """The pairs of agent ids that are neighbours in the topology of the recipe's last round."""
         return tuple(recipe_topology(self.recipe).graph(self.recipe.rounds).edges)
 
     @cached_property
     def _placement(self) -> Resources:
+        """The device and resources for serving: the CPU if the accelerator is absent or too small."""
         return plan_serving(self.recipe, self.resources)
 
     def list_available(self) -> list[RunAgent]:
@@ -149,7 +151,10 @@ class FinishedRun:
 
 
 def load_policy(recipe: Recipe, adapter: Path, placement: Resources) -> Policy:
-    """Load a PEFT folder into the recipe's base model. Every kind of adapter is saved as an ordinary LoRA adapter."""
+    """Load a PEFT folder into the recipe's base model, which is shared within the process, and return the policy.
+
+    `placement` sets the device and resource limits. Every kind of adapter is saved as an ordinary LoRA adapter.
+    """
     model = recipe.model
     rank, alpha, targets = saved_settings(adapter)
     apply_resources(recipe, placement)

@@ -64,7 +64,7 @@ class RowRenderer:
         self._reader = RowReader(self.columns)
 
     def describe(self) -> str:
-        """Name the columns in use."""
+        """Return one line that names the columns from which each part of the prompt is read."""
         used = self.columns.list_used()
         return "; ".join(f"{part}: {list_names(names)}" for part, names in used.items() if part != "answer")
 
@@ -85,6 +85,10 @@ class RowRenderer:
             raise RowError(error) from None
 
     def _choose_columns(self, names: Sequence[str], sample: Sequence[Row], column: str) -> Columns:
+        """Map a table's columns to the run's prompt or template, ignoring answers. Raises DataError if that fails.
+
+        `column`, or else a column with a usual name for prompts, stands in for the run's input column.
+        """
         skill = self._skill if isinstance(self._skill, PromptAnswer) and self._reads_rows else None
         expected = list_input_columns(self._skill)
         available = [*names, *list_nested_names(sample)]

@@ -11,7 +11,9 @@ from symphony_fl.requests.orchestrator import Response
 
 
 def lessons(response: Response, giver: str, now: int) -> list[Record]:
-    """Return a reward for each verifiable answer, and a demonstration for each step with a wrong answer.
+    """Convert a response into feedback records: a reward for each verifiable answer, and demonstrations.
+
+    A step gets a demonstration of its correct answer if any agent's answer to it was wrong.
 
     Parameters
     ----------

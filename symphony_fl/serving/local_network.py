@@ -119,7 +119,10 @@ class LocalNetwork:
         answers: int = 1,
         watch: Watch | None = None,
     ) -> tuple[Result, ...]:
-        """See `society.interface.Society`."""
+        """Have the agents bid on and solve the task `payload`; return up to `answers` results within `seconds`.
+
+        Thread-safe, and concurrent calls are generated in one batch. See `society.interface.Society`.
+        """
         call = _Call(requirements, payload, time.time() + seconds, answers, watch)
         self._calls.append(call)
         with self._lock:
@@ -133,7 +136,10 @@ class LocalNetwork:
         return call.results.result()
 
     def _serve(self, calls: Sequence[_Call]) -> None:
-        """Run the requests together. The virtual clock stands still while the model works."""
+        """Run the bidding and generation of these calls together, and resolve their futures.
+
+        The virtual clock stands still while the model works.
+        """
         network, started = self._network, {}
         self._renew()
         self._awarded.clear()
@@ -162,18 +168,23 @@ class LocalNetwork:
             call.results.set_result(network.finished.pop(key))
 
     def _follow(self, call: _Call, event: Awarded | Progress) -> None:
+        """Pass an event to the call's watcher, and note the call that newly chosen bids belong to."""
         if isinstance(event, Awarded):
             self._beacons |= {bid.beacon: (event.request, call) for bid in event.bids}
         if call.watch is not None:
             call.watch(event)
 
     def _build_order(self, work: Work) -> Order:
+        """Return an assigned task's question, with its call's deadline and a callback that streams partial answers."""
         request, call = self._beacons[work.award.beacon]
         question = read_question(work.award.payload)
         return Order(question, call.deadline, lambda payload: self._follow(call, Progress(request, payload)))
 
     def reward(self, result: Result, value: float) -> None:
-        """See `society.interface.Society`."""
+        """Update the router and the answering agent's credit with an answer's reward, and persist both.
+
+        See `society.interface.Society`.
+        """
         with self._lock:
             bid = self._network.members[self.did].reward(result.award, value)
             write_json(self.home / ROUTER_FILE, self._router.state())
@@ -184,7 +195,7 @@ class LocalNetwork:
         """Do nothing: the agents of a run directory are reloaded before each request."""
 
     def worked(self, author: str, asked: float) -> None:
-        """Record the work done for a request of this person or agent."""
+        """Charge the price `asked` to the consumption of a request's author, and persist the accounts."""
         with self._lock:
             self.settlements.worked(author, asked)
             self._settle()
@@ -195,7 +206,7 @@ class LocalNetwork:
         return by_did.get(did, NOTHING)
 
     def _settle(self) -> None:
-        """Persist the totals, and append those that have grown enough to the ledger."""
+        """If requests are priced, save the accounts and append the credits that have grown enough to the ledger."""
         if self.settlements.unit == "none":
             return
         key = open_key_file(self.home / KEY_FILE)
@@ -227,11 +238,12 @@ class LocalNetwork:
         return offer
 
     def _defer(self, did: str, work: Work) -> Solved:
+        """Queue a task for the agent's next batch, and return a placeholder that leaves it unfinished."""
         self._awarded[did].append(work)
         return Solved(0.0, b"", done=None)
 
     def _solve(self, did: str, works: Sequence[Work]) -> None:
-        """Answer an agent's tasks in one batch, with its own adapter."""
+        """Answer an agent's tasks in one batch with its own adapter, send the results, and record the time taken."""
         agent = self._agents[did]
         policy, digest = self._model(did)
         began = time.perf_counter()  # one-time loading does not count towards answer latency
@@ -273,5 +285,5 @@ class LocalNetwork:
 
 
 def requester_home(run: Path) -> Path:
-    """Return the requester's state directory within a run."""
+    """Return the requester's state directory within a run's or device's folder, creating it as private if needed."""
     return closed_folder(run / REQUESTER)

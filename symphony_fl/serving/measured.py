@@ -31,7 +31,7 @@ class Measured:
 
 
 def measured(folder: Path) -> Measured:
-    """Return the last evaluation that covers all agents.
+    """Return each agent's held-out scores by skill: the final ones, or else the last evaluation of all agents.
 
     Raises
     ------
@@ -86,7 +86,7 @@ def _list_evaluations(folder: Path) -> list[Measured]:
 
 
 def read_held_out(folder: Path) -> dict[str, int]:
-    """Return the number of evaluated rows that was last reported for each skill of a user's rows."""
+    """Return the number of held-out rows in the last reported evaluation, for each skill made from a user's dataset."""
     return {
         name.removeprefix("held_out/"): int(count)
         for event in _read_events(folder / HISTORY, "evaluate")

@@ -14,9 +14,10 @@ from symphony_fl.learning.model.model_check import ModelError
 
 
 def save_merged(recipe: Recipe, adapter: Path, folder: Path, report: Callable[[str], None]) -> None:
-    """Save the merged weights, the tokenizer and greedy generation settings. Raises ModelError.
+    """Merge an adapter into its base model, and save it with the tokenizer and greedy generation settings.
 
     The weights get the run's dtype, because rounding them to the base model's 16 bits loses part of the adapter.
+    Raises ModelError if the model cannot be loaded or merged.
     """
     from peft import PeftModel
     from transformers import AutoModelForCausalLM, AutoTokenizer, GenerationConfig

@@ -25,7 +25,11 @@ _TAG = re.compile(r"<[^<>\s]+>|\[/?[A-Z_]+\]")
 
 
 def build_modelfile(recipe: Recipe, skill_name: str, report: Callable[[str], None]) -> str:
-    """Return the Modelfile of a merged model in the same folder. Raises SkillError and RecipeError."""
+    """Return an Ollama Modelfile with a skill's prompt and stop strings, for a merged model in the same folder.
+
+    `report` receives warnings about parts that Ollama cannot reproduce. Raises SkillError for an unknown or ambiguous
+    skill, and RecipeError for a chat template that cannot be translated.
+    """
     skill = select_skill(recipe, skill_name)
     form = describe_skill(recipe, skill_name or (skill.name if skill else recipe.tasks.skills[0]))
     if skill is None:
@@ -95,6 +99,7 @@ def _build_chat_template(
 
 
 def _quote(text: str) -> str:
+    """Return a Go template action that prints the text literally; empty for an empty text."""
     return f"{{{{ {json.dumps(text, ensure_ascii=False)} }}}}" if text else ""
 
 

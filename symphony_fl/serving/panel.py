@@ -69,6 +69,10 @@ class Panels:
         return CollabEval(judges[:JUDGES], judges[JUDGES]) if len(judges) > JUDGES else None
 
     def _can_judge(self, did: str, skill: str) -> bool:
+        """Return whether an agent significantly prefers a skill's correct held-out answers to wrong ones.
+
+        The first call runs the model on up to `QUESTIONS` tasks, and the result is cached.
+        """
         if (did, skill) not in self._passed:
             options = self._network.run.recipe.tasks
             tasks = held_out([skill], min(self._counts[skill], QUESTIONS), options.held_out_seed)
@@ -78,6 +82,7 @@ class Panels:
         return self._passed[did, skill]
 
     def _judge(self, did: str) -> SwappedJudge:
+        """Return the agent's cached judge, which compares two answers in both positions."""
         if did not in self._judges:
             self._judges[did] = SwappedJudge(self._network.voice(did))
         return self._judges[did]

@@ -54,7 +54,7 @@ class Outcome:
     problems: dict[str, list[str]] = field(default_factory=dict)
 
     def add(self, location: str, prediction: Prediction, *, is_label: bool) -> None:
-        """Count one row."""
+        """Count a row, with its problem and `location` if it has no answer, or else with its label if `is_label`."""
         self.rows += 1
         if problem := prediction.problem:
             if problem not in self.problems and len(self.problems) >= LISTED:
@@ -139,6 +139,10 @@ def predict_file(
 def _read_rows(
     source: str, split: str, config: str, expected: Sequence[str], notes: list[str]
 ) -> Iterator[SourceRow]:
+    """Stream the rows of a table, hub dataset or plain list of lines, and append remarks on its format to `notes`.
+
+    A bare text becomes a row with the first `expected` column, or "text". An unreadable row has a RowError as cells.
+    """
     text_column = next(iter(expected), "text")
     if not config and _is_list_of_lines(Path(source), expected):
         lines = read_lines(Path(source), detect_encoding(Path(source), notes))
@@ -157,7 +161,7 @@ def _read_rows(
 
 
 def _is_list_of_lines(file: Path, expected: Sequence[str]) -> bool:
-    """Recognize a text file without a header."""
+    """Return whether a `.txt` file holds one input per line: its first line names no `expected` or usual column."""
     if not (file.is_file() and file.name.lower().removesuffix(".gz").endswith(".txt")) or len(expected) > 1:
         return False
     if detect_format(file) != "TSV":
@@ -169,6 +173,10 @@ def _is_list_of_lines(file: Path, expected: Sequence[str]) -> bool:
 
 
 def _survey_rows(rows: Iterator[SourceRow], source: str, suffix: str) -> Survey:
+    """Read all rows once to count them, and to collect the column names, a sample and any Parquet types.
+
+    `suffix` is the output file's. Raises DataError if no row is usable, or they exceed a limit or do not fit a sheet.
+    """
     survey, seen_names = Survey(), set[str]()
     while chunk := list(islice(rows, BATCH_ROWS)):
         for location, cells in chunk:
@@ -213,6 +221,7 @@ def _merge_names(names: list[str], row: Sequence[str]) -> None:
 
 
 def _find_free_name(name: str, taken: Sequence[str]) -> str:
+    """Return `name`, or else the first of `name_2`, `name_3`, ... that matches no normalized name in `taken`."""
     folded = set(map(normalize_name, taken))
     candidates = (name if index == 1 else f"{name}_{index}" for index in range(1, len(taken) + 2))
     return next(candidate for candidate in candidates if candidate not in folded)

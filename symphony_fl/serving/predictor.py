@@ -139,7 +139,10 @@ class Predictor:
         constrain: bool,
         max_new_tokens: int | None,
     ) -> list[Prediction]:
-        """Answer items that `render` converts to prompts. A RowError, as an item or raised, becomes its problem."""
+        """Load the adapter, convert each item to a prompt with `render`, and return one greedy prediction per item.
+
+        A RowError, as an item or raised by `render`, becomes that prediction's `problem`. `predict` has the options.
+        """
         install_sources(self.recipe)  # another run may have used this process since the last call
         policy = load_policy(self.recipe, self._adapter, self._placement)
         predictions: dict[int, Prediction] = {}
@@ -158,6 +161,7 @@ class Predictor:
         return [predictions[index] for index in range(len(items))]
 
     def _render_text(self, policy: Policy, text: str | None) -> Prompt:
+        """Return the run's prompt for a text. Raises RowError if the text is missing or blank."""
         if not text or not text.strip():
             raise RowError("the input is empty")
         return render_input(policy, self.recipe, self.skill, text)
@@ -165,6 +169,10 @@ class Predictor:
     def _complete(
         self, policy: Policy, prompts: list[Prompt], limit: int, constrain: bool
     ) -> list[Prediction]:
+        """Complete prompts greedily with up to `limit` tokens; with `constrain`, map a classifier's answers to labels.
+
+        A prompt that exceeds the context or gives non-finite logits gets a prediction with a `problem`.
+        """
         skips: Counter[str] = Counter()
         predictions: dict[int, Prediction] = {}
         for batch, rollout in complete_greedily(
@@ -240,7 +248,10 @@ def load(run: str | Path | HasFolder | None = None, *, agent: int = 0, skill: st
 
 
 def _list_inputs(inputs: Any) -> list[Any]:
-    """Return texts, None for missing ones, or rows. A conversation becomes a row."""
+    """Convert a list, DataFrame or Series to texts, None for missing ones, or dict rows; a conversation becomes a row.
+
+    Raises DataError for a single input, or an item of another type.
+    """
     if isinstance(inputs, str | bytes | os.PathLike | Mapping) or is_conversation(inputs):
         raise DataError("predict takes a list of inputs; call the predictor itself for a single one")
     if hasattr(inputs, "notna"):  # a DataFrame or a Series
@@ -264,7 +275,7 @@ def _list_inputs(inputs: Any) -> list[Any]:
 
 
 def _convert_arrays(value: Any) -> Any:
-    """Replace the NumPy arrays that pandas makes of nested lists."""
+    """Recursively replace NumPy arrays, which pandas makes of nested lists, by Python lists."""
     if isinstance(value, Mapping):
         return {key: _convert_arrays(item) for key, item in value.items()}
     if isinstance(value, np.ndarray):

@@ -16,7 +16,7 @@ MAX_CELL_CHARS, MAX_ROW_CHARS = 60, 150
 
 
 def describe_result(schema: Schema, completion: str) -> str:
-    """Run a completion's query in the sandbox, and return its first rows, or the reason why it failed."""
+    """Run the SQL in a completion in the sandbox, and return its first rows and row count as text, or the failure."""
     try:
         with schema.open() as database:
             rows = database.query(extract_query(completion), LIMITS)

@@ -62,7 +62,10 @@ class Responder:
     queries_databases: bool = False
 
     def answer(self, orders: Sequence[Order]) -> list[bytes | None]:
-        """Return the payload of each answer, or None where the agent declines."""
+        """Generate the replies in batches, and return each one serialized, with a calibrated confidence.
+
+        A reply is None if the agent declines the question, misses its deadline or fails to generate.
+        """
         jobs, details = [], []
         for index, order in enumerate(orders):
             asked, source = self._add_passage(order.question)
@@ -99,11 +102,15 @@ class Responder:
         return payloads
 
     def _get_database_skill(self, asked: Question) -> DatabaseSkill | None:
+        """Return the question's skill, bound to this agent's database; None unless it is a database skill on offer."""
         skill = get_skill(asked.skill) if asked.skill in self.skills else None
         return replace(skill, agent=self.agent) if isinstance(skill, DatabaseSkill) else None
 
     def _prepare_task(self, asked: Question) -> tuple[Task | None, Sequence[Record]]:
-        """Return the task and its guides. Even a query reveals names and values, so it needs the owner's consent."""
+        """Return a question's task, or None to decline, and the experts' guidance records that its prompt includes.
+
+        Even a query reveals names and values, so a question about a database needs the owner's consent.
+        """
         if (skill := self._get_database_skill(asked)) is None:
             return prepare_task(asked, self.skills, self.experts)
         try:
@@ -117,7 +124,7 @@ class Responder:
         return None, ()
 
     def _add_rows(self, asked: Question, reply: Reply) -> Reply:
-        """Append the result to each query of a reply about a database."""
+        """Run each SQL query of a reply about a database, and append its result as text. Leave other replies alone."""
         if (skill := self._get_database_skill(asked)) is None:
             return reply
         texts = [f"{one.text}\n{describe_result(skill.schema, one.text)}" for one in reply.completions]
@@ -125,7 +132,11 @@ class Responder:
         return replace(reply, completions=tuple(completions))
 
     def _add_passage(self, asked: Question) -> tuple[Question | None, str]:
-        """Put a passage before a bare question about documents. Return it, or None to decline, and the source."""
+        """Prepend context to a bare question about documents: the request's document, or else a retrieved passage.
+
+        Return the question and the name of a retrieved document, or "". Retrieval needs the owner's consent; if it
+        finds nothing, the question is None and the agent declines.
+        """
         skill = get_skill(asked.skill) if asked.skill in self.skills else None
         if not isinstance(skill, DocumentSkill):
             return asked, ""

@@ -28,7 +28,7 @@ class PassageIndex:
         )
 
     def find_passage(self, question: str) -> Passage | None:
-        """Return the best passage, or None if it lacks most of the question's rare words."""
+        """Return the best passage by BM25, or None if it has under `MIN_COVERAGE` of the question's IDF weight."""
         words = list(dict.fromkeys(re.findall(r"[^\W_]+", question.lower())))[:MAX_TERMS]
         terms = [f'"{word}"' for word in words]  # quoted, so that no word is an operator
         query = "SELECT rowid FROM passage WHERE passage MATCH ? ORDER BY rank LIMIT 1"
@@ -46,7 +46,10 @@ class PassageIndex:
 
 
 def retrieve_passage(skill: DocumentSkill, agent: int, question: str) -> Passage | None:
-    """Search the documents of that agent's source. Raises SkillError if they cannot be read."""
+    """Return the passage of an agent's documents that best matches a question, or None if none matches well.
+
+    Raises SkillError if the documents cannot be read.
+    """
     return _build_index(replace(skill, agent=agent).cloze).find_passage(question)
 
 

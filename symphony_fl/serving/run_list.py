@@ -69,7 +69,10 @@ def summarize_run(folder: Path) -> RunSummary:
 
 
 def add_runs(root: Path) -> int:
-    """Record the runs at most `SEARCH_DEPTH` levels below a directory, and return their number."""
+    """Add the runs up to `SEARCH_DEPTH` levels below a directory to the user's known runs, and return their number.
+
+    Raises FolderError if `root` is not a directory.
+    """
     if not root.is_dir():
         raise FolderError(f"{root}: no such directory")
     patterns = ("*/" * depth + "history.jsonl" for depth in range(SEARCH_DEPTH + 1))
@@ -81,7 +84,7 @@ def add_runs(root: Path) -> int:
 
 
 def describe_choice(folder: Path, *, is_default: bool) -> list[str]:
-    """Name the run that a command uses. For the default run, also point out a newer one that has not ended."""
+    """Return lines that tell the user the run that a command uses; for the default run, also a newer unfinished one."""
     run = summarize_run(folder)
     lines = [f"run {folder} ({run.model} on {', '.join(run.skills)}; {run.status} {run.format_time()})"]
     if is_default:
@@ -93,6 +96,7 @@ def describe_choice(folder: Path, *, is_default: bool) -> list[str]:
 
 
 def _read_update_time(folder: Path) -> float:
+    """Return the Unix time at which a run ended, or else last logged, or else was created; 0 without its files."""
     for name in (ENDED, "history.jsonl", RECIPE):
         with suppress(OSError):
             return (folder / name).stat().st_mtime
@@ -100,6 +104,7 @@ def _read_update_time(folder: Path) -> float:
 
 
 def _read_object(file: Path) -> dict[str, Any]:
+    """Return a file's JSON object; empty if the file is missing, corrupt or holds another type."""
     with suppress(OSError, ValueError, RecursionError):
         if isinstance(values := json.loads(read_file(file)), dict):
             return values

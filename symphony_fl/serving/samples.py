@@ -34,7 +34,10 @@ class Sample:
 
 
 def sample(run: FinishedRun, agent: RunAgent, per_skill: int) -> dict[str, list[Sample]]:
-    """Return, by skill, completions of the first `per_skill` held-out tasks that fit the context."""
+    """Compare the base model's and the agent's greedy, scored completions of held-out tasks, grouped by skill.
+
+    The first `per_skill` tasks that fit the context are used.
+    """
     policy, longest = run.policy(agent), run.recipe.learner.max_new_tokens
     by_skill: dict[str, list[Task]] = defaultdict(list)
     for task in readable_tasks(held_out_tasks(run.recipe), policy.base, task_form(run.recipe), longest):
@@ -50,6 +53,7 @@ def sample(run: FinishedRun, agent: RunAgent, per_skill: int) -> dict[str, list[
 
 
 def _generate_completions(policy: Policy, recipe: Recipe, tasks: list[Task]) -> list[Completion]:
+    """Complete the tasks greedily in one batch, and score each completion in [0, 1]."""
     form = task_form(recipe)
     rollout = generate(
         policy.forward(train=False),

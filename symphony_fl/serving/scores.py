@@ -15,9 +15,10 @@ from symphony_fl.serving.evaluation import Answered
 
 
 def summarize_rows(rows: Sequence[Answered]) -> dict[str, Any]:
-    """Average the scores as a run does: within each skill, then over the skills.
+    """Return the mean score and reward with 95 % intervals, and the scores by skill, field and label.
 
-    A field is averaged over the rows whose answer has it. The most frequent fields and labels come first.
+    Scores are averaged as a run does: within each skill, then over the skills. A field is averaged over the rows whose
+    answer has it. The most frequent fields and labels come first.
     """
     scores = {row.skill: list[float]() for row in rows}
     fields: dict[str, list[float]] = {}
@@ -62,7 +63,10 @@ def score_labels(rows: Sequence[Answered]) -> dict[str, dict[str, float]]:
 
 
 def _estimate_interval(mean: float, groups: Sequence[Sequence[float]]) -> tuple[float, float] | None:
-    """Return Wilson's 95 % interval, or Student's for partial credit. Unequal skills reduce the effective rows."""
+    """Return the 95 % interval of the mean score over `groups`, one per skill; None for a single partial score.
+
+    It is Wilson's, or Student's for partial credit in groups of equal size. Unequal sizes reduce the effective rows.
+    """
     scores = [score for group in groups for score in group]
     if set(scores) <= {0.0, 1.0} or len(set(map(len, groups))) > 1:
         return wilson_interval(mean, len(groups) ** 2 / math.fsum(1 / len(group) for group in groups))
@@ -71,5 +75,6 @@ def _estimate_interval(mean: float, groups: Sequence[Sequence[float]]) -> tuple[
 
 
 def _estimate_bounds(values: Sequence[float]) -> tuple[float, float] | None:
+    """Return Student's 95 % confidence interval of the mean; None with fewer than two values."""
     mean = estimate(values)
     return None if mean is None or mean.half is None else (mean.mean - mean.half, mean.mean + mean.half)
