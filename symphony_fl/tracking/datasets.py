@@ -72,6 +72,10 @@ def hash_source(source: str, split: str, config: str) -> str:
 
 
 def _describe_rows(rows: RowsOptions) -> str:
+    """Return a JSON text that identifies a dataset's evaluated content, split, answer column and scoring.
+
+    The skill's name stands in for data that this machine cannot read.
+    """
     sources, split = (
         ([rows.test], rows.test_split) if rows.test else (rows.files or [rows.source], rows.split)
     )

@@ -45,7 +45,7 @@ class SpoolDelivery:
         self._thread.start()
 
     def ask(self) -> None:
-        """Request a delivery."""
+        """Ask the thread to send the queued records, without waiting. Raises the thread's error if it has failed."""
         with self._change:
             self._raise_failure()
             self._requested += 1
@@ -80,6 +80,10 @@ class SpoolDelivery:
             raise self._failure
 
     def _work(self) -> None:
+        """Deliver on request, every `EVERY_SECONDS` at most unless a caller waits, and once more on closing.
+
+        An unexpected error ends the thread, and is stored for the next call to raise.
+        """
         try:
             while True:
                 with self._change:
@@ -101,7 +105,10 @@ class SpoolDelivery:
                 self._change.notify_all()
 
     def _deliver(self, closing: bool) -> None:
-        """Deliver the pending records. An unreachable store is logged and retried later."""
+        """Sync the spool to disk and send its pending records.
+
+        An unreachable store is logged, and not tried again for `PAUSE_SECONDS` unless `closing`.
+        """
         self._spool.sync()
         if time.monotonic() < self._retry_at and not closing:
             return

@@ -35,7 +35,10 @@ def resolve_tracking_uri() -> str:
 
 
 def resolve_destination(uri: str = "", experiment: str = "", folder: Path | None = None) -> Destination:
-    """Complete a recipe's `tracking.uri` and `tracking.experiment`. A run in `folder` uses its saved variables."""
+    """Return a run's store and experiment: the recipe's values, then MLflow's environment variables, then defaults.
+
+    An existing run in `folder` uses the variables that were saved when it was created.
+    """
     from symphony_fl.config.options import EXPERIMENT  # loads pydantic
 
     fallback = _read_saved(folder) if folder and (folder / "recipe.json").exists() else _read_environment()
@@ -69,7 +72,10 @@ def check_experiment(destination: Destination) -> None:
 
 
 def _find_deleted_in_sqlite(file: Path, name: str) -> str | None:
-    """Query the file directly: importing MLflow would delay every run by seconds."""
+    """Return the id of the experiment `name` if MLflow's SQLite file lists it as deleted, or else None.
+
+    The file is queried directly, because importing MLflow would delay every run by seconds.
+    """
     query = "SELECT experiment_id FROM experiments WHERE name = ? AND lifecycle_stage = 'deleted'"
     try:
         with closing(sqlite3.connect(f"{file.absolute().as_uri()}?mode=ro", uri=True)) as database:
@@ -80,7 +86,11 @@ def _find_deleted_in_sqlite(file: Path, name: str) -> str | None:
 
 
 def _read_environment() -> Destination:
-    """Read the variables. Relative paths become absolute, because Flower's processes run in other directories."""
+    """Return `MLFLOW_TRACKING_URI` and `MLFLOW_EXPERIMENT_NAME`, empty if unset.
+
+    Relative paths become absolute, because Flower's processes run in other directories. Raises FolderError for a
+    HOST:PORT without a scheme.
+    """
     uri = os.environ.get(URI_VARIABLE, "").strip()
     if file := sqlite_file(uri):
         uri = f"{SQLITE}{file.expanduser().absolute()}"
@@ -94,6 +104,7 @@ def _read_environment() -> Destination:
 
 
 def _read_saved(folder: Path) -> Destination:
+    """Return the MLflow variables saved in a run's directory; empty if none. Raises FolderError for an invalid file."""
     path = folder / FILE
     if not path.exists():
         return Destination("", "")

@@ -15,7 +15,7 @@ LOADER = "symphony_fl.serving.pyfunc"
 
 
 def write_model_files(folder: Path, recipe: Path, *, agent: int, run_id: str, model_id: str) -> None:
-    """Write MLmodel, the recipe and the requirements, which belong in the adapter's folder."""
+    """Write the files that make a logged adapter an MLflow pyfunc model: MLmodel, the recipe and the requirements."""
     from mlflow.models import Model
 
     shutil.copyfile(recipe, folder / "recipe.json")
@@ -31,7 +31,10 @@ def write_model_files(folder: Path, recipe: Path, *, agent: int, run_id: str, mo
 
 
 def _format_requirement() -> str:
-    """Name the source of this installation, since a package index may hold another project of this name."""
+    """Return the pip requirement for symphony-fl, with the URL that it was installed from if that is known.
+
+    A package index may hold another project of this name.
+    """
     with suppress(ValueError, KeyError):
         if source := read_install_source():
             return f"symphony-fl @ {source.url}"

@@ -60,6 +60,10 @@ def metric_series(uri: str, run: str, name: str) -> dict[int, float]:
 
 
 def _create_reader(uri: str) -> MlflowClient:
+    """Return an MLflow client, setting short default timeouts in the environment.
+
+    Raises StoreAway for a missing SQLite file, instead of creating it.
+    """
     os.environ.setdefault(TIMEOUT, "30")
     os.environ.setdefault(RETRIES, "1")
     if (file := sqlite_file(uri)) and not file.exists():

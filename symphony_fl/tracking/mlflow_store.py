@@ -59,9 +59,9 @@ class MLflowStore:
         self._user_timeout = os.environ.get(TIMEOUT)  # the user's setting, if any
 
     def reach(self, patience: int) -> None:
-        """Connect to the store, and set the request timeout in seconds.
+        """Connect to the store, creating a missing SQLite one, and set the request timeout in seconds.
 
-        MLflow would ask seven times, for two minutes each.
+        By default, MLflow would ask seven times, for two minutes each. Raises StoreAway.
         """
         os.environ[TIMEOUT] = self._user_timeout or str(patience)
         os.environ.setdefault(RETRIES, "0")
@@ -72,7 +72,9 @@ class MLflowStore:
                 self._client = create_client(self.uri)
 
     def apply(self, entries: Sequence[Entry], folder: Path) -> None:
-        """Apply one record, or a batch of metric records.
+        """Send one record, or a batch of metric records, to MLflow. `folder` is the run directory.
+
+        A record that MLflow rejects for good is counted and skipped.
 
         Raises
         ------
@@ -99,6 +101,7 @@ class MLflowStore:
         """Do nothing; MLflow has no connection to close."""
 
     def _apply_entry(self, entry: Entry, folder: Path) -> None:
+        """Perform a record's action: create, resume, tag or finish runs, or upload a model or an artifact."""
         client = self._client
         assert client is not None
         if entry["do"] == "create":
@@ -136,7 +139,7 @@ class MLflowStore:
                 client.log_batch(self._state["runs"][run], metrics[start : start + METRICS])
 
     def _create(self, client: MlflowClient, entry: Entry) -> None:
-        """Create the parent run and its children, except those that already exist."""
+        """Create the missing parent and child runs, log the parameters and datasets, and store the ids in the state."""
         experiment = experiment_id(client, self.uri, entry["experiment"])
         runs = {
             run.data.tags.get("agent", PARENT): run.info.run_id
@@ -225,6 +228,7 @@ def reaching(uri: str) -> Iterator[None]:
 
 
 def _describe_outage(uri: str, error: Exception) -> StoreAway:
+    """Return a `StoreAway` with the URI and the error on one short line, without passwords."""
     return StoreAway(f"{hide_password(uri)}: {' '.join(hide_password(str(error)).split())[:300]}")
 
 

@@ -35,7 +35,10 @@ class Busy(RuntimeError):
 
 
 def replay_runs(run: str, uri: str | None) -> int:
-    """Deliver the pending records of one run, or of all, and return the exit status."""
+    """Send the pending records of a run, or of "all" runs, to `uri` or else to each run's own store.
+
+    Killed runs are marked as such. Return the exit status: 0 if nothing is left, or else 1.
+    """
     if run == "all":
         folders = list_run_folders(ENTRIES)
     else:
@@ -70,7 +73,7 @@ def _replay_one(folder: Path, uri: str | None) -> bool:
 
 
 def _replay(folder: Path, uri: str | None) -> int:
-    """Deliver one run's records and return the number left.
+    """Deliver one run's records under its lock, print a summary, and return the number left.
 
     Raises
     ------
@@ -93,7 +96,10 @@ def _replay(folder: Path, uri: str | None) -> int:
 
 
 def _close_and_deliver(folder: Path, uri: str | None) -> tuple[Spool, int]:
-    """Deliver as much as possible. Return the spool and its prior backlog. The caller holds the run's lock."""
+    """Mark a run's open MLflow runs as killed, and send as many pending records as possible.
+
+    Return the closed spool and its backlog before the delivery. The caller holds the run's lock.
+    """
     ended = int((folder / ENTRIES).stat().st_mtime * 1000)  # a killed run ended at its last record
     # A copy has its own delivery count, since the run may be in MLflow already.
     copy = event_files(uri) if uri else None
@@ -109,6 +115,7 @@ def _close_and_deliver(folder: Path, uri: str | None) -> tuple[Spool, int]:
 
 
 def _deliver(spool: Spool, folder: Path, uri: str) -> None:
+    """Send a spool's pending records to `uri`, and print an outage. Raises RecipeError if `uri` is empty."""
     if not uri:
         raise RecipeError(f"{folder / STATE}: no tracking store recorded; pass --uri URI")
     store = open_store(uri, spool.state)
@@ -121,6 +128,7 @@ def _deliver(spool: Spool, folder: Path, uri: str) -> None:
 
 
 def _locate_run(named: str) -> Path:
+    """Return the folder of the run with this path or name. Raises RecipeError if it has no tracking records."""
     for folder in (named_run(named), symphony_folder() / "runs" / named):
         if (folder / ENTRIES).is_file():
             return folder.resolve()

@@ -79,7 +79,7 @@ def stored_rows(
 
 
 def row_of(run: StoredRun, label: str) -> Row:
-    """Return the part of a run's result that a comparison needs."""
+    """Convert an MLflow run into a row of `symphony compare`: its status, result metrics and tags, named `label`."""
     metrics = {name: run.metrics.get(f"result/{name}") for name in RESULTS}
     status = STATUS.get(run.status, "failed")
     if status == "completed" and metrics["accuracy_after"] is None:
@@ -103,6 +103,7 @@ def row_of(run: StoredRun, label: str) -> Row:
 
 
 def _has_setting(run: StoredRun, setting: str) -> bool:
+    """Return whether a run has a `key=value` as a parameter or a tag. Raises RecipeError for another format."""
     key, mark, value = setting.partition("=")
     if not mark or not key:
         raise RecipeError(f"setting {setting!r}: must look like key=value")

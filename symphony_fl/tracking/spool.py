@@ -112,6 +112,7 @@ class Spool:
         self.count += 1
 
     def sync(self) -> None:
+        """Make the appended records survive a power cut."""
         os.fsync(self._file.fileno())
 
     @property
@@ -127,12 +128,12 @@ class Spool:
                 yield json.loads(line), len(line)
 
     def delivered(self, size: int) -> None:
-        """Mark the first pending record as delivered."""
+        """Mark the first pending record, of `size` bytes, as delivered. This is persisted only by `save`."""
         self._delivered += 1
         self._next += size
 
     def save(self) -> None:
-        """Save the count and the state atomically."""
+        """Persist the number of delivered records and the store's `state` atomically."""
         values = add_version({"delivered": self._delivered, "state": self.state}, STATE)
         write_atomically(self._state_path, json.dumps(values).encode())
 
@@ -141,6 +142,7 @@ class Spool:
         self._file.close()
 
     def _read_state(self) -> None:
+        """Load the number of delivered records and the store's state. Raises SpoolError if the file is corrupt."""
         try:
             values = json.loads(self._state_path.read_text(encoding="utf-8"))
             check_version(values, self._state_path, STATE)
@@ -153,8 +155,9 @@ class Spool:
             raise SpoolError(f"{self._state_path}: delivered = {self._delivered}, must be at least 0")
 
     def _repair(self) -> tuple[int, int]:
-        """Drop a last line truncated by a kill. Return the record count and the offset of the first
-        undelivered one.
+        """Drop a last line truncated by a kill, and return (record count, byte offset of the first undelivered one).
+
+        Raises SpoolError if any other line is not a JSON object.
         """
         if not self.path.exists():
             return 0, 0
@@ -175,7 +178,10 @@ class Spool:
 
 
 def format_param(value: object) -> str:
-    """Return a parameter's text. A truncated one ends with a hash, so that comparisons still distinguish runs."""
+    """Return a value as text of at most `MAX_PARAM` characters.
+
+    A truncated one ends with a hash, so that comparisons still distinguish runs.
+    """
     text = str(value)
     if len(text) <= MAX_PARAM:
         return text

@@ -36,7 +36,9 @@ class Store(Protocol):
 
 
 def open_store(uri: str, state: dict[str, Any]) -> Store:
-    """Open the store at `uri`. `state` is the spool's.
+    """Return the store for `tensorboard:FOLDER`, `wandb:FOLDER` or else an MLflow URI, without connecting yet.
+
+    The store records its run ids in `state`, which the spool persists.
 
     Raises
     ------
@@ -58,7 +60,9 @@ def open_store(uri: str, state: dict[str, Any]) -> Store:
 
 
 def replay(spool: Spool, store: Store, folder: Path, seconds: float, patience: int) -> None:
-    """Deliver the pending records in order, until none is left or the time is over.
+    """Send a spool's pending records to a store in order, for up to `seconds`, and save the progress.
+
+    `folder` is the run directory, and the last argument the timeout of one request in seconds.
 
     Raises
     ------

@@ -43,6 +43,7 @@ class TensorBoardStore:
             writer.close()
 
     def _write(self, entry: Entry, folder: Path) -> SummaryWriter | None:
+        """Write a record as text, scalars or a PNG image, and return the writer to flush; None for other records."""
         match entry["do"]:
             case "create":
                 name = safe_name(entry["runs"][PARENT]["mlflow.runName"])

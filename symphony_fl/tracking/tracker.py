@@ -174,12 +174,18 @@ class Tracker:
         self._deliverer.ask()
 
     def agent(self, agent: int, round: int, metrics: Mapping[str, float], key: str = "") -> None:
-        """Log an agent's metrics to its child run. A `key` is logged once per round, also across restarts."""
+        """Log an agent's metrics to its child run, if it has one.
+
+        Calls with the same round and non-empty `key` are logged only once, also across restarts.
+        """
         if agent < self._children:
             self._log_metrics(str(agent), round, metrics, key)
 
     def run(self, round: int, metrics: Mapping[str, float], key: str = "") -> None:
-        """Log the network's metrics to the parent run, and start a delivery. `key` works as in `agent`."""
+        """Log the network's metrics, and once per round the machine's, to the parent run, and start a delivery.
+
+        `key` works as in `agent`.
+        """
         self._log_metrics(PARENT, round, metrics, key)
         if round > self._measured_round:
             self._measured_round = round
@@ -197,7 +203,7 @@ class Tracker:
             self._spool.append({"do": "tags", "run": str(agent), "tags": dict(tags)})
 
     def artifact(self, path: Path, folder: str | None = None) -> None:
-        """Log a file as an artifact of the parent run. It is read at delivery."""
+        """Log a file as an artifact of the parent run, in the artifact directory `folder`. It is read at delivery."""
         inside = path.is_relative_to(self._folder)
         name = str(path.relative_to(self._folder) if inside else path.resolve())
         self._spool.append({"do": "artifact", "run": PARENT, "file": name, "folder": folder})
@@ -243,8 +249,9 @@ class Tracker:
         self._spool.append({"do": "tags", "run": PARENT, "tags": {"runtime": result["runtime"]}})
 
     def finish(self, status: str) -> None:
-        """Close the parent and child runs. `status` is FINISHED, FAILED or KILLED, which shortens the last
-        delivery.
+        """End the parent and child runs, wait for the last delivery, and warn if records remain queued.
+
+        `status` is FINISHED, FAILED or KILLED, which shortens the wait.
         """
         for entry in endings(self._list_run_names(), status, _now()):
             self._spool.append(entry)
@@ -287,9 +294,11 @@ class Tracker:
         self._deliverer.settle(seconds + patience)
 
     def _list_run_names(self) -> list[str]:
+        """Return the names of the MLflow runs in records: each tracked agent's id, then `PARENT`."""
         return [*map(str, range(self._children)), PARENT]
 
     def _log_metrics(self, run: str, round: int, metrics: Mapping[str, float], key: str = "") -> None:
+        """Queue a run's metrics at the step `round`, unless a non-empty `key` was already logged for both."""
         entry = {"do": "metrics", "run": run, "step": round, "at": _now(), "values": dict(metrics)}
         if not key:
             self._spool.append(entry)
@@ -299,6 +308,7 @@ class Tracker:
 
     @cached_property
     def _logged_keys(self) -> set[tuple[str, int, str]]:
+        """The (run, round, key) of all metrics that were logged with a key, including those before a restart."""
         with self._spool.path.open("rb") as file:
             return {
                 (entry["run"], entry["step"], entry["once"])
@@ -307,6 +317,7 @@ class Tracker:
             }
 
     def _create(self, recipe: Recipe, run: str, experiment: str) -> None:
+        """Queue the one record that creates the parent and child runs, with the recipe's parameters, data and tags."""
         key, at = secrets.token_hex(8), _now()
         settings = flat_items(recipe.model_dump())
         for rows in recipe.tasks.rows:
@@ -336,14 +347,14 @@ class Tracker:
 
 
 def open_tracker(recipe: Recipe, run: str, folder: Path) -> Tracker:
-    """Return a tracker that logs to the run's store and experiment."""
+    """Start or resume tracking the run in `folder`, in the store and experiment that `resolve_destination` selects."""
     uri, experiment = resolve_destination(recipe.tracking.uri, recipe.tracking.experiment, folder)
     return Tracker(uri, recipe, run, folder, experiment)
 
 
 @contextmanager
 def ended_run(recipe: Recipe, folder: Path) -> Iterator[Tracker]:
-    """Yield the tracker of the finished run in `folder`, to log later analyses.
+    """Lock the finished run in `folder`, yield its tracker to log later analyses, and then mark it FINISHED again.
 
     Raises
     ------

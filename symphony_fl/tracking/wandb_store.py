@@ -45,6 +45,7 @@ class WandbStore:
             self._open = None
 
     def _write(self, entry: Entry, folder: Path) -> None:
+        """Log a record's config, metrics, PNG image or final status to the offline run, and ignore other records."""
         if entry["do"] == "create":
             self._state["runs"] = dict.fromkeys(entry["runs"], entry["key"])
             self._state |= {
