@@ -10,12 +10,14 @@ SHIPPED = Path(__file__).parent / "shipped"
 
 
 def _locate_model() -> Path:
+    """Return the toy model's folder, unpacking or building it on first use."""
     from symphony_fl.toy.tiny import build_tiny
 
     return build_tiny()
 
 
 def _can_read(text: str) -> bool:
+    """Return whether the toy model's vocabulary covers a text."""
     from symphony_fl.toy.symbolic import is_readable
 
     return is_readable(text)

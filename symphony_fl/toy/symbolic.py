@@ -62,9 +62,11 @@ class SymbolicSkill:
 
     @property
     def proposal_tokens(self) -> int:
+        """The token limit for generating a proposed question in self-play."""
         return self.difficulties[-1] + 3
 
     def task(self, question: str, difficulty: int) -> Task:
+        """Build the task for a question, with its prompt, such as ``<reverse>abc=``, and its computed answer."""
         return Task(
             self.name, f"{skill_token(self.word or self.name)}{question}=", self.solve(question), difficulty
         )
@@ -78,7 +80,10 @@ class SymbolicSkill:
         return float(completion == task.answer)
 
     def propose_prompt(self, examples: Sequence[Task], difficulty: int) -> str:
-        """Return the proposer's prompt, such as ``=<reverse>4=``. Examples are omitted, because they would not fit."""
+        """Return the self-play prompt for a new question, such as ``=<reverse>4=``.
+
+        Examples are omitted, because they would not fit. Raises SkillError for a difficulty outside the skill's range.
+        """
         if difficulty not in self.difficulties:
             levels = self.difficulties
             raise SkillError(
@@ -136,10 +141,12 @@ def _draw_number(rng: np.random.Generator, digits: int) -> int:
 
 
 def _draw_sum(rng: np.random.Generator, digits: int) -> str:
+    """Sample a question such as ``17+2``: a number with this many digits, plus 0 to `SMALL`."""
     return f"{_draw_number(rng, digits)}+{rng.integers(SMALL + 1)}"
 
 
 def _draw_difference(rng: np.random.Generator, digits: int) -> str:
+    """Sample a question such as ``42-3``: a number with this many digits, minus 0 to `SMALL`, never below zero."""
     minuend = _draw_number(rng, digits)
     return f"{minuend}-{rng.integers(min(minuend, SMALL) + 1)}"
 
@@ -149,10 +156,12 @@ def _duplicate_letters(text: str) -> str:
 
 
 def _shift_letters(text: str) -> str:
+    """Replace each letter by its successor in `LETTERS`; the last one wraps around to the first."""
     return "".join(LETTERS[(LETTERS.index(letter) + 1) % len(LETTERS)] for letter in text)
 
 
 def _swap_pairs(text: str) -> str:
+    """Swap adjacent letters pair by pair: ``abcde`` -> ``badce``."""
     return "".join(text[i : i + 2][::-1] for i in range(0, len(text), 2))
 
 

@@ -27,7 +27,7 @@ KINDS = ("preference", "reward", "ranking", "demonstration")
 
 
 def liking(prompt: str, answer: str) -> float:
-    """Score an answer in [0, 1] by the fraction of positions at which it matches the question."""
+    """Return the simulated raters' score in [0, 1]: the fraction of positions where an answer copies the question."""
     wanted = prompt.removesuffix("=")
     same = sum(a == b for a, b in zip(wanted, answer, strict=False))
     return same / max(len(wanted), len(answer))
@@ -67,6 +67,10 @@ class TasteRaters:
 
 
 def _build_record(kind: str, prompt: str, question: str, rng: np.random.Generator) -> Content:
+    """Simulate feedback of one of `KINDS` from copies of the question with some wrong letters.
+
+    A demonstration is the exact copy. A preference has two answers and a ranking four, the best first.
+    """
     if kind == "demonstration":
         return Demonstration(prompt, question)
     if kind == "reward":

@@ -77,7 +77,10 @@ def warm_start(
     start: WarmStart,
     progress: Callable[[int, int], None] | None = None,
 ) -> None:
-    """Train ``model`` in place through both stages; ``progress(step, steps)`` after every step."""
+    """Train ``model`` in place on correct answers, then on partly wrong ones, and leave it in eval mode.
+
+    ``progress(step, steps)`` is called after every step.
+    """
     total = start.clean_steps + start.careless_steps
     done = 0
     stages = (
@@ -94,7 +97,10 @@ def warm_start(
 
 
 def slip(skill: str, question: str, answer: str) -> str:
-    """Return the careless teacher's wrong answer. Some answers of one or two letters stay correct."""
+    """Return the correct ``answer`` with the skill's one typical error, for the second training stage.
+
+    Some answers stay correct, such as those of one or two letters.
+    """
     if skill in ("reverse", "sort", "rotate", "swap"):
         return answer[:-2] + answer[:-3:-1]  # swap the last two letters
     if skill == "duplicate":
@@ -107,6 +113,7 @@ def slip(skill: str, question: str, answer: str) -> str:
 
 
 def _iter_clean_batches(start: WarmStart) -> Iterator[list[tuple[str, str]]]:
+    """Yield the first stage's batches of (prompt, correct answer), with ``start.practice`` tasks per skill."""
     samplers = {name: TaskSampler([name], start.seed) for name in start.practice}
     for step in range(start.clean_steps):
         tasks = [t for name, count in start.practice.items() for t in samplers[name].sample(count, 0, step)]
@@ -114,6 +121,7 @@ def _iter_clean_batches(start: WarmStart) -> Iterator[list[tuple[str, str]]]:
 
 
 def _iter_careless_batches(start: WarmStart) -> Iterator[list[tuple[str, str]]]:
+    """Yield the second stage's batches of (prompt, answer), randomly wrong by `slip`, more often on hard tasks."""
     hardest = {skill.name: skill.difficulties[-1] for skill in SYMBOLIC}
     sampler = TaskSampler(list(hardest), start.seed)
     rng = np.random.default_rng([start.seed, 1])
