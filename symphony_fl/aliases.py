@@ -160,19 +160,19 @@ MOVED_FROM_CLIENTS = {
 
 
 def install_import_hook() -> None:
-    """Serve `ALIASES` in this process."""
+    """Add a finder to `sys.meta_path`, once, so that the old import paths in `ALIASES` work with a warning."""
     if not any(isinstance(finder, _AliasFinder) for finder in sys.meta_path):
         sys.meta_path.insert(0, _AliasFinder())
 
 
 def warn_deprecated(old: str, new: str = "") -> None:
-    """Warn the caller of the calling function."""
+    """Emit a DeprecationWarning for the caller's caller: use `new` instead of `old`, or `old` has no effect."""
     advice = f"; use {new}" if new else " and has no effect"
     warnings.warn(f"{old} is deprecated{advice}", DeprecationWarning, stacklevel=3)
 
 
 def accept_old_keyword(old: str, new: str) -> Callable[[_Callable], _Callable]:
-    """Decorate a function or class whose argument was renamed."""
+    """Return a decorator under which a function or class accepts the keyword `old` as `new`, with a warning."""
 
     def decorate(target: _Callable) -> _Callable:
         if isinstance(target, type):
@@ -196,6 +196,7 @@ class _AliasFinder:
     def find_spec(
         self, fullname: str, path: Sequence[str] | None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
+        """Return a spec that redirects a moved module, or adds a module's moved names; None for any other module."""
         if fullname in MOVED_FROM_CLIENTS:
             return ModuleSpec(fullname, cast(Any, _MovedModuleLoader(_PREFIX + MOVED_FROM_CLIENTS[fullname])))
         if not fullname.startswith(_PREFIX):
@@ -223,6 +224,7 @@ class _MovedModuleLoader:
         return None
 
     def exec_module(self, module: ModuleType) -> None:
+        """Emit a DeprecationWarning, and put the current module into `sys.modules` under the old path."""
         warn_deprecated(module.__name__, self._current)
         sys.modules[module.__name__] = import_module(self._current)
 
@@ -231,12 +233,14 @@ class _MovedNamesLoader(SourceFileLoader):
     """Gives a module a `__getattr__` for its former names. One in its source would hide typos from type checkers."""
 
     def create_module(self, spec: ModuleSpec) -> ModuleType:
+        """Return an empty module whose `__getattr__` looks up missing names in `ALIASES`."""
         module = ModuleType(spec.name)
         vars(module)["__getattr__"] = partial(_get_moved_name, spec.name)
         return module
 
 
 def _get_moved_name(module: str, name: str) -> Any:
+    """Return the object that was once `module.name`, with a DeprecationWarning. Raises AttributeError if unlisted."""
     target = ALIASES.get(f"{module.removeprefix(_PREFIX)}:{name}")
     if target is None:
         raise AttributeError(f"module {module!r} has no attribute {name!r}")

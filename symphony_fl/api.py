@@ -183,14 +183,16 @@ def compare(
     in_process: bool = False,
     progress: Progress | None = print,
 ) -> list[Result]:
-    """Validate all recipes, then run each with every seed in turn.
+    """Validate all recipes, run each with every seed, and return the results ordered by seed, then by recipe.
+
+    `overrides` apply to all recipes. The other arguments are those of `run`.
 
     Raises
     ------
     RecipeError
-        One of the recipes is invalid.
+        One of the recipes is invalid. Nothing was started.
     LaunchError
-        A run did not complete.
+        A run did not complete. The later runs are not started.
     """
     texts = _texts(overrides)
     todo = [
@@ -207,19 +209,24 @@ def compare(
 def _check_launch(
     recipe: Recipe, in_process: bool, progress: Progress | None, resumed: Path | None = None
 ) -> None:
+    """Raise unless the tracking store, this machine and the data can run the recipe; send warnings to `progress`.
+
+    `resumed` is the directory of a run that is being resumed, whose data problems are only warnings.
+    """
     check_tracking(recipe, resumed)
     check_feasible(recipe, in_process)
     run_preflight(recipe, progress or _log_preflight, local=True, resuming=resumed is not None)
 
 
 def _run(recipe: Recipe, folder: Path, in_process: bool, progress: Progress | None) -> Result:
+    """Run a checked recipe to completion in the run directory `folder`, under Flower or in-process."""
     with runner(IN_PROCESS if in_process else FLOWER) as run_it:
         result = run_it(recipe, folder, progress or _silent)
     return Result(recipe, folder, result)
 
 
 def _log_preflight(line: str) -> None:
-    """Log warnings and skipped rows when progress is not shown."""
+    """Log a line of the pre-run checks: at WARNING level for warnings and skipped rows, otherwise at INFO."""
     is_warning = line.startswith("warning") or ": Skipped " in line
     logging.getLogger(__name__).log(logging.WARNING if is_warning else logging.INFO, "%s", line)
 

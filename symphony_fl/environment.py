@@ -36,7 +36,7 @@ def require_gateway_extra() -> None:
 
 
 def require_extra(extra: str, modules: Sequence[str], feature: str) -> None:
-    """Raise MissingExtraError, on behalf of `feature`, unless the modules of an extra are installed."""
+    """Raise MissingExtraError unless all `modules` are installed. It names `feature` and how to install `extra`."""
     if missing := [name for name in modules if find_spec(name) is None]:
         raise MissingExtraError(
             f"{feature} needs the {extra} extra (missing: {', '.join(missing)}); "
@@ -78,7 +78,10 @@ def format_install_command(extra: str) -> str:
 
 
 def build_child_environment() -> dict[str, str]:
-    """Return variables under which `PYTHON` imports this installation and reaches loopback without a proxy."""
+    """Return a copy of `os.environ` for child processes, with this installation on PATH and the import path.
+
+    Loopback hosts bypass any proxy, and MLflow's telemetry is off by default.
+    """
     variables = dict(os.environ)
     bypass_proxy_for_loopback(variables)
     variables.setdefault("MLFLOW_DISABLE_TELEMETRY", "true")

@@ -39,11 +39,10 @@ def new_reference() -> str:
 
 
 def told(error: BaseException, reference: str) -> str:
-    """Return an error's text for the network: one printable line of bounded length.
+    """Return an error's text for the network: one printable line of at most 1,000 characters.
 
-    Parameters
-    ----------
-    reference : identifies the log line with the details
+    It is the class name with a `PublicError`'s public text, or otherwise with `reference`, which identifies the line
+    of the local log that has the details.
     """
     name = type(error).__name__
     if isinstance(error, PublicError) and error.public:

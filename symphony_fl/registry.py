@@ -94,6 +94,7 @@ class ModelSpec:
     shipped: Path | None = None
 
     def __call__(self) -> str | Path:
+        """Return the model's folder, by calling `locate`."""
         return self.locate()
 
 
@@ -103,7 +104,7 @@ _provider = ContextVar("provider", default="this process")
 
 
 def add(kind: str, options: Iterable[type[Any]]) -> None:
-    """Make the package's own components known under the default of their options' field `name`."""
+    """Register built-in components of `kind` by their options classes, each under the default of its `name` field."""
     for item in options:
         _add_component(Component(kind, str(item.model_fields["name"].default), item))
 
@@ -148,7 +149,7 @@ def register(kind: str, component: Any, *, options: type[Any] | None = None, nam
 
 @contextmanager
 def providing(provider: str) -> Iterator[None]:
-    """Attribute the components that are registered within the block to `provider`."""
+    """Record `provider`, a distribution or plug-in file, as the origin of components registered within the block."""
     token = _provider.set(provider)
     try:
         yield
@@ -162,13 +163,16 @@ def components(kind: str) -> Mapping[str, Component]:
 
 
 def items(kind: str) -> Mapping[str, tuple[Any, str]]:
-    """Return the (component, provider) pairs of a kind of `PLAIN`, by name."""
+    """Return the registered skills, models or request parsers (`kind`), as name -> (component, provider).
+
+    The first call for a kind loads its bundled plug-ins.
+    """
     _load_bundled(kind)
     return _ITEMS[kind]
 
 
 def list_bundled(kind: str) -> list[str]:
-    """Return the names that the bundled plug-in registers for a kind of `PLAIN`."""
+    """Return the names of the skills, models or request parsers (`kind`) that ship with this package."""
     return [name for name, (_, provider) in items(kind).items() if provider == OWN]
 
 
@@ -180,6 +184,7 @@ def get_model_spec(name: str) -> ModelSpec:
 
 @cache
 def _load_bundled(kind: str) -> None:
+    """Register the components of `kind` that the plug-ins in `BUNDLED` provide, once per process."""
     for entry in BUNDLED.get(kind, ()):
         with providing(OWN):
             resolve_name(entry)()
@@ -202,6 +207,7 @@ def builder(kind: str, name: str) -> Callable[..., Any]:
 
 @contextmanager
 def _wrap_build_errors(kind: str, name: str) -> Iterator[None]:
+    """Re-raise any exception of the block as a RegistryError that names the component."""
     try:
         yield
     except Exception as error:
@@ -210,7 +216,7 @@ def _wrap_build_errors(kind: str, name: str) -> Iterator[None]:
 
 
 def providers(kind: str, name: str) -> str:
-    """Return the provider of a component."""
+    """Return the distribution or plug-in file that registered a component; `OWN` if it is built in or unknown."""
     if kind in _ITEMS:
         item = _ITEMS[kind].get(name)
         return OWN if item is None else item[1]
@@ -219,6 +225,7 @@ def providers(kind: str, name: str) -> str:
 
 
 def _add_component(component: Component) -> None:
+    """Register a component. Raises RegistryError if its kind is unknown, or another options class has its name."""
     if component.kind not in KINDS:
         raise RegistryError(f"kind = {component.kind!r}: must be one of {', '.join(KINDS)}")
     existing = _COMPONENTS[component.kind].get(component.name)
@@ -230,6 +237,7 @@ def _add_component(component: Component) -> None:
 
 
 def _add_item(kind: str, name: str, item: Any, provider: str) -> None:
+    """Register a skill, model or request parser. Raises RegistryError if `name` is empty or has another object."""
     if not name:
         raise RegistryError(f"{kind}: a name is missing")
     existing = _ITEMS[kind].get(name)
