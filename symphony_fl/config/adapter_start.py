@@ -18,7 +18,7 @@ _ALL_LINEAR = ["all-linear"]
 
 
 def resolve_start(recipe: Recipe, layers: Sequence[Mapping[str, Any]]) -> Recipe:
-    """Return the recipe with the settings of the adapter that it starts from.
+    """Return the recipe with the rank, alpha and targets of the saved adapter that `adapter.start` names.
 
     `layers` are the user's own files and overrides. Their values must agree with the adapter, whereas those of
     bundled and stored recipes give way. A stored recipe's own `adapter.start` is not read again.
@@ -36,7 +36,7 @@ def resolve_start(recipe: Recipe, layers: Sequence[Mapping[str, Any]]) -> Recipe
 
 
 def check_start(recipe: Recipe) -> None:
-    """Raise `AdapterFileError` unless the adapter on this machine has the recipe's settings.
+    """Raise `AdapterFileError` if the saved adapter in `adapter.start` has another rank, alpha or targets.
 
     The server of a network may not have had the adapter. Version 1 runs resume with the settings they ran with.
     """
@@ -45,6 +45,11 @@ def check_start(recipe: Recipe) -> None:
 
 
 def _find_changes(options: AdapterOptions, explicit: Collection[str]) -> dict[str, Any]:
+    """Return the rank, alpha and targets of the adapter at `options.start`, where they differ from `options`.
+
+    The result is empty if `start` is not a path. Raises AdapterFileError if the adapter is unusable, or differs in a
+    key that the user set (`explicit`).
+    """
     if not options.start.startswith(("/", "~")):
         return {}
     try:
@@ -61,6 +66,11 @@ def _find_changes(options: AdapterOptions, explicit: Collection[str]) -> dict[st
 
 
 def _compare(options: AdapterOptions, start: Path, explicit: Collection[str]) -> dict[str, Any]:
+    """Return the rank, alpha and targets of the adapters in `start`, where they differ from `options`.
+
+    `explicit` are the keys that the user set. The result is empty without an adapter. Raises AdapterFileError for a
+    pickle, for adapters of different shapes, and for a missing configuration unless alpha is explicit.
+    """
     folders = adapters_in(start)
     if not folders:
         if (start / "adapter_model.bin").is_file():

@@ -40,12 +40,12 @@ class Allowed:
     bindings: Bindings = field(default_factory=Bindings)
 
     def check(self, recipe: Recipe) -> None:
-        """Check the recipe against the allowlist, without looking at any file.
+        """Check a received recipe's model, data and reward code against the allowlist, without looking at any file.
 
         Raises
         ------
         RecipeError
-            It names a resource that the owner did not list.
+            It names a resource that the owner did not list, or would send text from private rows to other agents.
         """
         installed = registry.items("models")  # a device loads no plug-in files, so its owner installed these
         if recipe.model.revision:  # anyone can add a revision to a hub repository by a pull request
@@ -114,7 +114,7 @@ class Allowed:
                     )
 
     def _check_rewards(self, rows: RowsOptions) -> None:
-        """Reject a recipe that needs reward functions unless the owner has named some."""
+        """Raise RecipeError if `rows` needs reward functions and the owner has bound none, or not one per weight."""
         functions = self.bindings.rewards.get(rows.name, ())
         option = f"symphony up --reward {rows.name}=FILE.py:FUNCTION"
         if not functions and (rows.rewards or rows.metric == "reward"):

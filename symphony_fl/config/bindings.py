@@ -26,7 +26,10 @@ class Bindings:
         return {*self.data, *self.test, *self.rewards, *self.unlabelled, *self.questions, *self.writer}
 
     def apply(self, rows: RowsOptions) -> RowsOptions:
-        """Return `rows` with the owner's files in place of the recipe's."""
+        """Return `rows` with the data files, writer and reward functions that are bound to its skill name, if any.
+
+        Bound training data also resets the partition options.
+        """
         update: dict[str, Any] = {}
         if rows.name in self.data:
             update = RowsOptions(source=self.data[rows.name]).model_dump(

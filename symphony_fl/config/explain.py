@@ -29,7 +29,11 @@ def explain(error: ValidationError, schema: type[Options], values: Any) -> str:
 def explain_one(
     kind: str, loc: tuple[int | str, ...], value: Any, ctx: dict[str, Any], schema: type[Options], values: Any
 ) -> str:
-    """Describe one error in a line. `kind` is one of pydantic's error types."""
+    """Return the one-line message for a pydantic error, such as "rounds = 0: must be at least 1".
+
+    `kind`, `loc`, `value` and `ctx` are the error's type, location, input and context. `values` is the whole input
+    that was validated against `schema`.
+    """
     where = ".".join(str(part) for part in loc if isinstance(part, str))
     section, field = _locate_field(schema, values, loc)
     if kind == "extra_forbidden":
@@ -61,10 +65,11 @@ def explain_one(
 def idle_option(
     strategy: ComponentOptions, schema: type[Options], layers: Sequence[Mapping[str, Any]]
 ) -> str | None:
-    """Describe the first option that the recipe sets but its strategy never reads. `layers` are lowest first.
+    """Return an error message for the first option that is set but that `strategy` never reads, or None.
 
-    A baseline extends the recipe that it is compared with, and inherits options that it does not use. So only
-    options set together with the strategy, or after it, count.
+    `layers` are the values of the recipe's files and overrides, the base first. A baseline extends the recipe that it
+    is compared with, and inherits options that it does not use. So only options set together with the strategy, or
+    after it, count.
     """
     for values in reversed(layers):
         if values.keys() >= get_options(schema).keys():
@@ -78,7 +83,7 @@ def idle_option(
 
 
 def _format_first(key: str, value: Any) -> str:
-    """Format the first option of a section, with its value."""
+    """Return "dotted.key = value" for the first leaf of `value`, the possibly nested section named `key`."""
     while isinstance(value, Mapping) and value:
         inner, value = next(iter(value.items()))
         key = key if inner == "name" else f"{key}.{inner}"
@@ -88,7 +93,10 @@ def _format_first(key: str, value: Any) -> str:
 def _locate_field(
     schema: type[Options], values: Any, loc: tuple[int | str, ...]
 ) -> tuple[type[Options], FieldInfo | None]:
-    """Return the options class that holds the last key of `loc`, and that key's field."""
+    """Return the options class that holds the last key of `loc`, and that key's field; None if it has no such key.
+
+    `loc` is a pydantic error location in `values`, which determine the components along the path.
+    """
     section, field, inner = schema, None, values
     for part in loc:
         if not isinstance(part, str):
@@ -107,6 +115,10 @@ def _locate_field(
 
 
 def _describe_unknown_key(where: str, key: str, section: type[Options], schema: type[Options]) -> str:
+    """Return the error message for a `key` that `section` lacks, with a hint such as the key that was meant.
+
+    `where` is the key's dotted path in the root `schema`.
+    """
     if reason := section.explain_rejected(key):
         return f"{where[:SHOWN]!r}: {reason}"
     if "." in key and where in option_paths(schema):  # as on the command line
@@ -138,7 +150,11 @@ def _describe_unknown_key(where: str, key: str, section: type[Options], schema: 
 
 
 def find_meant_keys(where: str, schema: type[Options]) -> list[str]:
-    """Return the key that has this name in another library, and the other keys with the same last part."""
+    """Return up to `MAX_HINTS` recipe keys that a user may have meant by the unknown dotted key `where`.
+
+    They are the equivalent of another library's name, such as `lora_r`, and the keys with the same last part. Keys of
+    the same section are preferred.
+    """
     section, _, name = where.replace("-", "_").rpartition(".")
     paths = [SYNONYMS[name]] if name in SYNONYMS else []
     paths += [path for path in option_paths(schema) if path.rpartition(".")[2] == name]
@@ -147,7 +163,7 @@ def find_meant_keys(where: str, schema: type[Options]) -> list[str]:
 
 
 def option_paths(schema: type[Options], prefix: str = "") -> list[str]:
-    """Return every key of a recipe once, including those of all components."""
+    """Return the dotted path of every option in `schema` once, including those of all registered components."""
     paths: list[str] = []
     for name, field in get_options(schema).items():
         path, mark = f"{prefix}{name}", chosen(field)
@@ -191,7 +207,7 @@ def did_you_mean(word: str, known: Iterable[str]) -> str:
 
 
 def shown(value: Any) -> str:
-    """Format a value for an error message, with a bounded length."""
+    """Return a value's repr for an error message, cut to `SHOWN` characters; only the size of a list or dict."""
     if isinstance(value, dict | list):
         return f"a {'mapping' if isinstance(value, dict) else 'list'} of {len(value)}"
     text = repr(value)

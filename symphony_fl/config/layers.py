@@ -48,7 +48,10 @@ def chosen(field: FieldInfo) -> Chosen | None:
 
 
 def merged(schema: type[Options], below: Mapping[str, Any], above: Mapping[str, Any]) -> dict[str, Any]:
-    """Merge `above` into `below`. Unknown keys remain, so that validation rejects them."""
+    """Return `below` recursively overridden by `above`. Unknown keys remain, so that validation rejects them.
+
+    If `above` names another component than `below`, the options of the replaced component are dropped.
+    """
     values = dict(below)
     for key, value in above.items():
         field = schema.model_fields.get(key)
@@ -63,7 +66,7 @@ def merged(schema: type[Options], below: Mapping[str, Any], above: Mapping[str, 
 
 
 def named(value: Any) -> Any:
-    """Expand a component's short form, its name, to a mapping. Other values are unchanged."""
+    """Expand a component's name to `{"name": value}`, or parse "{...}" as YAML. Non-strings are unchanged."""
     if isinstance(value, str):
         inner = yaml.load(value, yaml.BaseLoader) if value.startswith("{") else {"name": value}
         return inner if isinstance(inner, dict) else value
@@ -71,11 +74,15 @@ def named(value: Any) -> Any:
 
 
 def is_section(annotation: Any) -> TypeGuard[type[Options]]:
-    """Return whether an annotation is an options class that a recipe does not choose by name."""
+    """Return whether a field's annotation is a subclass of `Options`."""
     return isinstance(annotation, type) and issubclass(annotation, Options)
 
 
 def _merge_component(field: FieldInfo, mark: Chosen, below: Any, above: Any) -> Any:
+    """Override a component's options `below` (None: the field's default) by `above`; another name drops `below`.
+
+    Malformed values and unknown names are returned for validation to reject.
+    """
     default = field.get_default(call_default_factory=True)
     below = {"name": default.name} if below is None else below
     if not isinstance(above, Mapping) or not isinstance(below, Mapping):
@@ -90,7 +97,9 @@ def _merge_component(field: FieldInfo, mark: Chosen, below: Any, above: Any) -> 
 
 
 def typed(schema: type[Options], values: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
-    """Convert the tree's texts, such as "3", to their options' types.
+    """Return a copy of the nested `values` with strings, such as "3", converted to their fields' types in `schema`.
+
+    `prefix` is the dotted path of `values`, for error messages.
 
     Raises
     ------
@@ -110,6 +119,7 @@ def typed(schema: type[Options], values: Mapping[str, Any], prefix: str = "") ->
 
 
 def _convert_section(field: FieldInfo, mark: Chosen | None, value: Any, where: str) -> Any:
+    """Apply `typed` to a section, or to a component if `mark` is set. Malformed values are left to validation."""
     if not isinstance(value, Mapping):
         return value  # rejected by validation
     if mark is None:
@@ -123,6 +133,10 @@ def _convert_section(field: FieldInfo, mark: Chosen | None, value: Any, where: s
 
 
 def _convert_value(kind: Any, value: Any, where: str) -> Any:
+    """Convert `value` to the annotation `kind`: parse a string, or widen an int to a float.
+
+    Raises ValueTypeError, naming the dotted key `where`, for any other mismatch.
+    """
     if get_origin(kind) is list:
         items = yaml.load(value, yaml.BaseLoader) if isinstance(value, str) else value
         if not isinstance(items, list):

@@ -26,6 +26,7 @@ LEGACY_SMOLLM2 = "smollm2-gguf"
 
 
 def _move_keys(source: str, target: str, names: str) -> dict[str, str]:
+    """Map `source.NAME` to `target.NAME` for each of the space-separated `names`."""
     return {f"{source}.{name}": f"{target}.{name}" for name in names.split()}
 
 
@@ -80,7 +81,7 @@ def get_defaults() -> Settings:
 
 
 def flatten_sections(values: Mapping[str, Any]) -> Settings:
-    """Flatten one level of sections. Deeper mappings, which 0.1 did not have, remain values."""
+    """Turn `{"a": {"b": 1}}` into `{"a.b": 1}`. Deeper mappings, which 0.1 did not have, remain values."""
     settings: Settings = {}
     for name, value in values.items():
         if isinstance(value, Mapping):
@@ -111,7 +112,10 @@ def compute_legacy_digest(text: str) -> str:
 
 
 def translate_stored(values: Mapping[str, Any]) -> dict[str, Any]:
-    """Translate a stored recipe. The run keeps its identity, so its signed updates stay valid."""
+    """Return the current recipe values for a `recipe.json` of release 0.1. Raises ValueError for an invalid value.
+
+    The old digest becomes `stored_identity`, so the run's signed updates stay valid.
+    """
     settings = flatten_sections(values)
     if settings["model.name"] == "smollm2":  # the adapters were trained on other weights than today's
         settings["model.name"] = LEGACY_SMOLLM2
@@ -122,7 +126,7 @@ def translate_stored(values: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def translate_settings(settings: Settings) -> dict[str, Any]:
-    """Return the complete current recipe that `settings` described. Raises ValueError for an invalid value."""
+    """Return the complete, nested current recipe for flat 0.1 `settings`. Raises ValueError for an invalid value."""
     old = get_defaults() | {key: convert_value(key, value) for key, value in settings.items()}
     new = {RENAMED.get(key, key).removesuffix(".name"): value for key, value in old.items()}
     new |= {
@@ -149,7 +153,7 @@ def translate_settings(settings: Settings) -> dict[str, Any]:
 
 
 def convert_value(key: str, value: Any) -> Any:
-    """Convert a value to its key's type as leniently as release 0.1 did."""
+    """Convert a value to its dotted key's type as leniently as release 0.1 did. Raises ValueTypeError."""
     kind: Any = type(get_defaults()[key])
     if key == "reward.shared" and value is False:  # YAML's reading of `off`
         return "off"
@@ -164,11 +168,12 @@ def convert_value(key: str, value: Any) -> Any:
 
 @cache
 def _build_adapter(kind: Any) -> TypeAdapter[Any]:
+    """Return a cached pydantic validator of the type `kind` that also accepts numbers as strings."""
     return TypeAdapter(kind, config=ConfigDict(coerce_numbers_to_str=True))
 
 
 def _drop_ineffective_settings(new: Settings) -> None:
-    """Remove the combinations that 0.1 ignored and that are now rejected."""
+    """Remove or replace, in place, the translated settings that 0.1 ignored and that are now rejected."""
     plays, use = new["selfplay"] != "none", new["reward.use"]
     if plays:
         new |= {"curriculum": "learnability", "memory.replay": 0.0}
@@ -191,7 +196,7 @@ def _drop_ineffective_settings(new: Settings) -> None:
 
 
 def _nest_settings(schema: type[Options], settings: Settings, prefix: str = "") -> dict[str, Any]:
-    """Build the tree of `schema`, leaving out the options of components that are not selected."""
+    """Nest flat dotted `settings` by the sections of `schema`, leaving out the options of unselected components."""
     values: dict[str, Any] = {}
     for name, field in get_options(schema).items():
         key, component = prefix + name, chosen(field)

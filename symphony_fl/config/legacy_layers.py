@@ -44,7 +44,11 @@ class RecipeWarning(FutureWarning):
 
 
 def translate_layers(layers: Sequence[Layer], source: str) -> list[Layer]:
-    """Replace the layers in the format of 0.1 by their translation. Raises ValueError for an invalid value."""
+    """Return the layers (files and overrides, the base first) with those in the format of 0.1 translated.
+
+    Emits a RecipeWarning that names `source` if a layer is translated or ambiguous. Raises ValueError for an invalid
+    value.
+    """
     layers = list(map(_extract_format, layers))
     if layers[0].original and any(
         flatten_sections(layer.values).keys() & RENAMED.keys() for layer in layers[1:]
@@ -81,7 +85,10 @@ def translate_layers(layers: Sequence[Layer], source: str) -> list[Layer]:
 
 
 def _compare_meanings(files: Sequence[Layer], source: str, parent: str) -> bool:
-    """Return whether only release 0.1 accepts the files' keys. Warn if both formats do, with different meanings."""
+    """Return whether only release 0.1 accepts the files' keys. Warn if both formats do, with different meanings.
+
+    `source` names the recipe in the warning; `parent` is the bundled recipe that it extends, or "".
+    """
     settings = _resolve_bundled(parent)
     values: dict[str, Any] = {}
     try:
@@ -104,7 +111,7 @@ def _compare_meanings(files: Sequence[Layer], source: str, parent: str) -> bool:
 
 
 def _split_layer(values: Mapping[str, Any]) -> tuple[Settings, dict[str, Any]]:
-    """Split a layer into the settings that release 0.1 had and a tree of the others."""
+    """Split a layer's values into the flat dotted settings that release 0.1 had and a nested dict of the others."""
     old: Settings = {}
     new: dict[str, Any] = {}
     for key, value in flatten_sections(values).items():
@@ -119,6 +126,7 @@ def _split_layer(values: Mapping[str, Any]) -> tuple[Settings, dict[str, Any]]:
 
 
 def _extract_format(layer: Layer) -> Layer:
+    """Return the layer with its `format` key moved into the field of that name. Raises ValueError if unknown."""
     if "format" not in layer.values:
         return layer
     values = dict(layer.values)
@@ -131,11 +139,12 @@ def _extract_format(layer: Layer) -> Layer:
 
 
 def _is_mapping(value: Any) -> bool:
+    """Return whether a value is a mapping, or an override string that spells one as "{...}"."""
     return isinstance(value, Mapping) or (isinstance(value, str) and value.startswith("{"))
 
 
 def _is_marked(layers: Sequence[Layer], index: int, old: Settings) -> bool:
-    """Return whether a layer can only have been written for release 0.1."""
+    """Return whether `layers[index]` can only have been written for release 0.1. `old` are its keys that 0.1 had."""
     layer = layers[index]
     if layer.format == "0.1" or old.keys() & RENAMED.keys():
         return True
@@ -148,7 +157,10 @@ def _is_marked(layers: Sequence[Layer], index: int, old: Settings) -> bool:
 
 
 def _is_released_copy(layer: Layer, bundled: Path) -> bool:
-    """Return whether a file is a bundled recipe of 0.1, or lies in a copy of that release's recipe directory."""
+    """Return whether a file copies a bundled recipe of 0.1, or lies in a copy of that release's recipe directory.
+
+    `bundled` is the directory of today's bundled recipes; a copy that equals today's version does not count by itself.
+    """
     recipes = read_release()["recipes"]
     for name, values in recipes.items():
         if values["description"] == layer.values.get("description"):
@@ -160,12 +172,14 @@ def _is_released_copy(layer: Layer, bundled: Path) -> bool:
 
 
 def _read_yaml(path: Path) -> Any:
+    """Return a file's parsed YAML; None if it is unreadable or invalid."""
     with suppress(OSError, yaml.YAMLError):
         return yaml.safe_load(path.read_bytes())
     return None
 
 
 def _resolve_bundled(name: str) -> Settings:
+    """Return the flat settings of release 0.1's bundled recipe `name`, including inherited ones; empty for ""."""
     if not name:
         return {}
     settings = flatten_sections(read_release()["recipes"][name])
@@ -173,6 +187,10 @@ def _resolve_bundled(name: str) -> Settings:
 
 
 def _describe_translation(source: str, parent: str, inherited: Settings, settings: Settings) -> str:
+    """Return the deprecation warning for the 0.1 recipe `source`, listing its renamed and ineffective `settings`.
+
+    `parent` is the bundled recipe that it extends, and `inherited` are that recipe's settings.
+    """
     parts = [f"recipe {source!r} uses the deprecated format of release 0.1."]
     if parent in CHANGED:
         parts.append(f"{parent!r} keeps its meaning of that release, without {CHANGED[parent]}.")

@@ -15,7 +15,10 @@ from symphony_fl import registry
 def option(
     default: Any, doc: str, *, low: float | None = None, high: float | None = None, above: float | None = None
 ) -> Any:
-    """Declare a recipe field with its default, description and allowed range (`above` is exclusive)."""
+    """Declare a pydantic field with its default and description, bounded by >= `low`, <= `high` and > `above`.
+
+    A list default is copied for each instance and takes no bounds.
+    """
     if isinstance(default, list):
         return Field(default_factory=lambda: list(default), description=doc)
     return Field(default=default, description=doc, ge=low, le=high, gt=above)
@@ -82,6 +85,7 @@ class Chosen:
         }
 
     def _validate(self, value: Any, info: ValidationInfo) -> ComponentOptions:
+        """Parse a dict with the options class of the component that its `name` selects; pass an instance through."""
         if isinstance(value, ComponentOptions):
             return value
         if not isinstance(value, dict):

@@ -112,23 +112,29 @@ class Recipe(Options):
 
     @property
     def capacity(self) -> int:
-        """The limit on agent numbers. An autonomous run also admits invited devices beyond `places`."""
+        """The exclusive upper bound of agent indices: `places`, the agents plus late joiners.
+
+        An autonomous run without the tree rule also admits invited devices, so its bound is at least `MAX_INVITED`.
+        """
         return max(self.places, MAX_INVITED) if self.autonomous and not self.aggregates else self.places
 
     @property
     def has_answers(self) -> bool:
-        """Whether scores are accuracies. They are rescaled rewards if every skill has the metric `reward`."""
+        """Whether scores are accuracies; False if every skill has the metric `reward`, which gives rescaled rewards."""
         return sum(rows.metric == "reward" for rows in self.tasks.rows) < len(self.tasks.skills)
 
     @property
     def has_targets(self) -> bool:
-        """Whether every skill's rows have a completion as their answer. A database's have many right queries."""
+        """Whether every skill is in `tasks.rows` with answers that can serve as supervised targets.
+
+        The metrics python and reward have no such answers, and under sql many queries are right.
+        """
         usable = [rows for rows in self.tasks.rows if rows.metric not in ("python", "reward", "sql")]
         return len(usable) == len(self.tasks.skills)
 
     @property
     def gossips(self) -> bool:
-        """Whether agents exchange envelopes with their neighbours."""
+        """Whether agents exchange updates with each other: strategy gossip, async_gossip or autonomous."""
         return isinstance(self.strategy, GossipOptions | AsyncGossipOptions | AutonomousOptions)
 
     @property
@@ -143,12 +149,12 @@ class Recipe(Options):
 
     @property
     def autonomous(self) -> bool:
-        """Whether agents drive their own rounds."""
+        """Whether the strategy is `autonomous`: devices drive their own rounds, without the server."""
         return isinstance(self.strategy, AutonomousOptions)
 
     @property
     def asynchronous(self) -> bool:
-        """Whether agents have no round barrier."""
+        """Whether the strategy is `async_gossip`, which has no round barrier. False for `autonomous`."""
         return isinstance(self.strategy, AsyncGossipOptions)
 
     @property
@@ -169,14 +175,14 @@ class Recipe(Options):
 
     @property
     def virtual_clock(self) -> VirtualClockOptions:
-        """The virtual clock's options. Without one, devices have speed 1 and are always online."""
+        """The options of `clock=virtual`, or under another clock their defaults: speed 1, always online."""
         return self.clock if isinstance(self.clock, VirtualClockOptions) else VirtualClockOptions()
 
     def skills_of(self, agent: int) -> list[str]:
-        """Return the skills assigned to `agent`.
+        """Return the skills that `agent` trains on: all with `tasks.split=all`, otherwise a round-robin share.
 
-        `disjoint` assigns them round-robin; with more agents than skills, several agents share a skill. In an
-        autonomous run, the places of late joiners take their turn too.
+        With more agents than skills, several agents share a skill. In an autonomous run, the slots of late joiners
+        get a share too.
         """
         skills = self.tasks.skills
         if self.tasks.split == "all":
@@ -213,7 +219,7 @@ class Recipe(Options):
         )
 
     def can_resume(self, stored: Recipe) -> bool:
-        """Return whether this recipe can continue from agent state that was saved under `stored`."""
+        """Return whether this recipe can resume a run of `stored`: only rounds, tracking and limits may differ."""
         unchanged = self.model_copy(
             update={"rounds": stored.rounds, "tracking": stored.tracking, "limits": stored.limits}
         )
@@ -221,8 +227,10 @@ class Recipe(Options):
 
 
 def _dump_json(values: dict[str, Any]) -> str:
+    """Return canonical JSON: sorted keys and no spaces."""
     return json.dumps(values, sort_keys=True, separators=(",", ":"))
 
 
 def _hash_values(values: dict[str, Any]) -> str:
+    """Return the first 16 hex digits of the SHA-256 of the values' canonical JSON."""
     return hashlib.sha256(_dump_json(values).encode()).hexdigest()[:16]

@@ -22,7 +22,10 @@ _DATA_FILE = re.compile(
 
 
 def resolve_data_path(source: str, folder: Path) -> str:
-    """Return `source` as an absolute path. Keep a path from `~`, and a hub name that is not in `folder`."""
+    """Return `source` as an absolute path, resolved against `folder`.
+
+    An empty string, a URL, a path from `~` and a hub name that does not exist in `folder` are returned unchanged.
+    """
     if not source or source.startswith("~") or "://" in source or "\0" in source:
         return source
     path = folder / source
@@ -41,7 +44,10 @@ def parse_reward_model(entry: str) -> tuple[str, str] | None:
 
 
 def resolve_reward_path(entry: str, folder: Path) -> str:
-    """Return `file.py:function` with an absolute file, or `model:NAME[:LABEL]` with an absolute folder."""
+    """Resolve the path in a reward, `file.py:function` or `model:FOLDER[:LABEL]`, against `folder`.
+
+    Hub names and paths from `~` are returned unchanged.
+    """
     if (model := parse_reward_model(entry)) is not None:
         name, label = model
         if name.startswith(".") or (name and os.path.isdir(folder / name)):
@@ -54,13 +60,13 @@ def resolve_reward_path(entry: str, folder: Path) -> str:
 
 
 def resolve_writer(name: str, folder: Path) -> str:
-    """Return the name of a writer, with an absolute path if it is a model's folder."""
+    """Return a `tasks.rows.writer` as an absolute path if it names a model directory in `folder`, else unchanged."""
     is_folder = is_model_writer(name) and os.path.isdir(folder / name)
     return os.path.abspath(folder / name) if is_folder else name
 
 
 def resolve_row_paths(values: Mapping[str, Any], folder: Path) -> None:
-    """Resolve the paths of one recipe layer in place. Malformed values are left to validation."""
+    """Resolve the paths under `tasks.rows` against `folder`, in place. Malformed values are left to validation."""
     tasks = values.get("tasks")
     if not isinstance(tasks, dict):
         return

@@ -33,7 +33,7 @@ class PluginError(LocalError, ValueError):
 
 
 def resolve(entry: str, beside: Path) -> str:
-    """Resolve a recipe's entry to its stored form, with the absolute path and the content's hash.
+    """Return the stored form of an item of `plugins`, `file:/absolute/path#hash`. Stored forms are unchanged.
 
     Parameters
     ----------
@@ -42,7 +42,7 @@ def resolve(entry: str, beside: Path) -> str:
     Raises
     ------
     PluginError
-        There is no such file, or the entry is not a Python file.
+        There is no such file, or the item is not a Python file.
     """
     if entry.startswith((FILE, PACKAGE)):
         return entry
@@ -110,11 +110,13 @@ def load_installed() -> None:
 
 
 def _format_provider(entry: EntryPoint) -> str:
+    """Return `package:name==version` of the distribution that declares an entry point."""
     assert entry.dist is not None, entry
     return f"{PACKAGE}{entry.dist.name}=={entry.dist.version}"
 
 
 def _check_installed(entry: str) -> None:
+    """Raise PluginError unless the distribution `package:name==version` has registered a component here."""
     providers = {
         component.provider for kind in registry.KINDS for component in registry.components(kind).values()
     } | {provider for kind in registry.PLAIN for _, provider in registry.items(kind).values()}
@@ -128,6 +130,10 @@ def _check_installed(entry: str) -> None:
 
 
 def _load_file(entry: str) -> None:
+    """Import the plug-in `file:/path#hash` once, with its folder appended to `sys.path`.
+
+    Raises PluginError if the file is unreadable, no longer has that hash, or fails on import.
+    """
     file, _, wanted = entry.removeprefix(FILE).rpartition("#")
     path = Path(file)
     actual = _hash_file(path)
@@ -154,6 +160,7 @@ def _load_file(entry: str) -> None:
 
 
 def _hash_file(path: Path) -> str:
+    """Return the first 16 hex digits of a file's SHA-256. Raises PluginError if it is unreadable or over 1 MiB."""
     try:
         data = path.read_bytes()
     except OSError as error:

@@ -80,7 +80,7 @@ def read_plain(text: str, schema: type[T]) -> T:
 
 
 def plugins_of(text: str) -> list[str]:
-    """Return a recipe's plug-ins without validating the rest; none if the text is not a recipe."""
+    """Return the `plugins` list of a recipe's JSON without validating the rest; empty if the text is malformed."""
     if len(text) > MAX_TEXT:
         return []
     try:
@@ -92,7 +92,9 @@ def plugins_of(text: str) -> list[str]:
 
 
 def check_text(value: str, where: str) -> str:
-    """Validate a string for transmission and return it.
+    """Return `value` if a received recipe may contain it under the dotted key `where`.
+
+    The prompt texts in `FREE_TEXTS` may span lines and contain `${`.
 
     Raises
     ------
@@ -114,7 +116,10 @@ def check_text(value: str, where: str) -> str:
 
 
 def _check_plain(value: Any, where: str) -> None:
-    """Check the bounds that apply to every value, whatever its field."""
+    """Raise NotPlainError if parsed JSON holds an invalid string, a huge list or integer, or a non-finite float.
+
+    `where` is the dotted path of `value`.
+    """
     if isinstance(value, dict):
         for name, inner in value.items():
             _check_plain(inner, f"{where}.{name}" if where else name)
@@ -153,6 +158,10 @@ def _check_complete(schema: type[Options], values: Any, prefix: str) -> None:
 
 
 def _check_floats(kind: Any, value: Any, where: str) -> None:
+    """Raise NotPlainError if a value annotated (`kind`) as float has another type, such as 1 for 1.0.
+
+    Lists are checked item by item, and sections with `_check_complete`.
+    """
     if get_origin(kind) is list and isinstance(value, list):
         for item in value:
             _check_floats(get_args(kind)[0], item, where)
@@ -163,6 +172,7 @@ def _check_floats(kind: Any, value: Any, where: str) -> None:
 
 
 def _reject_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Build a JSON object from its pairs. Raises NotPlainError for a repeated key."""
     values: dict[str, Any] = {}
     for name, value in pairs:
         if name in values:
@@ -172,6 +182,7 @@ def _reject_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 
 
 def _parse_integer(digits: str) -> int:
+    """Parse a JSON integer. Raises NotPlainError above `MAX_DIGITS` digits."""
     if len(digits.lstrip("-")) > MAX_DIGITS:
         raise NotPlainError(f"a number has {len(digits)} digits; the limit is {MAX_DIGITS}")
     return int(digits)

@@ -71,15 +71,15 @@ def recipe_names() -> list[str]:
 
 
 def load_recipe(name_or_path: str, overrides: Iterable[str] = (), *, common: Iterable[str] = ()) -> Recipe:
-    """Load and validate the recipe of that name or file, applying `key=value` overrides last.
+    """Load and validate the recipe of that name or file, applying `key=value` overrides last. Loads its plug-ins.
 
     `common` are overrides that hold for several recipes: they may be without effect in this one.
 
     Raises
     ------
     RecipeError
-        Names the recipe, the field, its value and the allowed values. Component names and constraints
-        between fields are checked by `components.check_recipe`.
+        Names the recipe, the field, its value and the allowed values. Constraints between fields are left to
+        `build.checks.check_recipe`.
     """
     user_layers = [*_load_layers(name_or_path, seen=()), Layer(_parse_overrides(overrides), Path.cwd())]
     shared = Layer(_parse_overrides(common), Path.cwd())
@@ -123,7 +123,7 @@ def check_run_folder(recipe: Recipe, folder: Path) -> None:
 
 
 def check_common(recipes: Sequence[Recipe], common: Iterable[str]) -> None:
-    """Raise RecipeError for a common override that none of the recipes uses."""
+    """Raise RecipeError for a `key=value` override in `common` whose section no recipe's strategy reads."""
     strategies = [recipe.strategy for recipe in recipes]
     for override in common:
         section = override.partition("=")[0].partition(".")[0]
@@ -154,6 +154,7 @@ def recipe_from_json(text: str, *, files: bool = False) -> Recipe:
 
 
 def _read_plain(text: str, source: str) -> Recipe:
+    """Parse a complete JSON recipe strictly. Raises RecipeError, with `source` as the recipe's name."""
     try:
         return read_plain(text, Recipe)
     except NotPlainError as error:
@@ -161,6 +162,10 @@ def _read_plain(text: str, source: str) -> Recipe:
 
 
 def _load_layers(name_or_path: str, seen: tuple[Path, ...]) -> list[Layer]:
+    """Return one layer per file in a recipe's `extends` chain, the base first.
+
+    `seen` are the files that extend this one. Raises LocalRecipeError for a cycle or an unreadable file.
+    """
     path = _find(name_or_path, beside=seen[-1].parent if seen else None)
     if path in seen:
         raise LocalRecipeError(f"recipe {path.name!r}: extends itself")
@@ -178,7 +183,10 @@ def _load_layers(name_or_path: str, seen: tuple[Path, ...]) -> list[Layer]:
 
 
 def _read_stored(path: Path) -> Layer | None:
-    """Read a run's `recipe.json` literally. Return None for any other file."""
+    """Return a run's `recipe.json` as a layer, without resolving `${...}`; None for any other file.
+
+    One of release 0.1 is translated. Raises LocalRecipeError for a version that this release cannot read.
+    """
     if path.suffix != ".json":
         return None
     try:
@@ -200,7 +208,7 @@ def _read_stored(path: Path) -> Layer | None:
 
 
 def _read_file(path: Path) -> dict[str, Any]:
-    """Read a recipe file and resolve its references."""
+    """Return a YAML recipe's values with `${...}` resolved. Raises LocalRecipeError if unreadable or malformed."""
     try:
         text = path.read_text(encoding="utf-8")
         node = yaml.compose(text, _LOADER)
@@ -250,6 +258,11 @@ def _reject_octal(node: yaml.Node | None, path: Path) -> None:
 
 
 def _find(name_or_path: str, beside: Path | None) -> Path:
+    """Return the path of a bundled recipe, or of a file if the name has a slash or a YAML suffix.
+
+    A relative path is tried in the folder given as the second argument, then in the working directory. Raises
+    LocalRecipeError if there is no such recipe.
+    """
     if name_or_path.endswith((".yaml", ".yml")) or "/" in name_or_path:
         path = Path(name_or_path).expanduser()
         candidates = [path] if beside is None or path.is_absolute() else [beside / path, path]
@@ -296,7 +309,7 @@ def _parse_overrides(overrides: Iterable[str]) -> Mapping[str, Any]:
 
 
 def _activate_plugins(layers: Sequence[Layer]) -> list[str]:
-    """Resolve and load the plug-ins of all layers, and return them."""
+    """Load the plug-ins that any layer lists, and return their distinct stored forms. Raises PluginError."""
     plugins: list[str] = []
     for values, folder, *_ in layers:
         entries = values.get("plugins", [])
@@ -326,6 +339,10 @@ def _list_components(recipe: Recipe) -> list[tuple[str, str]]:
 
 
 def _build(layers: Sequence[Layer], source: str, plugins: Sequence[str]) -> Recipe:
+    """Merge the layers, the base first, into a validated recipe with these `plugins` and its start adapter's shape.
+
+    Raises RecipeError, with `source` as the recipe's name.
+    """
     values: dict[str, Any] = {}
     try:
         for layer in layers:
@@ -357,7 +374,7 @@ def _build(layers: Sequence[Layer], source: str, plugins: Sequence[str]) -> Reci
 
 
 def _check_texts(value: Any, prefix: str) -> None:
-    """Check the texts after their references are resolved.
+    """Apply `check_text` to every string in a nested value, whose `${...}` references are already resolved.
 
     Resolving them a second time, as merging would, could follow a reference inside an environment variable's
     value.
@@ -373,6 +390,7 @@ def _check_texts(value: Any, prefix: str) -> None:
 
 
 def _format_error(error: BaseException) -> str:
+    """Return an error's message on one line, with a hint on escaping `${` if an interpolation failed."""
     line = " ".join(str(error).split())
     if isinstance(error, GrammarParseError | InterpolationKeyError):
         return line + "; for a literal ${, write \\${ (in YAML, within single quotes)"

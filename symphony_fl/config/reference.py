@@ -62,12 +62,12 @@ class Key:
 
     @property
     def title(self) -> str:
-        """The path, and whose option it is: "exchange.rule.eta (epidemic)"."""
+        """The path, followed by the components that have this option: "exchange.rule.eta (epidemic)"."""
         return f"{self.path} ({', '.join(self.owners)})" if self.owners else self.path
 
     @property
     def admits(self) -> str:
-        """Type and range in a few words."""
+        """The allowed values as text: "lora | lora_fa | lora_sb", or a type and range such as "number, above 0"."""
         if self.components:
             return " | ".join(item.name for item in self.components)
         if self.values:
@@ -76,7 +76,10 @@ class Key:
 
 
 def keys(schema: type[Options]) -> list[Key]:
-    """Return every key of a recipe in declaration order, including those of all components."""
+    """Return every key of a recipe in declaration order, including those of all components.
+
+    An option that several components declare alike appears once, with all of them in `owners`.
+    """
     by_signature: dict[tuple[Any, ...], Key] = {}
     for key in _iterate_keys(schema, "", None, ()):
         signature = (key.path, key.admits, key.default, key.meaning)
@@ -114,7 +117,7 @@ def sections(found: Iterable[Key]) -> dict[str, list[Key]]:
 
 
 def plain(found: Sequence[Key]) -> list[dict[str, Any]]:
-    """Convert the keys to JSON types."""
+    """Return each key's fields and its `admits` text as a JSON-serializable dict."""
     return [asdict(key) | {"admits": key.admits} for key in found]
 
 
@@ -158,7 +161,10 @@ def json_schema(schema: type[Options]) -> dict[str, Any]:
 def _iterate_keys(
     schema: type[Options], prefix: str, section: tuple[str, str] | None, owners: tuple[str, ...]
 ) -> Iterator[Key]:
-    """Yield the keys of `schema`. `section` is the name and description of the enclosing section."""
+    """Yield the keys of `schema` recursively, with `prefix` before their paths.
+
+    `section` is the name and description of the enclosing top-level section; `owners` names the enclosing component.
+    """
     component = issubclass(schema, ComponentOptions)
     for name, field in get_options(schema).items():
         path, mark = f"{prefix}{name}", chosen(field)
@@ -196,6 +202,7 @@ def _iterate_keys(
 def _build_component_key(
     path: str, section: tuple[str, str], owners: tuple[str, ...], kind: str, field: FieldInfo
 ) -> Key:
+    """Return the key of a field that selects a component, with every registered component of `kind` as a choice."""
     components = registry.components(kind).values()
     return Key(
         path=path,
@@ -221,6 +228,7 @@ def _get_item_type(annotation: Any) -> Any:
 
 
 def _describe_type(annotation: Any) -> str:
+    """Return the name of a field's type for users, such as "integer" or "list of numbers"."""
     inner = _get_item_type(annotation)
     if is_section(inner):
         return "list of mappings"
@@ -232,10 +240,12 @@ def _describe_type(annotation: Any) -> str:
 
 
 def _plural(name: str) -> str:
+    """Return the plural of a name in `TYPES`; "text" and "true or false" stay the same."""
     return name if name == TYPES[str] or name == TYPES[bool] else f"{name}s"
 
 
 def _format_default(field: FieldInfo) -> str:
+    """Return a field's default as a recipe would spell it, such as `true` or `[a, b]`."""
     value = field.get_default(call_default_factory=True)
     if isinstance(value, bool):
         return str(value).lower()
@@ -247,13 +257,16 @@ def _format_default(field: FieldInfo) -> str:
 
 
 def _merge_owners(owners: tuple[str, ...], more: tuple[str, ...]) -> tuple[str, ...]:
+    """Return `owners` followed by the component names in `more` that it lacks."""
     return (*owners, *(name for name in more if name not in owners))
 
 
 def _format_provider(item: Choice) -> str:
+    """Return " (provider)" for a plug-in's component, and "" for a built-in one."""
     return "" if item.provider.startswith("symphony-fl") else f" ({item.provider})"
 
 
 def _suggest_key(pattern: str, words: Iterable[str]) -> str:
+    """Return "; did you mean ...?" with the word closest to `pattern`, or else a pointer to `symphony options`."""
     near = did_you_mean(pattern, words)
     return near if near.startswith("; did you mean") else "; see: symphony options"

@@ -50,7 +50,7 @@ def write_resources(folder: Path, resources: Resources) -> None:
 
 
 def read_resources(folder: Path) -> Resources:
-    """Read the folder's `resources.json`, if there is one. Raises FolderError if it is corrupt."""
+    """Read the folder's `resources.json`; all fields are unset without one. Raises FolderError if it is corrupt."""
     path = folder / RESOURCES_FILE
     if not path.exists():
         return Resources()

@@ -120,5 +120,5 @@ class RowsOptions(Options):
 
 
 def is_model_writer(writer: str) -> bool:
-    """Return whether a `writer` names a second model on this machine."""
+    """Return whether a `tasks.rows.writer` names a second local model: it is not empty, "self" or an endpoint URL."""
     return writer not in ("", "self") and "://" not in writer

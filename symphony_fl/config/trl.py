@@ -88,6 +88,7 @@ class TRLConfigOptions(Options):
 
     @classmethod
     def explain_rejected(cls, key: str) -> str | None:
+        """Return the recipe key to set instead of the `GRPOConfig` argument `key`, or why it is barred; else None."""
         if key in _RECIPE_KEYS:
             return f"set {_RECIPE_KEYS[key]} instead"
         for reason, patterns in _REJECTED.items():

@@ -96,7 +96,7 @@ ADDED: dict[type[Options], dict[str, Any]] = {
 
 
 def read_version(values: dict[str, Any]) -> int:
-    """Return the version of a stored or received recipe. Raises ValueError if this release cannot read it."""
+    """Return a stored or received recipe's format version, by default 1. Raises ValueError if it is unsupported."""
     version = values.get("version", 1)
     if type(version) is not int or not 1 <= version <= VERSION:
         raise ValueError(
@@ -107,7 +107,7 @@ def read_version(values: dict[str, Any]) -> int:
 
 @cache
 def get_added_options(schema: type[Options]) -> dict[str, Any]:
-    """Return the entries of `ADDED` for a class, including inherited ones."""
+    """Return the options that `schema` and its bases gained later, with the values that preserve old behaviour."""
     return {name: value for base in reversed(schema.__mro__) for name, value in ADDED.get(base, {}).items()}
 
 
@@ -138,6 +138,7 @@ def dump_stable(options: Options) -> dict[str, Any]:
 
 
 def _drop_added_options(options: Options, values: dict[str, Any]) -> None:
+    """Delete from `values`, the dump of `options`, each option at any depth that has its value in `ADDED`."""
     added = get_added_options(type(options))
     for name, value in options:
         if isinstance(value, Options):
