@@ -13,12 +13,15 @@ AllowedValues = Mapping[str, tuple[tuple[object, ...], str]]
 
 
 def reject_value(strategy: str, field: str, value: object, allowed: str) -> NoReturn:
-    """Raise RecipeError for a value that a strategy does not support."""
+    """Raise RecipeError with the message "FIELD = VALUE: must be ALLOWED (strategy STRATEGY)"."""
     raise RecipeError(f"{field} = {value!r}: must be {allowed} (strategy {strategy!r})")
 
 
 def check_allowed_values(recipe: Recipe, table: AllowedValues, component: str) -> None:
-    """Raise RecipeError for the first key with another value. Keys that the recipe's components lack are skipped."""
+    """Raise RecipeError for the first dotted key in `table` whose value in the recipe is not an allowed one.
+
+    The message names `component` as the cause of the restriction. Keys that the recipe's components lack are skipped.
+    """
     for field, (allowed, reason) in table.items():
         value: object = recipe
         for name in field.split("."):

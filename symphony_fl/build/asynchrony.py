@@ -25,19 +25,25 @@ AHEAD = 1  # rounds finished and not yet fetched; the backpressure of a slow net
 
 
 def last_round(recipe: Recipe) -> int:
-    """Return the highest round that an agent can reach. Without a barrier, one agent may do the work of all."""
+    """Return the highest round that an agent can reach: `rounds`, or the protocol's limit in an open-ended run.
+
+    Under `async_gossip` it is `rounds * agents`, because one agent may do the work of all.
+    """
     if isinstance(recipe.strategy, AutonomousOptions) and recipe.strategy.open_ended:
         return ROUND_LIMIT - 1
     return recipe.rounds * recipe.agents if recipe.asynchronous else recipe.rounds
 
 
 def rounds_ahead(recipe: Recipe) -> int:
-    """Return how many rounds an agent may finish before they are requested (section 5.4.1); 0 if synchronous."""
+    """Return how many rounds an agent may finish before the server requests them (section 5.4.1).
+
+    It is `AHEAD` under `async_gossip`, and otherwise 0.
+    """
     return AHEAD if recipe.asynchronous else 0
 
 
 def kept_outboxes(recipe: Recipe) -> int:
-    """Return how many rounds of outboxes an agent retains, so that a server that lost them can recover them.
+    """Return how many rounds of sent messages an agent retains, so that a server that lost them can recover them.
 
     Under `average` only a sender's newest update counts, so older ones are not needed.
     """
@@ -49,7 +55,7 @@ def kept_outboxes(recipe: Recipe) -> int:
 
 
 def check_asynchronous(recipe: Recipe, topology: Topology) -> None:
-    """Reject options that need all agents in the same round.
+    """Check the simulated devices and, under `async_gossip`, reject options that need all agents in the same round.
 
     Raises
     ------

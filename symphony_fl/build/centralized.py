@@ -29,32 +29,36 @@ def is_centralized(recipe: Recipe) -> bool:
 
 
 def workers(agents: int) -> range:
-    """Return the numbers of the rollout workers."""
+    """Return the indices of the rollout workers: all agents but the trainer, agent 0."""
     return range(1, agents)
 
 
 def parts_of(agent: int, agents: int, parts: int) -> list[int]:
-    """Return the parts of every step that an agent generates. A trainer without workers generates all."""
+    """Return the indices of the batches, out of `parts` per step, whose rollouts an agent samples.
+
+    Workers get them round-robin. The trainer gets none, or all if it has no workers.
+    """
     if agents == 1:
         return list(range(parts))
     return [] if agent == TRAINER else list(range(agent - 1, parts, agents - 1))
 
 
 def dealt(tasks: Sequence[Item], part: int, parts: int) -> list[Item]:
-    """Return one part of a step's tasks. Parts are contiguous, and their sizes differ by at most one."""
+    """Split a step's tasks into `parts` contiguous batches, differing in size by at most one; return batch `part`."""
     bounds = [len(tasks) * index // parts for index in range(parts + 1)]
     return list(tasks[bounds[part] : bounds[part + 1]])
 
 
 def rollout_seed(seed: int, step: int, part: int) -> int:
-    """Return the sampling seed of a part, which the trainer knows regardless of the worker."""
+    """Return the sampling seed of batch `part` of a step. It does not depend on the worker, so the trainer knows it."""
     return int(np.random.SeedSequence([seed, _STREAM, step, part]).generate_state(1)[0])
 
 
 def children(agent: int, agents: int, fanout: int, present: Collection[int]) -> list[int]:
-    """Return the agents to which an agent forwards weights, in a heap-ordered tree.
+    """Return the agents to which an agent forwards weights, in a heap-ordered tree with `fanout` children per node.
 
-    An absent child's copy is queued for later, and its own children are served directly.
+    A child that is not in `present` is listed, so that its copy is queued for later, and so are its own children.
+    With `fanout` 0 the trainer serves all workers.
     """
     if not fanout:
         return list(workers(agents)) if agent == TRAINER else []
@@ -65,7 +69,7 @@ def children(agent: int, agents: int, fanout: int, present: Collection[int]) -> 
 
 
 def hands_on(agent: int, agents: int, fanout: int) -> bool:
-    """Return whether a worker has children in the tree."""
+    """Return whether an agent has children in the weight broadcast tree; always False with `fanout` 0."""
     return bool(fanout) and len(_heap_children(agent, agents, fanout)) > 0
 
 
@@ -80,10 +84,10 @@ def depth(agents: int, fanout: int) -> int:
 
 
 def usual_age(agents: int, fanout: int, lag: int) -> int:
-    """Return the normal staleness, in steps, of the furthest worker's weights.
+    """Return the normal staleness, in steps, of the furthest worker's weights, given the minimum policy `lag`.
 
-    While workers and trainer work concurrently, weights travel one edge per step. Otherwise the first edge
-    takes no time.
+    With a lag, workers and trainer work concurrently and weights travel one edge of the broadcast tree per step, so
+    it is max(lag, depth). Otherwise the first edge takes no time, and it is depth - 1.
     """
     hops = depth(agents, fanout)
     return max(lag, hops) if lag else hops - 1
@@ -96,13 +100,13 @@ def oldest_age(recipe: Recipe) -> int:
 
 
 def kept_outboxes(recipe: Recipe) -> int:
-    """Return how many steps of outboxes an agent retains, so that a server that lost them can recover them."""
+    """Return how many steps of sent messages an agent retains, so that a server that lost them can recover them."""
     options = recipe.centralized
     return 2 + options.lag + depth(recipe.agents, options.fanout)
 
 
 def check_centralized(recipe: Recipe) -> None:
-    """Reject options that a trainer with rollout workers does not support.
+    """Reject options that `centralized` does not support, and a single agent under other strategies but `isolated`.
 
     Raises
     ------

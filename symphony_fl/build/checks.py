@@ -67,7 +67,8 @@ _DATA_PROBLEM = "tasks: cannot be used with this device's data or reward functio
 def check_recipe(recipe: Recipe, *, local: bool = True) -> Recipe:
     """Return the recipe after checking that its components exist and fit together. Loads no model.
 
-    With `local=False` the agents run on other machines: data, reward code, model and adapter need not be here.
+    Installs the recipe's skills in this process, and reads its data if `local`. With `local=False` the agents run on
+    other machines: data, reward code, model and adapter need not be here.
 
     Raises
     ------
@@ -141,7 +142,10 @@ def check_recipe(recipe: Recipe, *, local: bool = True) -> Recipe:
 
 
 def run_preflight(recipe: Recipe, report: Callable[[str], None], *, local: bool, resuming: bool) -> None:
-    """Run `preflight` on a checked recipe. When `resuming`, report problems with the data as warnings."""
+    """Run the data and memory checks of `preflight`, and keep the details of a data error off the network.
+
+    When `resuming`, such an error goes to `report` as a warning instead. InsufficientMemoryError is always raised.
+    """
     try:
         preflight(recipe, report, local=local)
     except InsufficientMemoryError:
@@ -206,7 +210,10 @@ def _check_adversary(recipe: Recipe) -> None:
 
 
 def _check_transport(recipe: Recipe) -> None:
-    """Check that direct transport has a gossip graph, one process per agent and the wall clock."""
+    """Check the prerequisites of `requests`, `offers`, `exchange.relay` and the iroh transport.
+
+    The transport needs a gossip strategy, one process per agent and, under `async_gossip`, the wall clock.
+    """
     if recipe.requests and not (recipe.ledger and recipe.exchange.transport == "iroh"):
         raise RecipeError("requests = true: requires ledger = true and exchange.transport = 'iroh'")
     if recipe.offers != "none" and not recipe.ledger:
@@ -265,7 +272,7 @@ def _check_learner(recipe: Recipe) -> None:
 
 
 def _check_adapter(recipe: Recipe, local: bool) -> None:
-    """Check that the adapter's options and its starting adapter are valid."""
+    """Check the adapter's options, and the form of `adapter.start`; if `local`, also the adapter that it names."""
     options = recipe.adapter
     try:
         check_adapter(options.kind, options.rank, options.alpha, options.targets)
@@ -294,7 +301,7 @@ def _check_adapter(recipe: Recipe, local: bool) -> None:
 
 
 def _check_defence(recipe: Recipe) -> None:
-    """Reject options of a defence, or replaced by one, that would have no effect."""
+    """Reject options of `exchange.robust` that the merge rule ignores, and rule options that the defence replaces."""
     rule, robust = recipe.exchange.rule, recipe.exchange.robust
     epidemic = isinstance(rule, EpidemicOptions)
     if isinstance(robust, ClipOptions) and not epidemic and robust.agreement != ClipOptions().agreement:
@@ -317,7 +324,7 @@ def _check_defence(recipe: Recipe) -> None:
 
 
 def _check_guests(recipe: Recipe) -> None:
-    """Check that all agents share one state, which late joiners can load."""
+    """Check the options of late joiners, and that the run has one shared adapter state that they can load."""
     most, after = recipe.guests.most, recipe.guests.after
     if not most:
         if after:
@@ -342,7 +349,7 @@ def _check_guests(recipe: Recipe) -> None:
 
 
 def _check_ranks(recipe: Recipe) -> None:
-    """Check that mixed ranks use a rule under which agents forward the updates that they cannot merge."""
+    """Check the range of `adapter.ranks`, and that the rule forwards updates of ranks that an agent cannot merge."""
     ranks = recipe.adapter.ranks
     if not ranks:
         return

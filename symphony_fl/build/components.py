@@ -78,7 +78,10 @@ SPECIALISTS = 3.0
 
 
 def build_row_skill(recipe: Recipe, options: RowsOptions, agent: int = 0) -> PromptAnswer:
-    """Return the skill of an entry of `tasks.rows`, drawing from this agent's rows. Reads no file."""
+    """Return the skill of an item of `tasks.rows`, drawing from this agent's rows. Reads no file.
+
+    On a device, the owner's data and reward functions replace the recipe's.
+    """
     rows = localize_rows(options)
     owners = list_owners(recipe, rows.name)
     partition = Partition(rows.partition, rows.partition_by, rows.concentration, len(owners), recipe.seed)
@@ -134,7 +137,10 @@ def list_owners(recipe: Recipe, skill: str) -> list[int]:
 
 
 def count_partitions(recipe: Recipe) -> dict[str, list[dict[str, int]]]:
-    """Return, for each skill whose rows are divided, every agent's row count by answer or partition column."""
+    """Return skill -> each agent's row counts by answer or partition column, for skills whose rows are divided.
+
+    Reads the data. Databases are left out, and an agent without the skill has an empty dict.
+    """
     counts: dict[str, list[dict[str, int]]] = {}
     for options in recipe.tasks.rows:
         if (options.files or options.partition != "none") and not options.is_database:
@@ -148,7 +154,7 @@ def count_partitions(recipe: Recipe) -> dict[str, list[dict[str, int]]]:
 
 
 def install_sources(recipe: Recipe, agent: int | None = None) -> None:
-    """Install the recipe's skills and rows in this process. Call this before drawing any task.
+    """Register the recipe's skills and their datasets in this process's `SKILLS`. Call this before drawing any task.
 
     Training tasks come from the partition of `agent`; None keeps the agent that the process is serving.
 
@@ -180,6 +186,7 @@ def recipe_topology(recipe: Recipe, size: int = 0) -> Topology:
 
 
 def _agents_topology(recipe: Recipe) -> Topology:
+    """Return the communication graph among the recipe's `agents`, without slots for late joiners."""
     name, agents, seed = recipe.topology.name, recipe.agents, recipe.seed
     match recipe.topology:
         case KRegularOptions(degree=degree) | FreshKRegularOptions(degree=degree):
@@ -209,7 +216,7 @@ def _topology(
 
 
 def agent_rank(recipe: Recipe, agent: int) -> int:
-    """Return the rank of this agent's adapter."""
+    """Return the LoRA rank of an agent's adapter: from `adapter.ranks`, repeated cyclically, or `adapter.rank`."""
     ranks = recipe.adapter.ranks
     return ranks[agent % len(ranks)] if ranks else recipe.adapter.rank
 
@@ -221,7 +228,7 @@ def same_rank(recipe: Recipe, agent: int) -> list[int]:
 
 
 def held_out_tasks(recipe: Recipe) -> list[Task]:
-    """Return the evaluation tasks, which depend only on the skills, sources, count and seed."""
+    """Install the recipe's skills and return its evaluation tasks, fixed by the skills, sources, count and seed."""
     install_sources(recipe)
     return held_out(recipe.tasks.skills, recipe.tasks.held_out, recipe.tasks.held_out_seed)
 
@@ -255,7 +262,7 @@ def recipe_density(recipe: Recipe, size: int) -> Density:
 
 
 def recipe_selection(recipe: Recipe, layout: Layout, density: Density) -> Selection:
-    """Build the selection S(.) of eq. 3."""
+    """Build the sparsifier that selects the adapter parameters to send in each round: S(.) of eq. 3."""
     options = recipe.exchange.selection
     match options:
         case TopKOptions(per_layer=per_layer):
@@ -274,7 +281,7 @@ def recipe_selection(recipe: Recipe, layout: Layout, density: Density) -> Select
 
 
 def recipe_rule(recipe: Recipe, size: int, agent: int) -> Rule:
-    """Build an agent's merge rule (eq. 4) for an adapter of `size` parameters, with a fresh state."""
+    """Build an agent's merge rule (eq. 4), with its Byzantine defence and a fresh state, for `size` parameters."""
     options, robust = recipe.exchange.rule, recipe.exchange.robust
     defence: dict[str, Any] = {"robust": robust.name}
     if isinstance(robust, ClipOptions):
@@ -297,6 +304,10 @@ def recipe_rule(recipe: Recipe, size: int, agent: int) -> Rule:
 
 
 def _derive_eta(recipe: Recipe, options: EpidemicOptions | TreeOptions, size: int) -> float:
+    """Return the outer step size for `eta=0`, which makes up for compression at the initial density and codec.
+
+    With `match_rate`, a compressed round moves as far as an uncompressed one.
+    """
     return (derive_matched_step if options.match_rate else derive_outer_step)(
         recipe_density(recipe, size).at(0),
         recipe_codec(recipe).bits,
@@ -318,7 +329,7 @@ def recipe_codec(recipe: Recipe) -> Codec:
 
 
 def largest_step(recipe: Recipe) -> float:
-    """Return an upper bound on the change of one adapter parameter in a round.
+    """Return an upper bound on the change of one adapter parameter in a round: learning rate x optimizer steps.
 
     AdamW moves it by about the learning rate per step (Kingma and Ba, arXiv 1412.6980, section 2.1). The bound is 1
     for a plug-in learner.

@@ -67,13 +67,13 @@ def with_lessons(
     store: Path,
     secret: bytes,
 ) -> Learner:
-    """Wrap the learner so that it also trains on feedback, if the recipe asks for that.
+    """Wrap the learner so that it also trains on feedback; return it unchanged if the recipe has no feedback.
 
     Parameters
     ----------
-    start : theta_0, float32 [P].
-    store : the agent's feedback, made if it is not there.
-    secret : of the agent, for the privacy of labels.
+    start : the run's initial adapter, float32 [P].
+    store : the path of the agent's feedback store, which is created on first use.
+    secret : the agent's private seed for label randomization and DP-SGD noise.
     """
     options = recipe.feedback
     if not isinstance(options, LessonOptions):
@@ -112,6 +112,7 @@ def with_lessons(
 
 
 def _build_schedule(options: LessonOptions) -> Lessons:
+    """Return the schedule, batch size, replay and KL settings of feedback training."""
     from symphony_fl.learning.feedback.learner import Lessons
 
     return Lessons(
@@ -128,7 +129,11 @@ def _build_schedule(options: LessonOptions) -> Lessons:
 def _build_algorithm(
     options: ComponentOptions, judge: RewardModel | None, epsilon: float, secret: bytes
 ) -> Algorithm | None:
-    """Build the algorithm for one kind of feedback; None if that kind is unused."""
+    """Build the training algorithm for one kind of feedback; None if that kind is unused.
+
+    `judge` is the reward model of PPO, GRPO and RLOO. A label-privacy `epsilon` above 0 makes DPO correct for the
+    flipped labels. `secret` seeds the noise of DP-SGD.
+    """
     from symphony_fl.learning.feedback.algorithms.awr import AWR
     from symphony_fl.learning.feedback.algorithms.dpo import DPO
     from symphony_fl.learning.feedback.algorithms.judged import Judged
@@ -158,6 +163,7 @@ def _build_algorithm(
 
 
 def _build_online_algorithm(options: RewardModelOptions) -> OnlineAlgorithm:
+    """Return the PPO, GRPO or RLOO algorithm that trains the policy against a reward model."""
     from symphony_fl.learning.feedback.algorithms.group_relative import GroupRelative
     from symphony_fl.learning.feedback.algorithms.ppo import PPO
 
@@ -168,7 +174,10 @@ def _build_online_algorithm(options: RewardModelOptions) -> OnlineAlgorithm:
 
 
 def build_judges(recipe: Recipe, policy: Policy, model: str = "") -> tuple[PairwiseJudge, ScoringJudge]:
-    """Build the judges of a dual evaluation from a model, by default the base of `policy`, whose adapter is zeroed."""
+    """Return a pairwise judge and a rubric judge that prompt `model`, by default the base model of `policy`.
+
+    Without `model`, this sets the adapter of `policy` to zero.
+    """
     from symphony_fl.learning.feedback.review import JudgeGeneration
     from symphony_fl.learning.judges.dual_evaluation import DEFAULT_RUBRIC
     from symphony_fl.learning.judges.pairwise import SwappedJudge
@@ -187,8 +196,8 @@ def build_judges(recipe: Recipe, policy: Policy, model: str = "") -> tuple[Pairw
 def store_path(recipe: Recipe, identity: Path, run: Path) -> Path:
     """Return the path of an agent's feedback store.
 
-    Feedback that the owner imported is next to the key, for all runs. The recipe's own is in the run's
-    directory.
+    It is in the directory `run` if the recipe supplies the feedback. Otherwise it is in `identity`, the directory of
+    the agent's key, so that feedback that the owner imported serves all runs.
     """
     options = recipe.feedback
     is_per_run = isinstance(options, LessonOptions) and not isinstance(options.source, HomeSourceOptions)
@@ -210,7 +219,10 @@ def open_store(recipe: Recipe, agent: int, path: Path) -> FeedbackStore:
 
 
 def _read_agent_records(recipe: Recipe, agent: int) -> Iterator[Record]:
-    """Yield the agent's share of the recipe's feedback source."""
+    """Yield the agent's records: every N-th of the feedback source and all expert guides, for N agents.
+
+    If the source is an earlier run, yield the same agent's store in that run.
+    """
     options = recipe.feedback
     if not isinstance(options, LessonOptions) or not isinstance(options.source, RunSourceOptions):
         for index, record in enumerate(_read_all_records(recipe)):
@@ -224,7 +236,7 @@ def _read_agent_records(recipe: Recipe, agent: int) -> Iterator[Record]:
 
 
 def _read_all_records(recipe: Recipe) -> Iterator[Record]:
-    """Yield the records of all agents. Agent i gets those at i, i + N, ..., and every agent gets the guides."""
+    """Yield every record of the recipe's feedback file or simulated raters, and log the file's warnings."""
     options = recipe.feedback
     assert isinstance(options, LessonOptions)
     if isinstance(options.source, FileOptions):
@@ -239,6 +251,7 @@ def _read_all_records(recipe: Recipe) -> Iterator[Record]:
 
 
 def _build_raters(options: LessonOptions) -> Raters | None:
+    """Build the simulated or plug-in raters of `options.source`; None if the source is stored feedback."""
     if isinstance(options.source, HomeSourceOptions | FileOptions | RunSourceOptions):
         return None
     raters: Raters = registry.builder("feedback_sources", options.source.name)(options=options.source)
@@ -246,7 +259,7 @@ def _build_raters(options: LessonOptions) -> Raters | None:
 
 
 def taste_kinds(options: LessonOptions) -> list[str]:
-    """Return the kinds of synthetic records that the algorithms train on."""
+    """Return the record kinds that the configured algorithms need: preference or ranking, reward, demonstration."""
     ranks = isinstance(options.preferences, RRHFOptions)
     wanted = {
         "ranking" if ranks else "preference": options.preferences,
@@ -259,14 +272,16 @@ def taste_kinds(options: LessonOptions) -> list[str]:
 def feedback_figures(
     recipe: Recipe, policy: Policy, agent: int, round: int, start: np.ndarray, store: Path
 ) -> dict[str, float]:
-    """Return the feedback metrics of the policy's adapter after a round.
+    """Return the feedback metrics of the policy's adapter after a round; empty if the recipe has no feedback.
 
     feedback/agreement        share of held-out pairs in which the preferred answer is the more probable one
-    feedback/win_rate         share of fresh answers that people like better than one of theta_0 (simulated raters)
-    feedback/liking           how much they like them
-    feedback/epsilon          of the privacy of records up to here, and feedback/label_epsilon of labels
+    feedback/win_rate         share of fresh answers that simulated raters prefer to those of the adapter `start`
+    feedback/liking           those raters' mean score of the fresh answers
+    feedback/epsilon          privacy loss of DP-SGD up to `round`
+    feedback/label_epsilon    epsilon of the randomized labels
 
-    Private records are not measured, because the metrics leave the device.
+    Each is present only if it applies. Private records in the agent's feedback `store` are not measured, because the
+    metrics leave the device.
     """
     options = recipe.feedback
     if not isinstance(options, LessonOptions):

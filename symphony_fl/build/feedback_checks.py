@@ -109,7 +109,7 @@ def check_feedback_file(recipe: Recipe, report: Callable[[str], None]) -> None:
 
 
 def _check_only_preferences(options: LessonOptions, named: str) -> None:
-    """Reject other kinds of feedback, because the privacy mechanism protects only preferences."""
+    """Reject training on rewards, demonstrations or documents, which the privacy setting `named` does not protect."""
     for field, choice in (("rewards", options.rewards), ("demonstrations", options.demonstrations)):
         if choice.name != "none":
             raise RecipeError(

@@ -13,17 +13,17 @@ from symphony_fl.learning.tasks.task_sampler import held_out, held_out_level
 
 
 def unseen_tasks(recipe: Recipe) -> list[Task]:
-    """Return `tasks.held_out` tasks of each skill in `tasks.unseen`. Raises SkillError as `held_out` does."""
+    """Return `tasks.held_out` evaluation tasks of each untrained skill in `tasks.unseen`. Raises SkillError."""
     return held_out(recipe.tasks.unseen, recipe.tasks.held_out, recipe.tasks.held_out_seed)
 
 
 def harder_tasks(recipe: Recipe) -> list[Task]:
-    """Return `tasks.held_out` tasks of each entry in `tasks.harder`.
+    """Return `tasks.held_out` evaluation tasks of each untrained skill:difficulty level in `tasks.harder`.
 
     Raises
     ------
     RecipeError
-        An entry is not of the form skill:difficulty.
+        An item is not of the form skill:difficulty.
     SkillError
         As `held_out_level` does.
     """

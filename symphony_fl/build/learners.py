@@ -52,7 +52,10 @@ if TYPE_CHECKING:
 
 
 def recipe_policy(recipe: Recipe, agent: int = 0, resources: Resources | None = None) -> Policy:
-    """Return this process's base model with an adapter of the agent's rank. The first call loads them."""
+    """Return this process's base model with an adapter of the agent's rank. The first call loads them.
+
+    Also sets the process's thread count and memory budget, from `resources` or the recipe.
+    """
     from symphony_fl.learning.model.adapters import get_policy
 
     apply_resources(recipe, resources)
@@ -71,11 +74,12 @@ def recipe_policy(recipe: Recipe, agent: int = 0, resources: Resources | None = 
 
 
 def recipe_start(recipe: Recipe, policy: Policy, agent: int = 0) -> tuple[np.ndarray, bytes]:
-    """Return theta_0 for the agent's rank, float32 [P], and the 16-byte base digest that envelopes carry.
+    """Return the agent's initial adapter theta_0, float32 [P], and the 16-byte base digest that its updates carry.
 
-    An adapter that the recipe names is taken as it is. Where a model must be taught the form of a proposal,
-    that is part of theta_0, once per machine (`common_start.py`). Training may round differently on another
-    CPU, so the base is then the base model's digest with theta_0's.
+    theta_0 is the mean of the adapters in `adapter.start`, or else a seeded new adapter. A self-play bootstrap trains
+    the new one on the form of a proposal, once per machine (`common_start.py`). Training may round differently on
+    another CPU, so the digest covers a loaded or trained theta_0 as well as the base model. May change the policy's
+    adapter.
     """
     if recipe.adapter.earlier_run:  # the agent loads it from its device
         return policy.initial(recipe.seed), policy.base.digest
@@ -94,7 +98,10 @@ def recipe_start(recipe: Recipe, policy: Policy, agent: int = 0) -> tuple[np.nda
 
 
 def _build_bootstrap(recipe: Recipe, round: int) -> Bootstrap | None:
-    """Return the bootstrap if the recipe runs it in `round`."""
+    """Return the supervised phase that teaches the proposal format, or None unless the recipe runs it in `round`.
+
+    Round 0 means as part of the initial adapter.
+    """
     options = recipe.selfplay
     if not isinstance(options, SelfPlayOptions) or recipe.tasks.rows or recipe.adapter.start:
         return None
@@ -110,6 +117,7 @@ def _build_bootstrap(recipe: Recipe, round: int) -> Bootstrap | None:
 
 
 def _build_warm_start(recipe: Recipe) -> WarmStart | None:
+    """Return the supervised phase on seed questions that precedes `selfplay=grounded`; None if the recipe has none."""
     options = recipe.selfplay
     if not isinstance(options, GroundedOptions) or not options.bootstrap:
         return None
@@ -121,12 +129,15 @@ def _build_warm_start(recipe: Recipe) -> WarmStart | None:
 
 
 def start_base(policy: Policy, start: np.ndarray) -> bytes:
-    """Return the base digest that envelopes carry for a trained theta_0."""
+    """Return the 16-byte digest of the base model and the initial adapter `start`, which all updates must carry."""
     return hashlib.sha256(policy.base.digest + digest(start)).digest()[:DIGEST_BYTES]
 
 
 def start_name(recipe: Recipe, agent: int = 0) -> str:
-    """Return the prefix of the cache folder of an agent's theta_0; "" without a bootstrap. Needs no torch."""
+    """Return the cache name `start-<hash of the settings>` of an agent's bootstrapped initial adapter.
+
+    It is "" if the initial adapter is not trained. Needs no torch.
+    """
     options, learner = recipe.selfplay, recipe.learner
     if (
         not isinstance(options, SelfPlayOptions)
@@ -147,7 +158,7 @@ def start_name(recipe: Recipe, agent: int = 0) -> str:
 
 
 def recipe_memory(recipe: Recipe, path: Path) -> Memory | None:
-    """Open the agent's memory in that file; None if the recipe has none."""
+    """Open the agent's episodic memory in the SQLite file `path`; None if the recipe has no memory."""
     options = recipe.memory
     if not isinstance(options, EpisodicOptions):
         return None
@@ -155,7 +166,7 @@ def recipe_memory(recipe: Recipe, path: Path) -> Memory | None:
 
 
 def recipe_reward(recipe: Recipe, agent: int) -> SharedReward:
-    """Create an agent's empty view of the shared reward (section 5.2 (4))."""
+    """Create an agent's empty tracker of all agents' reported rewards, the shared reward of section 5.2 (4)."""
     options = recipe.reward if isinstance(recipe.reward, SharedRewardOptions) else SharedRewardOptions()
     return SharedReward(
         agent,
@@ -180,12 +191,17 @@ def recipe_learner(
     *,
     share: float = 1.0,
 ) -> Learner:
-    """Build the agent's learner for its own skills. Its seed derives from (run, agent), and each round adds
-    its own.
+    """Build the agent's local learner for one round, and install its skills and rows in this process.
 
-    The memory is read here, as of the round's beginning, and `shared` holds the shared reward of each skill that has
-    one: a learner is for one round. `received` are tasks of the neighbours, and `start` theta_0, for self-play.
-    `share` is the gate's factor on the places of proposals.
+    Its seed derives from (run, agent), and each round adds its own.
+
+    Parameters
+    ----------
+    memory : the agent's episodes, read here as of the round's beginning
+    shared : the network's mean reward of each skill that has one
+    received : self-play tasks from the neighbours
+    start : the initial adapter, the reference of the proposer's KL penalty
+    share : a factor in (0, 1] on the number of self-play tasks per step, for `tasks.rows`
     """
     install_sources(recipe, agent)  # an agent's messages may each come to a fresh process
     seed, settings = agent_seed(recipe, agent), grpo_settings(recipe)
@@ -221,6 +237,7 @@ def recipe_learner(
 def _build_supervision(
     recipe: Recipe, agent: int, seed: int, shared: Mapping[str, float]
 ) -> Supervision | None:
+    """Return the settings and row sampler of the supervised loss; None if it is off or the agent has no rows."""
     from symphony_fl.learning.rl.supervised import Supervision
 
     options = recipe.learner
@@ -239,6 +256,7 @@ def agent_seed(recipe: Recipe, agent: int) -> int:
 
 
 def _build_baseline(recipe: Recipe, shared: Mapping[str, float]) -> Baseline | None:
+    """Return the `shared` reward per skill as an advantage baseline; None unless `reward.use` is baseline or both."""
     from symphony_fl.learning.rl.grpo import Baseline
 
     options = recipe.reward
@@ -248,6 +266,7 @@ def _build_baseline(recipe: Recipe, shared: Mapping[str, float]) -> Baseline | N
 
 
 def _build_probes(recipe: Recipe, seed: int) -> Probes | None:
+    """Return the settings of the evaluation-only tasks whose rewards an agent shares; None without `reward.probes`."""
     options = recipe.reward
     if not isinstance(options, SharedRewardOptions) or not options.probes:
         return None
@@ -268,6 +287,10 @@ def _build_selfplay(
     received: Sequence[Task],
     start: np.ndarray | None,
 ) -> Learner:
+    """Build the learner that proposes and solves its own tasks, for skills outside `tasks.rows`.
+
+    The arguments are those of `recipe_learner`.
+    """
     from symphony_fl.learning.selfplay.selfplay import SelfPlay, SelfPlaySettings
 
     options, curriculum = recipe.selfplay, recipe.curriculum
@@ -316,7 +339,7 @@ def task_form(recipe: Recipe) -> TaskForm:
 
 
 def grpo_settings(recipe: Recipe) -> GRPOSettings:
-    """Return the hyperparameters of a step of eq. 7."""
+    """Return the recipe's GRPO hyperparameters (eq. 7), with its prompt format and learning rate decay."""
     from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 
     options = recipe.learner

@@ -87,7 +87,7 @@ def check_selfplay(recipe: Recipe) -> None:
 
 
 def _check_proposer_inputs(recipe: Recipe) -> None:
-    """Reject unlabelled rows and writers that no proposer would read."""
+    """Reject `tasks.rows.unlabelled` without `selfplay=votes`, and `tasks.rows.writer` without `selfplay=queries`."""
     for rows in recipe.tasks.rows:
         for key, proposer in (("unlabelled", "votes"), ("writer", "queries")):
             if getattr(rows, key) and recipe.selfplay.name != proposer:
@@ -95,6 +95,10 @@ def _check_proposer_inputs(recipe: Recipe) -> None:
 
 
 def _check_untrained_proposer(recipe: Recipe, named: str) -> None:
+    """Raise RecipeError unless the data and learner suit `selfplay=queries`, `votes` or `prompts`.
+
+    `named` is that setting as error messages quote it.
+    """
     options, rows, learner = recipe.selfplay, recipe.tasks.rows, recipe.learner
     kinds = {
         "queries"
@@ -136,6 +140,10 @@ def _check_untrained_proposer(recipe: Recipe, named: str) -> None:
 
 
 def _check_skill_proposer(recipe: Recipe, options: SelfPlayOptions, named: str) -> None:
+    """Raise RecipeError unless every skill supports proposals and any bootstrap, and the self-play options apply.
+
+    `named` is the `selfplay` setting as error messages quote it.
+    """
     for name in recipe.tasks.skills:
         if not isinstance(SKILLS[name], ProposingSkill):
             raise RecipeError(
@@ -155,6 +163,7 @@ def _check_skill_proposer(recipe: Recipe, options: SelfPlayOptions, named: str) 
 
 
 def _check_grounded_proposer(recipe: Recipe, options: GroundedOptions, named: str) -> None:
+    """Raise RecipeError unless all skills are documents and `selfplay=grounded` uses every option that is set."""
     rows = recipe.tasks.rows
     if len(rows) != len(recipe.tasks.skills) or not all(entry.documents for entry in rows):
         raise RecipeError(f"{named}: every skill must be in tasks.rows, with documents: true")
@@ -164,6 +173,10 @@ def _check_grounded_proposer(recipe: Recipe, options: GroundedOptions, named: st
 
 
 def _check_row_proposer(recipe: Recipe, named: str) -> None:
+    """Raise RecipeError unless self-play on `tasks.rows` is `cells`, on rows with answers only, and shares nothing.
+
+    It also needs two prompts per step. `named` is the `selfplay` setting as error messages quote it.
+    """
     options, rows = recipe.selfplay, recipe.tasks.rows
     if any(entry.is_database for entry in rows):
         raise RecipeError(f"{named}: must be 'queries' or 'none' for a database")
@@ -188,7 +201,7 @@ def _check_row_proposer(recipe: Recipe, named: str) -> None:
 
 
 def _check_sharing(recipe: Recipe, share: int) -> None:
-    """Check that shared tasks have neighbours that can accept them."""
+    """Reject `selfplay.share` above 0 without a gossip strategy, or without a skill that receivers can verify."""
     if not share:
         return
     if not recipe.gossips:
@@ -201,7 +214,10 @@ def _check_sharing(recipe: Recipe, share: int) -> None:
 
 
 def check_reward(recipe: Recipe) -> None:
-    """Check that the shared reward reaches the agents and has an effect."""
+    """Raise RecipeError unless `reward=shared` has a gossip strategy and the components that `reward.use` needs.
+
+    Its options without an effect are rejected too.
+    """
     options = recipe.reward
     if not isinstance(options, SharedRewardOptions):
         return

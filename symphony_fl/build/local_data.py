@@ -10,17 +10,17 @@ _bindings = Bindings()
 
 
 def set_bindings(bindings: Bindings) -> None:
-    """Use `bindings` for every skill that this process builds from now on."""
+    """Set the device owner's data and reward functions, which replace a recipe's in this process from now on."""
     global _bindings
     _bindings = bindings
 
 
 def localize_rows(rows: RowsOptions) -> RowsOptions:
-    """Return `rows` with the data, test file and reward functions of the device's owner."""
+    """Return `rows` with the data and reward functions that the device's owner bound to it; unchanged elsewhere."""
     return _bindings.apply(rows)
 
 
 def localize_recipe(recipe: Recipe) -> Recipe:
-    """Return `recipe` with localized rows. The result holds private paths: never send, store or hash it."""
+    """Return `recipe` with the device owner's data in `tasks.rows`. Never send, store or hash these private paths."""
     tasks = recipe.tasks.model_copy(update={"rows": [localize_rows(rows) for rows in recipe.tasks.rows]})
     return recipe.model_copy(update={"tasks": tasks})

@@ -9,7 +9,7 @@ from symphony_fl.learning.model.model_metadata import ModelMetadata, read_model_
 
 
 def read_model_shape(recipe: Recipe) -> ModelShape | None:
-    """Return the shape of the recipe's model without loading it, or None if its configuration is unreadable."""
+    """Return the dimensions and weight sizes of the recipe's model without loading it; None if they are unreadable."""
     metadata = read_model_metadata(recipe.model.name, recipe.model.revision)
     try:
         return None if metadata is None else build_model_shape(metadata, recipe)
@@ -18,7 +18,7 @@ def read_model_shape(recipe: Recipe) -> ModelShape | None:
 
 
 def build_model_shape(metadata: ModelMetadata, recipe: Recipe) -> ModelShape:
-    """Return the shape of a model with the recipe's precision and adapter."""
+    """Return a model's dimensions and weight sizes, with the recipe's precision and its largest adapter rank."""
     model, adapter = recipe.model, recipe.adapter
     return ModelShape.from_config(
         metadata.config,
@@ -65,9 +65,10 @@ def list_precisions(accelerator: Accelerator | None) -> list[dict[str, str]]:
 def propose_settings(
     recipe: Recipe, tokens: int, budget: int, accelerator: Accelerator | None, **fixed: str
 ) -> list[str]:
-    """Return overrides under which the job fits `budget`, each with its estimate. `fixed` are part of all.
+    """Return overrides under which a sequence of `tokens` tokens trains within `budget` bytes; empty if none do.
 
-    The adapter's rank is halved only if no precision suffices.
+    There is at most one per quantization, such as "model.quantization=nf4 (1.2 GB)". `fixed` are `model` options that
+    all include. The adapter's rank is halved only if no precision suffices.
     """
     adapter, proposals = recipe.adapter, dict[str, str]()
     for rank in (

@@ -34,7 +34,10 @@ _claims: list[FileLock] = []  # held until the process exits
 
 
 def choose_memory(recipe: Recipe, share: int, bits: int = HOST_BITS) -> int:
-    """Return the budget of an agent that can have `share` bytes: `limits.memory` if that much is free."""
+    """Return the memory budget in bytes of an agent with `share` bytes free: `limits.memory` if that fits.
+
+    Otherwise it is `USABLE_MEMORY` of `share`, rounded down to `bits` significant bits.
+    """
     wanted = parse_memory(recipe.limits.memory)
     if wanted and wanted <= share:
         return wanted
@@ -63,13 +66,17 @@ def select_accelerators(device: str) -> list[Accelerator]:
 
 
 def count_workers_per_accelerator(recipe: Recipe) -> int:
-    """Return the workers that `limits.gpu_share` asks for, or 0 if it has its default."""
+    """Return the worker processes per GPU, 1 / `limits.gpu_share` rounded down; 0 if that option has its default."""
     share = recipe.limits.gpu_share
     return 0 if share == LimitOptions().gpu_share else int(1 / share)
 
 
 def place_workers(recipe: Recipe, tokens: int, accelerators: list[Accelerator], stored: int = 0) -> Resources:
-    """Return one device per worker and their budget, which may be too small. `stored` is a resumed run's budget."""
+    """Spread worker processes over the accelerators; return their number, devices and common memory budget.
+
+    Accelerators that cannot train a sequence of `tokens` tokens are skipped. If none can, the first is used, and the
+    budget may be too small. `stored` is a resumed run's budget in bytes, which is reused if it still fits.
+    """
     model, limits = recipe.model, recipe.limits
     minimum, wanted = estimate_needed_bytes(recipe, tokens), parse_memory(limits.memory)
     usable = [
@@ -95,7 +102,10 @@ def place_workers(recipe: Recipe, tokens: int, accelerators: list[Accelerator], 
 
 
 def claim_resources(folder: Path) -> Resources:
-    """Return a simulation's resources for this worker, with one device that it keeps for the whole run."""
+    """Read a run directory's `resources.json`, and narrow its devices to the one that this worker process claims.
+
+    With several distinct devices, a lock file holds the claim until the process exits.
+    """
     resources = read_resources(folder)
     if len(set(resources.devices)) < 2:
         return replace(resources, devices=resources.devices[:1])
@@ -104,6 +114,7 @@ def claim_resources(folder: Path) -> Resources:
 
 @cache
 def _claim_device(folder: Path, devices: tuple[str, ...]) -> str:
+    """Lock the first free worker slot until the process exits, and return its device; if none is free, pick by pid."""
     for index, device in enumerate(devices):
         lock = FileLock(folder / f"worker-{index}.lock", thread_local=False)
         with suppress(Timeout):

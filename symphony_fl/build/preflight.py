@@ -90,13 +90,20 @@ def measure_longest_sequence(recipe: Recipe) -> int:
 
 @lru_cache(maxsize=16)
 def _count_tokens(model: TextModel, texts: tuple[tuple[str, bool], ...]) -> tuple[int, ...]:
-    """Return the lengths of (text, whole) pairs. Several checks of a launch need those of the same sample."""
+    """Return the token count of each (text, whole) prompt; `whole` means that it already has its special tokens.
+
+    The result is cached, because several checks of a launch need the counts of the same sample.
+    """
     from symphony_fl.learning.prompts.context import prompt_tokens
 
     return tuple(map(len, prompt_tokens(model.tokenizer, texts)))
 
 
 def _check_all_rows(recipe: Recipe, report: Report) -> None:
+    """Load and check the data of every skill in `tasks.rows`, and report its sizes and warnings.
+
+    Raises LocalRecipeError if the data cannot be used.
+    """
     from symphony_fl.learning.model.text_model import load_text_model  # loads torch
 
     install_sources(recipe)
@@ -123,6 +130,7 @@ def sample_indices(count: int) -> list[int]:
 
 
 def _warn_about_settings(recipe: Recipe, report: Report) -> None:
+    """Report training on a test split, a learning rate too high for a pretrained model, and unused self-play inputs."""
     for line in describe_test_splits(recipe.tasks.sources):
         report(line)
     rate = recipe.learner.learning_rate
@@ -149,6 +157,7 @@ def _warn_about_settings(recipe: Recipe, report: Report) -> None:
 
 
 def _report_rows(recipe: Recipe, skill: PromptAnswer, report: Report) -> None:
+    """Report a skill's skipped rows, its numbers of training and evaluation rows, and their overlap with test data."""
     parts = [replace(skill, agent=agent) for agent in range(len(skill.files) or skill.partition.agents)]
     sources = {part.path: part.load_rows() for part in parts}
     test, votes = skill.load_test(), recipe.selfplay.name == "votes"
@@ -182,6 +191,11 @@ def _report_rows(recipe: Recipe, skill: PromptAnswer, report: Report) -> None:
 
 
 def _check_rows(recipe: Recipe, skill: PromptAnswer, model: TextModel, report: Report) -> None:
+    """Warn about sampled rows with a prompt or answer that is too long, or an answer that the metric does not accept.
+
+    Also warns about chat markup, dropped reasoning and stop strings, and tries the reward functions. Raises SkillError
+    if those fail, or if a problem that prevents learning affects more than half of the rows.
+    """
     from symphony_fl.build.learners import task_form
     from symphony_fl.learning.prompts.markers import encode_completions
     from symphony_fl.learning.prompts.stop_strings import before_stop
@@ -192,6 +206,7 @@ def _check_rows(recipe: Recipe, skill: PromptAnswer, model: TextModel, report: R
     prompts = [form.prompt(model, task) for task in tasks]
 
     def flag(failed: Sequence[bool], problem: str, *, fatal: bool) -> None:
+        """Warn about the rows marked in `failed`; raise SkillError instead if `fatal` and they are more than half."""
         if any(failed):
             numbers = _list_rows([task for task, fails in zip(tasks, failed, strict=True) if fails])
             message = f"{skill.path}: {sum(failed):,} of {len(tasks):,} checked rows ({numbers}) {problem}"
@@ -278,13 +293,16 @@ def _check_corruptions(skill: PromptAnswer, tasks: Sequence[Task], report: Repor
 
 
 def _get_gold_completion(task: Task) -> str:
+    """Return a task's answer without the prefix that its prompt already fills in."""
     return task.answer.removeprefix(task.example.prefill if task.example else "")
 
 
 def _sample_tasks(skill: PromptAnswer) -> list[Task]:
+    """Return the tasks of up to `SAMPLE_ROWS` evenly spaced rows of the skill's training data."""
     return [skill.get_task(index) for index in sample_indices(len(skill.load_rows().examples))]
 
 
 def _list_rows(tasks: Sequence[Task]) -> str:
+    """Return the row numbers of the first five tasks as text, such as "row 3, 17"."""
     numbers = [str(task.example.number) for task in tasks[:5] if task.example is not None]
     return f"row {', '.join(numbers)}{', ...' if len(tasks) > 5 else ''}"

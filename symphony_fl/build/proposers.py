@@ -33,7 +33,10 @@ if TYPE_CHECKING:
 
 
 def choose_places(recipe: Recipe, agent: int, share: float = 1.0) -> Places:
-    """Return the places of a step that proposals may fill. `share` is the gate's factor."""
+    """Return how many of a step's GRPO prompts and supervised targets may be self-play proposals.
+
+    `share` scales both counts; the gate (`selfplay/gate.py`) lowers it when the validation score falls.
+    """
     from symphony_fl.learning.rl.grpo import Places
 
     options, skills = recipe.selfplay, _list_row_skills(recipe, agent)
@@ -63,7 +66,10 @@ def build_proposer(
     start: np.ndarray | None,
     places: Places,
 ) -> TaskProposer | None:
-    """Return the proposer of the agent's skills in `tasks.rows`; None without self-play, or without places."""
+    """Return the self-play task proposer for the agent's skills in `tasks.rows`; None if it would propose nothing.
+
+    `places` are the proposals per step, from `choose_places`. The other arguments are those of `recipe_learner`.
+    """
     options, steps = recipe.selfplay, recipe.learner.steps
     if not (options.passages if isinstance(options, GroundedOptions) else places.prompts or places.targets):
         return None
@@ -89,7 +95,7 @@ def build_proposer(
 
 
 def get_proposer_shared_weight(recipe: Recipe) -> float:
-    """Return the weight of the shared reward in a proposal's success rate."""
+    """Return the weight of the network's mean reward in a proposal's success rate; 0 unless `reward.use` applies it."""
     reward = recipe.reward
     return (
         reward.weight
@@ -99,6 +105,7 @@ def get_proposer_shared_weight(recipe: Recipe) -> float:
 
 
 def _list_row_skills(recipe: Recipe, agent: int) -> list[PromptAnswer]:
+    """Return the agent's installed skills that come from `tasks.rows`."""
     return [skill for skill in map(get_skill, recipe.skills_of(agent)) if isinstance(skill, PromptAnswer)]
 
 
@@ -111,6 +118,7 @@ def _build_query_proposer(
     shared: Mapping[str, float],
     places: Places,
 ) -> TaskProposer:
+    """Build the proposer of `selfplay=queries`, which samples SQL queries of the agent's databases for one round."""
     from symphony_fl.learning.selfplay.queries.proposer import QueryProposer
     from symphony_fl.learning.selfplay.queries.writers import build_writer
 
@@ -145,6 +153,10 @@ def _build_trained_proposer(
     shared: Mapping[str, float],
     start: np.ndarray | None,
 ) -> TaskProposer:
+    """Build the proposer that is trained together with the solver: of questions on documents, or of new rows.
+
+    `start` is the reference adapter of its KL penalty; `shared` holds the network's mean reward per skill.
+    """
     from symphony_fl.learning.rl.batches import Anchor
     from symphony_fl.learning.selfplay.grounded.learner import GroundedProposer
     from symphony_fl.learning.selfplay.row_selfplay import DEFAULT_EXAMPLES, RowProposer

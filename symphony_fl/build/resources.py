@@ -56,7 +56,10 @@ class InsufficientMemoryError(LocalRecipeError):
 
 
 def set_local_resources(resources: Resources, *, private: bool = False) -> None:
-    """Override the limits of every recipe in this process. A device's are `private` and are never reported."""
+    """Set this process's threads, memory budget and devices, which take precedence over those of any recipe.
+
+    `private` marks them as a device owner's, so that no resource metrics are reported.
+    """
     global _local, _private
     _local, _private = resources, private
 
@@ -71,7 +74,11 @@ def apply_resources(recipe: Recipe, overrides: Resources | None = None) -> None:
 
 
 def resolve_resources(recipe: Recipe, overrides: Resources | None = None) -> Resources:
-    """Return the resources of the agent in this process. They stay the same while the model and limits do."""
+    """Return this process's threads, memory budget, concurrent agents and device, with automatic values filled in.
+
+    Fields set in `overrides` (default: this process's resources) precede the recipe's. The result is cached, so it
+    stays the same while the model and limits do.
+    """
     local = overrides or _local
     at_once = local.at_once or count_concurrent_agents(recipe, count_cores())
     key = (recipe.model, recipe.limits, local, at_once)
@@ -87,7 +94,7 @@ def resolve_resources(recipe: Recipe, overrides: Resources | None = None) -> Res
 
 
 def get_local_device(recipe: Recipe, overrides: Resources | None = None) -> str:
-    """Return the device of this process's models: the launcher's or the owner's choice, or else `model.device`."""
+    """Return the first device in `overrides` (default: this process's resources), or `model.device` if it has none."""
     return ((overrides or _local).devices or (recipe.model.device,))[0]
 
 
@@ -107,7 +114,9 @@ def forget_resources() -> None:
 
 
 def plan_serving(recipe: Recipe, owner: Resources) -> Resources:
-    """Return the resources of a finished run's model. The CPU replaces an accelerator that is absent or too small.
+    """Return the user's resource settings `owner`, with a device on which a finished run's model fits for serving.
+
+    The CPU replaces an accelerator that is absent or too small.
 
     Raises
     ------
@@ -131,7 +140,10 @@ def plan_serving(recipe: Recipe, owner: Resources) -> Resources:
 
 
 def collect_resource_metrics(recipe: Recipe) -> dict[str, float]:
-    """Return this process's threads, memory budget and peak memory; nothing on a device."""
+    """Return `resources/threads`, `resources/memory_budget` and `resources/peak_memory` (bytes) of this process.
+
+    The result is empty on a joined device, whose resources are private.
+    """
     if _private:
         return {}
     import torch
@@ -150,7 +162,11 @@ def count_concurrent_agents(recipe: Recipe, cores: int) -> int:
 
 
 def choose_threads(recipe: Recipe, at_once: int) -> int:
-    """Return `limits.threads`, at most one per CPU, or else an equal share of the physical cores."""
+    """Return the PyTorch threads of each of `at_once` concurrent agents: `limits.threads`, at most one per CPU.
+
+    Without that option it is 1 for a narrow or unknown model, and otherwise an equal share of the physical cores,
+    capped by `OMP_NUM_THREADS`.
+    """
     if recipe.limits.threads:
         return min(recipe.limits.threads, count_cores())
     shape = read_model_shape(recipe)
@@ -217,6 +233,7 @@ def check_budget(recipe: Recipe, tokens: int, resources: Resources) -> None:
 
 
 def _explain_budget(recipe: Recipe, resources: Resources, accelerator: Accelerator | None) -> str:
+    """Return a phrase that names the source of the memory budget: a flag, `limits.memory` or the free memory."""
     if _private and _local.memory:
         return "`symphony up --memory-limit`, which overrides limits.memory"
     if resources.memory == parse_memory(recipe.limits.memory):
@@ -229,7 +246,10 @@ def _explain_budget(recipe: Recipe, resources: Resources, accelerator: Accelerat
 
 
 def _choose_local_memory(recipe: Recipe, device: str, at_once: int) -> int:
-    """Return this process's budget. Other local agents may or may not have loaded their model."""
+    """Return this process's memory budget in bytes, as one of `at_once` agents that share the torch `device`.
+
+    Its own allocations count as available. The other agents may or may not have loaded their model.
+    """
     if not is_cpu(device):
         # Loading the model reports an unusable device.
         with suppress(RuntimeError, AssertionError, AttributeError, ValueError):

@@ -16,7 +16,10 @@ from symphony_fl.learning.tasks.task_sampler import InTurns, Sampler, TaskSample
 
 
 def recipe_emphasis(recipe: Recipe, agent: int, shared: Mapping[str, float]) -> dict[str, float]:
-    """Return the skills that an agent practises in a round, with their relative weights."""
+    """Return the skills that an agent trains on in a round, with their sampling weights: by default 1 for its own.
+
+    With `reward.use=curriculum`, weight moves to the skills on which the network's mean reward, `shared`, is low.
+    """
     options, own_skills = recipe.reward, recipe.skills_of(agent)
     if not isinstance(options, SharedRewardOptions) or options.use != "curriculum":
         return dict.fromkeys(own_skills, 1.0)
@@ -25,7 +28,10 @@ def recipe_emphasis(recipe: Recipe, agent: int, shared: Mapping[str, float]) -> 
 
 
 def name_reward_cells(recipe: Recipe) -> dict[Cell, str]:
-    """Return the levels of rows that have a shared reward of their own, with their names in envelopes."""
+    """Map each (skill, level) of `tasks.rows` that has its own shared reward to its name in reward reports.
+
+    The name is "<index in tasks.rows>.<level>". The result is empty unless `reward.use` is `curriculum`.
+    """
     if not isinstance(recipe.reward, SharedRewardOptions) or recipe.reward.use != "curriculum":
         return {}
     return {
@@ -37,7 +43,10 @@ def name_reward_cells(recipe: Recipe) -> dict[Cell, str]:
 
 
 def compute_needs(recipe: Recipe, shared: Mapping[str, float]) -> dict[Cell, float]:
-    """Return a factor for each level of rows: above 1 where the network scores less than on the others."""
+    """Return a sampling weight for each (skill, level) of `tasks.rows`: above 1 where the network scores lower.
+
+    `shared` holds the network's mean rewards. The result is empty unless `reward.use` is `curriculum`.
+    """
     names = name_reward_cells(recipe)
     if not names:
         return {}
@@ -50,9 +59,9 @@ def compute_needs(recipe: Recipe, shared: Mapping[str, float]) -> dict[Cell, flo
 
 
 def build_row_sampler(recipe: Recipe, agent: int, seed: int, shared: Mapping[str, float]) -> Sampler | None:
-    """Return a sampler of the agent's rows that ignores learnability, or None if the agent has no rows.
+    """Return the sampler of supervised targets among the agent's rows, or None if the agent has no rows.
 
-    Supervised targets need it: a label that is never sampled has no learnability.
+    It ignores the agent's success rates, because a label that the model never samples would never be practised.
     """
     names = {options.name for options in recipe.tasks.rows}
     parts = {name: part for name, part in recipe_emphasis(recipe, agent, shared).items() if name in names}
@@ -69,7 +78,10 @@ def build_row_sampler(recipe: Recipe, agent: int, seed: int, shared: Mapping[str
 def recipe_sampler(
     recipe: Recipe, agent: int, memory: Memory | None, seed: int, shared: Mapping[str, float]
 ) -> Sampler:
-    """Build the agent's task sampler, which mixes fresh tasks with replayed ones."""
+    """Build the sampler of the agent's GRPO tasks: uniform, by curriculum or in epochs, with any replay from `memory`.
+
+    `shared` holds the network's mean reward per skill, for the curriculum.
+    """
     if recipe.tasks.order == "shuffled" and not getattr(recipe.learner, "supervised", 0):
         return _build_epoch_sampler(recipe, agent, seed)
     parts, turns = recipe_emphasis(recipe, agent, shared), recipe.tasks.turns
@@ -86,6 +98,7 @@ def recipe_sampler(
 
 
 def _build_epoch_sampler(recipe: Recipe, agent: int, seed: int) -> Sampler:
+    """Return a sampler that goes through the agent's rows in shuffled epochs."""
     rows = [options for options in recipe.tasks.rows if options.name in recipe.skills_of(agent)]
     return EpochSampler(
         [build_row_skill(recipe, options, agent) for options in rows], seed, recipe.learner.steps
@@ -95,6 +108,10 @@ def _build_epoch_sampler(recipe: Recipe, agent: int, seed: int) -> Sampler:
 def _build_fresh_sampler(
     recipe: Recipe, parts: Mapping[str, float], memory: Memory | None, seed: int, shared: Mapping[str, float]
 ) -> Sampler:
+    """Return the sampler of tasks that are not replayed: uniform over the skills in `parts`, or the curriculum.
+
+    Only the curriculum uses the weights in `parts`, the success counts in `memory` and the `shared` rewards.
+    """
     curriculum = recipe.curriculum
     if not isinstance(curriculum, LearnabilityOptions):
         return TaskSampler(list(parts), seed)
@@ -113,6 +130,7 @@ def _build_fresh_sampler(
 
 
 def _build_recall(options: EpisodicOptions, memory: Memory, fresh: Sampler, seed: int) -> Recall:
+    """Return the source of replayed tasks that `memory.recall` names: stored, similar to `fresh` ones, or new."""
     match options.recall:
         case "similar":
             return alike(memory, fresh)

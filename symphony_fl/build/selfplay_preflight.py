@@ -22,7 +22,7 @@ Report = Callable[[str], None]
 
 
 def report_unlabelled(parts: Sequence[PromptAnswer], report: Report) -> None:
-    """Report the rows without answers of all agents' `parts` of a skill."""
+    """Report a skill's number of unlabelled rows, and warn if it has none. `parts` are its instances, one per agent."""
     skill, total = parts[0], sum(part.count_unlabelled() for part in parts)
     if skill.unlabelled:
         examples, name = skill.own_unlabelled[-1][0].examples, Path(skill.unlabelled).name
@@ -69,7 +69,10 @@ def report_database(recipe: Recipe, skill: DatabaseSkill, report: Report) -> Non
 
 
 def check_writer(recipe: Recipe, writer: str, report: Report) -> None:
-    """Raise SkillError if a local writer cannot be used. Loads no weights."""
+    """Raise SkillError if the model that writes database questions is the trained one, missing, or not a chat model.
+
+    For an endpoint, only report that it receives values of the database. Loads no weights.
+    """
     from symphony_fl.learning.model.text_model import load_text_model
 
     if "://" in writer:
@@ -86,7 +89,10 @@ def check_writer(recipe: Recipe, writer: str, report: Report) -> None:
 
 
 def check_proposal_rewards(recipe: Recipe, skill: PromptAnswer, task: Task, text: str) -> None:
-    """Reject reward functions that need columns which a proposal lacks."""
+    """Raise SkillError if a reward function needs dataset columns that self-play's written prompts lack.
+
+    It scores the completion `text` on `task` with and without those columns.
+    """
     if recipe.selfplay.name not in ("cells", "prompts") or task.example is None:
         return
     example = replace(

@@ -26,7 +26,10 @@ _DATABASE_PARTITIONS = (("iid", ""), ("column", "table"), ("column", "shape"))
 
 
 def check_rows(recipe: Recipe) -> None:
-    """Check that rows belong to a listed skill, and that their paths resolve alike in all processes."""
+    """Raise RecipeError for an invalid skill name, `tasks.rows` option or supervised-loss option. Reads no data.
+
+    Rows must belong to a listed skill, and their paths must resolve alike in all processes.
+    """
     for name in (*recipe.tasks.skills, *recipe.tasks.unseen):
         if not re.fullmatch(r"[A-Za-z0-9_.-]+", name):  # it becomes part of metric names
             raise RecipeError(
@@ -56,6 +59,7 @@ def check_rows(recipe: Recipe) -> None:
 
 
 def _check_row_options(recipe: Recipe, rows: RowsOptions) -> None:
+    """Raise RecipeError for an option of `rows` that is invalid, conflicts with another or has no effect."""
     default, owners, bounds = RowsOptions(), len(list_owners(recipe, rows.name)), rows.reward_range
     labels = {label.casefold() for label in rows.labels}
     centralized = recipe.strategy.name == "centralized"
@@ -141,6 +145,10 @@ def _check_row_options(recipe: Recipe, rows: RowsOptions) -> None:
 
 
 def _check_supervision(recipe: Recipe) -> None:
+    """Raise RecipeError if the supervised loss lacks rows with target answers, or its options have no effect.
+
+    Under `centralized`, it and any learning rate schedule are rejected.
+    """
     options, metrics = recipe.learner, {rows.metric for rows in recipe.tasks.rows}
     if not isinstance(options, GRPOOptions):
         return
@@ -188,14 +196,14 @@ def _load_rows(recipe: Recipe, options: RowsOptions) -> None:
 
 
 def check_tasks(recipe: Recipe) -> None:
-    """Check that held-out tasks exist and that the model can tokenise them.
+    """Load the recipe's data and reward functions; check that held-out tasks exist and suit the model and prompts.
 
     Raises
     ------
     RecipeError
         Names the field and its constraint.
     SkillError
-        A skill has no such tasks, or too few.
+        The data or a reward function is unusable, or a skill has too few held-out tasks.
     """
     for options in recipe.tasks.rows:
         _load_rows(recipe, options)
@@ -219,7 +227,7 @@ def check_tasks(recipe: Recipe) -> None:
 
 
 def _check_form(recipe: Recipe) -> None:
-    """Check that chat prompts have skills with a chat format and a model that can have a template."""
+    """Check that chat prompts have chat skills and a pretrained model, and that plain ones set no chat options."""
     tasks = recipe.tasks
     if tasks.prompt != "chat":
         for name, value in (("system", tasks.system), ("thinking", tasks.thinking)):

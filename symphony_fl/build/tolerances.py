@@ -15,7 +15,10 @@ _MAX_CDF_DISTANCE = 0.5  # a distance never exceeds 1, so a larger tolerance wou
 
 
 def derive_rollout_tolerances(recipe: Recipe) -> tuple[float, float]:
-    """Return `strategy.tolerance` and `strategy.chance_tolerance`. Their defaults widen with the rounding error."""
+    """Return the trainer's tolerances for a worker's token: on its log-probability, and on its draw's CDF distance.
+
+    Recipe values that equal their defaults are widened with the rounding error; others are returned as they are.
+    """
     options, defaults, unit = recipe.centralized, CentralizedOptions(), _compute_rounding_unit(recipe)
     logprob, cdf = options.tolerance, options.chance_tolerance
     if logprob == defaults.tolerance:
@@ -36,4 +39,5 @@ def derive_mismatch_limit(recipe: Recipe) -> float:
 
 
 def _compute_rounding_unit(recipe: Recipe) -> float:
+    """Return the machine epsilon of `model.dtype`, divided by the sampling temperature if that is below 1."""
     return _EPSILON[recipe.model.dtype] / min(1.0, recipe.learner.temperature)

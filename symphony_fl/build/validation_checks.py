@@ -9,7 +9,7 @@ STOPPABLE_STRATEGIES = ("gossip", "isolated", "fedavg")
 
 
 def check_validation(recipe: Recipe) -> None:
-    """Raise RecipeError for a setting that would have no effect."""
+    """Raise RecipeError if validation, early stopping, `tasks.order` or `tracking.completions` lacks a prerequisite."""
     tasks, strategy = recipe.tasks, recipe.strategy.name
     only_rows = len(tasks.rows) == len(tasks.skills) and not any(rows.documents for rows in tasks.rows)
     needs_rows = (
