@@ -79,7 +79,7 @@ def chat(
 
 
 def _read_line() -> str:
-    """Read one input line; return "" at the end of the input."""
+    """Prompt for one input line, in which a typed backslash-n is a line break; return "" at the end of the input."""
     try:
         return input("> ").replace("\\n", "\n")
     except EOFError:
@@ -194,7 +194,7 @@ def eval_(
 
 
 def _print_errors(rows: list[Answered], limit: int, *, is_reward: bool) -> None:
-    """Print the wrong answers, or the completions with the lowest rewards."""
+    """Print up to `limit` wrong answers, the lowest scores first; with `is_reward`, the lowest-reward completions."""
     if is_reward:
         wrong = sorted(rows, key=lambda row: -math.inf if row.reward is None else row.reward)
     else:
@@ -215,7 +215,7 @@ def _print_errors(rows: list[Answered], limit: int, *, is_reward: bool) -> None:
 
 
 def _print_parts(result: dict[str, Any]) -> None:
-    """Print the scores by skill, label and field."""
+    """Print the breakdown in a `summarize_rows` result: scores by skill, by class label and by JSON field."""
     from symphony_fl.reports.tables import Table
 
     for name, score in result["skills"].items() if len(result["skills"]) > 1 else ():
@@ -236,7 +236,7 @@ def _print_parts(result: dict[str, Any]) -> None:
 
 
 def resolve_source(data: Path) -> str:
-    """Return the absolute path of a DATA argument, or its hub name."""
+    """Return the absolute path of a DATA argument, or its hub name. Raises BadParameter if the path does not exist."""
     from symphony_fl.config.paths import resolve_data_path
 
     source = resolve_data_path(str(data.expanduser()), Path.cwd())
@@ -261,6 +261,7 @@ class ProgressLines:
         self._printed = time.monotonic()
 
     def update(self, done: int, total: int) -> None:
+        """Print "activity: done of total unit" to standard error if `done` is 0 or the interval has passed."""
         if not done or time.monotonic() - self._printed >= self._interval:
             self._printed = time.monotonic()
             print_note(f"{self._activity}: {done:,} of {total:,} {self._unit}")
@@ -340,13 +341,18 @@ def export(
 
 
 def _check_agent(folder: Path, number: int) -> None:
+    """Raise BadParameter unless the run in `folder` has an agent with the index `number`."""
     agents = len(json.loads((folder / "agents.json").read_text(encoding="utf-8")))
     if number >= agents:
         raise typer.BadParameter(f"{number}: must be 0 to {agents - 1}", param_hint="--agent")
 
 
 def load_agent(run: Path | None, agent_id: int, device: Path | None) -> tuple[FinishedRun, RunAgent]:
-    """Return the run and the agent that the options select."""
+    """Return a finished run (default: the latest) and its agent `agent_id`, and print the choice to standard error.
+
+    With a `device` directory, return that device's copy of the run and its only agent. Raises BadParameter for an
+    agent that the run or device lacks.
+    """
     if device is not None:
         if agent_id:
             raise typer.BadParameter("a device holds only its own adapter", param_hint="--agent")

@@ -33,7 +33,10 @@ class Command(TyperCommand):
         return params
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Repeat each multi-word option before each of its values, then parse as click does."""
+        """Repeat each multi-word option before each of its values, then parse as click does.
+
+        The error for an unknown option suggests the `key=VALUE` override that was probably meant.
+        """
         several = {
             name
             for item in self.params
@@ -49,7 +52,7 @@ class Command(TyperCommand):
             raise
 
     def _suggest_key(self, option: str) -> str:
-        """Return the way to write an unknown option that names a recipe key, or an empty string."""
+        """Return a hint such as "write learner.learning_rate=VALUE" for the unknown option `--lr`, or ""."""
         from symphony_fl.config.explain import find_meant_keys, option_paths
         from symphony_fl.config.options import Recipe
 
@@ -78,14 +81,14 @@ def _repeat_options(words: Sequence[str], several: Collection[str]) -> Iterator[
 
 
 def complete_recipe(incomplete: str) -> list[str]:
-    """Complete a recipe name."""
+    """Return the bundled recipe names that start with `incomplete`, for shell completion."""
     from symphony_fl.config.recipe import recipe_names
 
     return [name for name in recipe_names() if name.startswith(incomplete)]
 
 
 def complete_key(incomplete: str) -> list[str]:
-    """Complete a recipe key, including its `=`."""
+    """Return the recipe keys that start with `incomplete`, each followed by `=`, for shell completion."""
     from symphony_fl.config.explain import option_paths
     from symphony_fl.config.options import Recipe
 
@@ -93,7 +96,7 @@ def complete_key(incomplete: str) -> list[str]:
 
 
 def complete_word(incomplete: str) -> list[str]:
-    """Complete a recipe name or key."""
+    """Return the bundled recipe names and `key=` forms that start with `incomplete`, for shell completion."""
     return complete_recipe(incomplete) + complete_key(incomplete)
 
 
@@ -149,7 +152,10 @@ PageFile = Annotated[
 
 
 def check_writable(path: str | None, option: str = "--json") -> str | None:
-    """Return `path` if it is writable, so that a bad FILE fails before hours of work instead of after."""
+    """Return `path` if it is None or writable, so that a bad FILE fails before hours of work instead of after.
+
+    Leaves no new file or folder behind. Raises FolderError, naming the command-line `option`.
+    """
     if path is None:
         return None
     file = Path(path).expanduser()
@@ -166,7 +172,7 @@ def check_writable(path: str | None, option: str = "--json") -> str | None:
 
 
 def check_folder(path: str | None) -> str | None:
-    """Return `path` if the folder can be created."""
+    """Return `path` if it is None or the folder can be created; leave nothing behind. Raises FolderError."""
     if path is not None:
         from symphony_fl.storage.folders import made
 
@@ -191,14 +197,14 @@ def _remove_if_created(path: Path) -> Iterator[None]:
 
 
 def distinct(seeds: list[int] | None) -> list[int] | None:
-    """Return the seeds, rejecting duplicates."""
+    """Return the seeds unchanged. Raises BadParameter if one is repeated."""
     if len(set(seeds or ())) != len(seeds or ()):
         raise typer.BadParameter(f"{' '.join(map(str, seeds or ()))}: must not contain duplicates")
     return seeds
 
 
 def write_result(path: str | None, values: Any) -> None:
-    """Write `values` to the --json FILE, if one was given."""
+    """Write `values` as JSON to `path`, creating its folder; do nothing for None. Pipes and /dev/stdout work too."""
     from symphony_fl.storage.folders import write_json
 
     if path is None:

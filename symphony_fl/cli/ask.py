@@ -95,6 +95,7 @@ def ask(
 
 
 def _store_feedback(response: Response, device: Path) -> None:
+    """Add a reward for each verifiable answer, and a correction of wrong ones, to the device's feedback store."""
     from contextlib import closing
 
     from symphony_fl.identity.key_file import KEY_FILE, open_key_file
@@ -107,7 +108,10 @@ def _store_feedback(response: Response, device: Path) -> None:
 
 
 def _clarify(assistant: Orchestrator, request: Request, replies: list[str]) -> TaskGraph:
-    """Ask clarifying questions until the request is clear. Without a terminal, raise the question as an error."""
+    """Return the request's task graph, after answering clarifying questions from `replies` and then from the terminal.
+
+    Typed answers are appended to `replies`. Without a terminal, an open question is raised as a RequestError.
+    """
     from symphony_fl.requests.clarification import ClarifyingQuestion
     from symphony_fl.requests.request import RequestError
 
@@ -123,6 +127,7 @@ def _format_question(question: ClarifyingQuestion) -> str:
 
 
 def _show(response: Response) -> None:
+    """Print each solved step with its answer, agent and verdict, and then the final answer."""
     from symphony_fl.requests.execution import Solved
 
     for step_number, outcome in enumerate(response.outcomes, 1):
@@ -141,6 +146,7 @@ def _show(response: Response) -> None:
 
 
 def _summarize_response(response: Response, seconds: float) -> dict[str, object]:
+    """Return the --json result: the final `text`, `answered`, the elapsed `seconds`, and one dict per solved step."""
     from symphony_fl.requests.execution import Solved
 
     steps = [

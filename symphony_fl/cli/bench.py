@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
 
 def _declare_option(text: str, metavar: str | None = None, **limits: Any) -> Any:
+    """Return a typer option with the help `text`, listed in the panel of `symphony bench learn`."""
     return typer.Option(help=text, metavar=metavar, rich_help_panel="Options for learn", **limits)
 
 
@@ -144,7 +145,10 @@ def _show_elapsed(part: str) -> Progress:
 
 
 def _measure(part: str, file: Path | None) -> Any:
-    """Import and run a benchmark. The import is lazy because benchmarks load torch, and one loads TRL."""
+    """Run the benchmark `part` and return its metrics. `file` holds the requests of the `requests` benchmark.
+
+    The import is lazy because benchmarks load torch, and one loads TRL.
+    """
     if part.startswith("feedback"):
         from symphony_fl.benchmarks.feedback.figures import run
 
@@ -160,7 +164,10 @@ def _measure(part: str, file: Path | None) -> Any:
 
 
 def _measure_step(name: str, options: dict[str, Any]) -> Any:
-    """Validate the options of a step workload and run it."""
+    """Time one GRPO step of the workload `name` (long or short) in each implementation, and return the comparison.
+
+    `options` are the command-line options that were given, and are modified. Raises BadParameter for an invalid one.
+    """
     from symphony_fl.benchmarks.step.compare import CONTENDERS, compare_contenders
     from symphony_fl.benchmarks.step.workloads import WORKLOADS
     from symphony_fl.build.placement import select_accelerators
@@ -188,6 +195,7 @@ def _measure_step(name: str, options: dict[str, Any]) -> Any:
 
 
 def _parse_setting(text: str) -> tuple[str, Any]:
+    """Parse NAME=VALUE into the name and its YAML value. Raises BadParameter."""
     import yaml
 
     try:
@@ -200,7 +208,7 @@ def _parse_setting(text: str) -> tuple[str, Any]:
 
 
 def _format_routing(results: Any, json_file: str | None) -> str:
-    """Format the routing table, and plot the regret next to the JSON file."""
+    """Return the routing benchmark's table. With a `json_file`, also plot the regret to a .png of the same name."""
     from symphony_fl.benchmarks.routing.figures import table
     from symphony_fl.reports.regret import plot_regret
 

@@ -35,6 +35,8 @@ class Store:
 def serve_page(store: Store, host: str, port: int) -> int:
     """Serve the MLflow UI of a tracking store until it is stopped, and return its exit status.
 
+    For an HTTP tracking server, only print its address.
+
     Raises
     ------
     EdgeError
@@ -78,7 +80,7 @@ def serve_page(store: Store, host: str, port: int) -> int:
 
 
 def _resolve_mlflow_uri(store: Store) -> str:
-    """Return the store's URI, which must be MLflow's."""
+    """Return the store's URI, or the default one. Raises FolderError for a TensorBoard or W&B destination."""
     uri = store.uri or resolve_tracking_uri()
     if uri.partition(":")[0] in KINDS:
         raise FolderError(
@@ -88,7 +90,7 @@ def _resolve_mlflow_uri(store: Store) -> str:
 
 
 def _check_page_file(named: str) -> Path:
-    """Validate the output file's suffix and permissions before anything is read, and return its path."""
+    """Return the path of the --out file. Raises FolderError unless it is writable and ends in .html or .md."""
     if not named.endswith(FORMS):
         raise FolderError(f"--out {named}: must end in {' or '.join(FORMS)}")
     check_writable(named, "--out")
@@ -96,7 +98,10 @@ def _check_page_file(named: str) -> Path:
 
 
 def _wait_for(server: subprocess.Popen[bytes], address: str, log: IO[str]) -> None:
-    """Wait until the UI responds."""
+    """Wait until the MLflow UI at `address` responds.
+
+    Raises LaunchError with the last line of `log` if `server` exits or `START_SECONDS` pass.
+    """
     import httpx
 
     from symphony_fl.launch.local_superlink import LaunchError
@@ -138,9 +143,10 @@ def export(
     settings: Sequence[str],
     seeds: Sequence[int],
 ) -> int:
-    """Compare the store's runs, filtered by recipe names, key=value settings and seeds.
+    """Compare the store's runs, filtered by recipe names, key=value settings and seeds; return the exit status.
 
-    The table goes to the terminal, the rows to `json_file`, and the full report to `out_file`.
+    The table goes to the terminal, the rows to `json_file`, and the full report to `out_file`. The status is 1 if the
+    store is unreachable or none of the runs completed.
     """
     out = None if out_file is None else _check_page_file(out_file)
     uri = _resolve_mlflow_uri(store)

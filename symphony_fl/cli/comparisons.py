@@ -186,7 +186,7 @@ def frontier(
 
 
 def _read_frontier_rows(file: Path) -> list[dict[str, Any]]:
-    """Return the rows that an earlier `symphony frontier` left in its results file; none without a file."""
+    """Return the runs in a `symphony frontier` results file; none without one. Raises RecipeError for other files."""
     from symphony_fl.config.recipe import RecipeError
 
     if not file.exists():
@@ -208,7 +208,12 @@ def _tune_rates(
     seeds: Sequence[int],
     run_all: Callable[[list[tuple[str, Recipe]]], Iterable[tuple[str, Mapping[str, Any]]]],
 ) -> dict[str, str]:
-    """Return each name's best learning rate as an override. `load` gives its recipe with one more override."""
+    """Run each recipe at every rate on the tuning seed, print the trials, and return name -> best rate as an override.
+
+    `load` maps each name to a function that loads its recipe with one more override. `run_all` runs (label, recipe)
+    pairs and yields (label, result). Raises RecipeError for fewer than two or repeated rates, or if the comparison's
+    `seeds` include the tuning seed.
+    """
     from symphony_fl.config.recipe import RecipeError
     from symphony_fl.experiment.tuning import TUNING_SEED, build_tuning_recipe, choose_rate, format_trials
 
@@ -229,11 +234,13 @@ def _tune_rates(
 
 
 def _load_point(point: str, override: str) -> Recipe:
+    """Load a frontier point, a recipe name followed by overrides, with one more override and seed 0."""
     from symphony_fl.experiment.frontier import point_recipe
 
     return point_recipe(f"{point} {override}", 0)
 
 
 def _reject_fixed_rate(words: Iterable[str]) -> None:
+    """Raise BadParameter if an override in `words` sets the learning rate, which --rates tunes."""
     if fixed := next((word for word in words if word.startswith(f"{RATE}=")), None):
         raise typer.BadParameter(f"cannot be combined with {fixed}", param_hint="--rates")

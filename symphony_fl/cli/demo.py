@@ -63,7 +63,10 @@ def demo(
 
 @contextmanager
 def _train_in_background(folder: Path, recipe: Recipe, *, over: bool) -> Iterator[None]:
-    """Enter once the agents can answer. They keep training in their own processes until the block ends."""
+    """Run the recipe in `folder` until the block ends; enter once the agents have been evaluated and can answer.
+
+    With `over`, the run has already ended and nothing is started.
+    """
     if over:
         yield
         return
@@ -96,7 +99,10 @@ def _train_in_background(folder: Path, recipe: Recipe, *, over: bool) -> Iterato
 
 
 def _load_recipe(folder: Path, model: str) -> Recipe:
-    """Return the recipe of the run in the folder, or the demo's for this model."""
+    """Return the recipe of the run in `folder`, or else the demo's for `model` (empty: the toy model).
+
+    Raises BadParameter if the existing run has another model.
+    """
     from symphony_fl.config.recipe import load_recipe
 
     if model and Path(model).expanduser().is_dir():
@@ -112,6 +118,7 @@ def _load_recipe(folder: Path, model: str) -> Recipe:
 
 
 def _is_evaluated(folder: Path) -> bool:
+    """Return whether the run in `folder` has an evaluation of all its agents yet."""
     from symphony_fl.serving.measured import measured
     from symphony_fl.storage.folders import FolderError
 

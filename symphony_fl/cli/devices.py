@@ -244,7 +244,7 @@ def control(
 
 
 def _read_number(device: Path) -> int:
-    """Return the number that a device was invited with, or 0."""
+    """Return the agent index that an invitation stored in the device directory, or 0 without one."""
     from symphony_fl.edge.invitations import NUMBER
 
     file = device.expanduser() / NUMBER
@@ -252,10 +252,10 @@ def _read_number(device: Path) -> int:
 
 
 def _accept_invitation(folder: Path, text: str) -> tuple[int, str, Path | None, Callable[[], object] | None]:
-    """Store a run's invitation, and register with the network. Either part of the text may be absent.
+    """Store a run's invitation in the device `folder`, and register with the network. `text` may lack either part.
 
-    Return the agent's number, the SuperLink's address, its authority's certificate, and the registration if it has
-    to be repeated because the server is down.
+    Return the agent's index, the SuperLink's address, the path of its CA certificate, and a function that retries the
+    registration if the server is down. Without a network, the last three are "", None and None.
     """
     from symphony_fl.edge.invitations import (
         AUTHORITY,
@@ -414,4 +414,5 @@ def key(
 
 
 def _print_line(line: str) -> None:
+    """Print a line with the prefix "symphony: ", and flush it."""
     print(f"symphony: {line}", flush=True)

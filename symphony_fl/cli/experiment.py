@@ -36,7 +36,10 @@ class Asked:
 
 
 def paper(asked: Asked) -> int:
-    """Run or resume every paradigm with every seed, and write the report."""
+    """Run or resume each training paradigm with every seed, write the report and log it to MLflow.
+
+    Returns the exit status: 1 if any run failed.
+    """
     from symphony_fl.experiment.paradigms import QUICK, TRACKING, plan, usual
     from symphony_fl.experiment.runner import result_of, run_all, run_folder_of, runs_at_once
     from symphony_fl.reports.tables import ways
@@ -79,6 +82,7 @@ def paper(asked: Asked) -> int:
 
 
 def _choose_folder(asked: Asked) -> Path:
+    """Return --folder, or else `experiments/paper-MODEL[-quick]` in the Symphony directory."""
     if asked.folder:
         return Path(asked.folder).expanduser().resolve()
     name = f"paper-{asked.model}{'-quick' if asked.quick else ''}"
@@ -86,7 +90,7 @@ def _choose_folder(asked: Asked) -> Path:
 
 
 def _describe_command(asked: Asked, planned: Sequence[Planned]) -> dict[str, str]:
-    """Return the command that reproduces the experiment, for the report."""
+    """Return the report's `command` line that reproduces the experiment, and `quick`, which is "yes" or ""."""
     names = list(dict.fromkeys(item.paradigm for item in planned))
     seeds = list(dict.fromkeys(item.seed for item in planned))
     words = ["symphony experiment paper"]

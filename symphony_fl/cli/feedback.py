@@ -200,7 +200,7 @@ def feedback(
 
 
 def _open_store(home: Path) -> FeedbackStore:
-    """Open the feedback store of an existing agent. A mistyped folder is rejected, not created."""
+    """Open the feedback store in an agent's state directory. Raises KeyFileError if the directory has no key."""
     from symphony_fl.identity.key_file import KEY_FILE, KeyFileError
     from symphony_fl.learning.feedback.store import FILE, FeedbackStore
 
@@ -210,6 +210,7 @@ def _open_store(home: Path) -> FeedbackStore:
 
 
 def _parse_columns(items: list[str]) -> dict[str, str]:
+    """Parse --column FIELD=NAME values into record field -> column name. Raises BadParameter for an unknown field."""
     from symphony_fl.learning.feedback.rows import FIELDS
 
     columns = {}
@@ -232,6 +233,11 @@ def _import(
     skip_bad: bool,
     signer: Path | None,
 ) -> dict[str, object]:
+    """Import the files into the store, print their record counts and warnings, and return the counts by file.
+
+    `signer` is the state directory whose key signs the records. An invalid row raises InvalidRowError unless
+    `skip_bad`.
+    """
     from symphony_fl.identity.key_file import KEY_FILE, open_key_file
     from symphony_fl.learning.feedback.transfer import InvalidRowError, import_file
 
@@ -259,7 +265,10 @@ def _import(
 
 
 def _load_agent(folder: Path, number: int) -> tuple[FinishedRun, Answerer, FeedbackStore]:
-    """Load an agent of a finished run, or a device's latest adapter, and open its feedback."""
+    """Return the run, the answer sampler and the open feedback store of agent `number`.
+
+    `folder` is a finished run, or a device directory, whose latest adapter is used.
+    """
     from symphony_fl.cli.adapters import load_agent
     from symphony_fl.identity.key_file import KEY_FILE
 
@@ -282,6 +291,10 @@ def _load_agent(folder: Path, number: int) -> tuple[FinishedRun, Answerer, Feedb
 def _elicit(
     folder: Path, number: int, files: list[Path], provenance: Provenance, count: int
 ) -> dict[str, object]:
+    """Ask the user to compare up to `count` pairs of agent `number`'s answers to the prompts in `files`.
+
+    Stores the preferences, and returns the numbers of pairs `shown` and of `new` records.
+    """
     from symphony_fl.data.examples import load_examples
 
     if not files:
@@ -307,6 +320,7 @@ def _elicit(
 
 
 def _ask_person(pair: Pair) -> Choice | None:
+    """Show a prompt and two answers in the terminal; return the user's "A" or "B", "tie" to skip, or None to quit."""
     from symphony_fl.data.conversations import decode_conversation
 
     turns = [(message["role"].title(), message["content"]) for message in decode_conversation(pair.prompt)]
@@ -324,6 +338,11 @@ def _ask_person(pair: Pair) -> Choice | None:
 
 
 def _judge(folder: Path, number: int, model: str, count: int | None, *, screen: bool) -> dict[str, object]:
+    """Let a judge model rate agent `number`'s answers against up to `count` unjudged demonstrations.
+
+    Stores the feedback, and returns the numbers of `prompts`, `preferences` and `rewards`. `model` defaults to the
+    run's base model; `screen` first tests it on known pairs. Raises FeedbackError if there is nothing to judge.
+    """
     run, agent, store = _load_agent(folder, number)
     from symphony_fl.build.feedback import build_judges
     from symphony_fl.learning.feedback.contents import FeedbackError
@@ -353,6 +372,10 @@ def _judge(folder: Path, number: int, model: str, count: int | None, *, screen: 
 
 
 def _export(store: FeedbackStore, out: Path | None, form: str, redact: list[str]) -> dict[str, object]:
+    """Write the records that have consent to `out` in the format `form`, masking matches of the `redact` patterns.
+
+    Prints and returns the counts `written`, `without_consent` and `no_such_form` (not expressible in the format).
+    """
     from symphony_fl.learning.feedback.transfer import export_file
 
     if out is None:
@@ -374,6 +397,7 @@ def _export(store: FeedbackStore, out: Path | None, form: str, redact: list[str]
 
 
 def _remove(store: FeedbackStore, giver: str | None) -> dict[str, object]:
+    """Delete all records of the author with this did:key; print and return their number as `removed`."""
     if not giver:
         raise typer.BadParameter("must name the author whose feedback to remove", param_hint="--giver")
     removed = store.remove(giver)
@@ -385,6 +409,7 @@ def _remove(store: FeedbackStore, giver: str | None) -> dict[str, object]:
 
 
 def _list_stats(store: FeedbackStore) -> dict[str, object]:
+    """Print the record counts by kind, role and domain, and return the table's rows under `groups`."""
     from symphony_fl.reports.tables import Table
 
     rows = store.stats()
@@ -396,7 +421,7 @@ def _list_stats(store: FeedbackStore) -> dict[str, object]:
 
 
 def _list_guides(store: FeedbackStore) -> dict[str, object]:
-    """List the newest revision of each guide. The JSON file also has the text that goes into prompts."""
+    """Print the newest revision of each expert guide, and return the rows under `guides`, with their prompt text."""
     from symphony_fl.learning.feedback.contents import Guide
     from symphony_fl.reports.tables import Table
 
@@ -425,4 +450,5 @@ def _list_guides(store: FeedbackStore) -> dict[str, object]:
 
 
 def _format_cell(value: object) -> str:
+    """Format a table cell: a float with three decimals, and an empty string as "-"."""
     return f"{value:.3f}" if isinstance(value, float) else str(value) or "-"

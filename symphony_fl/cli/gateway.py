@@ -125,7 +125,10 @@ def token(
 def select_folder(
     run: Path | None, device: Path | None, *, quote_documents: bool = False, under_way: bool = False
 ) -> Path:
-    """Return the device directory if one is named, and otherwise the run's, as `run_of` does."""
+    """Return the directory of `device` if one is named, and otherwise that of `run`, as `run_of` does.
+
+    Raises BadParameter if `device` is not a device directory, or is combined with `run` or `quote_documents`.
+    """
     from symphony_fl.identity.key_file import KEY_FILE
 
     if device is None:
@@ -148,12 +151,12 @@ def select_folder(
 
 
 def run_of(folder: Path | None, *, under_way: bool = False) -> Path:
-    """Return the named run's directory, or that of the run that ended last, and print the choice.
+    """Return the named run's directory, or that of the run that ended last, and print the choice to standard error.
 
     Raises
     ------
     FolderError
-        There is no such run. It has not ended; or, with `under_way`, its agents were not measured yet.
+        There is no such run, or it has not ended. `under_way` also accepts a running one whose agents were evaluated.
     """
     from symphony_fl.serving.measured import measured
     from symphony_fl.serving.run_folder import check_ended, latest_run

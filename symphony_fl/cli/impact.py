@@ -25,9 +25,10 @@ HEAD = ("agent", "domain", "giver", "role", "pairs", "before", "after", "solved_
 
 
 def impact(run: Path, track: bool) -> dict[str, object]:
-    """Report each agent's agreement with each feedback author by subject, before and after the run.
+    """Print and plot each agent's held-out preference accuracy per feedback author and subject, before and after a run.
 
-    If the subject is a skill, the held-out accuracy is included. Agents without feedback are skipped.
+    Returns the rows under `impact`; `track` also logs them to MLflow. If the subject is a skill, its held-out accuracy
+    is included. Agents without feedback are skipped.
     """
     finished = FinishedRun(run)
     rows = _measure_rows(finished)
@@ -49,6 +50,7 @@ def impact(run: Path, track: bool) -> dict[str, object]:
 
 
 def _measure_rows(finished: FinishedRun) -> list[dict[str, Any]]:
+    """Return one row with the columns `HEAD` per agent, domain and feedback author, from held-out comparisons."""
     history, form = History(finished.folder / "history.jsonl"), grpo_settings(finished.recipe).form
     rows = []
     for agent in finished.agents:
@@ -78,7 +80,10 @@ def _build_initial_adapter(finished: FinishedRun, policy: Policy, agent: RunAgen
 
 
 def _read_accuracies(history: History, agent: int, domain: str) -> dict[str, float | None]:
-    """Return the agent's first and last accuracy on a skill; None if the domain is not a skill."""
+    """Return an agent's first and last accuracy on the skill `domain`, as `solved_before` and `solved_after`.
+
+    Both are None if the domain is not a skill.
+    """
     accuracies = [
         event.metrics[f"accuracy/{domain}"]
         for event in history.events("evaluate")
@@ -91,7 +96,7 @@ def _read_accuracies(history: History, agent: int, domain: str) -> dict[str, flo
 
 
 def _build_metrics(row: Mapping[str, Any], when: str) -> dict[str, float]:
-    """Return the metrics impact/<domain>/agreement/<author> and impact/<domain>/accuracy."""
+    """Return a row's impact/<domain>/agreement/<author> and impact/<domain>/accuracy; `when` is before or after."""
     domain = safe_name(row["domain"] or "any")
     values = {
         f"impact/{domain}/agreement/{_format_author(row)}": row[when],
@@ -101,6 +106,7 @@ def _build_metrics(row: Mapping[str, Any], when: str) -> dict[str, float]:
 
 
 def _format_label(row: Mapping[str, Any]) -> str:
+    """Return a row's plot label: its agent, its domain, and the end of the author's did:key or else the role."""
     giver = f"…{row['giver'][-6:]}" if row["giver"] else row["role"]
     return f"agent {row['agent']}, {row['domain'] or 'any subject'}, {giver}"
 
@@ -111,4 +117,5 @@ def _format_author(row: Mapping[str, Any]) -> str:
 
 
 def _format_cell(value: object) -> str:
+    """Format a table cell: a float with three decimals, and None or an empty string as "-"."""
     return f"{value:.3f}" if isinstance(value, float) else "-" if value in (None, "") else str(value)

@@ -98,7 +98,11 @@ def _find_ledgers(path: Path) -> list[Path]:
 
 
 def _build_profiles(audits: list[Audit], forked: set[str]) -> list[Profile]:
-    """Build profiles from the longest copy of each log, from the viewpoint of the named ledgers' owners."""
+    """Return each agent's profile from the longest audited copy of its log.
+
+    Standing is judged from the viewpoint of the inspected ledgers' owners. `forked` are the did:keys of logs with
+    conflicting copies.
+    """
     from symphony_fl.society.ledger.profiles import profiles
 
     longest: dict[str, Audit] = {}
@@ -111,6 +115,7 @@ def _build_profiles(audits: list[Audit], forked: set[str]) -> list[Profile]:
 
 
 def _format_table(shown: list[Profile]) -> str:
+    """Return a text table with one row per agent: its record counts, traffic, best skills, standing and roles."""
     from symphony_fl.reports.tables import Table
 
     rows = []
@@ -149,7 +154,7 @@ def _format_table(shown: list[Profile]) -> str:
 
 
 def _dump_profile(one: Profile) -> dict[str, object]:
-    """Convert a profile to JSON, with its statements decoded."""
+    """Return a profile's fields as a dict, with `capabilities` replaced by `skills`: name -> [score, low, high]."""
     stated = one.capabilities
     skills = (
         {} if stated is None else {skill.skill: [skill.score, *skill.interval] for skill in stated.skills}
@@ -158,6 +163,7 @@ def _dump_profile(one: Profile) -> dict[str, object]:
 
 
 def _format_summary(audits: list[Audit], findings: list[tuple[str, Finding]]) -> str:
+    """Return a line with the numbers of logs and signed records, followed by a line per (source, problem) finding."""
     logs, records = len({one.copy.log for one in audits}), sum(one.signed for one in audits)
     copies = f"{len(audits)} copies of {logs} logs" if logs < len(audits) else f"{logs} logs"
     lines = [f"{copies}, {records} records signed by their authors"]

@@ -118,7 +118,7 @@ class Commands(TyperGroup):
     """The group of all commands. It turns a command's error into an exit status and one line."""
 
     def invoke(self, ctx: click.Context) -> int:
-        """Run the named command and return its exit status."""
+        """Run the named command and return its exit status. Print a user-facing error as one line; re-raise a bug."""
         try:
             return int(super().invoke(ctx) or 0)
         except KeyboardInterrupt:  # click would put an empty line before ours
@@ -192,11 +192,13 @@ def _shorten_warnings() -> Iterator[None]:
 
 
 def _stop(signum: int, frame: FrameType | None) -> None:
+    """Handle a termination signal: ignore its repeats, and raise `Stopped`."""
     signal.signal(signum, signal.SIG_IGN)  # a second one would leave the cleaning-up half done
     raise Stopped(signum)
 
 
 def _app() -> typer.Typer:
+    """Build the typer application with every command in `PANELS`."""
     app = typer.Typer(
         cls=Commands,
         help="Federated fine-tuning of language models by gossip, built on Flower.",
@@ -213,6 +215,7 @@ def _app() -> typer.Typer:
 
 
 def _print_versions(wanted: bool) -> None:
+    """Print the versions of symphony, Python, Flower and PyTorch and exit, if --version was given (`wanted`)."""
     if wanted:
         python = ".".join(map(str, sys.version_info[:3]))
         print(f"symphony {__version__}\nPython {python}")
@@ -236,7 +239,7 @@ def _common(
 
 
 def _get_exit_status(error: Exception) -> int | None:
-    """Return the exit status of a user-facing error; None for a bug."""
+    """Return the exit status of a user-facing error: 1 for a failed run or I/O, 2 for invalid input. None for a bug."""
     kinds = {f"{kind.__module__}.{kind.__qualname__}" for kind in type(error).__mro__}
     if FAILURE in kinds:
         return FAILED
@@ -248,12 +251,14 @@ def _get_exit_status(error: Exception) -> int | None:
 
 
 def _format_error(error: Exception) -> str:
+    """Return "file: reason" for an OSError that names a file, and otherwise the error's message."""
     return (
         f"{error.filename}: {error.strerror}" if isinstance(error, OSError) and error.filename else str(error)
     )
 
 
 def _print_error(message: str) -> None:
+    """Print the message to standard error as one printable line that starts with "symphony: "."""
     print(f"symphony: {printable(message, len(message))}", file=sys.stderr)
 
 

@@ -230,6 +230,7 @@ def network_folder(named: str | None) -> Path:
 
 
 def _find_run(network: str | None, run: str | None) -> Path | None:
+    """Return the directory of the named `run`, or else of the network's unfinished autonomous run; None without one."""
     from symphony_fl.edge.membership import find_active_run
     from symphony_fl.storage.folders import named_run
 
@@ -237,6 +238,7 @@ def _find_run(network: str | None, run: str | None) -> Path | None:
 
 
 def _locate_device(named: str | None) -> Path:
+    """Return the named device directory, or the default one in the Symphony directory."""
     from symphony_fl.storage.folders import symphony_folder
 
     return Path(named or symphony_folder() / "device").expanduser()

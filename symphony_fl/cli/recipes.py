@@ -121,6 +121,7 @@ def _format_listing(matches: Sequence[Key]) -> str:
 
 
 def _entry(key: Key, width: int) -> list[str]:
+    """Return the lines that list one recipe key, wrapped to `width`: its values, default, meaning and components."""
     default = f"; default {key.default}" if key.default else "; default empty"
     head = f"{key.title} = {key.admits}{default}"
     lines = textwrap.wrap(head, width, initial_indent="  ", subsequent_indent="        ")

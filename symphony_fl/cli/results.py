@@ -80,7 +80,10 @@ def report(
 
 
 def _find_errors(run: FinishedRun, agent: int) -> Errors | None:
-    """Evaluate the held-out rows of a run's first classification task, if it has one."""
+    """Evaluate an agent on the run's first classification skill; return its confusion counts and some wrong rows.
+
+    Returns None without such a skill or without counts.
+    """
     from symphony_fl.cli.adapters import ProgressLines, print_note
     from symphony_fl.reports.run_page import Errors
     from symphony_fl.serving.evaluation import evaluate_adapter
@@ -143,6 +146,7 @@ def dashboard(
 
 
 def _check_speeds(speeds: list[float] | None) -> list[float] | None:
+    """Return the link speeds unchanged. Raises BadParameter unless all are positive and finite."""
     for speed in speeds or ():
         if not 0 < speed < math.inf:
             raise typer.BadParameter(f"{speed}: must be above 0 and finite")

@@ -44,6 +44,7 @@ def routing(
 
 
 def _track(finished: FinishedRun, results: dict[str, Any], picture: Path) -> None:
+    """Log each router's mean solved fraction, the calibration errors and the plot to the run's tracking store."""
     from symphony_fl.tracking.tracker import ended_run
 
     values = {
@@ -58,5 +59,5 @@ def _track(finished: FinishedRun, results: dict[str, Any], picture: Path) -> Non
 
 
 def _to_metric_name(words: str) -> str:
-    """Convert a label to a metric name."""
+    """Convert a label to a metric name: lower case, without commas, and with underscores for spaces."""
     return words.lower().replace(",", "").replace(" ", "_")

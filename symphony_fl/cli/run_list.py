@@ -52,6 +52,7 @@ def runs(
 
 
 def _format_run(run: RunSummary) -> tuple[str, ...]:
+    """Return a run's table cells: time, status, model, skills, held-out score before and after, and folder."""
     before = "-" if run.before is None else f"{run.before:.3f}"
     return (
         run.format_time(),

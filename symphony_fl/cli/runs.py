@@ -201,6 +201,7 @@ def experiment(
 def _run_one(
     recipe: Recipe, folder: Path, network: str | None, in_process: bool, json_file: str | None
 ) -> int:
+    """Run a checked recipe here or on a `network`; write its result to `json_file`, print a summary and return 0."""
     from symphony_fl.cli.watched import run_one, runtime_of
     from symphony_fl.reports.tables import summary_table
 
@@ -211,7 +212,7 @@ def _run_one(
 
 
 def _check_place(network: str | None, in_process: bool) -> None:
-    """Reject a network that is not running, or that is combined with --in-process."""
+    """Reject a --network directory whose server is not running, or that is combined with --in-process."""
     if network is None:
         return
     from symphony_fl.cli.devices import network_folder
@@ -224,7 +225,10 @@ def _check_place(network: str | None, in_process: bool) -> None:
 
 
 def _add_benchmark_data(name: str, overrides: Sequence[str], data: str) -> list[str]:
-    """Return `overrides` preceded by those that select the published `data`."""
+    """Return `overrides`, preceded by those that point the benchmark recipe `name` at `data`, a hub name or path.
+
+    Local files are converted into a cache. Raises RecipeError if `data` is unusable, or `overrides` also set the data.
+    """
     from symphony_fl.config.recipe import RecipeError, load_recipe
     from symphony_fl.learning.skills import SkillError
     from symphony_fl.storage.folders import symphony_folder
@@ -257,6 +261,7 @@ def _load_checked(
 
 
 def _validate_recipe(recipe: Recipe, alone: bool, in_process: bool) -> Recipe:
+    """Return the recipe after `check_recipe`, and after `check_simulated` if it runs on this machine `alone`."""
     from symphony_fl.launch.feasible import check_simulated
 
     if alone:

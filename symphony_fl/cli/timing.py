@@ -20,7 +20,10 @@ Row = dict[str, float | str | None]
 def print_timing(
     folders: Sequence[str], accuracy: float, megabits: Sequence[float], json_file: str | None
 ) -> int:
-    """Print the timing table of finished runs, write its rows to `json_file`, and return the exit status."""
+    """Print the simulated time that each finished run needs to reach `accuracy`, per link speed in Mbit/s.
+
+    Writes the rows to `json_file`, and returns the exit status 0.
+    """
     rows: list[Row] = []
     for folder in folders:
         recipe, history = _read_run(named_run(folder))
@@ -33,10 +36,10 @@ def print_timing(
 def timing_rows(
     history: History, recipe: Recipe, accuracy: float, megabits: Sequence[float], name: str
 ) -> list[Row]:
-    """Return one row per link speed, with the seconds to the accuracy and of the whole run.
+    """Return one row per link speed in Mbit/s, with the simulated seconds to reach `accuracy` and of the whole run.
 
-    Without `megabits`, the recipe's own links are used. A run without a round barrier has a row only for the
-    links that it ran with.
+    `name` labels the run. Without `megabits`, the recipe's own links are used. A run without a round barrier has a row
+    only for the links that it ran with.
 
     Raises
     ------
@@ -98,6 +101,7 @@ def timing_table(rows: Sequence[Row], accuracy: float) -> str:
 
 
 def _read_run(folder: Path) -> tuple[Recipe, History]:
+    """Return the recipe and history of the run in `folder`. Raises RecipeError if it has not finished."""
     for name in ("recipe.json", "history.jsonl", "result.json"):
         if not (folder / name).is_file():
             raise RecipeError(f"{folder}: is not a finished run (no {name})")
@@ -106,7 +110,7 @@ def _read_run(folder: Path) -> tuple[Recipe, History]:
 
 
 def _format_links(fleet: Fleet) -> str:
-    """Format the links' speed in Mbit/s, in the recipe's notation."""
+    """Format the agents' link speed in Mbit/s: "10", "5/50" for up/down, "no limit", or "mixed" if they differ."""
     links = {(item.up, item.down) for item in fleet.agents}
     if len(links) > 1:
         return "mixed"

@@ -28,7 +28,11 @@ def runtime_of(in_process: bool) -> str:
 
 
 def run_one(recipe: Recipe, folder: Path, network: str | None, runtime: str) -> dict[str, Any]:
-    """Run a recipe on this machine or on a network's devices, and return its result."""
+    """Run a recipe in `folder`, after the pre-run checks and with a progress display, and return its result.
+
+    It runs on the devices of the `network` directory, or else on this machine under `runtime`. On Ctrl-C, the command
+    that resumes it is printed.
+    """
     check_tracking(recipe, folder)
     if network is None:
         check_feasible(recipe, runtime == IN_PROCESS)
@@ -81,7 +85,10 @@ def _run_on_network(network: str, recipe: Recipe, folder: Path, shown: Display) 
 
 
 def run_each(todo: Sequence[tuple[str, Recipe]], runtime: str) -> Iterator[tuple[str, dict[str, Any]]]:
-    """Run the recipes in sequence and yield each name with its result. Without recipes, Flower is not started."""
+    """Check all (name, recipe) pairs, run them in sequence, and yield each name with its result.
+
+    A failed run yields a result with the status "failed". Without recipes, Flower is not started.
+    """
     if not todo:
         return
     report = cache(print)  # recipes that share their data report the same lines
@@ -97,7 +104,10 @@ def run_each(todo: Sequence[tuple[str, Recipe]], runtime: str) -> Iterator[tuple
 
 
 def _run_or_report(run_it: Runner, recipe: Recipe, runtime: str, shown: Display) -> dict[str, Any]:
-    """Return a run's result, or a failure row, so that one failed run does not end the comparison."""
+    """Run a recipe in a new directory and return its result; on LaunchError, print it and return a "failed" result.
+
+    So one failed run does not end the comparison.
+    """
     folder = new_run_folder(recipe)
     try:
         return run_it(recipe, folder, shown.line, steps=shown.step)
