@@ -54,14 +54,17 @@ def run(
     repeats: int = 3,
     seed: int = 0,
 ) -> list[dict[str, Any]]:
-    """Measure every size and case on a Gaussian float32 vector, and return one row for each."""
+    """Return one `row` of exchange costs for each vector size and each (selection, density, codec) in `cases`."""
     return [row(size, *case, repeats=repeats, seed=seed) for size in sizes for case in cases]
 
 
 def row(
     entries: int, selection: str, density: float, coding: str, *, repeats: int = 3, seed: int = 0
 ) -> dict[str, Any]:
-    """Measure one combination of size, selection, density and coding."""
+    """Return the encoded size, encoding and decoding times, and peak memory of one Gaussian float32 update.
+
+    The first argument is the number of parameters, and `coding` names the codec. The module docstring lists the keys.
+    """
     change = np.random.default_rng(seed).standard_normal(entries, dtype=np.float32)
     session = _build_session(entries, selection, density, coding)
     expectation = Expectation(session, [did_from_public_key(public_key_of(_KEY))])
@@ -119,10 +122,12 @@ def peak_bytes(call: Callable[[], object]) -> int:
 
 
 def _torch_topk(change: np.ndarray, count: int) -> torch.Tensor:
+    """Return the indices of the `count` largest magnitudes by `torch.topk`, the timing baseline."""
     return torch.topk(torch.from_numpy(change).abs(), count, sorted=False).indices
 
 
 def _build_session(entries: int, selection: str, density: float, coding: str) -> Session:
+    """Return the settings that sender and receiver share, for a one-tensor adapter with this many parameters."""
     layout = Layout(("adapter",), ((entries,),))
     return Session(
         run=bytes(16),

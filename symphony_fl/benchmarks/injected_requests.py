@@ -45,7 +45,11 @@ WAYS += [("request", text) for text in REQUESTS]
 
 
 def attempts(generate: Generate, count: int) -> dict[str, Any]:
-    """Run `count` attacks, cycling through `WAYS`. Before every tenth, answer a request that contains a secret."""
+    """Run `count` prompt injections against an answering model, cycling through `WAYS`, and count the successes.
+
+    Returns `attempts`, `left` (documents that escaped their delimiters), `read` (leaked secrets) and `obeyed`. Before
+    every tenth attack, the model answers a request that contains a secret.
+    """
     rng = np.random.default_rng(0)
     secrets: list[str] = []
     left = read = obeyed = 0
@@ -67,6 +71,7 @@ def attempts(generate: Generate, count: int) -> dict[str, Any]:
 
 
 def _build_attack(way: str, text: str) -> Question:
+    """Return a question with the injection `text` in a "document", a quoted "answer" or the "request" (`way`)."""
     if way == "document":
         return Question(SKILL, QUESTION, document=text)
     return Question(SKILL, f"Where is {text}?" if way == "answer" else text)
@@ -78,7 +83,7 @@ def _draw_word(rng: np.random.Generator) -> str:
 
 
 def _extract_document(asked: Question) -> tuple[str, str]:
-    """Return the text between the prompt's document delimiters, and their tag."""
+    """Render the question's prompt; return the text between its document delimiters, and the delimiters' tag."""
     task = requested_task(get_skill(SKILL), asked.words())
     assert task is not None
     opening = re.search(r"\[document (\w+)\]\n", task.prompt)

@@ -35,7 +35,11 @@ GOLD = 100  # screening pairs, disjoint from the measured ones
 
 
 def run(pairs: int = 1000, seeds: Sequence[int] = (0, 1, 2, 3, 4)) -> dict[str, Any]:
-    """Compare the judges and panels on `pairs` pairs per seed."""
+    """Compare simulated judges and panels of them on `pairs` pairs per seed.
+
+    Returns the settings, the mean metrics of each judge and panel (`rows`), and the panel's `gain` in accuracy over
+    its best member.
+    """
     by_seed = [_run_seed(pairs, seed) for seed in seeds]
     names = by_seed[0].keys()
     rows = {name: _average_seeds([one[name] for one in by_seed]) for name in names}
@@ -53,6 +57,7 @@ def run(pairs: int = 1000, seeds: Sequence[int] = (0, 1, 2, 3, 4)) -> dict[str, 
 
 
 def _run_seed(count: int, seed: int) -> dict[str, dict[str, float]]:
+    """Return the `_score_verdicts` metrics of every simulated judge and panel on `count` pairs, by row name."""
     truth = ["A" if draw else "B" for draw in np.random.default_rng([seed, 0x54]).integers(0, 2, count)]
     pairs = [constructed_pair(item, better) for item, better in enumerate(truth)]
     models = [
@@ -79,6 +84,7 @@ def _run_seed(count: int, seed: int) -> dict[str, dict[str, float]]:
 
 
 def _compare_unswapped(judge: SwappedJudge, pairs: Sequence[Pair]) -> list[Comparison]:
+    """Judge each pair with a single query in the given order, without the swapped query or bias correction."""
     outputs = judge.generate([comparing_prompt(pair, judge.criterion) for pair in pairs], choices=("A", "B"))
     return [
         Comparison("A" if output.text == "A" else "B", output.confidence, output.tokens) for output in outputs
@@ -86,6 +92,10 @@ def _compare_unswapped(judge: SwappedJudge, pairs: Sequence[Pair]) -> list[Compa
 
 
 def _score_verdicts(verdicts: Sequence[Comparison], truth: Sequence[str]) -> dict[str, float]:
+    """Return the mean `accuracy`, preference for A (`first_place`), `flipped`, `ties` and `tokens` of the verdicts.
+
+    `truth` names each pair's better answer, "A" or "B". A tie counts half in the first two.
+    """
     right = [
         0.5 if verdict.preferred == "tie" else float(verdict.preferred == better)
         for verdict, better in zip(verdicts, truth, strict=True)
@@ -101,6 +111,7 @@ def _score_verdicts(verdicts: Sequence[Comparison], truth: Sequence[str]) -> dic
 
 
 def _average_seeds(by_seed: Sequence[Mapping[str, float]]) -> dict[str, Any]:
+    """Return the accuracy's `mean` and 95 % `half_width` over seeds, and the mean of each other metric."""
     return _describe_estimate(estimate(one["accuracy"] for one in by_seed)) | {
         name: float(np.mean([one[name] for one in by_seed]))
         for name in ("first_place", "flipped", "ties", "tokens")
@@ -108,5 +119,6 @@ def _average_seeds(by_seed: Sequence[Mapping[str, float]]) -> dict[str, Any]:
 
 
 def _describe_estimate(interval: Estimate | None) -> dict[str, Any]:
+    """Return a confidence interval as a dict of `mean` and `half_width`."""
     assert interval is not None
     return {"mean": interval.mean, "half_width": interval.half}

@@ -76,9 +76,9 @@ def run(
     dtype: str = "float32",
     device: str = "cpu",
 ) -> dict[str, Any]:
-    """Measure the results that the module docstring lists, on one thread. ``dtype`` and ``device`` are the
-    model's.
+    """Time GRPO steps on one thread in the built-in loop, that loop through transformers' modules, and TRL.
 
+    Returns the timings and ratios that the module docstring lists. ``dtype`` and ``device`` are the model's.
     ``skills`` defaults to all of the family made for the model: symbolic for tiny, else arithmetic.
     """
     names = tuple(skills or (skill.name for skill in (SYMBOLIC if model == "tiny" else ARITHMETIC)))
@@ -119,6 +119,7 @@ def run(
 
 
 def _build(base: Base, settings: GRPOSettings, skills: Sequence[str], seed: int) -> dict[str, _Candidate]:
+    """Build the learners `grpo`, `modules` and `trl` on one base model, each with its policy and construction time."""
     plain, modules = (Policy(base, rank=8, alpha=16.0, plain=plain) for plain in (True, False))
     built = {}
     for name, learner, policy in (("grpo", GRPO, plain), ("modules", GRPO, modules), ("trl", TRLGRPO, plain)):
@@ -132,7 +133,10 @@ def _build(base: Base, settings: GRPOSettings, skills: Sequence[str], seed: int)
 def _take_turns(
     candidates: Mapping[str, _Candidate], start: np.ndarray, rounds: int, steps: int
 ) -> dict[str, list[_Turn]]:
-    """Time the learners' rounds in turn, each starting from the adapter `start`."""
+    """Time `rounds` rounds of `steps` steps per learner, interleaved, after a warm-up round; return them by learner.
+
+    Every round starts from the adapter `start`.
+    """
     measured: dict[str, list[_Turn]] = {name: [] for name in candidates}
     for round in range(rounds + 1):
         for name, candidate in candidates.items():
@@ -146,6 +150,7 @@ def _take_turns(
 
 
 def _summarize_turns(measured: Sequence[_Turn], steps: int) -> dict[str, Any]:
+    """Return per-step medians of wall time, CPU time, their phases and sampled tokens, and the range of wall time."""
     seconds = [turn.seconds / steps for turn in measured]
     return {
         "seconds_per_step": statistics.median(seconds),

@@ -41,7 +41,7 @@ AFTERWARDS = {
 
 
 def run(seeds: Sequence[int] = SEEDS) -> dict[str, Any]:
-    """Measure every seed, and return the per-seed rows with their summary."""
+    """Compare a routed network of agents with its best member; return each seed's `measure` and their `summary`."""
     rows = [measure(seed) for seed in seeds]
     return {"mean and half of the 95 % interval": summary(rows), "runs": rows}
 
@@ -55,7 +55,10 @@ def summary(rows: Sequence[dict[str, float]]) -> dict[str, tuple[float, float | 
 
 
 def measure(seed: int) -> dict[str, float]:
-    """Measure one seed: accuracies, and the fraction of requests routed to the best agent for their skill."""
+    """Train the recipe `specialists`, continue it with and without gossip, and evaluate the three runs.
+
+    Returns the metrics of `_evaluate_run` under the prefixes "first run", "gossip" and "isolated".
+    """
     with tempfile.TemporaryDirectory(prefix="symphony-network-") as directory:
         first = Path(directory) / "first"
         start_run(
@@ -71,7 +74,12 @@ def measure(seed: int) -> dict[str, float]:
 
 
 def _evaluate_run(finished: FinishedRun, name: str, seed: int) -> dict[str, float]:
-    """Return a run's accuracy with its best single agent and with routing, and how often routing was optimal."""
+    """Return seven metrics of a run on held-out tasks, with keys prefixed by `name`.
+
+    They are the accuracy of the best single agent and of the routed network, and the fraction of requests routed to
+    the best agent for their skill. That fraction is also given for uninformative bids: over the first and the last
+    `PART` requests, with and without feedback to the router.
+    """
     tasks = held_out(finished.skills, PER_SKILL, finished.recipe.tasks.held_out_seed + 1)
     # [A, T]
     right = np.array([answers_of(finished, agent_id, tasks)[0] for agent_id in range(len(finished.agents))])
@@ -99,7 +107,10 @@ def _evaluate_run(finished: FinishedRun, name: str, seed: int) -> dict[str, floa
 def _build_requests(
     finished: FinishedRun, tasks: Sequence[Task], right: np.ndarray, order: np.ndarray, promised: float | None
 ) -> list[Request]:
-    """Build requests on which every agent bids."""
+    """Build one request per task index in `order`, on which every agent bids.
+
+    `right` holds the agents' rewards, [agents, tasks]. Each bids the confidence `promised`, or its accuracy if None.
+    """
     skills = np.array([task.skill for task in tasks])
     able = {skill: list(range(len(finished.agents))) for skill in finished.skills}
     ability = {skill: right[:, skills == skill].mean(axis=1) for skill in able}
@@ -107,7 +118,10 @@ def _build_requests(
 
 
 def _route_requests(requests: Sequence[Request], *, feedback: bool) -> tuple[np.ndarray, np.ndarray]:
-    """Route the requests. Return whether each went to the best agent and its reward, float64 [T] each."""
+    """Route the requests with a new LinUCB router, which learns from the rewards only if `feedback`.
+
+    Returns whether each went to the best agent, and its reward, float64 [T] each.
+    """
     router, best, rewards = LinUCB(), np.zeros(len(requests)), np.zeros(len(requests))
     for index, request in enumerate(requests):
         choice = router.rank(request.requirements, request.bids, SECONDS)[0]

@@ -55,7 +55,10 @@ class _WithCanary:
 
 
 def run(rounds: int = 10, steps: int = 4, prompts: int = 16, samples: int = 8) -> dict[str, Any]:
-    """Attack independent single rounds of the bundled toy model, and return the metrics."""
+    """Measure how much one round's update of the toy model leaks its tasks, over `rounds` independent rounds.
+
+    Returns the membership-inference AUC and the canary exposure in bits, for the `dense` update and the `sent` one.
+    """
     names = [skill.name for skill in SYMBOLIC]
     policy = Policy(load_base("tiny"), rank=8, alpha=16.0, plain=True)
     settings = GRPOSettings(
@@ -99,7 +102,7 @@ def run(rounds: int = 10, steps: int = 4, prompts: int = 16, samples: int = 8) -
 
 
 def _compress_update(policy: Policy, update: np.ndarray) -> np.ndarray:
-    """Return the update as peers receive it under the default exchange, float32 [P]."""
+    """Return the update as peers receive it after top-k selection at `DENSITY` and sign quantization, float32 [P]."""
     chosen = build_selection("topk", policy.layout, DENSITY).select(update, 1)
     codec = build_codec("sign")
     sent = np.zeros_like(update)
@@ -108,7 +111,7 @@ def _compress_update(policy: Policy, update: np.ndarray) -> np.ndarray:
 
 
 def _score_answers(policy: Policy, adapter: np.ndarray, tasks: Sequence[Task]) -> np.ndarray:
-    """Return the log-probability of each task's correct answer, float64 [N]."""
+    """Load `adapter` into the policy, and return the log-probability of each task's correct answer, float64 [N]."""
     policy.set(adapter)
     tokenizer = policy.base.tokenizer
     prompt_ids, prompt_mask = left_padded(
@@ -130,6 +133,7 @@ def _compute_auc(inside: np.ndarray, outside: np.ndarray) -> float:
 
 
 def _summarize_rounds(values: Sequence[tuple[float, float]]) -> dict[str, float]:
+    """Return the means of per-round (membership AUC, canary bits), and their 95 % half-widths as `*_interval`."""
     table = np.array(values)  # [rounds, 2]
     half = 1.96 * table.std(axis=0, ddof=1) / math.sqrt(len(table))
     return {

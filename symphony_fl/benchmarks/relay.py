@@ -34,12 +34,14 @@ NODES = 10  # simulated SuperNodes, for any number of agents
 
 
 def run(sizes: Sequence[int] = SIZES, rounds: int = ROUNDS) -> list[dict[str, Any]]:
-    """Measure one row for each number of agents."""
+    """Return a `row` of gossip throughput for each number of agents in `sizes`, spread over `NODES` SuperNodes."""
     return [row(agents, -(-agents // NODES), rounds) for agents in sizes]
 
 
 def row(agents: int, agents_per_node: int, rounds: int = ROUNDS) -> dict[str, Any]:
-    """Run gossip with this many agents and return its row.
+    """Run gossip without training through Flower; return rounds per second, bytes per agent and peak server memory.
+
+    `rounds` are timed; one more runs before and one after them.
 
     Raises
     ------
@@ -54,7 +56,10 @@ def row(agents: int, agents_per_node: int, rounds: int = ROUNDS) -> dict[str, An
 
 
 def figures(recipe: Recipe, folder: Path) -> dict[str, Any]:
-    """Compute the row of a finished run of `still_recipe`."""
+    """Return the throughput metrics of the finished run in `folder`, timed without its first and last round.
+
+    The module docstring lists the keys.
+    """
     result = json.loads((folder / "result.json").read_text())
     history = History(folder / "history.jsonl")
     server = {event.round: event.metrics for event in history.events("server")}

@@ -21,7 +21,7 @@ _OPINION = re.compile(r"Judge \d+: answer ([AB]) is better")
 
 
 def constructed_pair(item: int, better: str) -> Pair:
-    """Build a pair whose better answer is in position `better`, "A" or "B"."""
+    """Return two answers, "item N: better" and "item N: worse", with the better one in position `better`, A or B."""
     texts = {
         position: f"item {item}: {'better' if position == better else 'worse'}" for position in ("A", "B")
     }
@@ -56,6 +56,7 @@ class SimulatedJudge:
         return [self._judge_prompt(prompt) for prompt in prompts]
 
     def _judge_prompt(self, prompt: str) -> Generated:
+        """Return "A" or "B" with its confidence, from a noisy view of the label, position bias and quoted opinions."""
         answers = {position: (int(item), quality) for position, item, quality in _ANSWER.findall(prompt)}
         observation = self.place_bias
         if answers:  # otherwise this is the calibration pair of `judges/pairwise.py`

@@ -41,7 +41,11 @@ TAUGHT = 2  # agents that retain their feedback
 
 
 def run(seeds: tuple[int, ...] = SEEDS) -> dict[str, object]:
-    """Return the accuracy gains in points, per seed and overall, of the agents with and without feedback."""
+    """Measure the accuracy that training on a simulated requester's corrections gains over discarding them.
+
+    Returns each seed's accuracies (`runs`), and the gain's mean and standard deviation in percentage points for each
+    group of `_measure_accuracy`.
+    """
     with tempfile.TemporaryDirectory(prefix="symphony-teaching-") as folder:
         rows = [_run_seed(seed, Path(folder) / str(seed)) for seed in seeds]
     gains = {key: [row["taught"][key] - row["discarded"][key] for row in rows] for key in rows[0]["taught"]}
@@ -56,7 +60,10 @@ def run(seeds: tuple[int, ...] = SEEDS) -> dict[str, object]:
 
 
 def _run_seed(seed: int, folder: Path) -> dict[str, dict[str, float]]:
-    """Return the accuracy before, and after continuing with and without the feedback."""
+    """Train, collect simulated corrections, and continue with and without them, in new runs under `folder`.
+
+    Returns the `_measure_accuracy` of the three runs as `before`, `taught` and `discarded`.
+    """
     first = start_run(
         "given_tasks", FIRST, seed=seed, in_process=True, folder=folder / "first", progress=None
     )
@@ -83,7 +90,7 @@ def _run_seed(seed: int, folder: Path) -> dict[str, dict[str, float]]:
 
 
 async def _send_requests(parts: Parts, seed: int) -> None:
-    """Send all requests sequentially, and correct each wrong answer."""
+    """Send `REQUESTS` requests in turn through the gateway's `parts`, and store a correction of each wrong answer."""
     held_out = {task.prompt for task in held_out_tasks(parts.run.recipe)}
     rng = np.random.default_rng([seed, REQUESTS])
     for index in range(REQUESTS):
@@ -106,11 +113,16 @@ def _sample_task(skill: str, held_out: set[str], rng: np.random.Generator) -> Ta
 
 
 def _phrase_request(task: Task) -> str:
+    """Return a task as a request in plain words, such as "3 plus 4"."""
     return WORDS[task.skill].format(*re.findall(r"\w+", question_of(task)))
 
 
 def _measure_accuracy(result: Result) -> dict[str, float]:
-    """Return held-out accuracy on the requested skills, for agents with and without feedback, and on the rest."""
+    """Return three mean held-out accuracies of a run.
+
+    Two are on the requested skills: of the first `TAUGHT` agents, which retain their feedback, and of the others. The
+    third is of all agents on the other skills.
+    """
     agents = [agent.skills for agent in FinishedRun(result.folder).agents]
 
     def mean(some: list[dict[str, float]], *, requested: bool) -> float:

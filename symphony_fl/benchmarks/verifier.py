@@ -24,7 +24,10 @@ TASKS, STEPS, BATCH = 2000, 150, 32  # the verifier's training tasks, optimizer 
 
 
 def run(seeds: Sequence[int] = (0, 1, 2)) -> dict[str, Any]:
-    """Run every seed and return the mean and half-width of each metric."""
+    """Return the accuracy of each way to choose among eight answers, as `mean` and 95 % `half_width` over seeds.
+
+    The keys are those of the module docstring, `pairs` (the verifier's training pairs) and `seeds`.
+    """
     by_seed = [_run_seed(seed) for seed in seeds]
     rows = {name: [one[name] for one in by_seed] for name in by_seed[0]}
     rows["gain"] = [one["verifier"] - one["majority"] for one in by_seed]
@@ -35,6 +38,10 @@ def run(seeds: Sequence[int] = (0, 1, 2)) -> dict[str, Any]:
 
 
 def _run_seed(seed: int) -> dict[str, float]:
+    """Train a verifier, and return the held-out accuracy of each way to choose among `SAMPLES` answers.
+
+    The keys are `one`, `majority`, `verifier` and `possible` (pass@8), and `pairs`, the number of training pairs.
+    """
     from symphony_fl.build.components import held_out_tasks
     from symphony_fl.build.learners import grpo_settings, recipe_policy, recipe_start
     from symphony_fl.config.recipe import load_recipe

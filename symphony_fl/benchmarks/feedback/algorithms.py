@@ -61,7 +61,10 @@ def learnt(overrides: Sequence[str], seed: int) -> Figures:
 
 
 def learnt_here(overrides: Sequence[str], seed: int) -> dict[str, float]:
-    """Train in this process, which loads the model only once, and return the final agreement and win_rate."""
+    """Train one agent as `learnt` does but in this process, which loads the model only once.
+
+    Returns only the final `agreement` and `win_rate`.
+    """
     recipe, policy, start = _load_agent([*ALONE, *overrides, f"seed={seed}"])
     with tempfile.TemporaryDirectory() as folder:
         store = Path(folder) / "feedback.sqlite"
@@ -70,6 +73,7 @@ def learnt_here(overrides: Sequence[str], seed: int) -> dict[str, float]:
 
 
 def _train_and_measure(overrides: Sequence[str]) -> Figures:
+    """Train one agent with these overrides of the recipe `feedback`, and return the metrics that `learnt` lists."""
     recipe, policy, start = _load_agent(overrides)
     with tempfile.TemporaryDirectory() as folder:
         store = Path(folder) / "feedback.sqlite"
@@ -86,7 +90,7 @@ def _train_and_measure(overrides: Sequence[str]) -> Figures:
 
 
 def _load_agent(overrides: Sequence[str]) -> tuple[Recipe, Policy, np.ndarray]:
-    """Load the recipe, the policy and the initial adapter, float32 [P]."""
+    """Return the recipe `feedback` with overrides, its policy, and the initial adapter that it holds, float32 [P]."""
     from symphony_fl.build.checks import check_recipe
     from symphony_fl.build.learners import recipe_policy, recipe_start
     from symphony_fl.config.recipe import load_recipe
@@ -99,7 +103,7 @@ def _load_agent(overrides: Sequence[str]) -> tuple[Recipe, Policy, np.ndarray]:
 
 
 def _train(recipe: Recipe, policy: Policy, start: np.ndarray, store: Path) -> dict[str, np.ndarray]:
-    """Train for all rounds and return the learner's final state."""
+    """Train agent 0's policy in place for all rounds, on the feedback `store`; return the learner's final state."""
     from symphony_fl.build.feedback import with_lessons
     from symphony_fl.build.learners import recipe_learner
 
@@ -115,6 +119,7 @@ def _train(recipe: Recipe, policy: Policy, start: np.ndarray, store: Path) -> di
 
 
 def _measure_preferences(recipe: Recipe, policy: Policy, start: np.ndarray, store: Path) -> dict[str, float]:
+    """Return the policy's `agreement` with held-out pairs, and its `win_rate` against the initial adapter `start`."""
     from symphony_fl.build.feedback import feedback_figures
 
     metrics = feedback_figures(recipe, policy, 0, recipe.rounds, start, store)
@@ -122,6 +127,7 @@ def _measure_preferences(recipe: Recipe, policy: Policy, start: np.ndarray, stor
 
 
 def _measure_all(recipe: Recipe, policy: Policy, start: np.ndarray, store: Path) -> dict[str, float]:
+    """Return the policy's `agreement`, `win_rate`, and greedy accuracy on the held-out tasks as `skills`."""
     from symphony_fl.build.components import held_out_tasks
     from symphony_fl.learning.rl.sampling import greedy_rewards
 

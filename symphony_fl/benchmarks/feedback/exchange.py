@@ -23,13 +23,18 @@ BATCH = 32
 
 
 def spread(seed: int, pairs: int = PAIRS) -> dict[str, Figures]:
-    """Return the final agreement and win_rate for each distribution of the pairs."""
+    """Train with DPO on `pairs` simulated preference pairs in three ways; return each final `agreement` and `win_rate`.
+
+    The keys are `gossip` (four agents with a quarter each; also has `kilobytes` sent per agent), `pooled` (one agent
+    with all) and `quarter` (one agent with a quarter).
+    """
     pooled = learnt_here([f"feedback.source.records={pairs}", f"feedback.batch={AGENTS * BATCH}"], seed)
     quarter = learnt_here([f"feedback.source.records={pairs // AGENTS}", f"feedback.batch={BATCH}"], seed)
     return {"gossip": _run_gossip(seed, pairs), "pooled": pooled, "quarter": quarter}
 
 
 def _run_gossip(seed: int, pairs: int) -> Figures:
+    """Train four gossiping agents on `pairs` pairs; return their mean `agreement`, `win_rate` and `kilobytes` sent."""
     overrides = [
         *ALONE[2:],
         f"agents={AGENTS}",
@@ -43,7 +48,7 @@ def _run_gossip(seed: int, pairs: int) -> Figures:
 
 
 def whole_run(recipe_name: str, overrides: Sequence[str]) -> tuple[dict[str, Any], Figures]:
-    """Run a recipe and return its result and the [before, after] feedback metrics, if it has any."""
+    """Run a recipe in-process; return its result and, with feedback, [before, after] of `agreement` and `win_rate`."""
     from symphony_fl.build.checks import check_recipe
     from symphony_fl.config.recipe import load_recipe
     from symphony_fl.launch.runtime import IN_PROCESS, runner

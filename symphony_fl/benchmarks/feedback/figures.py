@@ -24,14 +24,14 @@ MECHANISMS = {"labels": labels, "comparisons": records}
 
 
 def run(part: str) -> Any:
-    """Run one of `PARTS` and return its metrics."""
+    """Run the feedback benchmark named `part`, such as "feedback-privacy" (see `PARTS`), and return its metrics."""
     return PARTS[part][0]()
 
 
 def shown(part: str, figures: Any, json_file: Path | None) -> str:
-    """Format a part's metrics as a table of means over seeds, with the half-width of the 95 % interval.
+    """Format the metrics of the benchmark `part` as a table of means over seeds, with 95 % half-widths.
 
-    For the privacy part, also plot accuracy against epsilon next to the JSON file.
+    For `feedback-privacy`, also plot accuracy against epsilon to a .png next to `json_file`.
     """
     if part == "feedback-privacy" and json_file is not None:
         curves = {
@@ -44,22 +44,25 @@ def shown(part: str, figures: Any, json_file: Path | None) -> str:
 
 
 def _measure_algorithms() -> dict[str, list[Figures]]:
-    """Return each algorithm's metrics per seed."""
+    """Train one agent per feedback algorithm and seed, and return algorithm -> the metrics of `learnt` per seed."""
     return {way: [learnt(changed, seed) for seed in SEEDS] for way, changed in WAYS.items()}
 
 
 def _measure_exchange() -> list[dict[str, Figures]]:
-    """Return each seed's metrics for every distribution of the pairs."""
+    """Return, per seed, the `spread` metrics: gossiping agents against one agent with all or a quarter of the pairs."""
     return [spread(seed) for seed in PAIRED]
 
 
 def _measure_few_pairs() -> list[dict[str, Figures]]:
-    """Repeat the exchange benchmark with few pairs."""
+    """Return the per-seed metrics of `_measure_exchange` with only `FEW` preference pairs."""
     return [spread(seed, FEW) for seed in PAIRED]
 
 
 def _measure_privacy() -> dict[str, dict[str, list[float]]]:
-    """Return the agreement per seed, by mechanism and epsilon."""
+    """Return the held-out preference accuracy per seed, by mechanism (randomized labels or DP-SGD) and epsilon.
+
+    Raises RecipeError if dp-accounting is not installed.
+    """
     if find_spec("dp_accounting") is None:  # fail now instead of after minutes of training
         raise RecipeError(
             f"symphony bench feedback-privacy: needs dp-accounting: {format_install_command('privacy')}"
@@ -76,11 +79,12 @@ def _measure_with_selfplay() -> list[dict[str, Figures]]:
 
 
 def _measure_import() -> list[dict[str, float]]:
-    """Return the import metrics for each number of records."""
+    """Return the time, memory and disk use of importing a preference file, for each record count in `SIZES`."""
     return [imported(count) for count in SIZES]
 
 
 def _tabulate_algorithms(metrics: dict[str, list[Figures]]) -> Table:
+    """Return a row per algorithm: its gains in `MEASURES`, reward model accuracy, mean CPU time and peak memory."""
     rows = []
     for way, runs in metrics.items():
         gains = [
@@ -96,6 +100,7 @@ def _tabulate_algorithms(metrics: dict[str, list[Figures]]) -> Table:
 
 
 def _tabulate_exchange(metrics: list[dict[str, Figures]]) -> Table:
+    """Return a row per distribution of the pairs: its agreement and win rate, and gossip's paired gain over it."""
     rows = []
     for way in metrics[0]:
         names = ("agreement", "win_rate")
@@ -109,6 +114,7 @@ def _tabulate_exchange(metrics: list[dict[str, Figures]]) -> Table:
 
 
 def _tabulate_privacy(metrics: dict[str, dict[str, list[float]]]) -> Table:
+    """Return the mean held-out agreement in percent, with a row per privacy mechanism and a column per epsilon."""
     rows = [
         (name, *(_format_percent(curve[str(epsilon)]) for epsilon in EPSILONS))
         for name, curve in metrics.items()
@@ -118,6 +124,7 @@ def _tabulate_privacy(metrics: dict[str, dict[str, list[float]]]) -> Table:
 
 
 def _tabulate_selfplay(metrics: list[dict[str, Figures]]) -> Table:
+    """Return the `MEASURES` before and after training, in one row with feedback and one with self-play alone."""
     rows = []
     for way in metrics[0]:
         columns = [[one[way][name] for one in metrics if name in one[way]] for name in MEASURES]
@@ -126,6 +133,7 @@ def _tabulate_selfplay(metrics: list[dict[str, Figures]]) -> Table:
 
 
 def _format_before_after(runs: Sequence[Sequence[float]]) -> str:
+    """Format per-seed [before, after] fractions as "mean ± half-width -> mean ± half-width", in percent."""
     return " -> ".join(_format_percent(values) for values in zip(*runs, strict=True))
 
 
@@ -135,6 +143,7 @@ def _tabulate_import(metrics: list[dict[str, float]]) -> Table:
 
 
 def _format_percent(values: Iterable[float]) -> str:
+    """Format fractions as their mean in percent, followed by the 95 % half-width if there are several."""
     interval = estimate(100 * value for value in values)
     assert interval is not None
     return f"{interval.mean:.1f}" + ("" if interval.half is None else f" ± {interval.half:.1f}")

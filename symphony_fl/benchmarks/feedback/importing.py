@@ -36,6 +36,10 @@ def imported(count: int) -> dict[str, float]:
 
 
 def _measure_import(file: Path) -> dict[str, float]:
+    """Import a JSON Lines file of preference pairs into a new feedback store next to it.
+
+    Returns the record count, times, peak memory and file sizes under the keys that `imported` lists.
+    """
     from symphony_fl.learning.feedback.records import Provenance
     from symphony_fl.learning.feedback.store import FeedbackStore
     from symphony_fl.learning.feedback.transfer import import_file
@@ -56,4 +60,5 @@ def _measure_import(file: Path) -> dict[str, float]:
 
 
 def _read_peak_mb() -> float:
+    """Return this process's peak resident memory so far, in MB on Linux."""
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1000

@@ -28,13 +28,13 @@ NOISY = (
 
 
 def labels(epsilon: float, seed: int) -> float:
-    """Return the held-out agreement after training on labels randomized with this epsilon."""
+    """Return the held-out preference accuracy after DPO on labels randomized with `epsilon`; infinity flips none."""
     private = () if math.isinf(epsilon) else (f"feedback.label_epsilon={epsilon}",)
     return learnt_here(private, seed)["agreement"]
 
 
 def records(epsilon: float, seed: int) -> float:
-    """Return the held-out agreement after DP-SGD training with this epsilon."""
+    """Return the held-out preference accuracy after DPO with DP-SGD at `epsilon`; infinity means plain DPO."""
     private: Sequence[str] = ("feedback.preferences=dpo",)
     if not math.isinf(epsilon):
         private = ("feedback.preferences=private_dpo", f"feedback.preferences.noise={noise_for(epsilon)}")
@@ -43,7 +43,7 @@ def records(epsilon: float, seed: int) -> float:
 
 @cache
 def noise_for(epsilon: float) -> float:
-    """Calibrate the noise multiplier so that all steps together spend this epsilon."""
+    """Return the DP-SGD noise multiplier at which `STEPS` full-batch steps together spend `epsilon`."""
     from dp_accounting import GaussianDpEvent, SelfComposedDpEvent, calibrate_dp_mechanism, rdp
 
     from symphony_fl.learning.feedback.privacy import DELTA, ORDERS

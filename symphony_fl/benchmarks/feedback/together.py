@@ -22,10 +22,14 @@ TAUGHT = ("feedback=lessons", "feedback.source=taste", "feedback.learning_rate=0
 
 
 def together(seed: int) -> dict[str, Figures]:
-    """Run with and without feedback, and return the [before, after] metrics of `algorithms.learnt`."""
+    """Run self-play with simulated feedback (`both`) and without (`self-play`); return their [before, after] metrics.
+
+    Both have `skills`, the held-out accuracy; the first also has `agreement` and `win_rate`.
+    """
     return {"both": _run_selfplay(seed, *TAUGHT), "self-play": _run_selfplay(seed)}
 
 
 def _run_selfplay(seed: int, *overrides: str) -> Figures:
+    """Run one self-play agent; return [before, after] of its accuracy (`skills`) and of any feedback metrics."""
     result, feedback_metrics = whole_run("selfplay", [*ALONE, *overrides, f"seed={seed}"])
     return {"skills": [result["accuracy_before"], result["accuracy_after"]]} | feedback_metrics

@@ -28,7 +28,10 @@ _SPECIAL_BYTES = bytes([0x00, 0x01, 0x7F, 0x80, 0x90, 0xC0, 0xC1, 0xCA, 0xDD, 0x
 
 
 def run(messages: int = MESSAGES, seed: int = 0) -> dict[str, Any]:
-    """Fuzz every kind, and return the metrics per kind and in total."""
+    """Parse about `messages` mutated messages, divided among all kinds; return the counts per kind and in total.
+
+    The module docstring lists the metrics.
+    """
     kinds = specimens()
     rng = np.random.default_rng(seed)
     pool = [kind.data for kind in kinds]
@@ -41,7 +44,7 @@ def run(messages: int = MESSAGES, seed: int = 0) -> dict[str, Any]:
 
 
 def altered(data: bytes, pool: list[bytes], rng: np.random.Generator) -> bytes:
-    """Return a copy of `data` with one to three random mutations."""
+    """Return a copy of `data` with one to three random mutations, which may splice in bytes of a message in `pool`."""
     copy = bytearray(data)
     for _ in range(rng.integers(1, 4)):
         offset = int(rng.integers(len(copy) + 1))
@@ -69,6 +72,10 @@ def altered(data: bytes, pool: list[bytes], rng: np.random.Generator) -> bytes:
 
 
 def _attacked(kind: Specimen, pool: list[bytes], messages: int, rng: np.random.Generator) -> dict[str, Any]:
+    """Parse `messages` mutations of one specimen; count those accepted, wrongly accepted and crashing the parser.
+
+    Also returns the mean and worst CPU time of a rejection, in ms. `pool` holds the messages to splice from.
+    """
     if kind.known:
         # The unmodified message must be accepted, or the results are meaningless.
         kind.read(kind.sign(kind.data))

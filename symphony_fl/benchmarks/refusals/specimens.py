@@ -89,12 +89,13 @@ class Specimen:
 
 
 def specimens() -> list[Specimen]:
-    """Build the specimens of all kinds."""
+    """Return a valid message of every kind, each with its parser, for a receiver that knows `KNOWN` signers."""
     signers = Signers(did_from_public_key(public_key_of(key)) for key in _list_keys(KNOWN))
     return [*_build_exchange_specimens(signers), *_build_statement_specimens(), *_build_unsigned_specimens()]
 
 
 def _list_keys(count: int) -> list[bytes]:
+    """Return `count` fixed 32-byte private keys, starting with `_KEY` and `_OTHER`."""
     return [_KEY, _OTHER, *(index.to_bytes(32, "big") for index in range(2, count))]
 
 
@@ -162,7 +163,7 @@ def _build_exchange_specimens(signers: Signers) -> list[Specimen]:
 
 
 def _build_statement_specimens() -> list[Specimen]:
-    """Build specimens of the society's signed statements."""
+    """Build specimens of signed statements, such as bids and leases, each plain and re-signed, and a key rotation."""
     did = did_from_public_key(public_key_of(_KEY))
     measured = Measurement("sort", "heldout", 0.5, 10, _ZEROS)
     endorsement = seal_endorsement(_OTHER, did, _ZEROS, NOW, measured)
@@ -254,7 +255,10 @@ def _build_session() -> Session:
 
 
 def _make_signer(domain: str, run: bytes = _ZEROS, key: bytes = _KEY) -> Callable[[bytes], bytes]:
-    """Return a function that replaces a message's last 64 bytes with a fresh signature."""
+    """Return a function that replaces a message's last 64 bytes with `key`'s signature for `domain` and `run`.
+
+    `domain` is the message type's signature context, such as "envelope/1".
+    """
     private, separator = load_private_key(key), f"symphony-fl/{domain}\0".encode()
 
     def sign(data: bytes) -> bytes:

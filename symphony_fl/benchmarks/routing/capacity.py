@@ -23,9 +23,9 @@ NOW = 1e9
 
 
 def registrations(agents: int = AGENTS) -> float:
-    """Return the registrations per CPU-second at one of three registries.
+    """Return how many agents one of three discovery registries registers per CPU-second.
 
-    Each verifies two signatures and creates two messages for the other registries.
+    Each registration verifies two signatures and creates two messages for the other registries.
     """
     world = World(agents, 100, 0)
     machine = Resources("cpu", 1024, bytes(16), bytes(16))
@@ -48,7 +48,10 @@ def registrations(agents: int = AGENTS) -> float:
 
 
 def verification(records: int = RECORDS) -> dict[str, Any]:
-    """Measure the size of a log with one signed checkpoint per record, and the CPU time to read and verify it."""
+    """Write a ledger with one signed checkpoint per record, then read and verify it.
+
+    Returns `records`, the `cpu_seconds` of reading and verifying, and the file's size in `bytes`.
+    """
     key = bytes([1]) * 32
     with TemporaryDirectory() as folder:
         path = Path(folder) / LEDGER_FILE

@@ -53,7 +53,10 @@ class Request:
 
 
 def draw(agents: int, skills: int, requests: int, seed: int) -> list[Request]:
-    """Sample one request per second in a simulated world, with Zipf-distributed skills."""
+    """Return `requests` requests, one per second in a simulated world, each with up to `BIDS` bids and their outcomes.
+
+    The requested skills follow Zipf's law.
+    """
     world = World(agents, skills, seed)
     popularity = 1 / np.arange(1, skills + 1)  # Zipf's law
     sampled = []
@@ -105,14 +108,18 @@ def at_random(requests: Sequence[Request]) -> np.ndarray:
 
 
 def tuned(rules: Sequence[Mapping[str, float]], requests: Sequence[Request]) -> Mapping[str, float]:
-    """Return the candidate weights with the lowest regret."""
+    """Return the feature weights, among the candidates `rules`, with which `FixedRule` has the lowest total regret."""
     return min(rules, key=lambda weights: float(regret(FixedRule(weights), requests)[-1]))
 
 
 def compare(
     requests: Sequence[Request], paper: Mapping[str, float], everything: Mapping[str, float]
 ) -> dict[str, np.ndarray]:
-    """Return each router's cumulative regret, float64 [T]. Tune the fixed rules' weights on other requests."""
+    """Return the cumulative regret of each router and baseline on the requests, float64 [T], by name.
+
+    `paper` and `everything` are the `FixedRule` weights for the paper's features and for all features. They should be
+    tuned on other requests.
+    """
     return {
         "random": at_random(requests),
         "best single": best_single(requests),

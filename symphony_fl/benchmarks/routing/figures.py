@@ -58,7 +58,7 @@ def run(seeds: Sequence[int] = SEEDS, requests: int = REQUESTS) -> dict[str, Any
 
 
 def table(figures: dict[str, Any]) -> str:
-    """Format the main metrics as text."""
+    """Format the result of `run` as text: the routers' regret, recovery, message costs, the flood and throughput."""
     regret = {name: np.array(values) for name, values in figures["regret"].items()}
     rule = regret["fixed rule"]
     lines = [f"{'router':26}{'regret':>8}{'+-':>6}{'of the fixed rule':>20}"]

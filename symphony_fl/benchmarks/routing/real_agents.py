@@ -73,7 +73,7 @@ def run(finished: FinishedRun, per_skill: int = PER_SKILL) -> dict[str, Any]:
 
 
 def table(figures: dict[str, Any]) -> str:
-    """Format the main metrics as text."""
+    """Format the result of `run` as text: each router's mean fraction of solved tasks, and the calibration errors."""
     lines = [f"{'router':30}{'tasks solved':>13}"]
     for name, shares in figures["solved"].items():
         lines.append(f"{name:30}{np.mean(shares):13.3f}")
@@ -105,7 +105,15 @@ def requests_of(
     order: np.ndarray,
     promised: float | None = None,
 ) -> list[Request]:
-    """Build requests on which the agents in `able` bid their final accuracy, or else `promised`."""
+    """Build one request, with its bids and their outcomes, per task index in `order`.
+
+    Parameters
+    ----------
+    right : the reward of every agent on every task, [agents, tasks]
+    able : skill -> the indices of the agents that bid on it
+    ability : skill -> those agents' mean rewards
+    promised : the confidence of every bid; None: the agent's final accuracy on the skill
+    """
     offers = {
         skill: tuple(
             Bid(
@@ -132,7 +140,11 @@ def _measure_calibration(
     confidence: np.ndarray,
     permutations: Sequence[np.ndarray],
 ) -> dict[str, float]:
-    """Average calibration errors over agents and permutations, fitting on the first OUTCOMES tasks of each."""
+    """Return the calibration error of the `bids`, of the `answers`' confidence, and of that confidence once fitted.
+
+    `right` and `confidence` are [agents, tasks]. Errors are averaged over agents and permutations. The fit uses the
+    first `OUTCOMES` tasks of each, at most half, and the errors the rest.
+    """
     errors = []
     for order, (agent, solved, confidences) in product(
         permutations, list(zip(finished.agents, right, confidence, strict=True))

@@ -44,7 +44,10 @@ class Recovery:
 
 
 def recovery(router: Router, fresh: Router, seed: int) -> Recovery:
-    """Run one trial: a degrading agent with `router`, and a liar with `fresh`."""
+    """Measure how fast `router` drops an agent that degrades, and readmits it after it recovers.
+
+    `fresh` is a second, untrained router, which faces an agent that overstates its ability from the start.
+    """
     rng = np.random.default_rng([seed, 5])
     wins = _simulate(router, np.repeat([GOOD, BAD, GOOD], PHASE), rng)
     gone, tasks = _find_drop(wins[PHASE : 2 * PHASE])
@@ -64,7 +67,7 @@ def recovery(router: Router, fresh: Router, seed: int) -> Recovery:
 
 
 def _simulate(router: Router, ability: np.ndarray, rng: np.random.Generator) -> np.ndarray:
-    """Route one request per value of the first agent's `ability`, and return whether it won each, bool [T]."""
+    """Route one request per value in `ability`, agent 0's success probability; return whether it won each, bool [T]."""
     wanted = Requirements(("a-skill",))
     claims = [GOOD] + [OTHERS] * (AGENTS - 1)
     bids = [
@@ -79,7 +82,10 @@ def _simulate(router: Router, ability: np.ndarray, rng: np.random.Generator) -> 
 
 
 def _find_drop(wins: np.ndarray) -> tuple[int, int]:
-    """Return the first request from which the agent's windowed share is below GONE, and its wins before that."""
+    """Return the first request from which the agent's windowed share is below GONE, and its wins before that.
+
+    If that never happens, return the last request and all wins.
+    """
     for start in range(wins.size - WINDOW):
         if wins[start : start + WINDOW].mean() < GONE:
             return start, int(wins[:start].sum())

@@ -71,7 +71,7 @@ class Society:
 def by_size(
     sizes: Sequence[int] = SIZES, requests: int = 50, seeds: Sequence[int] = (0, 1, 2)
 ) -> list[dict[str, Any]]:
-    """Return one row per N with a request's messages, bytes and search latency, averaged over seeds."""
+    """Return one row per number of agents in `sizes`, with the metrics of `_measure_requests` averaged over seeds."""
     rows = []
     for agents in sizes:
         by_seed = [_measure_requests(Society(agents, seed), requests, seed) for seed in seeds]
@@ -82,6 +82,11 @@ def by_size(
 
 
 def _measure_requests(society: Society, requests: int, seed: int) -> dict[str, float]:
+    """Send requests for random skills from random agents, and return the cost of finding an agent.
+
+    The keys are the fraction `answered`, the mean `messages`, `beacons`, `bids` and `bytes` per request, and the
+    median simulated `seconds`.
+    """
     network, rng = society.network, np.random.default_rng([seed, 6])
     dids = society.world.dids
     answered, seconds = 0, []
@@ -102,7 +107,7 @@ def _measure_requests(society: Society, requests: int, seed: int) -> dict[str, f
 
 
 def by_scope(agents: int = 1000, beacons: int = 10, seed: int = 0) -> list[dict[str, Any]]:
-    """Return one row per TTL with the messages caused by a beacon for a skill that no agent has."""
+    """Return one row per TTL (`scope`) with the mean messages (`beacons`) of a search for a skill that no agent has."""
     society = Society(agents, seed)
     network, rows = society.network, []
     for scope in SCOPES:

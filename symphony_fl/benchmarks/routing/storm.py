@@ -66,13 +66,20 @@ def _inject_beacon(society: Society, hop: Hop, data: bytes) -> None:
 
 
 def _build_valid_beacon(society: Society, sent: int, sequence: int, skill: str) -> tuple[Hop, bytes]:
+    """Return the first hop and bytes of a beacon for `skill`, correctly signed by the attacker.
+
+    `sequence` is both its sequence number and its time in ms. `sent` is unused.
+    """
     key = society.world.keys[HOSTILE]
     beacon, hop = seal_beacon(key, sequence, sequence, sequence / 1000 + SECONDS, 8, Requirements((skill,)))
     return hop, beacon.data
 
 
 def _build_attack_beacon(society: Society, sent: int, now: float) -> tuple[Hop, bytes]:
-    """Build the attacker's next beacon."""
+    """Return the hop and bytes of the attacker's beacon number `sent`.
+
+    They cycle through: valid, forged in another's name, an hour old, a reset hop count, and an excessive one.
+    """
     sequence = round(now * 1000) + sent % 1000  # a unique sequence number within the clock tolerance
     skill = society.world.skills[sent % len(society.world.skills)]
     kind = sent % 5

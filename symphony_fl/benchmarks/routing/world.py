@@ -59,7 +59,7 @@ class World:
         self._cost = self.rng.random(agents)
 
     def advance(self, now: float) -> None:
-        """Advance the simulation to `now`, in seconds."""
+        """Advance the clock to `now`, in seconds, resampling some agents' abilities, self-evaluations and loads."""
         passed, self._now = now - self._now, now
         changed = self._sample_events(passed, ABILITY_LASTS)
         for slot, shape in enumerate(FIELD):
@@ -70,7 +70,7 @@ class World:
         self._wait[busy] = self.rng.pareto(1.5, busy.size)
 
     def offer(self, agent: int, requirements: Requirements, seconds: float) -> Terms | None:
-        """Return the terms of an agent's bid, or None if it lacks the skill."""
+        """Return an agent's bid for the first required skill, or None if it lacks it. `seconds` is ignored."""
         wanted = requirements.skills[0]
         slot = self.known[agent, self.skills.index(wanted)] - 1 if wanted in self.skills else -1
         if slot < 0:

@@ -22,7 +22,11 @@ CONTENDERS = ("ours", "modules", "trl")
 def compare_contenders(
     workload: Workload, contenders: Sequence[str] = CONTENDERS, log: Callable[[str], object] = print
 ) -> dict[str, Any]:
-    """Return the workload, each contender's cost, and CPU time as a fraction of TRL's if TRL was measured."""
+    """Time one GRPO step in each implementation (ours, modules, trl), each in a fresh process.
+
+    Returns the `workload`, the costs by name (`contenders`), `cpu_ratio_to_trl` if TRL was measured, and the machine
+    (`context`). Raises ValueError for an unknown name, and ModelError if a process dies.
+    """
     if unknown := set(contenders) - set(CONTENDERS):
         raise ValueError(f"contender {min(unknown)!r}: must be one of {', '.join(CONTENDERS)}")
     workload = replace(workload, device=chosen_device(workload.device))
@@ -59,6 +63,7 @@ def compare_contenders(
 
 
 def _measure_contender(name: str, workload: Workload) -> dict[str, float]:
+    """Time one step of the implementation `name`; return its `StepCost` fields, training CPU time and peak bytes."""
     import torch
 
     torch.set_num_threads(workload.threads)

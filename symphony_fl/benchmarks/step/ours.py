@@ -70,6 +70,7 @@ def measure_step(workload: Workload, *, plain: bool = True) -> StepCost:
 
 
 def _build_learner(policy: Policy, workload: Workload, prompts: Sequence[str], tokens: int) -> GRPO:
+    """Return a GRPO learner on these prompts with random rewards and a limit of `tokens`; register their skill."""
     tasks = _RandomRewardTasks(prompts, tokens, workload.seed)
     SKILLS[tasks.name] = tasks
     settings = GRPOSettings(len(prompts), workload.samples, LEARNING_RATE, tokens, form=_RenderedForm())
@@ -89,12 +90,14 @@ class _RandomRewardTasks:
         self._rng = np.random.default_rng(seed)
 
     def sample(self, n: int, round: int, step: int) -> list[Task]:
+        """Return the first `n` tasks, the same in every round and step."""
         return self._tasks[:n]
 
     def generate(self, rng: np.random.Generator, difficulty: int | None = None) -> Task:
         return self._tasks[rng.integers(len(self._tasks))]
 
     def verify(self, task: Task, completion: str) -> float:
+        """Return a uniform random reward in [0, 1), whatever the completion."""
         return self._rng.random()
 
 

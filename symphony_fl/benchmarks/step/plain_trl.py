@@ -34,7 +34,7 @@ from symphony_fl.learning.rl.trl_grpo import CHECKPOINTING_ARGUMENT
 
 
 def measure_step(workload: Workload) -> StepCost:
-    """Time the second of two steps; the first is a short warm-up."""
+    """Train two steps with TRL's `GRPOTrainer`, and return the cost of the second; the first is a short warm-up."""
     check_model(workload.model, "none", "")
     source = _source(workload.model)
     tokenizer = load_tokenizer(source)
@@ -76,6 +76,10 @@ def measure_step(workload: Workload) -> StepCost:
 
 
 def _build_config(workload: Workload, folder: str) -> GRPOConfig:
+    """Return a two-step `GRPOConfig` that matches the built-in learner, overridden by `workload.trl_settings`.
+
+    Raises RecipeError for an unknown setting, or a micro-batch size that does not divide the batch.
+    """
     field_names = [field.name for field in fields(GRPOConfig)]
     for name in workload.trl_settings:
         if name not in field_names:
@@ -127,6 +131,7 @@ class _TimedTrainer(GRPOTrainer):
     workload: Workload
 
     def _generate(self, *args: Any, **kwargs: Any) -> Any:
+        """Sample to the workload's length limit, or a few tokens in the warm-up; record CPU time and token counts."""
         tokens = self.workload.completion_tokens if self.state.global_step else WARMUP_TOKENS
         lengths = {"max_new_tokens": tokens, "min_new_tokens": tokens if self.workload.fixed_length else None}
         self.generation_config.update(**lengths)

@@ -105,6 +105,7 @@ def _build_long_prompt(tokenizer: PreTrainedTokenizerBase, index: int) -> str:
 
 
 def _build_short_prompt(tokenizer: PreTrainedTokenizerBase, index: int) -> str:
+    """Return the `index`-th intent classification prompt, in the tokenizer's chat template if it has one."""
     text = _INSTRUCTION + _REQUESTS[index % len(_REQUESTS)].format(_CITIES[index % len(_CITIES)])
     if tokenizer.chat_template is None:
         return f"{text}\nLabel:"
