@@ -81,7 +81,7 @@ def sum_updates(message: Message, context: Context) -> Message:
 
 @app.query("launch")
 def launch(message: Message, context: Context) -> Message:
-    """Start the agent's own loop in an autonomous run."""
+    """Start the agent's own training loop in an autonomous run, or update its roster if it is running."""
     return _answer("launch", message, context)
 
 
@@ -104,6 +104,7 @@ def evaluate(message: Message, context: Context) -> Message:
 
 
 def _answer(kind: str, message: Message, context: Context) -> Message:
+    """Forward the message to the device's agent process if a `socket` is configured, or else handle it here."""
     socket = context.node_config.get("socket")
     if socket:
         content = call_agent(Path(str(socket)), kind, message.content)
@@ -114,9 +115,7 @@ def _answer(kind: str, message: Message, context: Context) -> Message:
 
 @cache
 def _import_service() -> type[Service]:
-    """Import the service, and thus torch, with garbage collection off: it would take a sixth of the time in
-    vain.
-    """
+    """Import and return `Service`, and thus torch, with garbage collection off: it would waste a sixth of the time."""
     gc.disable()
     try:
         from clients.service.service import Service
@@ -127,6 +126,7 @@ def _import_service() -> type[Service]:
 
 
 def _answer_here(kind: str, content: RecordDict, context: Context) -> RecordDict:
+    """Handle a message in this process, with the state directory and resources of a SuperNode or a simulation."""
     Service = _import_service()
     from symphony_fl.build.placement import claim_resources
     from symphony_fl.build.resources import set_local_resources
@@ -143,6 +143,7 @@ def _answer_here(kind: str, content: RecordDict, context: Context) -> RecordDict
 
 
 def _read_node_integer(context: Context, key: str, default: int | None = None) -> int:
+    """Return a non-negative integer from the node config. Raises NodeError if it is invalid, or required and unset."""
     value = str(context.node_config.get(key, default))
     if not value.isdecimal():
         problem = (

@@ -66,7 +66,7 @@ def main() -> None:
 
 
 def serve(connection: socket.socket, folder: Path) -> None:
-    """Answer messages until the other end is closed."""
+    """Run the ClientApp on each message from the socket until it is closed. Exceptions become error replies."""
     die_with_launcher()
     from flwr.app import Context, Message, RecordDict
     from flwr.common import log
@@ -121,12 +121,14 @@ def _preload(folder: Path) -> None:
 
 
 def _fork_is_child() -> bool:
+    """Flush the standard streams and fork. Return True in the child and False in the parent."""
     sys.stdout.flush()
     sys.stderr.flush()
     return os.fork() == 0
 
 
 def _run_and_exit(work: Callable[[], None]) -> NoReturn:
+    """Run `work` in a forked child, then exit with status 0, or log its exception and exit with 1."""
     status = 1
     try:
         work()

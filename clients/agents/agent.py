@@ -95,14 +95,17 @@ class Agent(BaseAgent):
             self.memory.rewind(self.state.round)
 
     def close(self) -> None:
-        """Close the memory and the ledger."""
+        """Close the episodic memory and the ledger, without committing."""
         if self.memory is not None:
             self.memory.close()
         for layer in self._layers:
             layer.close()
 
     def adopt(self, adapter: np.ndarray) -> None:
-        """Replace the adapter with the server's average, float32 [P] (FedAvg)."""
+        """Replace the in-memory adapter with FedAvg's global one, float32 [P], and record the `drift` metric.
+
+        Raises AgentError for another strategy, a wrong shape or non-finite values.
+        """
         if self.recipe.strategy.name != "fedavg":
             raise self.not_served()
         if adapter.shape != self.state.adapter.shape or not np.isfinite(adapter).all():
@@ -116,7 +119,7 @@ class Agent(BaseAgent):
         self.state.adapter = adapter
 
     def give(self) -> np.ndarray:
-        """Return the full adapter, float32 [P], for the server to average (FedAvg)."""
+        """Return the full adapter, float32 [P], for FedAvg to average. Raises AgentError for other strategies."""
         if self.recipe.strategy.name != "fedavg":
             raise self.not_served()
         return self.state.adapter
@@ -147,6 +150,7 @@ class Agent(BaseAgent):
             self._persist_merged()
 
     def _merge(self, mail: Mapping[str, bytes], newest: int | None) -> None:
+        """Decrypt and merge received messages in memory, updating the adapter, shared reward and metrics."""
         newest = self.exchange.newest_round(self.state, newest)
         for layer in reversed(self._layers):
             mail = layer.open(mail, newest)
@@ -176,7 +180,7 @@ class Agent(BaseAgent):
         self._unsaved_messages, self._has_journal = None, True
 
     def _replay_journal(self) -> None:
-        """Merge the messages that were journaled since the last commit."""
+        """Merge the messages journaled since the last commit, and note any repaired corruption of the journal."""
         journal, corruption = self.home.kept_mail()
         self.damage = "; ".join(filter(None, (self.damage, corruption)))
         if journal is not None:
@@ -184,7 +188,9 @@ class Agent(BaseAgent):
             self._has_journal = True
 
     def train(self, round: int) -> Report:
-        """Train for one round and seal the update. A repeated request returns the stored report.
+        """Train one round, sign its update and commit. Return the report with the messages to send.
+
+        A repeated request returns the stored report.
 
         Raises
         ------
@@ -211,7 +217,10 @@ class Agent(BaseAgent):
         return self.finish(round, averaged, self.adapter_digest(), dict(outbox))
 
     def evaluate(self, round: int) -> Report:
-        """Measure greedy held-out accuracy on all skills of the run, and export the adapter at the end."""
+        """Measure greedy held-out accuracy on all skills, export the evaluated adapter and return the report.
+
+        With validation rows, the best adapter so far is evaluated. The scores also enter the ledger, if there is one.
+        """
         self.policy.set(self.state.adapter)
         task_metrics, solved = evaluation(self.policy, self.recipe, self.number, round, self.home.folder)
         evaluated = digest(self.policy.get()).hex() if self.recipe.tasks.validation else self.adapter_digest()
@@ -228,7 +237,7 @@ class Agent(BaseAgent):
         return Report(averaged, self.metrics, evaluated, solved=solved)
 
     def _improve(self, round: int) -> dict[str, float]:
-        """Train for one round, rolling back if the logits are not finite.
+        """Train one round and return the metrics that Flower averages. Roll back and retry on non-finite logits.
 
         The first retry starts from the last commit, without the updates merged since; the second from the
         initial adapter.
@@ -261,7 +270,10 @@ class Agent(BaseAgent):
         self.exchange.restore(self.state.arrays)
 
     def _learn(self, round: int) -> dict[str, float]:
-        """Run local GRPO (eq. 7) on the agent's skills, from the starting point that the exchange rule chooses.
+        """Run local GRPO (eq. 7) on the agent's skills, and return `num-examples` and the mean `reward`.
+
+        It starts from the adapter that the exchange rule chooses. The adapter, optimizer state and metrics are updated
+        in memory, and the round's episodes are stored.
 
         Raises
         ------
@@ -313,7 +325,10 @@ class Agent(BaseAgent):
         }
 
     def _add_idle_gain(self, start: np.ndarray, marks: dict[str, np.ndarray]) -> np.ndarray:
-        """Add, once, what self-play gained after this run or its predecessor. It becomes part of the update."""
+        """Return `start` plus any unused adapter change from idle self-play after this run or its predecessor.
+
+        The change becomes part of the round's update. It is marked as used in `marks`, which the caller must commit.
+        """
         if self.recipe.strategy.name == "isolated":
             return start
         runs = [self._run, "" if self.state.round else self.recipe.adapter.earlier_run]
@@ -324,7 +339,11 @@ class Agent(BaseAgent):
         return np.asarray(start + gain)
 
     def _build_reward_reports(self, round: int) -> list[RewardReport]:
-        """Return the reward reports to send. Without a shared reward there are none, which saves bytes."""
+        """Return the round's mean rewards by skill and level to send, and add them to the local shared reward.
+
+        Without a shared reward there are none, which saves bytes. Under the `tree` rule they are added only later, with
+        the round's sum.
+        """
         if not isinstance(self.recipe.reward, SharedRewardOptions):
             return []
         reports = [RewardReport(skill, mean, count) for skill, (mean, count) in self.earned.items()]
@@ -335,7 +354,7 @@ class Agent(BaseAgent):
         return reports
 
     def _store_episodes(self, report: LearnReport, round: int) -> None:
-        """Store the round's episodes in the memory M_i, in one transaction.
+        """Store the round's episodes in the memory M_i, if any, in one transaction, and record their metrics.
 
         This precedes the commit; `begin` rewinds the episodes if the process is killed in between.
         """
@@ -356,7 +375,10 @@ class Agent(BaseAgent):
             self.state.arrays |= {f"reward/{name}": array for name, array in self.reward.state().items()}
 
     def commit(self) -> None:
-        """Persist the adapter, the exchange and the shared reward."""
+        """Persist the whole state, including the exchange and the shared reward, and clear the message journal.
+
+        The ledger then appends the round's record.
+        """
         self.gather()
         super().commit()
         self._unsaved_messages, self._has_journal = None, False

@@ -104,15 +104,16 @@ class AgentLedger:
         return rest, {f"refused/{name}": float(count) for name, count in gossip.refused.items()}
 
     def merged(self, state: State, sender: int, round: int) -> None:
-        """Record a merged update, which this agent's next ledger record confirms."""
+        """Note in `state` that `sender`'s update of `round` was merged, for this agent's next ledger record."""
         rows = state.arrays.get(MERGED, np.zeros((0, 2), np.int64))
         state.arrays[MERGED] = np.concatenate([rows, [[sender, round]]])[-MAX_MERGED:]
 
     def seal(
         self, state: State, round: int, outbox: Mapping[str, bytes], earned: Mapping[str, tuple[float, int]]
     ) -> tuple[dict[str, bytes], dict[str, float]]:
-        """Add the round's record to the state for the next commit. Return the neighbours' messages and the
-        metrics.
+        """Put the round's contribution record into `state`, and return (ledger messages by label, metrics).
+
+        The record is appended to the ledger only after the next commit; see `settle`.
 
         Parameters
         ----------
@@ -143,12 +144,12 @@ class AgentLedger:
         return messages, {"ledger_bytes": float(sum(map(len, messages.values())))}
 
     def settle(self, state: State) -> None:
-        """Append the record of the last committed round, unless it is there."""
+        """Append the contribution record of the last committed round to the ledger, unless it is there already."""
         if RECORD in state.arrays:
             self._ledger.append_once(state.arrays[RECORD].tobytes(), int(state.arrays[PLACE][0]))
 
     def evaluated(self, state: State, figures: Mapping[str, float], solved: str) -> None:
-        """Record the measured capabilities, unless the last record already covers this adapter.
+        """Append a signed record of the held-out scores, unless the last record is one for this adapter.
 
         Parameters
         ----------
@@ -188,7 +189,10 @@ class AgentLedger:
         return None
 
     def checked(self, did: str, passed: bool, nonce: bytes) -> None:
-        """Record whether a neighbour passed a resource challenge (`clients/transport/resource_checks.py`)."""
+        """Append a signed endorsement of whether the neighbour `did` passed the resource challenge `nonce`.
+
+        See `clients/transport/resource_checks.py`.
+        """
         digest = hashlib.sha256(nonce).digest()[:DIGEST_BYTES]
         outcome = Measurement("resources", "challenges", float(passed), 1, digest)
         base, now = self._exchange.session.base, int(time.time())
@@ -196,8 +200,9 @@ class AgentLedger:
         self._ledger.append([encode(EndorsementRecord(statement))])
 
     def settled(self, settlements: Settlements) -> dict[str, Account]:
-        """Record the credit given to other agents for their answers, and return the accounts from all local
-        logs.
+        """Append the credit given to other agents for their answers, and return each agent's account.
+
+        The accounts combine `settlements` with the evidence in the local copies of other agents' logs.
         """
         if records := settlements.records(self._exchange.key, time.time()):
             self._ledger.append(records)

@@ -61,7 +61,10 @@ class RequestAnswering:
         self._curve = read_curve(self._agent.home.folder)
 
     def lease(self, addresses: Sequence[str]) -> bytes | None:
-        """Return a signed lease for the registry, or None without valid capabilities."""
+        """Return a signed registry listing of the agent's capabilities, addresses and load.
+
+        Return None if the capabilities are missing or expired.
+        """
         now, capabilities = time.time(), self.capabilities
         if capabilities is None or capabilities.expires <= now:
             return None
@@ -69,12 +72,14 @@ class RequestAnswering:
 
     @property
     def load(self) -> float:
-        """The load in [0, 1), which grows with the number of pending requests."""
+        """The load n / (1 + n), in [0, 1), for n pending requests."""
         return len(self.waiting) / (1 + len(self.waiting))
 
     def offer(self, wanted: Requirements, left: float) -> Terms | None:
-        """Return the terms of a bid, or None if the queue is full, a skill is unmeasured or the answer would
-        be late.
+        """Return the terms of a bid for a task that is due in `left` seconds, or None to decline it.
+
+        The agent declines if its queue is full, no skill or an unmeasured one is wanted, or its answer would be late.
+        It bids its lowest held-out score among the wanted skills.
         """
         measured = {} if self.capabilities is None else {s.skill: s.score for s in self.capabilities.skills}
         seconds = self._seconds * (1 + len(self.waiting))
@@ -93,7 +98,11 @@ class RequestAnswering:
     def answer_batch(
         self, tasks: Sequence[tuple[bytes, float, Callable[[bytes], None]]]
     ) -> tuple[list[bytes | None], bytes]:
-        """Answer (payload, deadline, receiver of partial answers) tasks together. Return as `answer` does."""
+        """Answer (payload, Unix deadline, callback for partial answers) tasks in one batch.
+
+        Return the answers' payloads, None for expired or malformed tasks, and the adapter's digest. Also updates the
+        estimate of the seconds per answer.
+        """
         start, agent = time.perf_counter(), self._agent
         orders = {}
         for index, (payload, deadline, report) in enumerate(tasks):
@@ -112,6 +121,7 @@ class RequestAnswering:
         return [answers.get(index) for index in range(len(tasks))], digest(agent.state.adapter)
 
     def _may_quote_documents(self) -> bool:
+        """Return whether the owner allows quoting local documents; False if the settings are unreadable."""
         try:
             return read_control(self._agent.home.identity).quote_documents
         except EdgeError:  # `symphony status` reports the unreadable file

@@ -69,7 +69,7 @@ class BaseAgent:
 
     @property
     def lacks_start(self) -> bool:
-        """Whether the run starts from an earlier one that this device did not take part in."""
+        """Whether the recipe starts from an earlier run's adapter that this agent does not hold yet."""
         return bool(self.recipe.adapter.earlier_run) and START not in self.state.arrays
 
     def begin(self) -> None:
@@ -80,29 +80,30 @@ class BaseAgent:
         """Close any open files. The base class has none."""
 
     def begin_with(self, start: np.ndarray) -> None:
-        """Persist another theta_0, float32 [P]. It takes effect when the agent is reopened."""
+        """Commit `start`, float32 [P], as both the current and the initial adapter (theta_0).
+
+        The agent must be reopened to use it as theta_0.
+        """
         self.state.arrays[START] = start
         self.state.adapter = start
         self.commit()
 
     def adopt(self, adapter: np.ndarray) -> None:
-        """Replace the adapter with the server's average, float32 [P] (FedAvg)."""
+        """Replace the adapter with FedAvg's global one, float32 [P]. The base class raises AgentError."""
         raise self.not_served()
 
     def give(self) -> np.ndarray:
-        """Return the full adapter, float32 [P], for the server to average (FedAvg)."""
+        """Return the full adapter, float32 [P], for FedAvg to average. The base class raises AgentError."""
         raise self.not_served()
 
     def not_served(self) -> AgentError:
-        """Return the error for a full-adapter transfer that the recipe does not allow; any relay could
-        request one.
-        """
+        """Return the AgentError for a full-adapter transfer that the recipe forbids; any relay could ask for one."""
         return AgentError(
             f"strategy {self.recipe.strategy.name!r} does not exchange full adapters with the server"
         )
 
     def admit(self, roster: Mapping[int, str], rotations: bytes, newest: int | None = None) -> None:
-        """Accept the roster's new keys. `newest` is as for `KnownKeys.admit`.
+        """Accept the roster's new did:keys and key rotations as `KnownKeys.admit` does, and count rejections.
 
         New keys are committed before any reply. Otherwise another key could be accepted for the same agent
         after a restart.
@@ -113,7 +114,7 @@ class BaseAgent:
             self.commit()
 
     def list_rotations(self) -> bytes:
-        """Return this agent's key rotations and those that it has accepted."""
+        """Return this agent's signed key rotations and those accepted from peers, concatenated in wire format."""
         return self.home.rotations() + bytes(self.state.arrays.get(KEPT, b""))
 
     def count(self, figures: Mapping[str, float]) -> None:
@@ -158,7 +159,10 @@ class BaseAgent:
     def finish(
         self, round: int, averaged: dict[str, float], adapter: str, outbox: dict[str, bytes]
     ) -> Report:
-        """Commit the round's report and outbox together with the state, and return the report."""
+        """Mark `round` as finished, commit the state with its report and outbox, and return the report.
+
+        `averaged` holds the metrics that Flower averages, and `adapter` is the adapter's hexadecimal digest.
+        """
         self.metrics |= collect_resource_metrics(self.recipe)
         self.state.round = round
         self.state.outbox[round] = outbox

@@ -25,7 +25,7 @@ distance.
 
 
 def answer_start(agent: BaseAgent, content: RecordDict) -> RecordDict:
-    """Reply with the signed theta_0, or adopt the one in the message and reply with its digest.
+    """Reply with the signed initial adapter (theta_0), or adopt the one in the message and reply with its digest.
 
     Raises
     ------
@@ -42,12 +42,12 @@ def answer_start(agent: BaseAgent, content: RecordDict) -> RecordDict:
 
 
 def show_start(agent: Agent) -> bytes:
-    """Return the agent's theta_0, signed."""
+    """Return a signed message with the agent's initial adapter (theta_0), for `take_start` on another agent."""
     return seal_start(_build_signing_context(agent), agent.key, agent.initial)
 
 
 def take_start(agent: Agent, data: bytes, roster: dict[int, str]) -> np.ndarray:
-    """Adopt and return the theta_0 in a neighbour's message, float32 [P].
+    """Adopt and return the initial adapter (theta_0) in a neighbour's signed message, float32 [P].
 
     It is persisted before this returns, and takes effect when the agent is reopened. `open_start` validates it.
 
@@ -73,6 +73,7 @@ def take_start(agent: Agent, data: bytes, roster: dict[int, str]) -> np.ndarray:
 
 
 def _build_signing_context(agent: Agent) -> bytes:
+    """Return the digests of the run, base model and adapter layout, which bind a signed initial adapter to them."""
     return agent.exchange.session.run + agent.policy.base.digest + agent.policy.layout.digest
 
 

@@ -46,7 +46,7 @@ def load_earlier_adapter(device: Path, recipe: Recipe, layout: Layout) -> np.nda
 
 
 def store_gain(result: Path, gain: np.ndarray | None) -> None:
-    """Offer a self-play result's change of the adapter to the next update, or withdraw it."""
+    """Save the adapter change from self-play in the directory `result`, for `take_gain`. None deletes it."""
     if gain is None:
         (result / GAIN).unlink(missing_ok=True)
     else:
@@ -54,9 +54,10 @@ def store_gain(result: Path, gain: np.ndarray | None) -> None:
 
 
 def take_gain(device: Path, runs: list[str], arrays: dict[str, np.ndarray]) -> np.ndarray | None:
-    """Return the gain of the newest self-play after any of these runs, for one update of the first run.
+    """Return the adapter change of the newest self-play after any of `runs`; None if it is missing or already used.
 
-    A file reserves it for that run. `arrays` mark it as used, so that a round that was not committed gets it again.
+    A file reserves it for one update of `runs[0]`. It is marked as used in `arrays`, so that a round that was not
+    committed gets it again.
     """
     results = [one for run in runs if run for one in device.glob(f"{SELF_PLAY}/{run}-{'[0-9a-f]' * 8}/")]
     newest = max(results, key=lambda result: result.stat().st_mtime, default=None)

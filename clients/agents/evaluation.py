@@ -60,7 +60,7 @@ def evaluation(
 
 
 def _export_adapter(policy: Policy, folder: Path) -> None:
-    """Replace each file atomically, because a gateway may read the adapter meanwhile."""
+    """Save the policy's adapter to `folder`, replacing each file atomically: a gateway may read it meanwhile."""
     staging = folder.with_name(".adapter.new")
     policy.save(staging)
     folder.mkdir(exist_ok=True)
@@ -87,6 +87,7 @@ def held_out_accuracies(policy: Policy, recipe: Recipe, number: int) -> tuple[di
 
 
 def _summarize_answers(answers: Answers, recipe: Recipe, number: int) -> tuple[dict[str, float], str]:
+    """Return the metrics that `held_out_accuracies` lists for agent `number`, and a 1 or a 0 per task."""
     tasks, scores, answered = answers.tasks, answers.scores, sorted(answers.by_index.items())
     accuracies, own_skills = mean_by_skill(tasks, scores), recipe.skills_of(number)
     metrics = {f"accuracy/{skill}": value for skill, value in accuracies.items()}
@@ -137,12 +138,16 @@ def generalisation(policy: Policy, recipe: Recipe) -> dict[str, float]:
 
 
 def _score_untrained(policy: Policy, recipe: Recipe, tasks: Sequence[Task]) -> list[float]:
-    """Score tasks whose answers may be longer than any in training."""
+    """Return the greedy score of each task, raising the token limit to the largest that their skills need."""
     limit = max(recipe.learner.max_new_tokens, *(get_skill(task.skill).max_new_tokens for task in tasks))
     return answer_tasks(policy, recipe, tasks, limit).scores
 
 
 def _is_clipped(task: Task, reward: float) -> bool:
+    """Return whether a reward is outside its skill's range: `reward_range` for rows scored by reward, else [0, 1].
+
+    Rows with another metric are never clipped.
+    """
     skill = get_skill(task.skill)
     if not isinstance(skill, PromptAnswer):
         return not 0 <= reward <= 1

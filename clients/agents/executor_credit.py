@@ -21,16 +21,17 @@ OVERDRAWN = 2 * SECONDS
 
 
 def allowance_of(state: State, sender: str) -> Allowance:
-    """Return the executor time that a task message from this did:key may use now."""
+    """Return the seconds for which the programs in a task message from the did:key `sender` may run here now."""
     return Allowance(SECONDS - _debt(state, sender))
 
 
 def charge(state: State, sender: str, seconds: float, overdrawn: bool) -> None:
-    """Record the time a task message used, and whether it used up its allowance."""
+    """Add a task message's executor seconds to its sender's debt, or set that to `OVERDRAWN` if `overdrawn`."""
     debt = OVERDRAWN if overdrawn else min(OVERDRAWN, _debt(state, sender) + seconds)
     state.debts[sender] = [state.round, round(debt, 3)]
 
 
 def _debt(state: State, sender: str) -> float:
+    """Return the sender's debt in executor seconds, less `REGAINED` for each round since its last charge."""
     charged_round, debt = state.debts.get(sender, (state.round, 0.0))
     return max(0.0, debt - REGAINED * (state.round - charged_round))

@@ -112,7 +112,10 @@ def answer_tasks(
     *,
     with_loss: bool = False,
 ) -> Answers:
-    """Answer the tasks with the policy's adapter. Agents that pass the same `shared` folder divide the work."""
+    """Answer the tasks greedily with the policy's adapter; `with_loss` also measures the gold answers' loss.
+
+    Agents that pass the same `shared` folder divide the work and reuse each other's results.
+    """
     count = max(1, min(MAX_PARTS, len(tasks) // MIN_PART)) if shared and recipe.tasks.rows else 1
     by_length = sorted(range(len(tasks)), key=lambda index: -len(tasks[index].prompt))
     form, base = task_form(recipe), policy.base

@@ -92,7 +92,10 @@ def answer_state(agent: BaseAgent, content: RecordDict) -> RecordDict:
 
 
 def _send_chunk(agent: Agent, round: int, offset: int, length: int) -> RecordDict:
-    """Return a part of the state, or all of it if it fits. The request for offset 0 takes the snapshot."""
+    """Return a reply with `length` bytes of the shared state from `offset`, or with all of it if it fits.
+
+    The request for offset 0 writes a snapshot to disk, and the last chunk deletes it.
+    """
     path = agent.home.folder / SNAPSHOT
     if offset <= 0 or not path.exists():
         parts = show_state(agent, round, whole=True)
@@ -108,7 +111,9 @@ def _send_chunk(agent: Agent, round: int, offset: int, length: int) -> RecordDic
 
 
 def show_state(agent: Agent, round: int, whole: bool) -> dict[str, bytes]:
-    """Return the signed digest of the shared state after `round`, or the state itself if `whole`.
+    """Return, by label, the signed digest of the shared state after `round`.
+
+    If `whole`, return the state itself and the signed updates that it does not include yet.
 
     Raises AgentError if the agent is at another round.
     """

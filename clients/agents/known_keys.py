@@ -97,6 +97,10 @@ class KnownKeys:
         return {name: float(count) for name, count in counts.items()}
 
     def _admit(self, state: State, agent_id: int, did: str, statements: list[Rotation], newest: int) -> None:
+        """Add an agent's did:key to the state's roster, or follow a signed rotation from its known key.
+
+        Raises WrongPeer if the agent is out of range or not pinned, or the key is invalid, taken or an unsigned change.
+        """
         known_did = state.roster.get(str(agent_id))
         if known_did == did:
             return
@@ -117,7 +121,10 @@ class KnownKeys:
     def _rotate(
         self, state: State, agent_id: int, known_did: str, did: str, statements: list[Rotation], newest: int
     ) -> None:
-        """Follow a signed rotation from the known key, and move its holder's records to the new key."""
+        """Follow signed rotations from `known_did` to `did`, and move the agent's records to the new key.
+
+        The old keys stay valid up to round `newest`. Raises WrongPeer if no rotation leads there or the key is taken.
+        """
         accepted = read_rotations(_read_accepted_rotations(state))
         counter = max((step.counter for step in accepted if step.new == known_did), default=0)
         chain = follow(known_did, statements, counter) if agent_id != self.number else []

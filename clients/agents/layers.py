@@ -37,18 +37,21 @@ class Layer:
     agent: BaseAgent
 
     def seal(self, outbox: Messages, work: RoundWork) -> Messages:
-        """Return the outbox for the next layer."""
+        """Return the round's outgoing messages by label, with this layer's own added or its encryption applied."""
         return outbox
 
     def open(self, mail: Messages, newest: int) -> Messages:
-        """Return the messages for the next layer. `newest` is the highest round that a sender can have finished."""
+        """Decrypt the received messages or consume this layer's own, and return the rest by label.
+
+        `newest` is the highest round that a sender can have finished.
+        """
         return mail
 
     def record_merge(self, sender: int, round: int) -> None:
         """Note that the exchange merged an update."""
 
     def record_evaluation(self, metrics: Mapping[str, float], solved: str) -> None:
-        """Note an evaluation's results."""
+        """Note an evaluation's results. `solved` has a 1 or a 0 per held-out task."""
 
     def record_commit(self) -> None:
         """Note that the agent's state is on disk."""

@@ -25,7 +25,11 @@ from clients.protocol.messages import (
 
 
 def answer_sum(agent: BaseAgent, content: RecordDict) -> RecordDict:
-    """Sum the received updates. A result is committed first, so that the agent never signs two for one round."""
+    """Answer a `sum` message with the signed aggregate of the updates that it carries (`tree` rule).
+
+    The root's result is committed first, so that the agent never signs two for one round. Raises MessageError if the
+    server does not route sums in this run, or the agent has no update for the round.
+    """
     if (
         not isinstance(agent, Agent)
         or not isinstance(agent.exchange, TreeExchange)

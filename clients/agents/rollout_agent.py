@@ -44,7 +44,10 @@ class RolloutAgent(BaseAgent):
         self.begin()
 
     def part(self, step: int, number: int) -> list[Task]:
-        """Return the tasks of one part of a step."""
+        """Return slice `number` of the step's seeded task batch, which is divided into `strategy.parts` slices.
+
+        Trainer and workers derive the same tasks. Those too long for the model are replaced by repeats of the others.
+        """
         install_sources(self.recipe)
         sampler = TaskSampler(self.recipe.skills_of(self.number), self.recipe.seed)
         settings = self.learner.settings
@@ -65,6 +68,7 @@ class RolloutAgent(BaseAgent):
         self.state.arrays = others | {f"{prefix}{name}": array for name, array in arrays.items()}
 
     def _build_session(self, run: str) -> Session:
+        """Build the wire settings of the weight broadcast, bound to the run's name, recipe and base model."""
         recipe, layout = self.recipe, self.policy.layout
         return Session(
             run=hashlib.sha256(f"{run}\0{recipe.identity}".encode()).digest()[:16],
@@ -76,6 +80,7 @@ class RolloutAgent(BaseAgent):
         )
 
     def _build_rollout_form(self) -> Form:
+        """Build the limits of a rollout message: vocabulary, end tokens, completion length and rows per part."""
         options, parts = self.recipe.learner, self.recipe.centralized.parts
         return Form(
             run=self.session.run,

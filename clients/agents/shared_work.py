@@ -20,7 +20,10 @@ from symphony_fl.storage.folders import EVALUATIONS, made
 
 
 def open_shared_folder(home: Path, round: int, *, drop_earlier: bool) -> Path | None:
-    """Return the folder of a round's shared results, or None outside a simulation."""
+    """Create and return the folder in which simulated agents share a round's evaluation; None outside a simulation.
+
+    `drop_earlier` deletes the folders of earlier rounds.
+    """
     run = home.parent.parent
     if home.parent.name != "agents" or not (run / "recipe.json").is_file():
         return None
@@ -32,7 +35,10 @@ def open_shared_folder(home: Path, round: int, *, drop_earlier: bool) -> Path | 
 
 
 def compute_parts(folder: Path | None, key: str, count: int, compute: Callable[[int], Any]) -> list[Any]:
-    """Return `compute(part)` for each part, unless another agent has stored it under `key`. Results must be JSON."""
+    """Return `compute(i)` for i below `count`, cached as JSON under `key` in `folder` if there is one.
+
+    Concurrent agents compute different parts under file locks, and wait for each other's results.
+    """
     if folder is None:
         return list(map(compute, range(count)))
     results: dict[int, Any] = {}

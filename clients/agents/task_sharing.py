@@ -59,7 +59,7 @@ class TaskSharing:
         self.skills = tuple(recipe.tasks.skills)
 
     def seal(self, round: int, proposals: Sequence[Proposal]) -> dict[str, bytes]:
-        """Return the task message by label, with the proposals that fit; empty if there are none."""
+        """Return {label: signed message} with the proposed tasks that fit in one message; empty if none do."""
         tasks = fitting([SharedTask(*astuple(proposal)) for proposal in proposals])
         return {LETTER: seal_task_message(self.run, self.key, round, tasks)} if tasks else {}
 
@@ -86,6 +86,10 @@ class TaskSharing:
         return {name: float(count) for name, count in counts.items()}
 
     def _queue_tasks(self, state: State, message: TaskMessage, counts: Counter[str]) -> None:
+        """Verify a message's tasks and append the valid ones to `state.tasks`, tallying outcomes in `counts`.
+
+        The time that their programs take is charged to the sender's executor budget.
+        """
         extra = len(message.tasks) - self.most
         if extra > 0:
             counts["tasks_refused/too_many"] += extra
@@ -111,13 +115,13 @@ class TaskSharing:
 
 
 def sort_mail(mail: Mapping[str, bytes]) -> tuple[dict[str, bytes], list[bytes]]:
-    """Split messages into envelopes by label and task messages, by their first bytes: labels are untrusted."""
+    """Split messages into (the rest by label, task messages), by their first bytes because labels are untrusted."""
     envelopes = {label: data for label, data in mail.items() if not is_task_message(data)}
     return envelopes, [data for data in mail.values() if is_task_message(data)]
 
 
 def waiting(state: State) -> list[Task]:
-    """Return the tasks queued for the next round, interleaved by sender so that no sender is left out."""
+    """Return the neighbours' tasks queued for the next round, interleaved by sender so that none is left out."""
     entries = sorted(state.tasks, key=lambda entry: entry["place"])
     return [
         Task(entry["skill"], entry["prompt"], entry["answer"], entry["difficulty"], "received")

@@ -33,8 +33,9 @@ class Trace:
             self.folder.mkdir(parents=True, exist_ok=True)
 
     def learnt(self, round: int, update: np.ndarray) -> dict[str, float]:
-        """Store a round's update, float32 [P]. Return its cosine with the previous one, if both exist and are
-        nonzero.
+        """Store a round's update, float32 [P], and delete those before the previous round's.
+
+        Return {"smoothness": cosine similarity with the previous update}; empty if that is missing or either is zero.
         """
         if not self.wanted:
             return {}
@@ -51,7 +52,7 @@ class Trace:
         return {} if similarity is None else {"smoothness": similarity}
 
     def evaluated(self, round: int, movement: np.ndarray) -> None:
-        """Store the newest update and the movement since the start, float32 [P], for later analysis."""
+        """Save the newest stored update, if any, and `movement`, the adapter minus the initial one, float32 [P]."""
         updates = sorted(self.folder.glob("update-*.npy")) if self.wanted else []
         if not updates:
             return

@@ -81,7 +81,9 @@ class Trainer(RolloutAgent):
             self.rollouts[rollouts.part] = rollouts
 
     def train(self, round: int) -> Report:
-        """Take one step on the verified rollouts. A repeated request returns the stored report.
+        """Verify the received rollouts, take one optimizer step and commit. Return the report with the new weights.
+
+        Without workers the trainer samples itself. A repeated request returns the stored report.
 
         Raises
         ------
@@ -117,7 +119,7 @@ class Trainer(RolloutAgent):
         return self.finish(round, averaged, self.adapter_digest(), outbox)
 
     def evaluate(self, round: int) -> Report:
-        """Measure greedy held-out accuracy on all skills, and export the adapter at the end."""
+        """Measure greedy held-out accuracy on all skills, export the evaluated adapter and return the report."""
         self.policy.set(self.state.adapter)
         task_metrics, solved = evaluation(self.policy, self.recipe, self.number, round, self.home.folder)
         self.metrics |= task_metrics
@@ -126,8 +128,9 @@ class Trainer(RolloutAgent):
         return Report(averaged, self.metrics, self.adapter_digest(), solved=solved)
 
     def _open(self, data: bytes) -> Rollouts:
-        """Decode rollouts and run the checks that need no model, in the order of
-        `refusal_order.ROLLOUT_REFUSALS`.
+        """Decode a worker's signed rollouts for the next step, and run the checks that need no forward pass.
+
+        Raises the first Refusal that applies, in the order of `refusal_order.ROLLOUT_REFUSALS`.
         """
         options = self.recipe.centralized
         workers_by_did = {
@@ -177,7 +180,10 @@ class Trainer(RolloutAgent):
         return [prompt for prompt in prompts for _ in range(self.recipe.learner.samples)]
 
     def _verify_rollouts(self, step: int) -> list[Sampled]:
-        """Return the rollouts that their stated weights reproduce with the step's seed."""
+        """Consume the received rollouts, and return those that their stated weights reproduce with the step's seed.
+
+        Rejections and staleness go to the metrics. The policy is left with the last weights checked.
+        """
         verified, max_logprob_error = [], 0.0
         for _, rollouts in sorted(self.rollouts.items()):
             try:
@@ -199,8 +205,7 @@ class Trainer(RolloutAgent):
         return verified
 
     def _recompute_logprobs(self, step: int, rollouts: Rollouts) -> tuple[Sampled, float]:
-        """Return the rebuilt samples and the largest difference between their log-probabilities and the
-        trainer's.
+        """Load the rollouts' stated weights, and return the rebuilt samples and their largest log-probability error.
 
         Raises
         ------
@@ -242,7 +247,10 @@ class Trainer(RolloutAgent):
         return parts
 
     def _publish(self, step: int) -> dict[str, bytes]:
-        """Return this step's weight broadcast; empty if no later rollouts could use it."""
+        """Return the step's signed weight broadcast by label, and retain that version for verifying rollouts.
+
+        Expired versions are dropped. Empty if no later rollouts could use the weights.
+        """
         options, agents = self.recipe.centralized, self.recipe.agents
         if agents == 1 or step + options.lag >= self.recipe.rounds:
             return {}

@@ -63,7 +63,10 @@ def validate_adapter(policy: Policy, recipe: Recipe, round: int, folder: Path) -
 
 
 def read_selfplay_share(recipe: Recipe, round: int, folder: Path) -> float | None:
-    """Return the gate's factor on self-play in a round, or None without self-play or validation."""
+    """Return the factor by which falling validation scores scale down self-play in a round.
+
+    Return None without self-play or stored validation scores.
+    """
     if recipe.selfplay.name == "none" or not recipe.tasks.validation:
         return None
     stored = read_validation_scores(folder)

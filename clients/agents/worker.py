@@ -48,7 +48,10 @@ class Worker(RolloutAgent):
                 self.state.relay[label_for(len(self.state.relay))] = data
 
     def train(self, round: int) -> Report:
-        """Sample this worker's parts of a step. A repeated request returns the stored report.
+        """Apply the due weights, sample this worker's parts of step `round` and commit. Nothing is trained.
+
+        The report's outbox holds the signed rollouts and the weights to forward. A repeated request returns the stored
+        report.
 
         Raises
         ------
@@ -90,7 +93,7 @@ class Worker(RolloutAgent):
         self.commit()
 
     def _sample(self, step: int, part: int, version: int) -> tuple[bytes, int]:
-        """Return the signed rollouts of one part and their token count."""
+        """Sample one part of a step with policy `version`, and return the signed rollouts and their token count."""
         seed = rollout_seed(self.recipe.seed, step, part)
         sampled = self.learner.sample(self.part(step, part), seed)
         lengths, ids, logprobs = flat_completions(sampled.rollout)
@@ -98,6 +101,7 @@ class Worker(RolloutAgent):
         return seal_rollouts(self.form, self.key, rollouts), ids.size
 
     def _get_trainer_did(self) -> str:
+        """Return the trainer's did:key. Raises UnknownSender if the roster lacks it."""
         did = self.state.roster.get(str(TRAINER))
         if did is None:
             raise UnknownSender("no trainer is known yet")

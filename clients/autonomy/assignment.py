@@ -31,7 +31,10 @@ def read_active_run(device: Path) -> str:
 
 
 def read_assignment(folder: Path) -> Assignment | None:
-    """Return a state directory's assignment, or None if its run has not been launched. Raises HomeError."""
+    """Read the run's launch settings (operator, deadline, members), or return None if it was not launched.
+
+    Raises HomeError if the file is corrupt.
+    """
     path = folder / ASSIGNMENT
     try:
         return Assignment.model_validate_json(path.read_bytes())

@@ -44,7 +44,7 @@ class Backlog:
         return bool(number_report(kind, round) > self._newest)
 
     def add(self, kind: str, round: int, details: dict[str, Any]) -> None:
-        """Append a report, unless it was added before."""
+        """Append a "train" or "evaluate" report, unless it or a later one was added. Drop the oldest when full."""
         if not self.is_new(kind, round):
             return
         sequence, body = number_report(kind, round), json.dumps({"kind": kind, "round": round, **details})
@@ -81,5 +81,6 @@ class Backlog:
 
     @contextmanager
     def _transact(self) -> Iterator[sqlite3.Connection]:
+        """Yield a new connection whose transaction commits on success and rolls back on error."""
         with closing(sqlite3.connect(self._path, timeout=60)) as database, database:
             yield database

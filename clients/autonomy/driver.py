@@ -51,7 +51,11 @@ from symphony_fl.mesh.invitations import open_manifest
 
 
 def accept_launch(agent: Agent, content: RecordDict) -> Assignment:
-    """Admit the roster of a launch message, and return the run's assignment. The first operator and deadline stand."""
+    """Accept a `launch` message's roster, and return the run's operator, deadline and membership records.
+
+    Those stored by an earlier launch take precedence. Raises MessageError for an invalid field, or if a late joiner has
+    no join record.
+    """
     operator, deadline = config_value(content, OPERATOR, str), None
     try:
         public_key_from_did(operator)
@@ -74,6 +78,7 @@ def accept_launch(agent: Agent, content: RecordDict) -> Assignment:
 
 
 def _read_records(content: RecordDict) -> list[Record]:
+    """Return the unverified join and revocation records in a message; empty if it has none."""
     has_records = RECORDS in content.config_records[CONFIG]
     return unpack_records(config_value(content, RECORDS, bytes)) if has_records else []
 
@@ -109,7 +114,7 @@ class AutonomousRun:
         self._network.close()
 
     def refresh(self, content: RecordDict) -> None:
-        """Apply the roster, manifest, records and addresses of a launch message."""
+        """Apply a `launch` message's membership records and addresses, and verify and store its run manifest."""
         loop = self.loop
         self._server_contact = loop.clock()
         loop.publish()
@@ -123,7 +128,10 @@ class AutonomousRun:
         self._network.learn_addresses(unpack_address_book(content))
 
     def step(self, *, paused: bool = False) -> bool:
-        """Advance the loop, and return whether it trained or evaluated. A paused agent only merges and forwards."""
+        """Merge received messages, train or evaluate if due, and send to the peers. Return whether either ran.
+
+        A paused agent only merges and forwards.
+        """
         loop, before = self.loop, self.loop.agent.state.round
         self._update_peers()
         messages, names, metrics = self._direct.collect(loop.exchange.last_round + 1)
@@ -155,7 +163,7 @@ class AutonomousRun:
         self._network.flush()
 
     def revoke(self, order: bytes) -> tuple[int, int]:
-        """Record and forward the operator's revocation, and return its number and round."""
+        """Record and forward the operator's signed revocation, and return (agent id, first round without it)."""
         recorded = self.loop.revoke(order)
         self._network.flush()
         return recorded
@@ -165,7 +173,7 @@ class AutonomousRun:
         return list(self.loop.replicator.status.addresses)
 
     def describe(self) -> Progress:
-        """Return the run's current state."""
+        """Return the loop's phase, round, report backlog and peers, for the server and `symphony status`."""
         loop, (backlog, dropped) = self.loop, self.loop.backlog.count()
         with loop.lock:
             contact, now = self._server_contact, loop.clock()
@@ -183,7 +191,11 @@ class AutonomousRun:
             )
 
     def answer_sync(self, content: RecordDict) -> RecordDict:
-        """Answer the server's `sync` message."""
+        """Apply a `sync` message's addresses, stop order, revocations and relayed packets, and build the reply.
+
+        Reports that the server confirms are deleted. The reply has the next ones, the progress, and the packets for
+        peers without a direct connection.
+        """
         self._server_contact = self.loop.clock()
         self._network.learn_addresses(unpack_address_book(content))
         if STOP in content.config_records[CONFIG]:
@@ -200,7 +212,7 @@ class AutonomousRun:
         return RecordDict({CONFIG: config, OUTBOX: pack_envelopes(outbox)})
 
     def _accept_orders(self, content: RecordDict) -> None:
-        """Merge the server's records, and record the revocations that have none yet."""
+        """Merge the server's membership records, and record its signed revocations of other, still active agents."""
         config = content.config_records[CONFIG]
         orders = config_value(content, REVOCATIONS, list) if REVOCATIONS in config else []
         with self.loop.lock:
@@ -212,6 +224,7 @@ class AutonomousRun:
                     self.loop.revoke(order)
 
     def _update_peers(self) -> None:
+        """Refresh the direct transport's peers if the addresses, keys or membership have changed."""
         loop = self.loop
         peers = loop.assignment.addresses, dict(loop.agent.state.roster), loop.exchange.schedule
         if peers != self._known:
@@ -219,7 +232,7 @@ class AutonomousRun:
             self._direct.know(loop.assignment.addresses)
 
     def _send_side_messages(self, report: Report) -> None:
-        """Send a round's messages other than its update to the neighbours with a direct connection."""
+        """Send a round's shared tasks and ledger messages, but not its update, to directly connected neighbours."""
         with self.loop.lock:
             peers = [
                 peer

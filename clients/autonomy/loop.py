@@ -121,6 +121,10 @@ class AgentLoop(RoundLoop[Report]):
         return report
 
     def _train(self, round: int) -> Report:
+        """Train and commit a round, offer its update to the peers, and queue its report for the server.
+
+        If the round is preempted, the accumulated counters carry over to the next report.
+        """
         self.agent.begin()
         with self.lock:
             counts = self._total_counts()
@@ -145,4 +149,5 @@ class AgentLoop(RoundLoop[Report]):
         return report, {"kind": "evaluate", "round": round, **self._describe(report)}
 
     def _describe(self, report: Report) -> dict[str, Any]:
+        """Return a report's JSON fields for the server, with the current Unix time."""
         return {"time": self._wall_clock(), **report.details()}

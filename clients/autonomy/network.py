@@ -30,7 +30,10 @@ class PeerNetwork(DirectNetwork):
         super().__init__(loop, endpoint, wake)
 
     def exchange_mail(self, mail: Mapping[str, bytes]) -> dict[str, bytes]:
-        """Process the packets from the server's mailbox, and return those that it should carry."""
+        """Process the packets that the server relayed, and return the encrypted ones for it to relay, by label.
+
+        Only packets for peers without a direct connection are returned, and their queues are cleared.
+        """
         with self._loop.lock:
             for data in mail.values():
                 self._open_box(data)
@@ -47,6 +50,7 @@ class PeerNetwork(DirectNetwork):
         return {label_for(index, [peer]): data for index, (peer, data) in enumerate(waiting)}
 
     def _open_box(self, data: bytes) -> None:
+        """Decrypt and process a packet that the server relayed. An invalid one is counted as a rejection."""
         try:
             did = self._replicator.roster.get(int.from_bytes(data[:_SENDER_BYTES], "big"))
             if did is None:
@@ -57,6 +61,7 @@ class PeerNetwork(DirectNetwork):
             self._replicator.rejections[error.name] += 1
 
     def _enqueue(self, peer: int, data: bytes) -> None:
+        """Queue a packet for a peer, and also for the server's mailbox if the peer has no direct connection."""
         super()._enqueue(peer, data)
         if not self._is_direct(peer):
             self._mailbox[peer].append(data)

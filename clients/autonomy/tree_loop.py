@@ -44,19 +44,22 @@ class TreeLoop(AgentLoop):
 
     @property
     def ended_by(self) -> EndReason:
+        """The reason why training has ended; empty while the last round awaits its sum, unless revoked."""
         reason = super().ended_by
         return "" if self._is_round_open and reason != "revoked" else reason
 
     @property
     def _is_round_open(self) -> bool:
+        """Whether the agent's last round still awaits the network's sum, and the wait has not timed out."""
         round = self.agent.state.round
         return self._find_frontier({}) < round and not (self._duty.round == round and self._duty.expired)
 
     def _find_frontier(self, alive: Mapping[int, Status]) -> int:
-        """Return the newest round that has a result."""
+        """Return the newest round whose network-wide sum is stored or part of the checkpoint."""
         return max([self.exchange.checkpoint.info.round, *self._newest.values()])
 
     def _choose_round(self, alive: Mapping[int, Status]) -> int | None:
+        """Return the round after both the agent's last and the newest summed one; None while its sum is awaited."""
         if self._is_round_open:
             return None
         return min(max(self._own_round, self._find_frontier(alive)) + 1, self.exchange.last_round)
@@ -67,6 +70,7 @@ class TreeLoop(AgentLoop):
     def _reconcile(
         self, received: Mapping[BlobId, bytes], alive: Mapping[int, Status], elected: CheckpointInfo
     ) -> None:
+        """Store the received partial sums, merge the rest as `RoundLoop` does, and offer a sum to the parent."""
         sums = {
             blob: data for blob, data in received.items() if blob.author != CHECKPOINT and not is_result(data)
         }
@@ -78,7 +82,7 @@ class TreeLoop(AgentLoop):
             self.replicator.offers = offers
 
     def _collect_sums(self, sums: Mapping[BlobId, bytes]) -> None:
-        """Store each author's newest valid input.
+        """Store each author's newest valid update or partial sum, and count the invalid ones.
 
         Inputs are verified here, so that a forged one cannot displace a valid one, and again when they are summed,
         because a contributor may have been revoked in between.
@@ -95,7 +99,11 @@ class TreeLoop(AgentLoop):
         self.publish(sums)
 
     def _relay(self, alive: Mapping[int, Status]) -> dict[int, dict[BlobId, bytes]]:
-        """Sum the inputs once they are complete or overdue, and return the offer to the parent."""
+        """Sum the children's updates with this agent's once they are complete or overdue.
+
+        Return {parent: {blob id: sum}} to offer, or nothing while waiting. The root instead merges, commits and
+        publishes its sum as the round's result.
+        """
         agent_id, round = self.agent.number, self.agent.state.round
         duty, tree = self._update_duty(alive), self.exchange.build_tree(round)
         waited, parent = self.clock() - duty.since, tree.find_parent(agent_id, duty.members)
@@ -119,7 +127,10 @@ class TreeLoop(AgentLoop):
         return {}
 
     def _update_duty(self, alive: Mapping[int, Status]) -> _Duty:
-        """Restart the wait while members are training, and whenever the members change."""
+        """Return this round's relay state, updated with the agents that are alive and take part.
+
+        The wait for sums restarts while some are still training or the set changes, up to `limits.round_timeout`.
+        """
         now, round = self.clock(), self.agent.state.round
         if self._duty.round != round:
             self._duty = _Duty(round, now)
@@ -134,6 +145,10 @@ class TreeLoop(AgentLoop):
         return self._duty
 
     def _sum_inputs(self, inputs: list[bytes], *, is_result: bool) -> bytes | None:
+        """Return the signed sum of this round's own update and `inputs`; None without an own update or valid input.
+
+        `is_result` marks the root's final sum. A leaf's update is returned unchanged.
+        """
         state = self.agent.state
         contribution = state.outbox.get(state.round, {}).get(CONTRIBUTION)
         if contribution is None or not (inputs or is_result):

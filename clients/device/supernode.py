@@ -88,7 +88,10 @@ class InstalledAppOnly:
         confirm_message_received: Callable[[int, str], None],
         trusted_entities: dict[str, str] | None,
     ) -> int | None:
-        """Pull the next message and return its run id, or None if there is none. The signature is Flower's."""
+        """Pull and store the next message, wake the executor, and return the run id. The signature is Flower's.
+
+        A message of another app is answered with an error. Return None without a message, or if its run has ended.
+        """
         received = receive()
         if received is None:
             return None
@@ -137,6 +140,7 @@ class InstalledAppOnly:
 
 
 def _reject_fab(fab_hash: str, run_id: int) -> Fab:
+    """Raise RuntimeError in place of Flower's `get_fab`, because devices never download app bundles."""
     raise RuntimeError(f"run {run_id}: Flower requested an app bundle, but devices never download bundles")
 
 

@@ -177,7 +177,7 @@ def _reap_children() -> None:
 
 
 def _build_task_source(address: str, secret: bytes) -> Callable[[], Any]:
-    """Return a function that acquires the node's next ClientApp task."""
+    """Return a function that polls the SuperNode once for a ClientApp task; its response may hold none."""
     auth = SuperExecAuthHttpInterceptor(
         master_secret=secret, protected_methods=frozenset({"/flwr.proto.Runtime/AcquireTask"})
     )

@@ -50,11 +50,15 @@ class Bounds:
         )
 
     def largest(self, round: int) -> float:
-        """Return the most that training can have changed a coordinate in an update of this round."""
+        """Return the limit on a coordinate's absolute change in an update of `round`.
+
+        It is the bootstrap's change plus that of at most `OWED` rounds. If updates hold values instead of differences,
+        the change is from the initial adapter, over max(`OWED`, `round`) rounds.
+        """
         return self.bootstrap + self.step * (max(OWED, round) if self.values else self.owed)
 
     def kept(self, offer: Offer, round: int) -> Offer:
-        """Return the offer with its values clipped to the bound."""
+        """Return the outgoing update with each coordinate's change clipped to `largest(round)`."""
         limit = np.float32(self.largest(round))
         baseline = self.initial if self.values else np.float32(0.0)
         change = offer.values - baseline
@@ -63,7 +67,7 @@ class Bounds:
         return Offer(baseline + np.clip(change, -limit, limit), offer.score)
 
     def check(self, update: Update) -> None:
-        """Raise TooLarge if an update exceeds the bound, allowing for codec error."""
+        """Raise TooLarge if a coordinate's change is not finite or exceeds `largest`, allowing for codec error."""
         baseline = self.initial[update.indices] if self.values else np.float32(0.0)
         max_change = float(np.abs(update.values - baseline).max(initial=0.0))
         limit = self.largest(update.round)

@@ -67,6 +67,8 @@ class EdgeEncryption:
     ) -> tuple[dict[str, bytes], dict[str, float]]:
         """Return the decrypted messages, labelled as the mailbox would label them, and rejection counts by name.
 
+        Accepted boxes are recorded in `state`, so that their replays are rejected.
+
         Parameters
         ----------
         newest : the highest round a sender can have finished; see `Exchange.merge`
@@ -90,7 +92,10 @@ class EdgeEncryption:
     def _open_box(
         self, state: State, seen: ReplayWindow, label: str, box: bytes, newest: int
     ) -> tuple[int, int, list[bytes]]:
-        """Decrypt a box to (sender, round, messages). The label only selects the key; the tag authenticates it."""
+        """Decrypt a box to (sender, round, messages), and add it to `seen`. Raises Refusal, also for a replay.
+
+        The label only selects the key; the tag authenticates it.
+        """
         claimed_sender = handed_over_by(label)
         did = None if claimed_sender == str(self.number) else state.roster.get(claimed_sender)
         if did is None:

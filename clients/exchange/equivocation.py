@@ -29,7 +29,7 @@ def contradict(one: bytes, other: bytes) -> bool:
 
 
 def is_excluded(state: State, author: int, round: int) -> bool:
-    """Return whether an author's updates no longer count in a round, under any key."""
+    """Return whether an agent's updates of `round` are ignored because it signed conflicting ones, under any key."""
     return any(agent_id == author and round >= first for agent_id, first in state.excluded.values())
 
 
@@ -44,7 +44,10 @@ def held_counts(state: State, author: int, round: int, data: bytes, settled: int
 
 
 def exclude(state: State, author: int, round: int, both: tuple[bytes, bytes]) -> bool:
-    """Store the evidence and exclude the key from `round` on. Return False if it was already excluded by then."""
+    """Ignore an agent's updates from `round` on, and store `both` conflicting envelopes in `state` as evidence.
+
+    Return False if the signing key was already excluded by that round.
+    """
     signers = {said_by(data)[0] for data in both}
     did = [key for key in keys_of(state, author) if _compute_hint(key) in signers][-1]
     if did in state.excluded and state.excluded[did][1] <= round:
@@ -55,4 +58,5 @@ def exclude(state: State, author: int, round: int, both: tuple[bytes, bytes]) ->
 
 
 def _compute_hint(did: str) -> bytes:
+    """Return the short key identifier by which an envelope names its signer."""
     return sender_hint(public_key_from_did(did))

@@ -126,7 +126,7 @@ class Exchange:
         self.hostile = hostile_agent(recipe, number, self.session, key, self.bounds)
 
     def restore(self, arrays: Mapping[str, np.ndarray]) -> None:
-        """Restore the state returned by `arrays`, or reset it if there is none."""
+        """Rebuild the merge rule from the result of `arrays()`, or reset it, and restore any adaptive density."""
         self.rule = self.new_rule()
         rule_state = {
             name.removeprefix(PREFIX): array for name, array in arrays.items() if name.startswith(PREFIX)
@@ -142,7 +142,10 @@ class Exchange:
             self.density.value = arrays[DENSITY].copy()
 
     def arrays(self) -> dict[str, np.ndarray]:
-        """Return the state to commit. Copies of the initial adapter, which the recipe determines, are stored empty."""
+        """Return the merge rule's state and any adaptive density, as named arrays to commit.
+
+        Copies of the initial adapter, which the recipe determines, are stored empty.
+        """
         rule_state = {
             PREFIX + name: array[:0] if _is_bit_identical(array, self.initial) else array
             for name, array in self.rule.state.items()
@@ -156,9 +159,10 @@ class Exchange:
         return adapter if self.topology is None else self.rule.start(adapter)
 
     def seal(self, state: State, round: int, rewards: Sequence[RewardReport] = ()) -> Outcome:
-        """Select, encode and sign the round's update (eq. 3).
+        """Sparsify, encode and sign the round's update (eq. 3), and record it in the merge rule as sent.
 
-        The outbox holds one envelope for all neighbours, and the envelopes to forward.
+        Return the adapter to continue from, metrics and the outbox: one envelope for all neighbours, and the envelopes
+        to forward. An agent without neighbours, or one excluded for equivocation, sends no update.
         """
         if self.topology is None:
             return Outcome(state.adapter, {})
@@ -197,7 +201,9 @@ class Exchange:
         return Outcome(adapter, metrics, outbox | relayed)
 
     def merge(self, state: State, mail: Mapping[str, bytes], newest: int | None = None) -> Outcome:
-        """Verify and merge the received envelopes (eq. 4).
+        """Verify and merge the received envelopes (eq. 4). Return the new adapter, metrics and reported rewards.
+
+        Invalid envelopes are counted in the metrics and skipped.
 
         Records each sender's newest round in `state.last_seen`, and the envelopes to forward in `state.relay`.
 
@@ -272,6 +278,7 @@ class Exchange:
         return min(newest, self.last_round)
 
     def _measure_update(self, indices: np.ndarray, data: bytes) -> dict[str, float]:
+        """Return an update's metrics: the number and the fraction of coordinates sent, and its size in bytes."""
         return {
             "entries": float(indices.size),
             "density": indices.size / self.layout.size,
@@ -281,7 +288,7 @@ class Exchange:
     def _build_expectation(
         self, state: State, agent_ids: Mapping[str, int], signers: Signers, newest: int
     ) -> Expectation:
-        """Build the accepted senders and rounds. The result tracks later changes to `state.last_seen`."""
+        """Build the senders and rounds that `open_envelope` accepts. It tracks later changes to `state.last_seen`."""
         missing: dict[str, set[int]] = {}
         if isinstance(self.rule, Epidemic):
             missing = {
@@ -292,7 +299,7 @@ class Exchange:
         )
 
     def _measure_staleness(self, state: State, update: Update) -> int:
-        """Return an update's staleness in rounds.
+        """Return an update's staleness in rounds. Without a round barrier, also record its arrival in `state`.
 
         With a round barrier, this is the receiver's round minus the sender's. Otherwise see `staleness.py`.
 
@@ -313,12 +320,15 @@ class Exchange:
         return age
 
     def _should_forward(self, state: State, update: Update) -> bool:
-        """Return whether to forward an update, measuring its age by the receiver's round or its sender's newest."""
+        """Return whether an `epidemic` update is recent enough to forward.
+
+        Its age is measured from the receiver's round, or from its sender's newest if there is no round barrier.
+        """
         reached = state.round if self.in_step else max(update.round, state.last_seen[update.sender])
         return isinstance(self.rule, Epidemic) and self.rule.passes_on(update.round, reached)
 
     def near(self, state: State) -> list[str]:
-        """Return the did:keys that may send to this agent: its neighbours in this round and the next."""
+        """Return the did:keys that may send to this agent: its unrevoked neighbours in this round and the next."""
         if self.topology is None:
             return []
         rounds = (state.round, state.round + 1)
@@ -331,10 +341,11 @@ class Exchange:
         return ()
 
     def heeded(self, state: State) -> list[str]:
-        """Return the did:keys from `near` that are not excluded."""
+        """Return the did:keys of the current neighbours (`near`), except those excluded for equivocation."""
         return [did for did in self.near(state) if did not in state.excluded]
 
     def _weigh_update(self, sender: int, update: Update, age: int) -> Received:
+        """Return an update with its mixing weight in the graph, discounted by its `age` in asynchronous runs."""
         assert self.topology is not None
         weight = self.topology.weights(self.number, update.round).get(sender, 0.0)
         if not self.in_step:
@@ -353,4 +364,5 @@ def _is_bit_identical(one: np.ndarray, other: np.ndarray) -> bool:
 
 
 def _is_initial_placeholder(array: np.ndarray) -> bool:
+    """Return whether an array is the empty one that `Exchange.arrays` stores instead of the initial adapter."""
     return array.dtype == np.float32 and array.shape == (0,)

@@ -90,17 +90,20 @@ class Forwarding:
         self.settled = 0 if self.lag is None else 2 * self.lag + 4
 
     def heard(self, state: State, round: int, adapter: bytes) -> int:
-        """Return the anti-entropy digest for a round's envelope, or 0 if there is none."""
+        """Return the 4-byte digest of the envelopes stored for `round - lag`, which neighbours compare with theirs.
+
+        It is salted with the digest `adapter`, and is 0 without such envelopes or without anti-entropy.
+        """
         return (
             0 if self.lag is None else _hash_envelopes(self._list_counted(state, round - self.lag), adapter)
         )
 
     def may_speak(self, state: State, round: int, signer: bytes) -> bool:
-        """Return whether other agents would count this agent's update; see `equivocation.py`."""
+        """Return whether this agent is not excluded for equivocation in `round`. `signer` is ignored."""
         return not is_excluded(state, self.number, round)
 
     def hold(self, state: State, author: int, round: int, data: bytes) -> None:
-        """Store an envelope, which may be the agent's own, and evict expired ones."""
+        """Store an author's first envelope of a round for anti-entropy, if that is on, and evict expired ones."""
         if self.lag is None:
             return
         state.held.setdefault(_format_key(round, author), data)
@@ -110,7 +113,7 @@ class Forwarding:
             del state.held[name]
 
     def take(self, state: State, author: int, round: int, came: Came, contradictions: Contradictions) -> None:
-        """Check and store a new envelope.
+        """Store a newly received envelope, and note in `contradictions` if it conflicts with its author's first.
 
         Raises
         ------
@@ -128,13 +131,16 @@ class Forwarding:
         self.hold(state, author, round, came.envelope)
 
     def look(self, state: State, author: int, round: int, came: Came, contradictions: Contradictions) -> None:
-        """Check a duplicate envelope for a conflict with the stored one."""
+        """Note in `contradictions` if a duplicate envelope conflicts with the first one, unless it is too late."""
         with suppress(TooStale):
             self._check_deadline(state, author, round, came)
             contradictions.see(author, round, came)
 
     def pass_on(self, state: State, origin: int, round: int, came: Came, newest: int | None) -> None:
-        """Queue a new envelope for the neighbours that do not receive it from elsewhere.
+        """Queue a new envelope of agent `origin` in `state.relay`, for the neighbours that still need it.
+
+        These are its children in the broadcast tree. When flooding, and for a late envelope, they are all but its
+        author and deliverer. A late envelope is countersigned.
 
         Parameters
         ----------
@@ -163,7 +169,9 @@ class Forwarding:
         return {label: data for label, data in state.relay.items() if recipients_in(label, present)}
 
     def compare(self, state: State, updates: Sequence[tuple[int, Update]]) -> dict[str, float]:
-        """Send the stored envelopes to neighbours whose digest differs. The metric `differ` counts them.
+        """Queue the stored envelopes for each neighbour whose anti-entropy digest differs from this agent's.
+
+        Return the number of such digests as the metric `differ`, or no metric if there are none.
 
         Parameters
         ----------
@@ -239,7 +247,7 @@ class Forwarding:
         _queue_relay(state, recipients, [countersign(data, self.session.run, self.key) for data in envelopes])
 
     def _check_deadline(self, state: State, author: int, round: int, arrival: Came) -> None:
-        """Raise TooStale if an envelope was forwarded too late to count."""
+        """Raise TooStale if an envelope arrived after its deadline, which countersignatures extend up to `window`."""
         if self.lag is None:
             return
         spread = 2 * self.lag + 2  # rounds for an update to reach everyone
@@ -253,7 +261,7 @@ class Forwarding:
             )
 
     def _list_counted(self, state: State, round: int) -> dict[int, bytes]:
-        """Return a round's envelopes that count, by author in ascending order."""
+        """Return a round's stored envelopes by author in ascending order, without those of excluded authors."""
         stored = {
             author: state.held.get(_format_key(round, author)) for author in range(self.topology.agents)
         }
@@ -283,7 +291,10 @@ class Contradictions:
         self.found: dict[int, tuple[int, tuple[bytes, bytes], bytes]] = {}
 
     def see(self, author: int, round: int, came: Came) -> None:
-        """Compare a verified envelope with the first one of its author and round."""
+        """Record the evidence if a verified envelope conflicts with the first one of its author and round.
+
+        Only each author's earliest conflicting round is retained.
+        """
         name, data = _format_key(round, author), came.envelope
         first = self._held.get(name) or self._received.setdefault(name, data)
         if contradict(first, data) and (author not in self.found or round < self.found[author][0]):

@@ -64,12 +64,16 @@ class Hostile:
         return {label_for(0): self._seal_values(baseline + change, change, honest.update, dated)}
 
     def corrupt(self, values: np.ndarray, round: int) -> np.ndarray | None:
-        """Return the values that replace an update or a sum under the `tree` rule; None to send nothing."""
+        """Return the attack's replacement for an update or a sum under the `tree` rule; None to send nothing.
+
+        Outside the attack's rounds, the values are unchanged.
+        """
         if self.rounds and round not in self.rounds:
             return values
         return None if self.attack.name == "silent" else self._apply_attack(values, round)
 
     def _apply_attack(self, movement: np.ndarray, round: int) -> np.ndarray:
+        """Return the attack's replacement for an honest change; its default strength is the receivers' limit."""
         options = self.attack
         strength = self.bounds.largest(round)
         if isinstance(options, ScaleOptions | RandomAttackOptions | ColludeOptions):

@@ -39,7 +39,7 @@ def shared_state(exchange: Exchange, state: State) -> tuple[SharedState, list[by
 
 
 def go_on_from(exchange: Exchange, state: State, shared: SharedState, round: int) -> None:
-    """Replace the local state with the network's, as of a round that the others have finished.
+    """Load the network's shared state into a late joiner's rule and `state`, as if it had finished `round`.
 
     Raises
     ------

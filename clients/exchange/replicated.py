@@ -66,7 +66,7 @@ class ReplicatedExchange(Exchange):
         }
 
     def reschedule(self, state: State, schedule: Schedule) -> None:
-        """Recompute the shared state for other members. Rounds that are in the checkpoint stay as they are."""
+        """Replace the membership schedule and recompute the adapter. Rounds in the checkpoint stay as they are."""
         self.schedule = schedule
         self._rebuild(state)
 
@@ -74,9 +74,11 @@ class ReplicatedExchange(Exchange):
         return self.schedule.removed
 
     def newest_round(self, state: State, newest: int | None = None) -> int:
+        """Return the highest accepted round: `span` after the checkpoint, at most the last. Ignores its arguments."""
         return min(self.checkpoint.info.round + self.span, self.last_round)
 
     def seal(self, state: State, round: int, rewards: Sequence[RewardReport] = ()) -> Outcome:
+        """Sign the round's update as `Exchange.seal` does, and store it in `state.held` for replication."""
         sealed = super().seal(state, round, rewards)
         for data in sealed.outbox.values():
             store_update(state, BlobId(said_by(data)[1], self.number, hash_blob(data)), data)
@@ -86,6 +88,10 @@ class ReplicatedExchange(Exchange):
         return sealed
 
     def merge(self, state: State, mail: Mapping[str, bytes], newest: int | None = None) -> Outcome:
+        """Verify and store new updates in any order, and merge them into `state.adapter`. `newest` is ignored.
+
+        Duplicates and rejections are counted in the metrics. Two updates of one author for one round cancel each other.
+        """
         agent_ids = authors(state)
         expected = Expectation(
             self.session, Signers(agent_ids), max_round=self.newest_round(state), replaced=replaced(state)
@@ -124,7 +130,10 @@ class ReplicatedExchange(Exchange):
         self._rebuild(state)
 
     def adopt(self, state: State, checkpoint: Checkpoint) -> None:
-        """Replace the checkpoint with the network's. Raises Refusal if training cannot have produced it."""
+        """Replace the checkpoint with the network's, and recompute `state.adapter` from it and the later updates.
+
+        Raises FromTheFuture or TooLarge if training cannot have produced it.
+        """
         rounds, total = checkpoint.info.round, checkpoint.read_arrays().get(TOTAL, np.zeros(1))
         if rounds > self.last_round:
             raise FromTheFuture(
@@ -139,7 +148,7 @@ class ReplicatedExchange(Exchange):
         self._rebuild(state)
 
     def _rebuild(self, state: State) -> None:
-        """Drop the updates outside the span, and recompute the shared state."""
+        """Drop the stored updates outside the span or of non-members, and recompute the rule and `state.adapter`."""
         first, last = self.checkpoint.info.round, self.newest_round(state)
         state.held = {
             format_key(blob): data
@@ -150,7 +159,7 @@ class ReplicatedExchange(Exchange):
         state.adapter = self.rule.merge(self.initial, [], state.round)
 
     def _replay(self, state: State, last: int) -> tuple[Epidemic, int]:
-        """Return a rule that holds the checkpoint and the updates up to round `last`, and their number."""
+        """Return a new rule with the checkpoint and the stored updates up to round `last`, and the update count."""
         rule = self.new_rule()
         assert isinstance(rule, Epidemic)
         self._weigh_rounds(rule)
@@ -166,17 +175,20 @@ class ReplicatedExchange(Exchange):
         return rule, len(counted)
 
     def _select_counted(self, stored: Mapping[BlobId, bytes]) -> Iterable[BlobId]:
-        """Return the stored updates that count, ordered by round."""
+        """Select the stored updates that are their author's only one in their round, ordered by round."""
         return select_unambiguous(stored)
 
     def _weigh_rounds(self, rule: Epidemic) -> None:
+        """Make the rule average each round's updates over that round's number of members."""
         rule.weigh_rounds(self.schedule.count_members)
 
     def _check_tenure(self, author: int, round: int) -> None:
+        """Raise Revoked unless `author` is a member of the run in `round`."""
         if not self.schedule.counts(author, round):
             raise Revoked(f"agent {author} is not a member in round {round}")
 
     def _read_update(self, data: bytes) -> tuple[np.ndarray, np.ndarray]:
+        """Decode an already verified update to (coordinate indices, values)."""
         return read_again(data, self.session)
 
 

@@ -31,6 +31,10 @@ class ReplicatedTreeExchange(TreeExchange, ReplicatedExchange):
         return self.format.max_bytes
 
     def _merge_result(self, state: State, result: Sum, data: bytes) -> None:
+        """Store and merge a root's sum, recomputing the adapter if its round has another or an agent is revoked.
+
+        Raises Refusal if it is a duplicate, is from a non-member, or its round is already in the checkpoint.
+        """
         blob, stored = BlobId(result.update.round, result.author, hash_blob(data)), list_updates(state)
         if blob.round <= self.checkpoint.info.round:
             raise TooStale(f"round {blob.round} is already part of the checkpoint")
@@ -44,6 +48,7 @@ class ReplicatedTreeExchange(TreeExchange, ReplicatedExchange):
             self._apply(state, result, result.author)
 
     def _open(self, state: State, data: bytes, max_round: int) -> Sum:
+        """Verify and decode a sum as `TreeExchange` does, and also reject a partial one that includes non-members."""
         message = super()._open(state, data, max_round)
         if not message.is_result:  # a result stays stored, so that all agents hold the same
             for contributor in message.contributors:
@@ -51,6 +56,7 @@ class ReplicatedTreeExchange(TreeExchange, ReplicatedExchange):
         return message
 
     def _rebuild(self, state: State) -> None:
+        """Recompute the adapter, and move own updates into or out of the residual as the selected sums require."""
         super()._rebuild(state)
         counted = self._select_counted(list_updates(state)).items()
         acknowledged = {blob.round for blob, contributors in counted if self.number in contributors}
@@ -61,11 +67,15 @@ class ReplicatedTreeExchange(TreeExchange, ReplicatedExchange):
                 self._set_status(round, RETURNED)
 
     def _read_update(self, data: bytes) -> tuple[np.ndarray, np.ndarray]:
+        """Decode a stored result to (coordinate indices, sum over its contributors); the message holds their mean."""
         indices, mean = self.format.read_values(data)
         return indices, mean * np.float32(len(self.format.read_contributors(data)))
 
     def _select_counted(self, stored: Mapping[BlobId, bytes]) -> dict[BlobId, frozenset[int]]:
-        """Return the results that count, with their contributors. An author counts once per round."""
+        """Select results whose contributors are round members and do not overlap, at most one per author and round.
+
+        Authors earlier in the round's tree take precedence. Return each result's contributors.
+        """
         counted = {}
         covered: defaultdict[int, set[int]] = defaultdict(set)
         signed = set()

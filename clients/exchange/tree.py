@@ -37,9 +37,11 @@ class TreeExchange(Exchange):
 
     @cached_property
     def format(self) -> SumFormat:
+        """The encoder and verifier of this run's signed sums."""
         return SumFormat(self.session, self.recipe.agents)
 
     def build_tree(self, round: int) -> Tree:
+        """Build the round's aggregation tree, whose relays rotate from round to round."""
         options = self.recipe.exchange.rule
         assert isinstance(options, TreeOptions)
         return Tree(self.recipe.agents, options.fan_in, round)
@@ -58,6 +60,10 @@ class TreeExchange(Exchange):
         return super().arrays() | {CONTRIBUTIONS_ARRAY: np.frombuffer(pack_bundle(stored), np.uint8)}
 
     def seal(self, state: State, round: int, rewards: Sequence[RewardReport] = ()) -> Outcome:
+        """Sign the round's update as an input to the tree's sum, addressed to no neighbour.
+
+        Earlier updates that no result included first return to the error-feedback residual, and so are sent again.
+        """
         for earlier, (status, _) in list(self.contributions.items()):
             if status == SENT:
                 self._set_status(earlier, RETURNED)
@@ -77,7 +83,7 @@ class TreeExchange(Exchange):
         return Outcome(adapter, metrics, {CONTRIBUTION: data})
 
     def open_input(self, state: State, data: bytes, max_round: int) -> Sum:
-        """Verify an update or a partial sum, which may speak only for its author's subtree. Raises Refusal."""
+        """Verify and decode an update or a partial sum. Raises Refusal, also if it exceeds its author's subtree."""
         message = self._open(state, data, max_round)
         if message.is_result:
             raise Misdirected("a result cannot be summed again")
@@ -89,7 +95,10 @@ class TreeExchange(Exchange):
     def combine(
         self, state: State, round: int, inputs: Iterable[bytes], *, is_result: bool
     ) -> tuple[bytes | None, dict[str, float]]:
-        """Return the signed sum of the valid inputs, if there are any, and the counts of rejected ones."""
+        """Return the signed, clipped mean over the valid inputs' contributors, or None, and the rejection counts.
+
+        Inputs of other rounds or with overlapping contributors are skipped. `is_result` marks the root's final sum.
+        """
         counts: Counter[str] = Counter()
         opened: list[Sum] = []
         for data in inputs:
@@ -126,6 +135,7 @@ class TreeExchange(Exchange):
         return data, dict(counts)
 
     def merge(self, state: State, mail: Mapping[str, bytes], newest: int | None = None) -> Outcome:
+        """Verify the roots' final sums and merge them into `state.adapter`. Others are counted as rejections."""
         counts: Counter[str] = Counter(merged=0)
         rewards = []
         for data in mail.values():
@@ -143,12 +153,13 @@ class TreeExchange(Exchange):
         return Outcome(state.adapter, dict(counts), rewards=rewards)
 
     def _merge_result(self, state: State, result: Sum, data: bytes) -> None:
-        """Merge the first result of a round. Raises Refusal."""
+        """Merge a round's final sum into `state.adapter`. Raises Replayed if the round already has one."""
         if not self.rule.seen.is_new(0, result.update.round):
             raise Replayed(f"round {result.update.round} already has a result")
         self._apply(state, result, sender=0)
 
     def _apply(self, state: State, result: Sum, sender: int) -> None:
+        """Merge a final sum into `state.adapter`, and mark the agent's own update as acknowledged if it is included."""
         update = result.update
         total = update.values * np.float32(len(result.contributors))
         received = Received(sender, 0.0, update.round, update.indices, total)
@@ -157,12 +168,13 @@ class TreeExchange(Exchange):
             self._set_status(update.round, ACKNOWLEDGED)
 
     def _open(self, state: State, data: bytes, max_round: int) -> Sum:
+        """Verify a sum's signature, round and magnitude, and decode it. Raises Refusal."""
         message = self.format.open(data, authors(state), max_round, replaced(state))
         self.bounds.check(message.update)
         return message
 
     def _set_status(self, round: int, status: str) -> None:
-        """Change the status of an own update, and move it into or out of the residual."""
+        """Set the status of the agent's update of `round`; it is in the error-feedback residual while `RETURNED`."""
         if round not in self.contributions:
             return
         before, data = self.contributions[round]

@@ -168,7 +168,7 @@ def _describe_difference(shape: Shape) -> str:
 
 
 def _check_version(subject: str) -> str:
-    """Return Flower's version. Raises UnknownFlower if it is unsupported."""
+    """Return Flower's version. Raises UnknownFlower if it is unsupported; `subject` names the program there."""
     installed = version("flwr")
     if not installed.startswith(FLOWER):
         raise UnknownFlower(f"flwr {installed} is installed; {subject} with flwr {FLOWER}x only")
@@ -185,7 +185,7 @@ def source_digest(module: str, name: str) -> str:
 
 
 def main() -> int:
-    """Check the installed Flower, and return the exit status."""
+    """Check the installed Flower. Return 0, or print the difference and return 3."""
     try:
         check()
     except UnknownFlower as error:

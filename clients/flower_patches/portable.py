@@ -45,7 +45,7 @@ def set_message_id(message: Message, message_id: str) -> None:
 
 
 def set_task_identity(run_id: int, node_id: int) -> None:
-    """Let this process create messages, although Flower did not start it."""
+    """Set Flower's process-wide run and node ids, so that a process that Flower did not start can create messages."""
     TaskIdentity.run_id, TaskIdentity.node_id, TaskIdentity.task_id = run_id, node_id, 1
 
 

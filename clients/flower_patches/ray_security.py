@@ -53,7 +53,9 @@ class UnsecuredRay(ImportError):
 
 
 def secure_ray() -> None:
-    """Secure Ray's configuration. Called once, in `flwr-simulation`, before Ray is started.
+    """Restrict Ray to loopback and a fresh token, by setting this process's environment and umask and patching Ray.
+
+    With `SYMPHONY_RAY_ADDRESS`, point it at that cluster instead. Called once, in `flwr-simulation`, before Ray starts.
 
     Raises
     ------
@@ -101,6 +103,7 @@ def secure_ray() -> None:
 
 
 def _join_cluster(address: str) -> None:
+    """Set the environment so that Ray joins an existing cluster. Raises UnsecuredRay without a token or an answer."""
     try:
         check_cluster(address)
     except RayClusterError as error:
@@ -142,7 +145,7 @@ def _skip_dependency_check() -> None:
 
 
 def _await_node(get_node: Any, gcs_address: str, node_id: str) -> Any:
-    """Return Ray's information on a node, waiting while the node starts."""
+    """Return Ray's information on a node, retrying for up to `START_SECONDS` while the node starts."""
     deadline = time.monotonic() + START_SECONDS
     while True:
         try:
@@ -168,6 +171,7 @@ def _choose_private_folder() -> Path:
 
 
 def _is_private(folder: Path) -> bool:
+    """Return whether only this user can access the directory, and its path is short enough for Ray's sockets."""
     if not folder.is_dir() or len(str(folder)) > SHORT:
         return False
     status = folder.stat()

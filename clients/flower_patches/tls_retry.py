@@ -39,7 +39,7 @@ def patient(invoker: RetryInvoker) -> RetryInvoker:
 
 
 def run_patiently(program: str) -> Any:
-    """Run a Flower program in this process with the patch applied, and return its entry point's result."""
+    """Run a Flower console script in this process, patched to retry interrupted TLS handshakes; return its result."""
     make = retry.make_simple_http_retry_invoker
 
     def make_patient() -> RetryInvoker:

@@ -61,6 +61,7 @@ def found(folder: Path, run: str, recipe_json: str, *, has_state: bool, pinned: 
 
 
 def _is_translation(received: str, stored: str) -> bool:
+    """Return whether `stored` is an older release's JSON for the same recipe as `received`."""
     return bool(compute_legacy_digest(stored)) and read_plain(stored, Recipe).to_json() == received
 
 
@@ -77,6 +78,7 @@ def continues_pinned_recipe(folder: Path, digest: str, recipe_json: str) -> bool
 
 
 def _can_resume(received: str, stored: str) -> bool:
+    """Return whether the recipe JSON `received` may resume a run of `stored`; False if either is rejected."""
     try:
         return read_plain(received, Recipe).can_resume(read_plain(stored, Recipe))
     except NotPlainError:
@@ -107,4 +109,5 @@ def read_founding(folder: Path) -> dict[str, str]:
 
 
 def _compute_checksum(founding: Mapping[str, str]) -> str:
+    """Return the hexadecimal SHA-256 of the run's name and recipe, serialized as JSON with sorted keys."""
     return hashlib.sha256(json.dumps(founding, sort_keys=True).encode()).hexdigest()

@@ -60,7 +60,10 @@ class Home:
             self.make()
 
     def make(self) -> bool:
-        """Create the directory and return True, or False if it exists. Raises HomeError if the device is full."""
+        """Create the directory and return True, or False if it exists. Raises HomeError if the device is full.
+
+        At a device's limit of stored runs, the oldest directories without a finished round are deleted first.
+        """
         if self.folder.is_dir():
             return False
         if self._free_capacity is not None:
@@ -115,7 +118,7 @@ class Home:
         return open_key_file(self.identity / KEY_FILE).rotations
 
     def pins(self) -> Pins | None:
-        """Return the device owner's requirements for a run, if any.
+        """Return the owner's required peer keys, encryption and recipe digest (`peers.json`), or None.
 
         Raises
         ------
@@ -126,7 +129,10 @@ class Home:
         return read_pins(self.identity)
 
     def _check_pins(self, recipe_json: str) -> str:
-        """Raise PinsError if the recipe violates the pins. Return the pinned digest, or "" without one."""
+        """Raise PinsError if the recipe violates the owner's requirements. Return the pinned recipe digest, or "".
+
+        A recipe that only resumes the pinned one is accepted.
+        """
         pins = self.pins()
         if pins is None:
             return ""
@@ -135,9 +141,9 @@ class Home:
         return pins.recipe
 
     def check(self, recipe: Recipe) -> None:
-        """Check the recipe against the pins, and the key file, before the directory exists.
+        """Check the recipe against the owner's requirements, and open or generate the agent's key.
 
-        Raises PinsError or KeyFileError.
+        The directory need not exist yet. Raises PinsError or KeyFileError.
         """
         self._check_pins(recipe.to_json())
         self.key()
@@ -157,7 +163,7 @@ class Home:
         found(self.folder, run, recipe_json, has_state=has_state, pinned=pinned)
 
     def founding(self) -> dict[str, str]:
-        """Return the binding: {"run": its name, "recipe_json": the resolved recipe}.
+        """Return the run that this directory belongs to: {"run": its name, "recipe_json": the resolved recipe}.
 
         Raises
         ------
@@ -190,7 +196,10 @@ class Home:
         return state, loaded.damage
 
     def commit(self, state: State, outboxes: int = SYNCHRONOUS_OUTBOXES) -> None:
-        """Persist `state` atomically and durably in both copies, with the last `outboxes` outboxes and reports."""
+        """Persist `state` atomically and durably in both copies, and delete the message journal.
+
+        All but the last `outboxes` rounds of outboxes and reports are first removed from `state`.
+        """
         for by_round in (state.outbox, state.reports):
             for round in sorted(by_round)[:-outboxes]:
                 del by_round[round]
@@ -201,6 +210,8 @@ class Home:
 
     def keep_mail(self, kept: KeptMail) -> None:
         """Journal the messages merged since the last commit, durably and in two copies, instead of committing.
+
+        Any earlier journal is overwritten, so call this at most once between two commits.
 
         Replaying them when the directory is opened gives the same state.
         """

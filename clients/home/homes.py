@@ -56,7 +56,7 @@ class Homes:
         return Home(self.folder / check_run_name(run), self.device, room=self._free_slot)
 
     def _free_slot(self) -> None:
-        """Evict untrained directories until one more fits.
+        """Delete the oldest state directories without a finished round until fewer than `MAX_HOMES` remain.
 
         Raises
         ------

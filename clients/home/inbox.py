@@ -46,7 +46,10 @@ class Inbox:
                 path.unlink()  # a temporary file of a killed process: never acknowledged
 
     def room(self, sender: int, round: int, share: int) -> int:
-        """Return the bytes that `sender` may deliver for this round, given its total quota `share`."""
+        """Return the bytes that `sender` may still deliver for this round, given its total byte quota `share`.
+
+        It is 0 if `INBOX_ROUNDS` other rounds of that sender are pending.
+        """
         with self._lock:
             waiting = {name: size for name, size in self._sizes.items() if name[0] == sender}
             if len(waiting.keys() - {(sender, round)}) >= INBOX_ROUNDS:
@@ -71,12 +74,13 @@ class Inbox:
             self._sizes[sender, round] = len(body)
 
     def names(self, before: int) -> list[Name]:
-        """List the pending deliveries of rounds below `before`, sorted by round and sender."""
+        """List the (sender, round) of the pending deliveries of rounds below `before`, sorted by round and sender."""
         with self._lock:
             pending = [name for name in self._sizes if name[1] < before]
         return sorted(pending, key=lambda name: (name[1], name[0]))
 
     def body(self, name: Name) -> bytes:
+        """Read the stored body of the delivery `name`, a (sender, round) pair."""
         return (self._folder / f"{name[0]}-{name[1]}").read_bytes()
 
     def forget(self, names: Iterable[Name]) -> None:

@@ -18,7 +18,7 @@ _OPEN = "rule/pool/open_sizes"
 def upgrade_state(
     meta: dict[str, Any], arrays: dict[str, np.ndarray]
 ) -> tuple[dict[str, Any], dict[str, np.ndarray]]:
-    """Return the metadata and arrays of a state in the current format."""
+    """Convert the metadata and arrays of a state of release 0.1 to the current format."""
     meta = meta | {"held": [], "evidence": [], "debts": {}, "excluded": {}, "earlier": {}}
     return meta, arrays | _upgrade_robust_combiner(arrays) if _OPEN in arrays else arrays
 

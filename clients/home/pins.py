@@ -42,7 +42,7 @@ class Pins:
     source: str
 
     def check(self, recipe_json: str) -> None:
-        """Raise PinsError if a received recipe violates the pins."""
+        """Raise PinsError unless a received recipe has the encryption and the digest that the owner requires."""
         recipe = recipe_from_json(recipe_json)
         if self.encryption and recipe.exchange.encryption != self.encryption:
             raise PinsError(
@@ -59,7 +59,7 @@ class Pins:
 
 
 def read_pins(home: Path) -> Pins | None:
-    """Read a directory's pins, or return None if it has none.
+    """Read the owner's required peer keys, encryption and recipe digest from `peers.json`; None without that file.
 
     Raises
     ------
@@ -89,6 +89,7 @@ def read_pins(home: Path) -> Pins | None:
 
 
 def _parse_agents(path: Path, values: Any) -> dict[int, str]:
+    """Parse {agent id: did:key} from the file `path`. Raises PinsError for an invalid or duplicate id or key."""
     if not isinstance(values, dict):
         raise PinsError(f"{path}: agents: must map agent numbers to did:keys")
     agents: dict[int, str] = {}

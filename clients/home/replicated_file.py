@@ -76,7 +76,7 @@ class ReplicatedFile(Generic[T]):
         return Found(value, self.main, "")
 
     def open(self) -> Found[T] | None:
-        """Load the newest intact copy, and repair the other from it."""
+        """Load the newest intact copy as `load` does, and overwrite the other with it if they differ."""
         loaded = self.load()
         if loaded is not None and not loaded.same:
             other = self.copy if loaded.source == self.main else self.main

@@ -81,7 +81,7 @@ class State:
 
 
 def packed(state: State) -> tuple[bytes, str]:
-    """Serialize a state to (file content, checksum)."""
+    """Serialize an agent's whole state to (safetensors content, checksum), which `read_state` reads back."""
     tensors: dict[str, np.ndarray] = {
         "adapter": np.ascontiguousarray(state.adapter, np.float32),
         **state.arrays,
@@ -167,11 +167,15 @@ def read_mail(path: Path) -> tuple[KeptMail, str]:
 
 
 def _wrap_envelopes(prefix: str, texts: Mapping[str, bytes]) -> dict[str, np.ndarray]:
+    """Return labelled messages as uint8 arrays named `prefix` + label, which safetensors can store."""
     return {prefix + label: np.frombuffer(text, np.uint8) for label, text in texts.items()}
 
 
 def _serialize(meta: Mapping[str, Any], tensors: Mapping[str, np.ndarray]) -> tuple[bytes, str]:
-    """Serialize metadata and named arrays to (file content, checksum)."""
+    """Serialize metadata and named arrays to (safetensors content, checksum).
+
+    Identical arrays are stored once, and int64 arrays in as few bytes as they need.
+    """
     stored: dict[str, np.ndarray] = {}
     digests: dict[str, bytes] = {}
     first: dict[bytes, str] = {}  # digest -> name
@@ -191,7 +195,11 @@ def _serialize(meta: Mapping[str, Any], tensors: Mapping[str, np.ndarray]) -> tu
 
 
 def _read_file(path: Path) -> tuple[dict[str, Any], dict[str, np.ndarray], str]:
-    """Read a file written by `_serialize`, and return (metadata, arrays, checksum)."""
+    """Read and verify a file written by `_serialize`, and return (metadata, arrays, checksum).
+
+    A file of release 0.1 is upgraded in memory. Raises DamagedError if the file is missing or corrupt, and HomeError
+    for another format version.
+    """
     if os.path.lexists(path) and not path.is_file():
         raise DamagedError(f"{path}: corrupt (not a regular file)")
     try:

@@ -17,7 +17,7 @@ CONTRIBUTION, RESULT = "sum>", "result>"
 
 
 def label_for(number: int, recipients: Sequence[int] | None = None) -> str:
-    """Return an envelope's outbox label. `recipients` None means all neighbours."""
+    """Return the outbox label of envelope `number`: "1>0,3" for recipients 0 and 3, or "1" for all neighbours."""
     return str(number) if recipients is None else f"{number}>{','.join(map(str, recipients))}"
 
 
@@ -30,17 +30,17 @@ def recipients_in(label: str, neighbours: Sequence[int]) -> list[int]:
 
 
 def narrowed(label: str, recipients: Sequence[int]) -> str:
-    """Return the outbox label restricted to `recipients`."""
+    """Return the outbox label with its recipients replaced by `recipients`."""
     return f"{label.partition('>')[0]}>{','.join(map(str, recipients))}"
 
 
 def mail_label(sender: int, round: int, number: int) -> str:
-    """Return an envelope's delivery label."""
+    """Return the delivery label "<sender>/<round>/<number>", where `number` is the envelope's index."""
     return f"{sender}/{round}/{number}"
 
 
 def handed_over_by(label: str) -> str:
-    """Return the number of the agent that delivered a message, as text."""
+    """Return the id, as text, of the agent that a delivery label names; it may have forwarded the message."""
     return label.split("/")[0]
 
 

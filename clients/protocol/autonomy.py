@@ -58,5 +58,5 @@ class Progress(BaseModel):
 
 
 def number_report(kind: str, round: int) -> int:
-    """Return a report's sequence number, which rises in the order in which an agent writes its reports."""
+    """Return a report's sequence number, in writing order: 2 * round for "train", and one more for "evaluate"."""
     return 2 * round + (kind == "evaluate")

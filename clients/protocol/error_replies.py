@@ -28,9 +28,7 @@ class NodeError(LocalError, RuntimeError):
 
 
 def on_device(context: Context) -> bool:
-    """Return whether the node is a real device: it has a configured socket or directory, or a SuperNode
-    started it.
-    """
+    """Return whether the node is a real device: it has a socket or state directory set, or a SuperNode started it."""
     location = context.node_config.get("socket") or context.node_config.get("home")
     return bool(location) or os.path.basename(sys.argv[0]) == "flwr-clientapp"
 

@@ -130,7 +130,7 @@ def content_bytes(content: RecordDict) -> int:
 
 
 def pack_report(metrics: Mapping[str, float], details: Mapping[str, Any]) -> dict[str, Any]:
-    """Pack the metrics that Flower's strategies average, and the agent's other details."""
+    """Return a reply's records: `metrics`, which Flower's strategies average, and `details` as JSON."""
     return {
         METRICS: MetricRecord({name: float(value) for name, value in metrics.items()}),
         DETAILS: ConfigRecord({"json": json.dumps(dict(details))}),

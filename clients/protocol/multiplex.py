@@ -28,7 +28,10 @@ MAX_REASON = 2000  # characters
 def each_agent(
     message: Message, context: Context, call_next: Callable[[Message, Context], Message]
 ) -> Message:
-    """Call the handler once per agent of a batch, or once for an ordinary message. This is a ClientApp mod."""
+    """Call the handler once per agent of a batch, or once for an ordinary message. This is a ClientApp mod.
+
+    The agents' replies are returned as one batch, in which an exception becomes that agent's error text.
+    """
     if BATCH not in message.content.array_records:
         return call_next(message, context)
     per_node = int(config_value(message.content, PER_NODE, int))
@@ -46,7 +49,7 @@ def each_agent(
 
 
 def pack_batch(parts: Mapping[str, bytes]) -> RecordDict:
-    """Pack bytes by slot into one message content."""
+    """Pack serialized contents, keyed by each agent's index on its node (its slot), into one message content."""
     data = pack_bundle(parts)
     return RecordDict(
         {BATCH: ArrayRecord({BATCH: Array(dtype="uint8", shape=(len(data),), stype="opaque", data=data)})}
@@ -61,7 +64,7 @@ def batch_for(parts: Mapping[str, bytes], per_node: int) -> RecordDict:
 
 
 def unpack_batch(content: RecordDict) -> dict[str, bytes]:
-    """Unpack a batch into bytes by slot. Raises MessageError if it is malformed."""
+    """Return a batch's serialized contents by each agent's index on its node. Raises MessageError if malformed."""
     record = content.array_records.get(BATCH)
     if record is None or BATCH not in record:
         raise MessageError(f"{BATCH}: missing")
@@ -85,6 +88,10 @@ def unpack_content(data: bytes) -> RecordDict:
 
 
 def _build_agent_context(context: Context, per_node: int, slot: str) -> Context:
+    """Return the context of the node's agent with index `slot`, with its own `partition-id` and state directory.
+
+    Its id is the node's `partition-id` * `per_node` + `slot`. Raises MessageError for an invalid slot.
+    """
     if not slot.isdecimal() or len(slot) > 4 or not int(slot) < per_node <= MAX_AGENTS:
         raise MessageError(
             f"{BATCH}: invalid slot {slot!r:.80} of {per_node}; the slot must be below {PER_NODE}, "

@@ -29,5 +29,6 @@ class Report:
     solved: str = ""
 
     def details(self) -> dict[str, Any]:
+        """Return the metrics, adapter digest and per-task outcomes for JSON; outcomes over `MAX_SOLVED` are omitted."""
         solved = self.solved if len(self.solved) <= MAX_SOLVED else ""
         return {"metrics": self.metrics, "adapter": self.adapter, "solved": solved}

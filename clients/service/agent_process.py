@@ -127,7 +127,10 @@ class AgentProcess:
         self._started = time.monotonic()
 
     def serve(self) -> None:
-        """Answer until SystemExit, which SIGTERM raises."""
+        """Lock the device directory, listen on `agent.sock` and run the scheduler until SIGTERM raises SystemExit.
+
+        Raises HomeError if another process holds the lock.
+        """
         path = self.device / "agent.sock"
         check_place(path)
         lock_error = HomeError(
@@ -158,6 +161,7 @@ class AgentProcess:
         }
 
     def _reply(self, request: Request) -> None:
+        """Answer a queued server message and put the reply on its queue, unless the requester has disconnected."""
         if request.is_abandoned():
             return
         start = time.monotonic()
@@ -166,6 +170,10 @@ class AgentProcess:
         log(INFO, "agent process: %s answered in %.2f s", request.kind, time.monotonic() - start)
 
     def _answer(self, kind: str, body: bytes) -> tuple[str, bytes]:
+        """Handle a serialized message, and return (OK, reply) or (error status, text safe to send off the device).
+
+        Exceptions are logged and counted, not raised.
+        """
         try:
             if kind == FOUND:
                 return OK, found_run(self.service, body)
@@ -184,7 +192,7 @@ class AgentProcess:
             return REFUSED, told(error, reference).encode()
 
     def _pass_order(self, kind: str, order: bytes) -> tuple[str, bytes]:
-        """Pass the operator's signed stop order or revocation to the autonomous run."""
+        """Apply the operator's signed stop order or revocation to the autonomous run; return (status, reply body)."""
         autonomous = self.service.autonomous
         if autonomous is None:
             return REFUSED, b"this device is not in an autonomous run"
@@ -197,7 +205,10 @@ class AgentProcess:
         return OK, b""
 
     def _serve_user(self, connection: socket.socket, word: str, body: bytes) -> None:
-        """Send a request's events and its reply. A queue keeps a slow reader from blocking the endpoint."""
+        """Run a local user's request on another thread, and stream its progress events and reply to `connection`.
+
+        A queue keeps a slow reader from blocking the endpoint.
+        """
         frames: queue.SimpleQueue[tuple[str, bytes]] = queue.SimpleQueue()
 
         def ask() -> None:
@@ -213,7 +224,10 @@ class AgentProcess:
         send_frame(connection, *frame)
 
     def _answer_user(self, word: str, body: bytes, notify: Callable[[bytes], None]) -> tuple[str, bytes]:
-        """Send the local user's request to the other devices and return the reply."""
+        """Send the local user's request of type `word` to the other devices, and return (status, reply or error).
+
+        `notify` receives progress events. Fails if the run serves no requests, or `ASKING` are in progress.
+        """
         society = self._scheduler.society
         if society is None:
             return REFUSED, b"this device is not in a run that serves requests; start one with requests=true"
@@ -227,6 +241,7 @@ class AgentProcess:
             self._user_slots.release()
 
     def _accept(self, listener: socket.socket) -> None:
+        """Handle each connection on its own thread, at most `OPEN` at once, until the listener is closed."""
         while True:
             self._open.acquire()
             try:
@@ -238,7 +253,11 @@ class AgentProcess:
             ).start()
 
     def _handle_connection(self, connection: socket.socket) -> None:
-        """Read one frame and send the reply. Health checks are answered even while the agent is busy."""
+        """Read one request, send its reply and close the connection, logging any failure of the connection.
+
+        Health checks, user requests, stop and revoke commands and `sync` are answered even while the agent is busy.
+        Other messages wait for the scheduler.
+        """
         try:
             with connection:
                 check_peer(connection)
@@ -288,7 +307,7 @@ def _wait_for_reply(request: Request) -> tuple[str, bytes]:
 
 
 def _listen(listener: socket.socket, path: Path) -> None:
-    """Bind the socket, replacing one left by a killed process."""
+    """Listen at `path` with access for this user only, replacing a socket left by a killed process."""
     path.unlink(missing_ok=True)
     listener.bind(str(path))
     path.chmod(0o600)

@@ -51,7 +51,7 @@ class CheckedData:
         self.lacks_space = False
 
     def select(self, run: str) -> None:
-        """Use the run's validated copies, and the owner's files where it has none."""
+        """Point this process's data bindings at the run's validated copies, or the owner's files where it has none."""
         if run == self._run or not self._list_files():
             return
         self._run, self._copies, self._checked, self.invalid = run, {}, {}, set()
@@ -63,7 +63,7 @@ class CheckedData:
         self._bind(self._copies)
 
     def refresh(self, recipe: Recipe) -> None:
-        """Validate the files that have changed, and use those that pass."""
+        """Copy and validate the owner's changed data files, switch to those that pass, and delete old copies."""
         self.lacks_space = False
         tables = {rows.name for rows in recipe.tasks.rows if not localize_rows(rows).is_database}
         files = {key: file for key, file in self._list_files().items() if key[1] in tables}
@@ -83,7 +83,11 @@ class CheckedData:
                     shutil.rmtree(stale, ignore_errors=True)
 
     def _replace_copy(self, recipe: Recipe, key: Key, file: Path, copy: Path) -> bool:
-        """Copy and validate a file. Return False if the disk lacks the space, so that it is examined again."""
+        """Copy `file` to `copy`, and switch to it if it passes the run's checks; otherwise the last good one stays.
+
+        Return False only if the disk lacks the space, so that it is examined again. A file above `MAX_COPY_BYTES` is
+        read in place, unchecked.
+        """
 
         def report(line: str) -> None:
             logger.info("%s", line.replace(str(copy), str(file)))
@@ -123,6 +127,7 @@ class CheckedData:
         return True
 
     def _list_files(self) -> dict[Key, Path]:
+        """Return the owner's data files by (kind of binding, skill name)."""
         return {
             (kind, name): Path(path)
             for kind in _KINDS
@@ -130,9 +135,11 @@ class CheckedData:
         }
 
     def _locate(self, key: Key, file: Path) -> Path:
+        """Return the folder for the current run's copies of a file."""
         return self._folder / hashlib.sha256(repr((self._run, key, str(file))).encode()).hexdigest()[:12]
 
     def _bind(self, copies: dict[Key, Path]) -> None:
+        """Set this process's data bindings to the owner's, with `copies` in place of their originals."""
         paths = {kind: dict(getattr(self._bindings, kind)) for kind in _KINDS}
         for (kind, name), copy in copies.items():
             paths[kind][name] = str(copy)

@@ -22,7 +22,9 @@ from symphony_fl.mesh.joining import InvitationRejectedError, Joiner
 
 
 def join_run(service: Service, invitation: Invitation) -> None:
-    """Join through a member, unless the device has joined this run before.
+    """Fetch an autonomous run's recipe and initial adapter from a member, join it and start the agent's loop.
+
+    Does nothing if the device has joined this run before.
 
     The invitation is used only after the device has accepted the recipe and loaded the model.
 
@@ -68,7 +70,11 @@ def join_run(service: Service, invitation: Invitation) -> None:
 
 
 def found_run(service: Service, body: bytes) -> bytes:
-    """Answer the owner's `symphony start`: open a run, and launch it if the request has its signed manifest."""
+    """Answer the owner's `symphony start`: open a run, and launch it if the request has its signed manifest.
+
+    Return the agent's identity and addresses as JSON. Raises RecipeError if the device still trains in a run, or lacks
+    the adapter that the recipe starts from.
+    """
     request = json.loads(body)
     if service.autonomous is not None and not service.autonomous.loop.ended_by:
         raise RecipeError(f"this device still trains in run {service.run}; stop that run first")
@@ -88,7 +94,10 @@ def found_run(service: Service, body: bytes) -> bytes:
 
 
 def _open_agent(service: Service, run: str, recipe_json: str) -> Agent:
-    """Check a recipe as a server's handshake would, and open its agent."""
+    """Check a recipe as a server's handshake would, bind the run's state directory to it, and return its agent.
+
+    Raises RecipeError unless the run is autonomous and has capacity for this device's id.
+    """
     service.select_data(check_run_name(run))
     recipe = recipe_from_json(recipe_json, files=False)
     if service.allowed is not None:

@@ -32,14 +32,14 @@ Resident = Agent | Trainer | Worker
 
 
 def open_resident(home: Home, number: int, recipe: Recipe, run: str) -> Resident:
-    """Open the agent stored in a state directory that the caller has locked."""
+    """Open the gossip agent, trainer or rollout worker that the recipe calls for. The caller holds the lock."""
     if not is_centralized(recipe):
         return Agent(home, number, recipe, run)
     return (Trainer if number == TRAINER else Worker)(home, number, recipe, run)
 
 
 def introduction_of(agent: Resident, greeting: Greeting) -> ConfigRecord:
-    """Return the agent's identity with a proof of possession of its key."""
+    """Return the handshake reply's config: the agent's identity, digests and round, and its signature of the nonce."""
     introduction = ConfigRecord(
         {
             "agent": agent.number,
@@ -58,7 +58,7 @@ def introduction_of(agent: Resident, greeting: Greeting) -> ConfigRecord:
 
 
 def mail_of(agent: Resident, content: RecordDict) -> dict[str, bytes]:
-    """Return a message's envelopes by label. An unreadable bundle is counted and dropped."""
+    """Return a message's envelopes by label. An unreadable bundle is logged and counted, and gives none."""
     try:
         return unpack_envelopes(content, MAIL)
     except MessageError as error:

@@ -102,7 +102,7 @@ class Scheduler:
         return self._failure or (DISK if self.data.lacks_space else STALE_DATA if self.data.invalid else "")
 
     def record_outcome(self, error: Exception | None) -> None:
-        """Note whether a round or an evaluation failed."""
+        """Set the device's `problem` from the error of a round or an evaluation; None clears the last failure."""
         self._failure = "" if error is None else classify_failure(error)
 
     def submit_message(self, kind: str, answer: Callable[[], None]) -> None:
@@ -111,7 +111,10 @@ class Scheduler:
         self._wakeup.set()
 
     def run_next(self) -> None:
-        """Answer the waiting requests, then answer one message or train one round."""
+        """Wait briefly for work, answer peers' requests, then answer one server message or do background work.
+
+        Background work is joining by invitation, then a round of the run, or else self-play. An unused model is freed.
+        """
         if not self._messages and not self._requests:
             self._wakeup.wait(self._idle_seconds)
         self._wakeup.clear()
@@ -163,6 +166,7 @@ class Scheduler:
 
     @contextmanager
     def _track_work(self, activity: str) -> Iterator[None]:
+        """Mark the device as busy with `activity`, and call `_yield_between_steps` between the block's steps."""
         start = self._clock()
         self._busy = activity, start
         try:
@@ -174,7 +178,10 @@ class Scheduler:
             self._busy = None
 
     def _yield_between_steps(self, activity: str, start: float) -> None:
-        """Answer requests, and rest as long as the settings demand. Raises Preempted to abandon the round."""
+        """Answer peers' requests, then sleep while the device is paused or above the owner's CPU share.
+
+        Raises Preempted to abandon the round.
+        """
         assert self._busy is not None
         now = self._clock()
         busy_seconds = now - self._busy[1]
@@ -196,11 +203,17 @@ class Scheduler:
             self._busy = activity, self._step_start - busy_seconds
 
     def _must_preempt(self, activity: str, control: Control) -> bool:
+        """Return whether to abandon the activity in progress.
+
+        Self-play yields to a pause, to being switched off and to any server message. An autonomous round yields only to
+        a pause. Other work is never abandoned.
+        """
         if activity == SELF_PLAY:
             return control.paused or not control.self_play or bool(self._messages)
         return control.paused and activity == AHEAD and self.service.autonomous is not None
 
     def _submit_request(self, work: Work) -> None:
+        """Note that a peer's request is waiting, and wake the working thread."""
         self._requests.append(work)
         self._wakeup.set()
 
@@ -218,6 +231,7 @@ class Scheduler:
             self._busy = None
 
     def _refresh_data(self) -> None:
+        """Switch to the owner's changed data files if they are valid. A failure is only logged."""
         if (agent := self.service.agent) is not None and agent.recipe.tasks.rows:
             try:
                 self.data.refresh(agent.recipe)
@@ -225,7 +239,10 @@ class Scheduler:
                 self._log_failure("reading the data")
 
     def _join_run(self) -> None:
-        """Use the invitation that `symphony up --join` stored. It is deleted once it is used or rejected."""
+        """Join a run with the invitation that `symphony up --join` stored, if any, and delete it once used or rejected.
+
+        Any failure becomes the owner's notice. Those other than a rejection are retried after a delay.
+        """
         path = self._device / RUN_INVITATION
         if self._clock() < self._join_at or not path.exists():
             return
@@ -248,7 +265,10 @@ class Scheduler:
                     path.unlink()
 
     def _advance_run(self) -> bool:
-        """Advance the run without a message, and return whether the agent trained or evaluated."""
+        """Advance the run without a server message, and return whether the agent trained or evaluated.
+
+        An interrupted autonomous run is reopened first. A failure is logged and recorded, not raised.
+        """
         with self._track_work(AHEAD):
             try:
                 if self.service.agent is None and self._clock() >= self._resume_at:
@@ -268,7 +288,10 @@ class Scheduler:
         return False
 
     def _advance_self_play(self) -> bool:
-        """Train or evaluate alone if the owner allows it and no run is active. Return whether that happened."""
+        """Train or evaluate alone if the owner allows it and no run is active. Return whether that was attempted.
+
+        A failure is logged, and retried after `RETRY_SECONDS`.
+        """
         if self._must_preempt(SELF_PLAY, self._read_control()[0]) or self._clock() < self._self_play_at:
             self._close_self_play()
             return False
@@ -289,7 +312,7 @@ class Scheduler:
         return True
 
     def _prepare_self_play(self) -> SelfPlay | None:
-        """Return the continuation of the last run, or None while a run is active.
+        """Return the self-play that continues the last run; None while a run is active, or without a trained one.
 
         Flower does not announce a run's end. Its last message is the evaluation after the last round.
         """
@@ -315,7 +338,11 @@ class Scheduler:
         return self._self_play if is_over and self._self_play.is_possible else None
 
     def _is_model_unused(self) -> bool:
-        """Return whether the last run has finished and serves no requests. One that stopped early falls silent."""
+        """Return whether the model can be freed: no run is open or the open one has ended, and nothing is served.
+
+        That needs `RELEASE_SECONDS` without a message, or `QUIET_SECONDS` for a run that stopped early and so just fell
+        silent. An open autonomous run always retains its model.
+        """
         service, (kind, received) = self.service, self._last_message
         idle = self._clock() - received
         if idle < RELEASE_SECONDS or self.society is not None or service.autonomous is not None:

@@ -36,7 +36,10 @@ logger = getLogger("flwr")
 
 
 def isolate_recipe(recipe: Recipe) -> Recipe:
-    """Remove communication, growing logs, and feedback training, whose privacy budget covers only the run."""
+    """Return a copy of the recipe without communication, growing logs and feedback training.
+
+    The privacy budget of feedback training covers only the run.
+    """
     reset = ("exchange", "adversary", "ledger", "requests", "offers", "tracking", "feedback")
     defaults = {name: Recipe.model_fields[name].get_default(call_default_factory=True) for name in reset}
     return recipe.model_copy(update=defaults | {"strategy": IsolatedOptions()})
@@ -74,7 +77,11 @@ class SelfPlay:
         self._evaluations: list[dict[str, float]] = []
 
     def step(self) -> None:
-        """Evaluate and export if that is due, or else train one round."""
+        """Train one round, or evaluate and export if that is due.
+
+        An evaluation offers the adapter's change to the device's next update if the score has not fallen since the
+        first one, and withdraws it otherwise.
+        """
         agent = self._agent = self._agent or self._open_agent()
         agent.begin()
         round = agent.state.round
@@ -108,7 +115,10 @@ class SelfPlay:
             take_reward_metrics(self.recipe.tasks.skills)
 
     def _open_agent(self) -> Agent:
-        """Open the state directory of the run's exported adapter. The device's lock covers it."""
+        """Open the self-play agent for the run's exported adapter, creating its state directory on first use.
+
+        The oldest such directories beyond `MAX_RESULTS` are deleted. The device's lock covers them.
+        """
         source, run = self._source, self._founding["run"]
         adapter = load_adapter(source.folder / "adapter", recipe_policy(self.recipe, self._number).layout)
         self._start = adapter

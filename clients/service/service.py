@@ -133,9 +133,7 @@ class Service:
 
     @classmethod
     def in_process(cls, number: int, home: Path, allowed: Allowed | None = None) -> Service:
-        """Create the service for one message, which locks and releases the state directory in the current
-        process.
-        """
+        """Create the service of a simulated agent, which opens and locks its state directory for each message."""
         return cls(number, lambda run: Home(home), lasting=False, allowed=allowed)
 
     @classmethod
@@ -182,7 +180,7 @@ class Service:
         return True
 
     def resume(self, run: str) -> None:
-        """Reopen an autonomous run without a message from the server."""
+        """Close any open agent and open that of `run` from disk, restarting its autonomous loop if it was launched."""
         self.close()
         self._open(run)
 
@@ -193,7 +191,7 @@ class Service:
             self._endpoint.close()
 
     def close(self) -> None:
-        """Close the agent and release its state directory."""
+        """Close the agent, its autonomous loop and its peer delivery, and unlock its state directory."""
         agent, peer_to_peer = self.agent, self.peer_to_peer
         autonomous = self.autonomous
         self.agent = self.peer_to_peer = self.autonomous = None
@@ -213,18 +211,18 @@ class Service:
             release_models()
 
     def use_model(self, recipe: Recipe) -> None:
-        """Free the model of an earlier run, unless `recipe` has the same one."""
+        """Note the recipe's model as in use. If another model or LoRA setup is loaded, close the agent and free it."""
         if self._model != (recipe.model, recipe.adapter):
             self.release_model()
         self._model = (recipe.model, recipe.adapter) if self.lasting else None
 
     def select_data(self, run: str) -> None:
-        """Bind the owner's data as it was last validated for a run."""
+        """Point this process's data bindings at the run's last validated copies. Does nothing except on a device."""
         if self.data is not None:
             self.data.select(run)
 
     def open_endpoint(self, key: bytes, relay: str) -> Endpoint:
-        """Return the device's endpoint, which outlives runs that use the same relay."""
+        """Return the device's QUIC endpoint, opening it on first use and again whenever the relay changes."""
         assert self._endpoint_of is not None
         if self._endpoint is not None and self._endpoint.relay != relay:
             self._endpoint.close()
@@ -242,7 +240,11 @@ class Service:
 
     @contextmanager
     def enter(self, greeting: Greeting) -> Iterator[None]:
-        """Bind a state directory to a checked recipe. A new directory is deleted if the block fails."""
+        """Create or check the run's state directory for a handshake's recipe, and check data and memory.
+
+        A new directory is deleted if a check or the block fails. An open agent is closed if the recipe resumes its run
+        with new settings.
+        """
         recipe, home = greeting.recipe, self.home_of(greeting.run)
         home.check(recipe)
         if self.agent is not None and self.run == greeting.run:
@@ -270,9 +272,11 @@ class Service:
 
     @property
     def _delivery(self) -> MailboxOnly:
+        """The run's direct transport, or else the one that leaves every message to the server's mailbox."""
         return self.peer_to_peer or MailboxOnly()
 
     def _hello(self, content: RecordDict) -> RecordDict:
+        """Validate the server's handshake against the data of the run that it names, and answer it."""
         self.select_data(str(content.config_records.get(CONFIG, ConfigRecord()).get("run")))
         try:
             return self._answer_handshake(read_greeting(content, self.allowed), content)
@@ -281,6 +285,10 @@ class Service:
                 self.select_data(self.run)
 
     def _answer_handshake(self, greeting: Greeting, content: RecordDict) -> RecordDict:
+        """Join the run and return the agent's identity; a spare node returns only its id and stores nothing.
+
+        Raises RecipeError if the recipe needs direct transport and this service has no endpoint.
+        """
         recipe = greeting.recipe
         is_invited = recipe.autonomous and read_assignment(self.home_of(greeting.run).folder) is not None
         if self.number >= recipe.places and not is_invited:  # a spare node takes no part and stores nothing
@@ -322,7 +330,7 @@ class Service:
             return RecordDict({CONFIG: introduction, OUTBOX: pack_envelopes(outbox)})
 
     def _start(self, content: RecordDict) -> RecordDict:
-        """Return theta_0, or adopt a neighbour's."""
+        """Reply with the initial adapter (theta_0) or adopt a neighbour's, then close the agent."""
         answer = self._call_with_agent(answer_start, content)
         self.close()  # an agent reads its theta_0 when it is opened
         return answer
@@ -334,11 +342,16 @@ class Service:
             return answer(agent, content)
 
     def _adapter(self, content: RecordDict) -> RecordDict:
+        """Reply with the agent's full adapter, FedAvg's starting point."""
         return self._call_with_agent(
             lambda agent, _: RecordDict({ARRAYS: pack_adapter(agent.give())}), content
         )
 
     def _launch(self, content: RecordDict) -> RecordDict:
+        """Start or update the agent's autonomous loop, and reply with its addresses.
+
+        Raises MessageError if the run is not autonomous.
+        """
         with self._use_agent(content) as agent:
             if not isinstance(agent, Agent) or not agent.recipe.autonomous or self.peer_to_peer is None:
                 raise MessageError(
@@ -349,13 +362,18 @@ class Service:
             return RecordDict({CONFIG: self._delivery.introduce()})
 
     def _sync(self, content: RecordDict) -> RecordDict:
-        """Answer on any thread, without opening the agent."""
+        """Answer an autonomous run's `sync` on any thread, with an empty config if that run is not launched here."""
         autonomous = self.autonomous
         if autonomous is None or config_value(content, "run", str) != self.run:
             return RecordDict({CONFIG: ConfigRecord()})
         return autonomous.answer_sync(content)
 
     def _train(self, content: RecordDict) -> RecordDict:
+        """Merge the received updates, train and commit one round, and reply with the report.
+
+        The reply carries the messages that were not delivered directly, or the full adapter under FedAvg. Raises
+        MessageError in an autonomous run.
+        """
         with self._use_agent(content) as agent:
             if agent.recipe.autonomous:
                 raise MessageError("train: agents of an autonomous run schedule their own rounds")
@@ -378,6 +396,10 @@ class Service:
             return answer
 
     def _evaluate(self, content: RecordDict) -> RecordDict:
+        """Merge and persist the received updates, evaluate, and reply with the report, which is cached for repeats.
+
+        FedAvg's global adapter is evaluated without replacing the agent's own.
+        """
         with self._use_agent(content) as agent:
             local_adapter = agent.state.adapter
             round = config_value(content, ROUND, int)
@@ -393,9 +415,9 @@ class Service:
             return RecordDict(pack_report(report.averaged, report.details()))
 
     def _receive(self, agent: Resident, content: RecordDict, before: int, *, keep: bool) -> list[Name]:
-        """Merge the updates in the message and those received directly.
+        """Merge the updates in the message and those received directly, or adopt FedAvg's global adapter.
 
-        Return the names of the direct ones, to be discarded once they are persisted. Without `keep`, the
+        Return the (sender, round) of the direct ones, to be discarded once they are persisted. Without `keep`, the
         commit of the following round, `before`, persists them.
         """
         if ARRAYS in content:
@@ -418,7 +440,9 @@ class Service:
 
     @contextmanager
     def _use_agent(self, content: RecordDict) -> Iterator[Resident]:
-        """Yield the agent of the message's run, with its state directory locked.
+        """Yield the agent of the message's run, with its metrics reset and its state directory locked.
+
+        It is closed afterwards if the block fails or the service is not `lasting`.
 
         Raises
         ------
@@ -445,6 +469,10 @@ class Service:
                 self.close()
 
     def _open(self, run: str) -> Resident:
+        """Lock the run's state directory, and open and return its agent with the stored recipe.
+
+        Also starts the direct transport, and the loop of a launched autonomous run. A failure releases the lock.
+        """
         home = self.home_of(run)
         self.select_data(run)
         home.acquire()

@@ -45,7 +45,7 @@ class FeedbackInbox:
         self._folder = folder
 
     def record_answers(self, awards: Sequence[Award]) -> None:
-        """Allow the authors of these awards to send feedback. A storage failure is only logged."""
+        """Note these tasks as answered, so their requesters may send feedback. A storage failure is only logged."""
         try:
             with self._open() as database:
                 rows = [(award.digest, award.author) for award in awards]
@@ -56,7 +56,11 @@ class FeedbackInbox:
             logger.warning("these answers cannot get feedback: %s", error)
 
     def store(self, sender: str, award: bytes, text: str) -> bool:
-        """Store the records in `text`, and return whether they were accepted."""
+        """Store the JSON feedback records on the answer to the task with digest `award`; return whether accepted.
+
+        Only that task's requester may send them, up to `MAX_RECORDS` unsigned ratings and corrections. They are stored
+        without consent to an export.
+        """
         try:
             records = [record for row in json.loads(text) for record in formats.read(row, Provenance())]
             if any(isinstance(record.content, Guide | Document) or record.signature for record in records):
@@ -82,6 +86,10 @@ class FeedbackInbox:
 
     @contextmanager
     def _open(self) -> Iterator[sqlite3.Connection]:
+        """Yield a transaction on the database of answers, creating it if needed.
+
+        Raises FeedbackError if a newer release wrote it.
+        """
         path = self._folder / ANSWERS_FILE
         with closing(sqlite3.connect(path)) as database, database:
             (version,) = database.execute("PRAGMA user_version").fetchone()
@@ -104,7 +112,7 @@ class FeedbackLink:
         self._storing: set[asyncio.Task[None]] = set()
 
     async def deliver(self, agent: str, award: bytes, records: str) -> bool:
-        """Send records, and return whether the agent confirmed them in time."""
+        """Send JSON feedback on a task to the did:key `agent`, and return whether it confirmed storing it in time."""
         nonce = secrets.token_bytes(16)
         confirmed: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
         self._awaited[agent, nonce] = confirmed
@@ -117,7 +125,10 @@ class FeedbackLink:
             del self._awaited[agent, nonce]
 
     def receive(self, sender: str, kind: str, data: bytes) -> None:
-        """Handle a feedback or confirmation message. Raises Oversized, Malformed or WrongVersion."""
+        """Store feedback in the background, or pass a confirmation to the waiting `deliver`.
+
+        Feedback beyond `MAX_PENDING` messages is dropped. Raises Oversized, Malformed or WrongVersion.
+        """
         if len(data) > 2 * PAYLOAD_LIMIT:
             raise Oversized(f"{kind}: {len(data)} bytes; the limit is {2 * PAYLOAD_LIMIT}")
         _, *fields = unpack(data, kind, _VERSION)
@@ -133,5 +144,6 @@ class FeedbackLink:
             task.add_done_callback(self._storing.discard)
 
     async def _store(self, sender: str, nonce: bytes, award: bytes, records: str) -> None:
+        """Store feedback on another thread, then send its sender the outcome."""
         stored = await asyncio.to_thread(self._inbox.store, sender, award, records)
         self._send(Send(sender, STORED, pack([_VERSION, nonce[:16], stored])))

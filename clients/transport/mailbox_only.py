@@ -13,13 +13,16 @@ class MailboxOnly:
     """The base class of deliveries. `PeerToPeer` takes over the messages that it can deliver directly."""
 
     def introduce(self) -> ConfigRecord:
-        """Return the entries that tell the server how peers reach this agent."""
+        """Return the reply's config with this agent's direct addresses; empty without direct connections."""
         return ConfigRecord()
 
     def gather(
         self, mail: dict[str, bytes], before: int
     ) -> tuple[dict[str, bytes], list[Name], dict[str, float]]:
-        """Return all messages of rounds below `before`, the names to `forget` once they are persisted, and metrics."""
+        """Add the direct deliveries of rounds below `before` to the mailbox's messages.
+
+        Return the messages by label, the deliveries to `forget` once they are persisted, and metrics.
+        """
         return mail, [], {}
 
     def learn(self, content: RecordDict) -> None:
@@ -29,7 +32,7 @@ class MailboxOnly:
         """Delete deliveries that have been merged and committed."""
 
     def send(self, round: int, outbox: Mapping[str, bytes]) -> dict[str, float]:
-        """Deliver what needs no mailbox, and return metrics."""
+        """Deliver a round's messages directly where possible, and return metrics. The base class delivers none."""
         return {}
 
     def left(self, round: int, outbox: Mapping[str, bytes]) -> dict[str, bytes]:
@@ -37,4 +40,4 @@ class MailboxOnly:
         return dict(outbox)
 
     def evaluated(self) -> None:
-        """Publish a new evaluation's scores."""
+        """Advertise a new evaluation's scores to requesters. The base class does nothing."""

@@ -95,7 +95,7 @@ class PeerToPeer(MailboxOnly):
         self._rejections[error.name] += 1
 
     def know(self, addresses: Mapping[int, tuple[str, ...]]) -> None:
-        """Refresh the admitted peers from the roster, and record their addresses."""
+        """Refresh the neighbours that may deliver, and record addresses by agent. A new address ends its backoff."""
         exchange, state = self._agent.exchange, self._agent.state
         near = set(exchange.near(state))
         self._peers = {did: int(agent_id) for agent_id, did in state.roster.items() if did in near}
@@ -170,7 +170,9 @@ class PeerToPeer(MailboxOnly):
         return json.dumps(self._endpoint.addresses())
 
     def send(self, round: int, outbox: Mapping[str, bytes]) -> dict[str, float]:
-        """Deliver a finished round's outbox to the neighbours. A repeated call retries only the failed edges.
+        """Deliver a finished round's outbox to the neighbours over QUIC, persist the outcome and return metrics.
+
+        A repeated call retries only the failed edges. With a ledger, one neighbour also gets a resource challenge.
 
         The metric `delivered` counts the edges that accepted, and `fallback/<reason>` the others.
         """
@@ -217,7 +219,7 @@ class PeerToPeer(MailboxOnly):
         return {name: float(count) for name, count in counts.items()}
 
     def left(self, round: int, outbox: Mapping[str, bytes]) -> dict[str, bytes]:
-        """Return the undelivered part of a round's outbox, which goes through the mailbox."""
+        """Return the undelivered part of a round's outbox, readdressed for the mailbox; empty in autonomous runs."""
         if self._agent.recipe.autonomous:  # replication has its own fallback
             return {}
         neighbours, done = self._list_neighbours(round), self._delivered.get(round, [])
@@ -243,7 +245,10 @@ class PeerToPeer(MailboxOnly):
         return messages
 
     def _should_skip(self, agent_id: int) -> bool:
-        """Return whether to skip an unreachable agent this round. Backoff in rounds: 0, 1, 3, 7, 8, 8, ..."""
+        """Advance an unreachable agent's backoff, and return whether to skip it this round.
+
+        After consecutive failures, it is skipped for 0, 1, 3, 7, 8, 8, ... rounds.
+        """
         backoff = min(MOST_SKIPPED, 2 ** max(0, self._failures.get(agent_id, 0) - 1) - 1)
         if self._skipped.get(agent_id, 0) < backoff:
             self._skipped[agent_id] = self._skipped.get(agent_id, 0) + 1
@@ -252,7 +257,7 @@ class PeerToPeer(MailboxOnly):
         return False
 
     def _read_header(self, did: str, data: bytes) -> tuple[int, Head]:
-        """Validate a delivery's header and return (sender, header)."""
+        """Return a delivery's (sender, header). Raises Refusal if it is invalid, over quota or not a neighbour's."""
         sender = self._peers.get(did)
         if sender is None:  # the neighbours changed after the connection was admitted
             raise UnknownSender(f"{did} is not a neighbour of this agent")
@@ -265,6 +270,7 @@ class PeerToPeer(MailboxOnly):
         return sender, head
 
     def _compute_quota(self) -> int:
+        """Return each neighbour's equal share of the inbox, in bytes."""
         return INBOX_BYTES // max(1, len(self._peers))
 
     def _read_delivered(self) -> dict[int, list[int]]:
@@ -276,6 +282,7 @@ class PeerToPeer(MailboxOnly):
             return {}
 
     def _write_delivered(self) -> None:
+        """Persist which agents accepted each round's messages, for the rounds whose outboxes are still stored."""
         outboxes = self._agent.state.outbox
         self._delivered = {round: done for round, done in self._delivered.items() if round in outboxes}
         write_atomically(self._path, json.dumps(self._delivered).encode())

@@ -76,7 +76,7 @@ class RequestService:
             self._router.load_state(json.loads(self._path.read_text(encoding="utf-8")))
 
     def know(self, addresses: Mapping[int, tuple[str, ...]]) -> None:
-        """Refresh the roster and its addresses, and join the network once the registries are known."""
+        """Refresh the unrevoked agents and their addresses, and start serving once the registries' keys are known."""
         roster = {int(agent_id): did for agent_id, did in self._agent.state.roster.items()}
         removed = self._agent.exchange.list_removed()
         self._roster = {agent_id: did for agent_id, did in roster.items() if agent_id not in removed}
@@ -96,7 +96,11 @@ class RequestService:
                 write_json(self._settlements_path, self._settlements.state())
 
     def solve(self) -> None:
-        """Answer the next queued requests as one batch. Called once per request."""
+        """Answer up to `MAX_BATCH` queued requests, send the answers and persist the credit for them.
+
+        Called once per request, so the queue may be empty. If generation fails, the tasks are abandoned and the error
+        propagates.
+        """
         node = self._node
         if node is None or not self._queue:  # an earlier batch took it, or its agent was closed
             return
@@ -123,7 +127,10 @@ class RequestService:
             write_json(self._settlements_path, self._settlements.state())
 
     def send_feedback(self, agent: str, award: bytes, records: str) -> bool:
-        """Send feedback on an answer to the agent that gave it; see `DeviceService`."""
+        """Send feedback on an answer to the did:key that gave it, and return whether it was stored there.
+
+        See `DeviceService`.
+        """
         return agent in self._known and self._require_node().send_feedback(agent, award, records)
 
     def list_agents(self) -> Roster:
@@ -166,11 +173,12 @@ class RequestService:
             return {}
 
     def close(self) -> None:
-        """Leave the network."""
+        """Stop sending and receiving requests. Pending ones end without an answer."""
         if self._node is not None:
             self._node.close()
 
     def _collect_status(self) -> dict[str, int]:
+        """Return the counters of `status`. Must run on the endpoint's thread."""
         member, directory = self._member, self._directory
         counters = {"registered": int(directory.registered), "neighbours": len(member.neighbours)}
         if self._answering.took:
@@ -183,11 +191,13 @@ class RequestService:
         return counters | {f"refused {name}": count for name, count in rejections.items()}
 
     def _require_node(self) -> SocietyNode:
+        """Return the request protocol's node. Raises RequestServiceError before the agent knows its peers."""
         if self._node is None:
             raise RequestServiceError("this agent has no peers yet because the run has not started")
         return self._node
 
     def _join(self, registries: list[str]) -> SocietyNode:
+        """Start the request protocol with these did:keys as registries, hosting one if this agent is among them."""
         did = self._agent.did
         self._directory = Directory(registries, lambda now: self._answering.lease(self._endpoint.addresses()))
         registry = Registry(did, registries, lambda did: ROLES if did in self._known else ())
@@ -203,6 +213,7 @@ class RequestService:
         return SocietyNode(self._member, self._endpoint, lambda: self._known, self._enqueue, self._inbox)
 
     def _enqueue(self, work: Work) -> None:
+        """Queue an awarded task, prioritized by its requester's account, and notify the working thread."""
         self._answering.waiting.add(work.award.digest)
         with self._queue_lock:
             self._queue.add(work, self._accounts.get(work.award.author, NOTHING).precedence)

@@ -63,7 +63,10 @@ class ResourceChecks:
         self._answered: set[str] = set()  # since this agent's last round
 
     def answer(self, did: str, question: bytes) -> bytes:
-        """Answer a neighbour's challenge, on the endpoint's thread. Raises Crowded or Malformed."""
+        """Return the proof for a neighbour's nonce, computed from the base model's weights on the endpoint's thread.
+
+        Raises Crowded for its second challenge in a round, and Malformed for a wrong length.
+        """
         if did in self._answered:
             raise Crowded(f"{did} has already sent a challenge in this round")
         if len(question) != NONCE_BYTES:
@@ -72,7 +75,11 @@ class ResourceChecks:
         return solve(question, self._agent.did, self._weights)
 
     def next(self, neighbours: Mapping[str, tuple[str, ...]]) -> None:
-        """Challenge the next unchecked neighbour. `neighbours` maps did:keys to addresses."""
+        """Challenge one unchecked neighbour, wait for its answer, and record the outcome in the ledger.
+
+        `neighbours` maps did:keys to addresses. One that does not answer stays unchecked. Each call also lets every
+        neighbour send this agent another challenge.
+        """
         self._answered.clear()
         ledger = self._agent.ledger
         waiting = [did for did, addresses in neighbours.items() if addresses and did not in self._checked]

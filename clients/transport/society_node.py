@@ -81,7 +81,7 @@ class SocietyNode:
         return self.call(lambda: self._member.reward(result.award, value))
 
     def answer(self, work: Work, payload: bytes | None, adapter: bytes) -> None:
-        """Send a task's answer. A payload of None abandons the task."""
+        """Send the requester a task's answer and the adapter's digest. A payload of None abandons the task."""
         digest, done = work.award.digest, payload is not None
         self._reported.pop(digest, None)
         self.call(
@@ -127,6 +127,7 @@ class SocietyNode:
         return did in self._known()
 
     def receive(self, did: str, kind: str, data: bytes) -> None:
+        """Pass a peer's message to the request protocol or the feedback link, counting invalid feedback."""
         if self._feedback is None or kind not in (FEEDBACK, STORED):
             self._perform_actions(self._member.receive(did, kind, data, time.time()))
             return
@@ -138,6 +139,7 @@ class SocietyNode:
     async def _ask(
         self, requirements: Requirements, payload: bytes, seconds: float, answers: int, watch: Watch | None
     ) -> tuple[Result, ...]:
+        """Start a request with a deadline in `seconds`, and await its results. `watch` receives its progress."""
         now = time.time()
         request_id = self._member.ask(requirements, payload, now + seconds, now, answers)
         if watch is not None:
@@ -147,15 +149,21 @@ class SocietyNode:
         return await self._waiting[request_id]
 
     def _stop(self) -> None:
+        """Cancel the protocol's timer, and end all pending requests without results."""
         if self._timer is not None:
             self._timer.cancel()
         for request in list(self._waiting):
             self._finish(request, ())
 
     def _wake(self) -> None:
+        """Run the protocol's due timers, and perform the resulting actions."""
         self._perform_actions(self._member.wake(time.time()))
 
     def _perform_actions(self, actions: Sequence[Action]) -> None:
+        """Carry out the protocol's actions, then reset its timer.
+
+        They send messages, report progress, complete requests, or hand over awarded tasks and start their heartbeats.
+        """
         for action in actions:
             if isinstance(action, Send):
                 self._send(action)
@@ -170,19 +178,24 @@ class SocietyNode:
         self._set_timer()
 
     def _send_heartbeat(self, work: Work) -> None:
-        """Keep the requester waiting while the task waits for a training step, or its answer is generated."""
+        """Send the requester a heartbeat, and repeat every `HEARTBEAT` seconds until the task ends or is overdue.
+
+        This keeps the requester waiting during a training step or the answer's generation.
+        """
         is_open = self._endpoint.links.handler is self and time.time() < work.deadline
         if is_open and (actions := self._member.report_progress(work.award.digest, b"")):
             self._perform_actions(actions)
             asyncio.get_running_loop().call_later(HEARTBEAT, self._send_heartbeat, work)
 
     def _finish(self, request: int, results: tuple[Result, ...]) -> None:
+        """Return `results` to the caller that waits for a request, unless it has given up, and forget the request."""
         self._watches.pop(request, None)
         future = self._waiting.pop(request)
         if not future.done():  # else its caller has given up
             future.set_result(results)
 
     def _send(self, message: Send) -> None:
+        """Send a message in the background, to its own addresses and the known ones; one to this agent loops back."""
         if message.to == self._member.did:  # an agent that runs a registry asks itself, too
             asyncio.get_running_loop().call_soon(self.receive, message.to, message.kind, message.data)
             return
@@ -198,6 +211,7 @@ class SocietyNode:
         task.add_done_callback(self._sending.discard)
 
     def _set_timer(self) -> None:
+        """Replace the timer with one for the protocol's next wake-up time, if it has one."""
         if self._timer is not None:
             self._timer.cancel()
         when = self._member.wake_at()
