@@ -100,8 +100,9 @@ class AsyncGossip:
         evaluate_config: ConfigRecord | None = None,
         evaluate_fn: object = None,
     ) -> Result:
-        """Run the event loop that replaces Flower's round loop. The run fails after `timeout` seconds of
-        silence.
+        """Run the event loop that replaces Flower's round loop, and return the metrics by network round.
+
+        It fails after `timeout` seconds of silence. Of the other arguments, only `grid` and `train_config` are used.
 
         Raises
         ------
@@ -136,6 +137,7 @@ class AsyncGossip:
         return self._collect_result()
 
     def _collect_result(self) -> Result:
+        """Build and log Flower's `Result`, with the recorded metrics of each finished network round."""
         result = Result()
         for round in range(1, self._round + 1):
             if metrics := self.recorder.summarize_training(round):
@@ -185,7 +187,7 @@ class AsyncGossip:
                 self.router.post(agent, local_round, members[agent].outbox[local_round])
 
     def _begin_jobs(self, dispatcher: Dispatcher) -> None:
-        """Start a job for every idle agent, in agent order."""
+        """Register new agents, and start a due evaluation or a remaining round for each idle agent, in agent order."""
         rounds_left = self._count_rounds_left(dispatcher)
         for member in self.roster.members():
             if member.agent not in self._known:
@@ -194,6 +196,7 @@ class AsyncGossip:
                 self._begin_job(dispatcher, member)
 
     def _join(self, member: Member) -> None:
+        """Register a newly connected agent, and post its stored outboxes of rounds that are already recorded."""
         log(INFO, "agent %d joins with %d rounds completed", member.agent, member.round)
         self._known.add(member.agent)
         for local_round in sorted(member.outbox):
@@ -214,8 +217,9 @@ class AsyncGossip:
     def _begin_round(
         self, dispatcher: Dispatcher, member: Member, at: float | None = None, times: Times | None = None
     ) -> None:
-        """Start the agent's next round if any are left. On resuming, `at` is its start and `times` the
-        recorded ends.
+        """Queue the agent's next training round with its pending envelopes, if the run has rounds left.
+
+        On resuming, `at` is the round's start on the run's clock, and `times` holds the recorded ends of all rounds.
         """
         if not self._count_rounds_left(dispatcher):
             return
@@ -235,7 +239,7 @@ class AsyncGossip:
         )
 
     def _report_transfer_sizes(self, dispatcher: Dispatcher) -> None:
-        """Report the outbox size of new replies to the clock, because the transfer is part of the job."""
+        """Unpack the outboxes of new training replies, and report their bytes to the clock: uploads take time."""
         for agent, answer in dispatcher.answers.items():
             if answer.job.kind == MessageType.TRAIN and agent not in self._outboxes:
                 local_round = answer.job.number
@@ -249,7 +253,10 @@ class AsyncGossip:
         return max(0, self.total - self._done - sum(job.kind == MessageType.TRAIN for job in begun))
 
     def _finish_job(self, agent: int, answer: Answer) -> None:
-        """Record a finished job and post its envelopes to the neighbours."""
+        """Record a job's report and confirm the envelopes that it delivered.
+
+        After training, also post the agent's new envelopes, and close any network round that this completes.
+        """
         job = answer.job
         self.router.confirm(agent, job.mail)
         if job.kind == MessageType.EVALUATE:
@@ -267,12 +274,14 @@ class AsyncGossip:
             self._finish_round(self._round)
 
     def _record_evaluation(self, agent: int, answer: Answer) -> None:
+        """Record an agent's evaluation under every network round that it was due for."""
         local_round = self.recorded.get(agent, 0)
         for round in answer.job.rounds:
             self.recorder.book("evaluate", round, agent, answer.report, local_round, self.clock.now)
             self._clear_due_evaluation(agent, round)
 
     def _finish_round(self, round: int) -> None:
+        """Record a network round's bytes, then schedule every agent's evaluation if one is due, or log its metrics."""
         self.recorder.book_bytes(round, more=True)
         if self.recorder.evaluates(round):
             self._due[round] = {member.agent for member in self.roster.members()}
@@ -296,6 +305,7 @@ class AsyncGossip:
             self.recorder.log_figures(round)
 
     def _check_liveness(self, dispatcher: Dispatcher, timeout: float) -> None:
+        """Raise SilenceError if all agents keep raising errors, or all are absent and silent for `timeout` seconds."""
         if dispatcher.hopeless():
             raise SilenceError("all agents failed repeatedly; see the errors above")
         silent = time.monotonic() - dispatcher.last_sign
@@ -305,6 +315,7 @@ class AsyncGossip:
             )
 
     def _log_progress(self) -> None:
+        """Log each agent's newest round and, with a virtual clock, the run's time compared with a synchronous run's."""
         summary = ", ".join(f"agent {agent}: {rounds}" for agent, rounds in sorted(self.recorded.items()))
         log(INFO, "symphony: rounds done by %s", summary)
         if isinstance(self.clock, VirtualClock):

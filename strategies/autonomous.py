@@ -73,7 +73,7 @@ def restore_roster(roster: Roster, folder: Path) -> bool:
 
 
 def _is_idle(link: Link) -> bool:
-    """Return whether an agent has delivered its reports and is writing no more."""
+    """Return whether an agent is paused or finished, and the server has confirmed all its reports."""
     progress = link.progress
     return progress is not None and not progress.backlog and progress.phase in ("paused", "finished")
 
@@ -110,7 +110,7 @@ class Autonomous:
         return bool(self._state.agents)
 
     def begin(self, evaluations: Mapping[int, Report]) -> None:
-        """Store the evaluations of round 0, and start the run's time limit."""
+        """Store the evaluations of round 0, start the run's time limit, and persist the run as launched."""
         self._collector.store_evaluations(0, evaluations)
         self._state = AutonomousState(
             deadline=time.time() + self._options.seconds if self._options.seconds else None,
@@ -122,7 +122,9 @@ class Autonomous:
         self._state.save(self._folder)
 
     def follow(self, grid: Grid) -> dict[str, Any]:
-        """Poll the agents until the run ends, and return the additional fields of its result.
+        """Launch the agents and collect their reports until the run ends. Return the additional fields of its result.
+
+        Once an agent has finished, the run also ends after `limits.round_timeout` seconds without progress.
 
         Raises
         ------
@@ -171,6 +173,10 @@ class Autonomous:
                     link.contact += blocked
 
     def _build_config(self, kind: str) -> ConfigRecord:
+        """Return the config of a `launch` or `sync` message, with the membership records.
+
+        `launch` adds the operator, manifest and remaining time, and `sync` any stop order and pending revocations.
+        """
         config = ConfigRecord(dict(self._config))
         config[RECORDS] = pack_records(self._members.log.list_records())
         if kind == LAUNCH:
@@ -185,7 +191,7 @@ class Autonomous:
         return config
 
     def _update_state(self, replied: Mapping[int, Link]) -> bool:
-        """Persist the agents' progress, and return whether any has changed."""
+        """Persist the agents' progress and log their problems. Return whether any phase, round or backlog changed."""
         changed, addresses = False, {member.agent: member.addresses for member in self._roster.members()}
         for agent, link in replied.items():
             previous = self._state.agents[agent]
@@ -220,7 +226,10 @@ class Autonomous:
         return changed
 
     def _select_awaited(self, links: Mapping[int, Link], now: float) -> dict[int, Link]:
-        """Return the agents that replied recently, and for longer those that Flower or a peer considers alive."""
+        """Select the agents that the run still waits for: those that replied within `RECONNECT_SECONDS`.
+
+        The period is `limits.wait_for_nodes` for those that Flower or a peer considers alive.
+        """
         recent = {agent for agent, link in links.items() if now - link.contact < RECONNECT_SECONDS}
         alive = {member.agent for member in self._roster.present()}
         for agent in recent:
@@ -233,6 +242,10 @@ class Autonomous:
         }
 
     def _is_over(self, awaited: Mapping[int, Link]) -> bool:
+        """Return whether all awaited agents have finished with the same state and delivered all their reports.
+
+        An agent that is paused after its last round needs no final evaluation.
+        """
         states = set()
         for link in awaited.values():
             progress = link.progress
@@ -259,7 +272,10 @@ class Autonomous:
         return any(peer.alive and peer.round < self._last_round for peer in progress.peers.values())
 
     def _conclude(self, links: Mapping[int, Link]) -> dict[str, Any]:
-        """Record the final evaluations under the run's highest round; agents may have ended in different ones."""
+        """Record the final evaluations, and return the result's fields on the run's end and its missing agents.
+
+        They are recorded under the run's highest round, since agents may have ended in different ones.
+        """
         finals = {agent: link.final for agent, link in links.items() if link.final}
         ended = [link.progress for link in links.values() if link.final and link.progress]
         last = max([round for round, _ in finals.values()] + self._history.rounds("train"))

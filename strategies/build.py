@@ -47,6 +47,7 @@ def build_strategy(recipe: Recipe, roster: Roster, recorder: Recorder, finished:
 
 
 def _build_gossip(recipe: Recipe, roster: Roster, recorder: Recorder, finished: int) -> Loop:
+    """Build synchronous gossip, with in-network aggregation under the `tree` rule."""
     if isinstance(rule := recipe.exchange.rule, TreeOptions):
         return TreeGossip(
             rule.fan_in, roster, recorder, finished=finished, silence=recipe.limits.round_timeout
@@ -92,6 +93,7 @@ def _build_isolated(recipe: Recipe, roster: Roster, recorder: Recorder, finished
 
 
 def _build_fedavg(recipe: Recipe, roster: Roster, recorder: Recorder, finished: int) -> Loop:
+    """Build the FedAvg baseline. Raises RecipeError if rounds are finished, since it cannot be resumed."""
     if finished:
         raise RecipeError(
             "strategy = 'fedavg': cannot be resumed, because the server does not persist the global adapter"

@@ -90,7 +90,11 @@ class Centralized(Strategy):
     def configure_train(
         self, server_round: int, arrays: ArrayRecord, config: ConfigRecord, grid: Grid
     ) -> Iterable[Message]:
-        """Send the trainer this step's rollouts, and the workers the weights for the next step."""
+        """Return the trainer's message with this step's rollouts and, with a lag, the workers' for the next step.
+
+        Waits for the trainer to connect. In the first round, and always without a lag, it first collects this step's
+        rollouts from the workers.
+        """
         step = self.finished + server_round
         trainer, workers = self._wait_for_trainer(grid)
         if server_round == 1 or not self.lag:
@@ -159,6 +163,8 @@ class Centralized(Strategy):
     def _wait_for_trainer(self, grid: Grid) -> tuple[Member, Sequence[Member]]:
         """Wait for the trainer, and return it with the connected workers.
 
+        The pending messages of a worker that has left are copied to its children in the tree.
+
         Raises
         ------
         RosterError
@@ -180,7 +186,7 @@ class Centralized(Strategy):
         return connected[0], connected[1:]
 
     def _generate(self, grid: Grid, step: int, workers: Sequence[Member], config: ConfigRecord) -> None:
-        """Request a step's rollouts from the workers before the trainer's turn.
+        """Request a step's rollouts from the workers, wait for them, and post them for the trainer.
 
         A worker that has already done so, as after a resume, replies from its stored state.
         """
@@ -188,6 +194,7 @@ class Centralized(Strategy):
         self._process_replies(step, step, grid.send_and_receive(messages, timeout=self.timeout))
 
     def _build_message(self, kind: str, step: int, member: Member, config: ConfigRecord) -> Message:
+        """Build a member's message with the roster and its pending envelopes, and count its bytes."""
         mail = self.mailbox.mail(member.agent)
         self._delivered[member.agent] = list(mail)
         head = ConfigRecord({**config, ROUND: step, **self.roster.introduction()})

@@ -27,8 +27,7 @@ START_QUERY = "query.start"
 
 
 def agree_on_start(grid: Grid, roster: Roster, recipe: Recipe, config: ConfigRecord) -> None:
-    """Give the gathered agents of each rank the same theta_0, and make the roster reject later agents with
-    another.
+    """Give the agents of each LoRA rank the majority's initial adapter (theta_0), and reject later agents with another.
 
     Parameters
     ----------
@@ -63,7 +62,10 @@ def agree_on_start(grid: Grid, roster: Roster, recipe: Recipe, config: ConfigRec
 def _distribute_start(
     grid: Grid, roster: Roster, members: Sequence[Member], start: str, config: ConfigRecord, timeout: float
 ) -> None:
-    """Copy the theta_0 with digest `start` from its first holder to the agents that have another."""
+    """Copy the initial adapter with digest `start` from its first holder to the agents that have another.
+
+    Raises RosterError if an agent fails to send or load it.
+    """
     config = ConfigRecord({**config, **roster.introduction()})
     holder = next(member for member in members if member.start == start)
     others = [member for member in members if member.start != start]
@@ -102,4 +104,5 @@ def _format_starts(members: Sequence[Member]) -> str:
 
 
 def _format_reason(replies: Sequence[Message]) -> str:
+    """Return the end of an error message: ": <the reply's error>", or " in time" if there was no reply."""
     return f": {printable(str(replies[0].error.reason))}" if replies else " in time"

@@ -85,11 +85,13 @@ class EarlyStopping:
             self._stop(round, "time", f"another round would exceed limits.minutes = {self._seconds / 60:g}")
 
     def _count_stale_validations(self) -> int:
+        """Count the latest validations without an improvement, ignoring those up to the last stop on a plateau."""
         curve = read_validation_curve(self._history)
         since_plateau = sum(round > self._last_plateau for round in curve)
         return min(count_stale_validations(list(curve.values())), since_plateau)
 
     def _stop(self, round: int, cause: str, reason: str) -> None:
+        """Make `round` the last one, add a `stop` event with its `cause` to the history, and log `reason`."""
         self.last_round = round
         self._history.add(Event("stop", round, 0, {cause: 1.0, "rounds": float(self._rounds)}))
         log(INFO, "symphony: stopping after round %d of %d: %s", round, self._rounds, reason)

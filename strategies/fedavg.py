@@ -32,6 +32,7 @@ class RecordedFedAvg(FedAvg):
     def configure_train(
         self, server_round: int, arrays: ArrayRecord, config: ConfigRecord, grid: Grid
     ) -> Iterable[Message]:
+        """Build FedAvg's messages for the roster's agents, and count their bytes. Raises RunStopped after a stop."""
         self.recorder.stopping.begin_round(server_round)
         arrays = self._convert(arrays, self.dtype)
         messages = self._select_for_members(super().configure_train(server_round, arrays, config, grid))
@@ -42,6 +43,7 @@ class RecordedFedAvg(FedAvg):
     def aggregate_train(
         self, server_round: int, replies: Iterable[Message]
     ) -> tuple[ArrayRecord | None, MetricRecord | None]:
+        """Record the agents' reports and bytes, and average the valid replies in agent order."""
         recorded = []
         for reply in replies:
             agent = self.roster.agent_of(reply.metadata.src_node_id)
@@ -60,6 +62,7 @@ class RecordedFedAvg(FedAvg):
     def configure_evaluate(
         self, server_round: int, arrays: ArrayRecord, config: ConfigRecord, grid: Grid
     ) -> Iterable[Message]:
+        """Build FedAvg's evaluation messages for the roster's agents; none unless the round is evaluated."""
         if not self.recorder.evaluates(server_round):
             return []
         arrays = self._convert(arrays, self.dtype)
@@ -67,6 +70,7 @@ class RecordedFedAvg(FedAvg):
         return [message for _, message in messages]
 
     def aggregate_evaluate(self, server_round: int, replies: Iterable[Message]) -> MetricRecord | None:
+        """Record the agents' evaluations, and return FedAvg's average of their metrics."""
         replies = list(replies)
         for reply in replies:
             agent = self.roster.agent_of(reply.metadata.src_node_id)
@@ -78,10 +82,11 @@ class RecordedFedAvg(FedAvg):
         return aggregated
 
     def _convert(self, arrays: ArrayRecord, dtype: str) -> ArrayRecord:
+        """Repack the adapter as `dtype`, unless the run transports float32, which needs no conversion."""
         return arrays if self.dtype == "float32" else pack_adapter(unpack_adapter(arrays), dtype)
 
     def _select_for_members(self, messages: Iterable[Message]) -> list[tuple[int, Message]]:
-        """Return the messages addressed to members of the roster, leaving out spare nodes."""
+        """Return (agent, message) for the messages to the roster's members, not spare nodes, and count their bytes."""
         addressed = [(self.roster.agent_of(message.metadata.dst_node_id), message) for message in messages]
         members = [(agent, message) for agent, message in addressed if agent is not None]
         for agent, message in members:

@@ -67,7 +67,10 @@ class Gossip(Strategy):
     def configure_train(
         self, server_round: int, arrays: ArrayRecord, config: ConfigRecord, grid: Grid
     ) -> Iterable[Message]:
-        """Build a training message with its pending envelopes for every connected agent."""
+        """Build a training message with its pending envelopes for every connected agent.
+
+        First waits for absent agents and admits late joiners. Raises RunStopped if the run has stopped early.
+        """
         round = self.finished + server_round
         self.recorder.stopping.begin_round(round)
         self._wait_for_agents(grid)
@@ -79,7 +82,10 @@ class Gossip(Strategy):
     def aggregate_train(
         self, server_round: int, replies: Iterable[Message]
     ) -> tuple[ArrayRecord | None, MetricRecord | None]:
-        """Post every agent's envelopes to its neighbours. Nothing is averaged."""
+        """Record the reports, post every agent's envelopes to its neighbours, and return (None, mean reward).
+
+        Nothing is averaged. Agents without a valid reply get a new handshake.
+        """
         round = self.finished + server_round
         for agent, reply in self._answers(replies):
             if self._record_reply("train", round, agent, reply):
@@ -105,7 +111,7 @@ class Gossip(Strategy):
         )
 
     def aggregate_evaluate(self, server_round: int, replies: Iterable[Message]) -> MetricRecord | None:
-        """Record the accuracies."""
+        """Record the evaluations, log the round, and return its mean accuracy and bytes; None if not evaluated."""
         round = self.finished + server_round
         for agent, reply in self._answers(replies):
             self._record_reply("evaluate", round, agent, reply)
@@ -121,7 +127,7 @@ class Gossip(Strategy):
         """Run any steps that must follow a round's training before its envelopes are delivered."""
 
     def _wait_for_agents(self, grid: Grid) -> None:
-        """Update the connected agents, and wait for those that have just left.
+        """Refresh the roster, and wait up to `patience` seconds for the last round's agents that have disconnected.
 
         A round never runs without participants: empty rounds would use up the run at once.
 
@@ -153,8 +159,10 @@ class Gossip(Strategy):
         )
 
     def _record_reply(self, kind: str, round: int, agent: int, reply: Message) -> bool:
-        """Record a reply and return whether it is valid. A valid one confirms the delivery of its message's
-        envelopes.
+        """Record a reply and return whether it is valid.
+
+        A valid one confirms the delivery of its message's envelopes. After an invalid one, a late joiner must join
+        again.
         """
         if not self.recorder.report(kind, round, agent, reply):
             self.guests.leave(agent)

@@ -74,6 +74,7 @@ class Template:
         self._process.wait()
 
     def _start(self) -> None:
+        """Start the `clients.worker_pool` process, with a new socket over which it receives its workers' sockets."""
         self._socket, child_end = socket.socketpair()
         with child_end:
             self._process = subprocess.Popen(
@@ -107,7 +108,7 @@ class PoolWorker:
 
 
 def main() -> None:
-    """Run a recipe with a pool of workers."""
+    """Run the recipe in the run directory that the command line names, with a pool of worker processes."""
     folder = Path(sys.argv[1]).resolve()
     signal.signal(signal.SIGTERM, _exit_on_signal)
     die_with_launcher(grace=CLOSE_SECONDS)
@@ -128,6 +129,7 @@ def _exit_on_signal(signum: int, frame: object) -> None:
 
 
 def _run(folder: Path, recipe_file: str, template: Template) -> None:
+    """Lock the run directory, and run all rounds of a stored recipe on an in-memory grid of `template`'s workers."""
     from strategies.grids.in_memory import InMemoryGrid
     from strategies.server_app import Run, claimed, one_node_each, run_rounds
     from symphony_fl.build.checks import check_recipe

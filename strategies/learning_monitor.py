@@ -41,7 +41,7 @@ class LearningMonitor:
         self._best_accuracy = max(history.mean("evaluate", "accuracy/mean").values(), default=0.0)
 
     def report_validation(self, round: int) -> None:
-        """Log a round's validation, if there is one that this start has not logged."""
+        """Write a round's validation, if any, to MLflow and the log, with sample completions; once per process."""
         if round in self._reported or not (point := read_validation(self._history, round)):
             return
         self._reported.add(round)
@@ -57,7 +57,7 @@ class LearningMonitor:
         self._inspect_completions(round, "validation", {} if is_converging else point)
 
     def check_round(self, round: int, metrics: Mapping[str, float]) -> None:
-        """Check the network's metrics of a round."""
+        """Warn, once per problem, about a round's rewards, falling accuracy, self-play and degenerate completions."""
         self._check_rewards(round, metrics)
         self._check_accuracy(round, metrics)
         if metrics.get("proposals/accepted") == 0:
@@ -85,6 +85,10 @@ class LearningMonitor:
     def _inspect_completions(
         self, round: int, split: str, statistics: Mapping[str, float], *, show: bool = True
     ) -> None:
+        """Log a few of agent 0's completions if `show`, and warn once about each sign of degeneration.
+
+        `statistics` holds the share of constant, repetitive and copied completions; `MAX_DEGENERATE` causes a warning.
+        """
         rows = [row for row in read_completions(self._home) if (row.round, row.split) == (round, split)]
         for row in rows[: SHOWN_COMPLETIONS * show]:
             _log_completion(row)
@@ -125,6 +129,7 @@ class LearningMonitor:
             )
 
     def _check_accuracy(self, round: int, metrics: Mapping[str, float]) -> None:
+        """Track the best mean held-out accuracy, and warn once if it falls more than `ACCURACY_DROP` below that."""
         if (accuracy := metrics.get("accuracy/mean")) is None:
             return
         if accuracy < self._best_accuracy - ACCURACY_DROP:

@@ -74,7 +74,10 @@ class MailRouter:
         return self.mailbox.mail(agent)
 
     def messages(self, kind: str, number: int, config: ConfigRecord) -> list[Message]:
-        """Build a message with its pending envelopes for every connected agent."""
+        """Build a message of round `number` for every connected agent, with its pending envelopes and peers' keys.
+
+        Their bytes are counted. The envelopes stay in the mailbox until `answered`.
+        """
         everybody = self.roster.introduction() if self.everybody else None
         return [
             self._build_message(
@@ -84,14 +87,20 @@ class MailRouter:
         ]
 
     def introduction(self, agent: int, number: int) -> dict[str, str | bytes]:
-        """Return the keys, addresses and rotations of an agent's peers around this round."""
+        """Return the did:keys, addresses and rotations of the agent's neighbours in rounds `number` - 1 to + 1.
+
+        With `everybody`, return those of all agents.
+        """
         if self.topology is None or self.everybody:
             return self.roster.introduction()
         rounds = (number - 1, number, number + 1)
         return self.roster.introduction({n for r in rounds for n in self.topology.neighbours(agent, r)})
 
     def outbox(self, number: int, agent: int, reply: Message) -> dict[str, bytes]:
-        """Return a reply's envelopes and record the agent's addresses. A malformed outbox is rejected."""
+        """Return the envelopes in a reply of round `number`, and record the agent's addresses.
+
+        A malformed reply is logged and counted, and gives none.
+        """
         try:
             self.roster.moved(agent, unpack_addresses(reply.content))
             return unpack_envelopes(reply.content, OUTBOX)
@@ -100,7 +109,7 @@ class MailRouter:
             return {}
 
     def post(self, agent: int, number: int, outbox: Mapping[str, bytes]) -> None:
-        """Post an agent's outbox of one round to its neighbours."""
+        """Queue an agent's outbox of round `number` for its neighbours, except late joiners that are not active."""
         self._posted[agent] = max(number, self._posted[agent])
         if self.topology is not None and outbox:
             neighbours = self.topology.neighbours(agent, number)
@@ -108,7 +117,7 @@ class MailRouter:
             self.mailbox.post(agent, number, recipients, outbox)
 
     def posted_bytes(self, agent: int, number: int, outbox: Mapping[str, bytes]) -> int:
-        """Return the total bytes of the copies that `post` makes."""
+        """Return the total bytes of an outbox of round `number`, counted once per neighbour that it addresses."""
         return 0 if self.topology is None else posted_bytes(self.topology.neighbours(agent, number), outbox)
 
     def catch_up(self, member: Member, number: int) -> None:
@@ -134,6 +143,7 @@ class MailRouter:
     def _build_message(
         self, kind: str, member: Member, number: int, config: ConfigRecord, peers: Mapping[str, str | bytes]
     ) -> Message:
+        """Build a member's message of round `number`, note its envelopes as awaiting a reply, and count its bytes."""
         mail = self.mailbox.mail(member.agent)
         self._delivered[member.agent] = list(mail)
         content = RecordDict(

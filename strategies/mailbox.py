@@ -28,6 +28,7 @@ class _Box:
         self._arrivals = self._number = self._size = 0
 
     def put(self, label: str, data: bytes) -> None:
+        """Add or replace an envelope. On overflow, drop the oldest of the sender with the largest backlog."""
         self._arrivals += 1
         arrival, sender = self._arrivals, handed_over_by(label)
         old = self._queues[sender].get(label)
@@ -42,6 +43,7 @@ class _Box:
             self._drop_oldest(max(self._queues, key=lambda name: self._sizes[name]))
 
     def take(self, label: str) -> bytes | None:
+        """Remove and return the envelope with this label, or None if it is not there."""
         sender = handed_over_by(label)
         _, data = self._queues[sender].pop(label, (0, None))
         if data is not None:

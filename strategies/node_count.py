@@ -45,6 +45,7 @@ def count_deployed_nodes(grid: Grid, wanted: int, timeout: float) -> int:
 
 
 def _read_partitions(reply: Message) -> int:
+    """Return the `num-partitions` in a node's reply, or 0 for an error or a malformed reply."""
     try:
         return 0 if reply.has_error() else config_value(reply.content, NUM_PARTITIONS, int)
     except MessageError:
@@ -52,6 +53,7 @@ def _read_partitions(reply: Message) -> int:
 
 
 def _wait_for_nodes(grid: Grid, timeout: float) -> list[int]:
+    """Wait for the first SuperNode, and return the connected node ids. Raises RosterError after `timeout` seconds."""
     deadline = time.monotonic() + timeout
     if not list(grid.get_node_ids()):
         log(INFO, "waiting for the first SuperNode")

@@ -101,9 +101,11 @@ class Recorder:
         self.stopping.finish_training(round)
 
     def sent(self, agent: int, size: int) -> None:
+        """Add `size` bytes to the agent's `bytes/sent` of the current round."""
         self._bytes[agent]["bytes/sent"] += size
 
     def received(self, agent: int, size: int) -> None:
+        """Add `size` bytes to the agent's `bytes/received` of the current round."""
         self._bytes[agent]["bytes/received"] += size
 
     def edge(self, sender: int, recipient: int, size: int) -> None:
@@ -115,8 +117,9 @@ class Recorder:
         self._bytes[recipient][f"bytes/edge/{sender}-{recipient}"] += size
 
     def message(self, agent: int, message: Message) -> None:
-        """Count the bytes that Flower carried for an agent: the whole content, and its arrays, which hold all
-        parameters.
+        """Count a message to or from an agent: its content as `bytes/flower`, and its arrays as `bytes/superlink`.
+
+        The arrays hold all parameters.
         """
         arrays = sum(array_bytes(record) for record in message.content.array_records.values())
         self._bytes[agent]["bytes/flower"] += content_bytes(message.content)
@@ -131,8 +134,9 @@ class Recorder:
         return True
 
     def read(self, kind: str, round: int, agent: int, message: Message) -> Report | None:
-        """Return the report in an agent's reply, or log the reason and return None if it is an error or
-        malformed.
+        """Count a reply's bytes and return its validated report, without adding that to the history.
+
+        For an error or a malformed reply, log the reason and return None.
         """
         if message.has_error():
             reason = printable(said(str(message.error.reason)))
@@ -165,7 +169,7 @@ class Recorder:
         return report
 
     def validate(self, kind: str, details: Mapping[str, object]) -> Report:
-        """Return the report in an agent's untrusted details. Raises MessageError."""
+        """Check an agent's untrusted metrics and per-task outcomes, and return its report. Raises MessageError."""
         metrics, solved = _validate_metrics(details.get("metrics", {})), details.get("solved", "")
         if kind == "evaluate":
             _check_accuracies(metrics, self._skills)
@@ -213,7 +217,7 @@ class Recorder:
         self._bytes[agent]["refused/message"] += 1
 
     def count_rejections(self, agent: int, metrics: Mapping[str, float]) -> None:
-        """Record the rejections among metrics that belong to no training or evaluation report."""
+        """Add the `refused/` counts in `metrics` to the agent's counters, for a reply that is not itself recorded."""
         for name, count in metrics.items():
             if name.startswith("refused/"):
                 self._bytes[agent][name] += count
@@ -224,7 +228,10 @@ class Recorder:
         self.log_figures(round)
 
     def book_bytes(self, round: int, more: bool = False) -> None:
-        """Record the bytes counted since the last call as the round's; with `more`, add them to those recorded."""
+        """Record the bytes counted since the last call as the round's, with the server's time and memory.
+
+        With `more`, add them to those already recorded for it.
+        """
         for agent, counts in sorted(self._bytes.items()):
             if more:
                 for name, size in self.history.metrics("bytes", round, agent).items():
@@ -242,7 +249,10 @@ class Recorder:
         )
 
     def log_figures(self, round: int, key: str = "") -> None:
-        """Write the network's metrics of a round to MLflow and the log. Its bytes must already be recorded."""
+        """Write a round's network metrics to MLflow and the progress log, and warn about learning problems.
+
+        Its bytes must already be recorded. With a `key`, repeating the call adds nothing to MLflow.
+        """
         agents, scores_NS = skill_scores(self.history, round, self._skills)
         metrics = self._compute_round_metrics(round)
         if agents:
@@ -315,6 +325,7 @@ class Recorder:
         return metrics
 
     def _format_progress(self, round: int, metrics: Mapping[str, float]) -> str:
+        """Format the round's log line: reward, loss, accuracy, cumulative kB sent per agent and elapsed seconds."""
         parts = [format_round(round, self._rounds)]
         if "reward/local" in metrics:
             parts.append(f"reward {metrics['reward/local']:.3f}")
@@ -348,7 +359,7 @@ def _validate_metrics(metrics: object) -> dict[str, float]:
 
 
 def _parse_direct_bytes(metrics: Mapping[str, float], agents: int) -> dict[int, int]:
-    """Return the bytes that an agent reports having received directly, by sender."""
+    """Return the bytes that an agent reports having received directly, by sender. Raises MessageError if invalid."""
     sizes = {name.removeprefix(DIRECT): value for name, value in metrics.items() if name.startswith(DIRECT)}
     for name, value in sizes.items():
         if not name.isdecimal() or len(name) > 10 or int(name) >= agents or not 0 <= value <= MAX_DIRECT:
@@ -357,7 +368,7 @@ def _parse_direct_bytes(metrics: Mapping[str, float], agents: int) -> dict[int, 
 
 
 def _check_accuracies(metrics: Mapping[str, float], skills: Sequence[str]) -> None:
-    """Reject an evaluation with a missing or impossible accuracy, which would corrupt the network's metrics."""
+    """Raise MessageError for a missing or impossible accuracy or row count, which would corrupt network metrics."""
     for name in ("accuracy/mean", *(f"accuracy/{skill}" for skill in skills)):
         value = metrics.get(name)
         if value is None or not 0 <= value <= 1:
@@ -368,6 +379,6 @@ def _check_accuracies(metrics: Mapping[str, float], skills: Sequence[str]) -> No
 
 
 def _check_solved(solved: object) -> None:
-    """Check the per-task outcomes. MAX_DETAILS already bounds their number."""
+    """Raise MessageError unless the per-task outcomes are a string of 0s and 1s. MAX_DETAILS bounds their number."""
     if not isinstance(solved, str) or set(solved) - {"0", "1"}:
         raise MessageError(f"solved: {solved!r:.80}: must be a string of 0s and 1s")

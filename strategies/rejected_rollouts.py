@@ -38,7 +38,10 @@ class RejectionMonitor:
         self._warned = False
 
     def check(self, step: int) -> None:
-        """Inspect a step that the trainer has reported. Raises RolloutsRejectedError."""
+        """Warn once if the trainer rejected most of a step's rollouts.
+
+        Raises RolloutsRejectedError if it did so over the last `WINDOW` steps or, at the last step, the whole run.
+        """
         if not self._warned and (problem := self._describe(step, step)):
             self._warned = True
             log(WARNING, "symphony: warning: %s", problem)
@@ -47,7 +50,7 @@ class RejectionMonitor:
                 raise RolloutsRejectedError(problem)
 
     def _describe(self, first: int, last: int) -> str:
-        """Describe the rejections in a range of steps, or return "" if they are a minority."""
+        """Describe the rejected rollouts of steps `first` to `last`, with advice; "" unless they exceed `MAX_SHARE`."""
         steps = [self._history.metrics("train", step, TRAINER) for step in range(first, last + 1)]
         # Surplus messages are rejected too, but cost no rollouts: one worker must not end a run by sending many.
         share = fmean(min(m.get("rollouts/refused", 0.0), m.get("rollouts/missing", 0.0)) for m in steps)
@@ -60,6 +63,7 @@ class RejectionMonitor:
 
 
 def _find_main_reason(steps: Sequence[Mapping[str, float]]) -> str:
+    """Return the most frequent rejection reason in the steps' metrics, or "unknown"."""
     counts: Counter[str] = Counter()
     for metrics in steps:
         counts.update({name: int(count) for name, count in metrics.items() if name.startswith("refused/")})

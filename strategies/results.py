@@ -45,8 +45,7 @@ def publish(
     error: BaseException | None = None,
     outcome: Mapping[str, Any] | None = None,
 ) -> None:
-    """Write the result and the capabilities, log them to MLflow with the plots and adapters, and close the
-    history.
+    """Write `result.json` and the capabilities, log them to MLflow with the plots and adapters, and end tracking.
 
     `runtime` is the runtime that finished the run, `seconds` the time since this server started, `error` the
     cause of a failure, and `outcome` the strategy's additional fields.
@@ -103,7 +102,7 @@ def publish(
 
 
 def _count_samples(recipe: Recipe, history: History) -> int:
-    """Return the completions and supervised rows that the recipe gives all agents for the rounds that they trained."""
+    """Return the run's nominal total of completions and supervised rows, from the recipe and the rounds trained."""
     learner = recipe.learner
     per_step = learner.prompts * learner.samples + getattr(learner, "supervised", 0)
     if is_centralized(recipe):
@@ -138,7 +137,10 @@ def _summarize_learning(recipe: Recipe, history: History) -> dict[str, Any]:
 
 
 def _summarize_rows(recipe: Recipe, history: History) -> dict[str, Any]:
-    """Return the share of the agents that solved each test row, if the accuracy is the mean of these shares."""
+    """Return the share of the agents that solved each test row, and a digest of the settings that select the rows.
+
+    Empty unless the final accuracy is the mean of these shares.
+    """
     final = list(history.events("evaluate", max(history.rounds("evaluate"), default=0)))
     if len({len(event.solved) for event in final}) != 1 or not final[0].solved:
         return {}
@@ -264,7 +266,7 @@ def _publish_partitions(recipe: Recipe, folder: Path, tracker: Tracker) -> None:
 def _publish_adapters(
     recipe: Recipe, folder: Path, roster: Roster, history: History, tracker: Tracker
 ) -> None:
-    """Log every agent's adapter as a model, with its provenance."""
+    """Log each exported adapter in the run directory as an MLflow model, with its provenance and final metrics."""
     last = max(history.rounds("train"), default=0)
     for member in roster.members():
         adapter = home_folder(folder, member.agent) / "adapter"
@@ -290,7 +292,7 @@ def _publish_adapters(
 def _publish_capabilities(
     recipe: Recipe, folder: Path, roster: Roster, history: History, tracker: Tracker
 ) -> None:
-    """Publish each agent's capabilities at the last evaluation, by did:key."""
+    """Write each agent's last per-skill scores by did:key to `capabilities.json` and MLflow; skip if any is missing."""
     dids = {member.agent: member.did for member in roster.members()}
     if len(dids) < recipe.agents:
         return  # a resumed run failed to gather its agents again

@@ -142,6 +142,7 @@ class Roster:
                 self.guests.add(member.agent)
 
     def _list_introduced(self) -> list[int]:
+        """Return the members that have completed a handshake with this server, unlike those only restored."""
         return [member.agent for member in self.members() if member.node != NO_NODE]
 
     def begin_with(self, starts: Mapping[int, str]) -> None:
@@ -195,7 +196,7 @@ class Roster:
             self._greeted.discard(member.node)
 
     def greet_spares(self) -> None:
-        """Repeat the handshake with the nodes that have no agent in the run."""
+        """Make the next `refresh` repeat the handshake with the nodes that have no agent in the run."""
         self._greeted &= self._agents.keys()
 
     def awaited(self) -> set[int]:
@@ -210,7 +211,10 @@ class Roster:
         return Message(RecordDict({CONFIG: config}), node, HELLO, ttl=GREETING_TIMEOUT)
 
     def _process_reply(self, greeting: _Handshake, reply: Message) -> None:
-        """Process a node's handshake reply. The failure of an older handshake is ignored after a successful one."""
+        """Admit the agent in a handshake reply, or record the node's failure and schedule a retry.
+
+        The failure of an older handshake is ignored after a successful one.
+        """
         node = greeting.node
         if reply.has_error() and node in self._greeted and node not in self._faults:
             return
@@ -243,7 +247,7 @@ class Roster:
         return [self._members[agent] for agent in sorted(active)]
 
     def newcomers(self) -> list[Member]:
-        """Return the late joiners that are connected but not yet active."""
+        """Return the connected late joiners that are not yet active, first evicting any with another model or start."""
         waiting = [m for agent, m in sorted(self._members.items()) if agent >= self.agents]
         waiting = [m for m in waiting if m.node in self._present and m.agent not in self.guests]
         for member in waiting:
@@ -258,9 +262,7 @@ class Roster:
         return agent if agent is not None and self._members[agent].node == node else None
 
     def introduction(self, agents: Collection[int] | None = None) -> dict[str, str | bytes]:
-        """Return the did:keys, key rotations and addresses of these agents (by default all), for a config
-        record.
-        """
+        """Return the did:keys, key rotations and addresses of these agents (by default all), for a config record."""
         members = [m for m in self.members() if agents is None or m.agent in agents]
         dids = json.dumps({str(member.agent): member.did for member in members})
         rotations = b"".join(member.rotations for member in members)
@@ -280,7 +282,9 @@ class Roster:
         }
 
     def _admit(self, node: int, content: RecordDict, nonce: bytes) -> None:
-        """Validate a handshake reply and add its member. An invalid one excludes its node without stopping
+        """Verify a handshake reply, including its signature of `nonce`, and add or update its member.
+
+        Spare nodes are ignored. An invalid reply, a key conflict or another model excludes the node without stopping
         the run.
         """
         try:
@@ -314,7 +318,7 @@ class Roster:
         self._agents[node] = member.agent
 
     def _describe_mismatch(self, member: Member) -> str:
-        """Describe how a member's model differs from the others'; empty if it does not."""
+        """Describe how a member's base model or initial adapter differs from the run's; empty if neither does."""
         start = self._starts.get(member.agent, member.start)
         for component, actual, expected in (
             ("base model", member.base, self._base or member.base),
@@ -325,6 +329,7 @@ class Roster:
         return ""
 
     def _reject_node(self, node: int, reason: str) -> None:
+        """Log why a node cannot join, and record the reason for `gather`'s error message."""
         self._faults[node] = printable(reason)
         log(WARNING, "node %d cannot join: %s", node, self._faults[node])
 

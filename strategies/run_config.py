@@ -73,6 +73,10 @@ def resolve_recipe(config: Mapping[str, object], grid: Grid, *, on_devices: bool
 
 
 def _collect_overrides(config: Mapping[str, object]) -> list[str]:
+    """Return the run config's `overrides` and its shorthand keys as `option=value` items.
+
+    Raises RecipeError for bad quoting, or an option that is set both ways.
+    """
     try:
         overrides = shlex.split(str(config["overrides"]))
     except ValueError as error:
@@ -87,7 +91,7 @@ def _collect_overrides(config: Mapping[str, object]) -> list[str]:
 
 
 def _find_override(overrides: list[str], option: str) -> str | None:
-    """Return the value given for an option. `topology=ring` is short for `topology.name=ring`."""
+    """Return the last value given for an option, or None. `topology=ring` is short for `topology.name=ring`."""
     for item in reversed(overrides):
         key, _, value = item.partition("=")
         if option in (key, f"{key}.name"):
@@ -96,7 +100,7 @@ def _find_override(overrides: list[str], option: str) -> str | None:
 
 
 def _count_agents(grid: Grid, recipe: Recipe, wanted: int, on_devices: bool) -> int:
-    """Return how many of `wanted` agents the federation can host."""
+    """Wait for the SuperNodes, and return how many of `wanted` agents they can host."""
     timeout, per_node = recipe.limits.wait_for_nodes, recipe.agents_per_node
     if on_devices:
         return count_deployed_nodes(grid, wanted, timeout)
@@ -104,10 +108,12 @@ def _count_agents(grid: Grid, recipe: Recipe, wanted: int, on_devices: bool) -> 
 
 
 def _suggest_nodes(recipe: Recipe) -> str:
+    """Return the advice that names the `num-supernodes` that the recipe needs."""
     return f"pass --federation-config num-supernodes={-(-recipe.places // recipe.agents_per_node)}"
 
 
 def _check_data_settings(data: str, name: str, overrides: list[str]) -> None:
+    """Raise RecipeError if `data` comes with another recipe or without a model, or is a relative file path."""
     if name != "default":
         raise RecipeError(f"data: cannot be combined with recipe = {name!r}; set tasks.rows in the recipe")
     if not _find_override(overrides, "model.name"):
@@ -117,7 +123,7 @@ def _check_data_settings(data: str, name: str, overrides: list[str]) -> None:
 
 
 def _plan_from_data(data: str, agents: int, overrides: list[str], on_devices: bool) -> Recipe:
-    """Infer the recipe as `symphony train` does."""
+    """Infer a recipe from a data set as `symphony train` does, and run its preflight checks."""
     from symphony_fl.training.plan import TrainRequest, plan_training
 
     model = _find_override(overrides, "model.name") or ""

@@ -109,7 +109,10 @@ def one_node_each(grid: Grid, recipe: Recipe) -> Grid:
 
 
 def run_rounds(grid: Grid, run: Run) -> None:
-    """Run all rounds in a locked run directory and publish the result."""
+    """Gather the agents, run or resume all rounds, and publish the result. The caller holds the run's lock.
+
+    A failure is published and re-raised. An interruption publishes nothing, so that the run can be resumed.
+    """
     recipe, folder = run.recipe, run.folder
     log(INFO, "symphony: recipe %s (digest %s), folder %s", recipe.name, recipe.digest, folder)
     greeting = pack_greeting(run.name, recipe)
@@ -145,6 +148,10 @@ def _is_interruption(error: BaseException) -> bool:
 
 
 def _gather_agents(grid: Grid, run: Run, roster: Roster) -> None:
+    """Wait for the agents' handshakes, and give them one initial adapter. Raises RosterError.
+
+    A launched autonomous run instead restores its roster and waits for just one agent.
+    """
     recipe = run.recipe
     if recipe.autonomous and restore_roster(roster, run.folder):
         roster.gather(grid, recipe.limits.wait_for_nodes, least=1)
@@ -154,7 +161,7 @@ def _gather_agents(grid: Grid, run: Run, roster: Roster) -> None:
 
 
 def _run_strategy(grid: Grid, run: Run, roster: Roster, history: History, tracker: Tracker) -> dict[str, Any]:
-    """Run the strategy, and return its additional fields of the result."""
+    """Record the agents' identities, run the strategy to its end, and return its additional result fields."""
     recipe, config = run.recipe, run.build_config()
     write_json(run.folder / AGENTS, roster.summary())
     for member in roster.members():
@@ -199,6 +206,11 @@ def _run_strategy(grid: Grid, run: Run, roster: Roster, history: History, tracke
 
 
 def _drive_rounds(grid: Grid, run: Run, roster: Roster, recorder: Recorder) -> None:
+    """Evaluate the initial adapters if needed, then run the remaining rounds of a server-driven strategy.
+
+    Raises NoRoundError if no agent finishes the last round, and NoEvaluationError if all initial or all later
+    evaluations fail.
+    """
     recipe, config, history = run.recipe, run.build_config(), recorder.history
     finished = _count_finished_rounds(recipe, roster, history)
     if finished:
@@ -275,6 +287,7 @@ def _evaluate_start(
 def _request_first_evaluations(
     grid: Grid, roster: Roster, config: ConfigRecord, recipe: Recipe
 ) -> Iterator[tuple[int, Message]]:
+    """Request the evaluations of round 0, and yield (agent, reply). Rollout workers are not asked."""
     config = ConfigRecord({**config, ROUND: 0, NEWEST: 0, **roster.introduction()})
     messages = [
         Message(RecordDict({CONFIG: config}), member.node, MessageType.EVALUATE)
@@ -301,7 +314,7 @@ def _fetch_initial_arrays(grid: Grid, roster: Roster, recipe: Recipe, config: Co
 
 @contextmanager
 def claimed(run: Run) -> Iterator[None]:
-    """Lock the run directory, which belongs to one recipe and to one process at a time.
+    """Lock the run directory for the block, and store the recipe there or check that it resumes the stored run.
 
     Raises
     ------

@@ -33,14 +33,17 @@ class ResultRouter(MailRouter):
         self.updates: dict[int, dict[int, bytes]] = {}  # by round and agent
 
     def introduction(self, agent: int, number: int) -> dict[str, str | bytes]:
+        """Return the keys and addresses of only the roots whose results are pending for the agent."""
         return self.roster.introduction({int(handed_over_by(label)) for label in self.mail(agent)})
 
     def post(self, agent: int, number: int, outbox: Mapping[str, bytes]) -> None:
+        """Hold the agent's update of round `number` for summing, unless it is oversized. Nothing is delivered."""
         super().post(agent, number, {})
         if 0 < len(outbox.get(CONTRIBUTION, b"")) <= MAX_ENVELOPE:
             self.updates.setdefault(number, {})[agent] = outbox[CONTRIBUTION]
 
     def post_result(self, root: int, number: int, data: bytes) -> None:
+        """Queue the final sum of round `number`, signed by agent `root`, for every agent."""
         self.mailbox.post(root, number, range(self.roster.agents), {label_for(0): data})
 
 
@@ -84,6 +87,7 @@ class TreeGossip(Gossip):
         return super().configure_train(server_round, arrays, config, grid)
 
     def _finish_exchange(self, round: int) -> None:
+        """Have the relays sum the round's updates, or reuse a sum from before a resume, and post it to all agents."""
         updates, self.router.updates = self.router.updates.get(round, {}), {}
         result = self._stored.pop(round, None) or reduce_tree(
             self._build_tree(round), updates, partial(self._request_sums, round)
@@ -100,6 +104,10 @@ class TreeGossip(Gossip):
     def _request_sums(
         self, round: int, groups: Mapping[int, Mapping[int, bytes]], is_result: bool
     ) -> dict[int, bytes]:
+        """Send each connected relay its inputs, given as {relay: {author: message}}, and return the sums by relay.
+
+        Relays that fail are left out. `is_result` requests the root's final sum.
+        """
         messages = []
         for member in self.roster.present():
             if (inputs := groups.get(member.agent)) is None:

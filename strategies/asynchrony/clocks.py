@@ -85,6 +85,7 @@ class VirtualClock:
             self._ends[agent] = self._compute_end(agent, sent)
 
     def _compute_end(self, agent: int, sent: int) -> float:
+        """Return the virtual end time of an agent's job if it uploads `sent` bytes, including its outages."""
         start, seconds = self._jobs[agent]
         if self._fleet is None:
             return start + seconds
@@ -95,7 +96,10 @@ class VirtualClock:
         self._jobs.pop(agent, None)
 
     def ready(self, answered: Collection[int]) -> list[int]:
-        """Return the agents whose jobs end at the next instant, sorted, once all of them have replied."""
+        """Advance to the earliest end time and return the agents that end then, sorted; none until all have replied.
+
+        Replies of agents that were set aside are returned first, without advancing.
+        """
         late = sorted(agent for agent in answered if agent not in self._ends)
         if late or not self._ends:
             return late

@@ -98,7 +98,7 @@ class Dispatcher:
         self._next_refresh = 0.0
 
     def begin(self, agent: int, job: Job) -> None:
-        """Queue a job for an agent that has none."""
+        """Queue a job, which the next `turn` sends. Raises ValueError if the agent already has one."""
         if agent in self.jobs:
             raise ValueError(f"agent {agent} already has a job")
         self.jobs[agent] = job
@@ -109,7 +109,7 @@ class Dispatcher:
         return self.answers.pop(agent)
 
     def away(self) -> set[int]:
-        """Return the agents that have failed too often to be waited for."""
+        """Return the agents that are no longer waited for, because their unanswered job failed at least three times."""
         return {
             agent
             for agent, job in self.jobs.items()
@@ -137,6 +137,7 @@ class Dispatcher:
         return self._collect_replies() or has_handshakes
 
     def _advance_job(self, job: Job, member: Member, present: bool, now: float) -> None:
+        """Send an unanswered job if it is due or its agent has a new node; count a timeout or absence as a failure."""
         moved = job.node not in (0, member.node)
         if job.sent is not None and moved:
             log(INFO, "agent %d reconnected with a new node ID", member.agent)
@@ -151,6 +152,7 @@ class Dispatcher:
             self._record_failure(member.agent, job, "not connected")
 
     def _send(self, job: Job, member: Member, now: float) -> None:
+        """Push a job's message with the agent's adaptive timeout, and count its bytes. A rejected push is a failure."""
         roster_fields = self._introduction(member.agent, job.number)
         config = ConfigRecord({**self._config, ROUND: job.number, NEWEST: job.newest, **roster_fields})
         content = RecordDict({CONFIG: config, MAIL: pack_envelopes(job.mail)})
@@ -172,6 +174,7 @@ class Dispatcher:
         return ids[0] or None if ids else None
 
     def _collect_replies(self) -> bool:
+        """Pull and handle the available replies without waiting, and return whether there were any."""
         replies = list(self._grid.pull_messages(list(self._sent))) if self._sent else []
         for reply in replies:
             agent = self._sent.pop(reply.metadata.reply_to_message_id, None)
@@ -180,6 +183,7 @@ class Dispatcher:
         return bool(replies)
 
     def _handle_reply(self, agent: int, reply: Message) -> None:
+        """Store a valid reply in `answers` and record its latency, or else schedule the job's retry."""
         job = self.jobs[agent]
         job.sent = None
         report = self._recorder.read(job.kind, job.number, agent, reply)
@@ -195,6 +199,10 @@ class Dispatcher:
         self.answers[agent] = Answer(job, report, reply)
 
     def _record_failure(self, agent: int, job: Job, reason: str, broken: bool = False) -> None:
+        """Log a failed attempt, abandon its message and schedule a retry with exponential backoff.
+
+        `broken` means that the agent itself caused the failure, not its connection.
+        """
         self._abandon_message(job)
         job.failures += 1
         job.broken = broken

@@ -46,7 +46,11 @@ class Collector:
         self._open = set(self._history.rounds("train")) - set(self._history.rounds("server"))
 
     def store(self, agent: int, texts: Sequence[str]) -> None:
-        """Store a batch durably. An invalid report is confirmed too, so that it does not block later ones."""
+        """Durably store an agent's new JSON reports, and advance its confirmed sequence number.
+
+        Invalid reports are counted. One with a readable kind and round is confirmed too, so that it does not block
+        later ones.
+        """
         sequence = self.confirmed[agent]
         for text in texts:
             try:
@@ -63,7 +67,7 @@ class Collector:
         self.confirmed[agent] = sequence
 
     def read_final(self, text: str) -> tuple[int, Report]:
-        """Return the round and report of an agent's last evaluation. Raises MessageError."""
+        """Parse the JSON of an agent's last evaluation into (round, report). Raises MessageError."""
         entry = self._parse_entry(text)
         return entry.round, self._recorder.validate("evaluate", dict(entry))
 
@@ -85,6 +89,7 @@ class Collector:
         self._log_rounds({round, *(earlier for earlier in self._open if earlier < round)})
 
     def _parse_entry(self, text: str) -> _Entry:
+        """Parse a report's JSON. Raises MessageError if it is too long, or its kind or round is invalid."""
         if len(text) > MAX_DETAILS:
             raise MessageError(f"report: exceeds {MAX_DETAILS} characters")
         try:
@@ -96,6 +101,11 @@ class Collector:
         return entry
 
     def _add_report(self, kind: str, round: int, agent: int, report: Report) -> None:
+        """Record a report once, with the server's pending counters for that agent.
+
+        An evaluation of another adapter supersedes the stored one. If the round was already logged, its byte totals are
+        updated.
+        """
         stored = self._history.get(kind, round, agent)
         if stored is not None and (kind == "train" or stored.adapter == report.adapter):
             report = Report(stored.metrics, stored.adapter, stored.solved)
@@ -113,7 +123,7 @@ class Collector:
             self._derive_bytes(round)
 
     def _derive_bytes(self, round: int) -> None:
-        """Compute both ends' traffic from the receivers' reports."""
+        """Add each agent's bytes sent and received in a round to the history, computed from the receivers' reports."""
         totals: defaultdict[int, defaultdict[str, float]] = defaultdict(lambda: defaultdict(float))
         for event in (*self._history.events("train", round), *self._history.events("evaluate", round)):
             receiver_totals = totals[event.agent]
@@ -130,7 +140,7 @@ class Collector:
                 self._history.add(Event("bytes", round, agent, dict(metrics)))
 
     def _log_rounds(self, rounds: set[int]) -> None:
-        """Log network metrics. A round's `server` event marks them as durable."""
+        """Log the rounds' traffic and network metrics durably, then mark each as logged with a `server` event."""
         if not rounds:
             return
         for round in sorted(rounds):
@@ -147,5 +157,6 @@ class Collector:
         self._open -= rounds
 
     def _sync(self) -> None:
+        """Flush the tracking spool and the history to disk."""
         self._tracker.sync()
         self._history.sync()

@@ -47,10 +47,11 @@ class Members:
 
     @property
     def _start(self) -> str:
+        """The hexadecimal digest of the run's initial adapter."""
         return next(iter(self._state.agents.values())).start
 
     def seal_manifest(self) -> bytes:
-        """Sign the run's current description, which devices pass on to joiners."""
+        """Sign and return the run's name, recipe, member keys and initial adapter digest, for late joiners."""
         keys = [(member.agent, member.did) for member in self._roster.members()]
         manifest = Manifest(self._name, self._recipe.to_json(), keys, bytes.fromhex(self._start))
         return seal_manifest(self._key, self.log.run, manifest)
@@ -67,12 +68,15 @@ class Members:
         return orders
 
     def merge(self, sender: int, data: bytes) -> None:
-        """Merge a device's records. Raises Refusal."""
+        """Verify and add the packed join and revocation records that agent `sender` reported. Raises Refusal."""
         for record in unpack_records(data):
             self.log.add(record, sender)
 
     def update(self) -> None:
-        """Make the joiners that are connected members of the roster, and copy the records into the state."""
+        """Activate the connected late joiners in the roster, and copy joins and revocations into the run's state.
+
+        A device whose id the recipe reserves needs no invitation: the server signs its join for the next round.
+        """
         if self.log.list_joiners() != self._joiners:  # a node that had no place may have one now
             self._joiners = self.log.list_joiners()
             self._roster.greet_spares()

@@ -133,6 +133,11 @@ class Poller:
         return self._members is not None and agent in self._members.log.schedule.removed
 
     def _send(self, member: Member, link: Link, now: float) -> None:
+        """Push `launch` if the agent has not acknowledged the current roster, or else `sync` with its pending packets.
+
+        A `sync` follows every `launch`. Packets leave the mailbox once sent, and the timeout doubles with each
+        unanswered message.
+        """
         keys, introduction = tuple(m.did for m in self._roster.members()), self._roster.introduction()
         is_revoked = self._is_revoked(member.agent)
         kind = SYNC if link.keys == keys or link.sync_next or is_revoked else LAUNCH
@@ -156,6 +161,10 @@ class Poller:
             self._requests[name] = _Request(member.agent, member.node, kind, keys, now + seconds)
 
     def _receive(self, request: _Request, reply: Message, now: float) -> bool:
+        """Apply a reply to the agent's link. Return whether it is valid and confirms a launch, progress or a problem.
+
+        Errors are recorded on the link, not raised. A revoked agent's reply is ignored.
+        """
         agent, link = request.agent, self.links[request.agent]
         link.due = now + SYNC_SECONDS
         if self._is_revoked(agent):
@@ -193,6 +202,10 @@ class Poller:
         return True
 
     def _read_sync(self, agent: int, link: Link, content: RecordDict, now: float) -> None:
+        """Store a `sync` reply's records, reports and progress, and post its packets.
+
+        Raises if the progress, a membership record or a size is invalid. An invalid report is only counted.
+        """
         progress, reports = _read_progress(content), config_value(content, REPORTS, list)
         limit = max(MAX_REPORTS_BYTES, MAX_DETAILS)
         if not all(isinstance(text, str) and text for text in reports) or sum(map(len, reports)) > limit:
@@ -216,6 +229,7 @@ class Poller:
 
 
 def _read_progress(content: RecordDict) -> Progress:
+    """Parse the progress in a `sync` reply. Raises MessageError if it is malformed or a count is too large."""
     text = config_value(content, PROGRESS, str)
     try:
         progress = Progress.model_validate_json(text[:MAX_DETAILS])

@@ -40,12 +40,15 @@ class AdaptiveTimeouts:
         self._seconds[agent, kind].append(seconds)
 
     def of(self, agent: int, kind: str, failures: int) -> float:
-        """Return the timeout in seconds for an agent that has failed this job `failures` times."""
+        """Return the seconds to wait for an agent's reply of this kind: doubled per failure, within the bounds."""
         doubled: float = max(self.least, self._estimate_timeout(agent, kind)) * 2.0 ** min(failures, 32)
         return min(self.most, doubled)
 
     def _estimate_timeout(self, agent: int, kind: str) -> float:
-        """Estimate the seconds within which a reply normally arrives."""
+        """Return median + k * MAD of the agent's recent reply times, in seconds.
+
+        With fewer than `ENOUGH` of them, return `OTHERS` times the longest of any agent, or else `FIRST_SECONDS`.
+        """
         seconds = self._seconds[agent, kind]
         if len(seconds) >= ENOUGH:
             middle = median(seconds)

@@ -143,6 +143,7 @@ class InMemoryGrid(OurGrid):
             self._condition.notify_all()
 
     def _pull(self, wanted: set[str]) -> list[Message]:
+        """Remove and return the wanted messages' replies, with errors for expired ones. The caller holds the lock."""
         replies = []
         for name in [name for name in self._jobs if name in wanted]:
             job = self._jobs[name]
@@ -169,7 +170,7 @@ class InMemoryGrid(OurGrid):
             worker.close()
 
     def _claim_job(self) -> _Job | None:
-        """Wait for the oldest job of an idle node. Return None once the grid is closed."""
+        """Wait for the oldest unexpired job of an idle node, and mark that node busy. Return None once closed."""
         with self._condition:
             while not self._closed:
                 self._waiting = [job for job in self._waiting if not job.expired]
@@ -182,7 +183,10 @@ class InMemoryGrid(OurGrid):
         return None
 
     def _run_job(self, worker: Worker | None, job: _Job) -> tuple[Worker | None, Message]:
-        """Run a job, replacing workers that die. Return the live worker, if any, and the reply."""
+        """Run a job, starting or replacing the worker as needed. Return the live worker, if any, and the reply.
+
+        The reply is an error if the handler raised, or `ATTEMPTS` workers died.
+        """
         kind, content = job.message.metadata.message_type, to_bytes(job.message.content)
         reason = ""
         for _ in range(ATTEMPTS):

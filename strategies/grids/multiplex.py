@@ -81,13 +81,14 @@ class MultiplexGrid(GridWrapper):
         return [self._ready.pop(name) for name in wanted if name in self._ready]
 
     def _assign_id(self, slot: Slot) -> int:
+        """Return the virtual node id of a (real node, agent index) pair, assigning the next one on first use."""
         if slot not in self._ids:
             self._ids[slot] = len(self._ids) + 1
             self._slots[self._ids[slot]] = slot
         return self._ids[slot]
 
     def _split_reply(self, reply: Message) -> None:
-        """Split a node's reply by agent. Unrequested results are dropped, and missing ones become errors."""
+        """Store a node's reply as one per agent. Unrequested results are dropped, and missing ones become errors."""
         parts = self._waiting.pop(reply.metadata.reply_to_message_id, {})
         answers: dict[str, bytes] = {}
         failure = (

@@ -87,6 +87,7 @@ class PerMessageGrid(GridWrapper):
         return ids
 
     def _push(self, messages: list[Message]) -> list[str]:
+        """Push messages and return their ids, with up to `PUSHES` attempts if the SuperLink loses the upload."""
         for _ in range(PUSHES - 1):
             try:
                 return list(self._grid.push_messages(messages))
@@ -133,12 +134,14 @@ class PerMessageGrid(GridWrapper):
             self._condition.wait_for(lambda: all(pull.done for pull in begun), BRIEFLY)
 
     def _start_pull(self, name: str) -> _Pull:
+        """Start fetching the reply to the message with id `name` on a new thread."""
         pull = _Pull(self._clock())
         self._pulls[name], self._last_pulled[name] = pull, pull.began
         threading.Thread(target=self._run_pull, args=(name, pull), name="pull", daemon=True).start()
         return pull
 
     def _run_pull(self, name: str, pull: _Pull) -> None:
+        """Fetch one message's reply, store it or the exception in `pull`, and notify the waiting thread."""
         replies: list[Message] | None = None
         error: BaseException | None = None
         try:
@@ -150,6 +153,7 @@ class PerMessageGrid(GridWrapper):
             self._condition.notify_all()
 
     def _finish_pull(self, name: str, pull: _Pull) -> list[Message]:
+        """Remove a finished pull and return its replies, which may be none, or re-raise its exception."""
         del self._pulls[name]
         if pull.error is not None:
             raise pull.error
@@ -158,6 +162,7 @@ class PerMessageGrid(GridWrapper):
         return pull.replies or []
 
     def _give_up(self, name: str) -> Message:
+        """Abandon a message whose reply has been arriving for too long, and return an error reply for it."""
         stub = self._sent[name]
         del self._pulls[name]
         self._forget_message(name)
@@ -170,7 +175,7 @@ class PerMessageGrid(GridWrapper):
         self._sent.pop(name, None)
 
     def _drop_abandoned(self, wanted: Collection[str]) -> None:
-        """Drop the pulls of messages that have not been requested for a long time."""
+        """Forget the messages that are not in `wanted` and were last pulled over `longest` seconds ago."""
         since = self._clock() - self._longest
         requested = set(wanted)
         for name in [

@@ -21,7 +21,7 @@ from symphony_fl.launch.progress import Step
 
 
 def tell(step: Step) -> None:
-    """Log a step for the process that launched the run (`symphony_fl/launch/progress.py`)."""
+    """Log a progress event, which the process that launched the run parses (`symphony_fl/launch/progress.py`)."""
     log(INFO, "%s", step.line())
 
 
@@ -43,6 +43,7 @@ class ProgressGrid(GridWrapper):
         self._step: Step | None = None
 
     def push_messages(self, messages: Iterable[Message]) -> Iterable[str]:
+        """Push the messages, and start counting replies if there are several of one round and type."""
         messages = list(messages)
         message_ids = list(self._grid.push_messages(messages))
         kinds = {(message.metadata.message_type, _read_round(message)) for message in messages}
@@ -55,6 +56,7 @@ class ProgressGrid(GridWrapper):
         return message_ids
 
     def pull_messages(self, message_ids: Iterable[str]) -> Iterable[Message]:
+        """Pull the available replies, and log the round's new reply count."""
         replies = list(self._grid.pull_messages(message_ids))
         answered = {reply.metadata.reply_to_message_id for reply in replies} & self._waiting
         if answered and self._step is not None:

@@ -37,6 +37,7 @@ class _Request:
 
     @property
     def key(self) -> tuple[int, str]:
+        """The (node id, message type) under which reply times are tracked."""
         metadata = self.message.metadata
         return metadata.dst_node_id, metadata.message_type
 

@@ -92,7 +92,11 @@ class Guests:
             self._router.mailbox.forget(agent)
 
     def _admit(self, grid: Grid, joiner: Member, round: int, config: ConfigRecord) -> bool:
-        """Transfer the last round's state to a joiner, trying hosts in turn. Return whether it accepted one."""
+        """Transfer the last round's shared state to a late joiner and activate it. Return whether that succeeded.
+
+        The connected initial agents sign the state's digest. Up to `HOSTS` of them, neighbours first, are tried as its
+        source.
+        """
         state_config = ConfigRecord({**config, ROUND: round - 1, **self._roster.introduction()})
         near = () if self._router.topology is None else self._router.topology.neighbours(joiner.agent, round)
         hosts = [member for member in self._roster.present() if member.agent < self._roster.agents]
@@ -197,7 +201,7 @@ class Guests:
         config: ConfigRecord,
         mail: Mapping[str, bytes] | None = None,
     ) -> dict[int, Message]:
-        """Return the replies that arrive in time, by agent."""
+        """Send the members a `state` query, and return the replies that arrive within `SECONDS`, by agent."""
         content = RecordDict({CONFIG: config})
         if mail is not None:
             content[MAIL] = pack_envelopes(mail)
@@ -211,6 +215,7 @@ class Guests:
 
 
 def _read_content(reply: Message) -> RecordDict:
+    """Return a reply's content. Raises MessageError with the agent's reason if the reply is an error."""
     if reply.has_error():
         raise MessageError(said(str(reply.error.reason)))
     return reply.content

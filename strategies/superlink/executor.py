@@ -48,7 +48,7 @@ class Task(BaseException):
         self.quiet = quiet
 
     def run(self) -> int:
-        """Run the program in this process as if it had been newly started, and return its exit status."""
+        """Run the Flower program in this process as if it had been newly started; return 0 unless it exits itself."""
         for signum in (signal.SIGINT, signal.SIGTERM, signal.SIGQUIT):
             signal.signal(signum, signal.default_int_handler if signum == signal.SIGINT else signal.SIG_DFL)
         go_as(self.command[0])
@@ -154,7 +154,7 @@ def install() -> None:
 
 
 def main() -> int:
-    """Run the executor, or a task in its child, and return the exit status."""
+    """Run the executor, or a task in its child. Return the exit status, which is 3 for an unsupported Flower."""
     # Some shells pass SIGCHLD on as ignored, which would hide the children's exit statuses.
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     try:

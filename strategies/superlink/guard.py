@@ -63,7 +63,7 @@ class Guard:
         self.is_task = is_task
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Forward or reject an ASGI request."""
+        """Forward an authorized ASGI request to Flower, or reply with an error and close the connection unread."""
         if scope["type"] == "lifespan":
             await self.app(scope, receive, send)
             return
@@ -96,6 +96,10 @@ class Guard:
         return 404
 
     async def _check_runtime_request(self, path: str, headers: list[tuple[bytes, bytes]]) -> int | None:
+        """Return the HTTP status that rejects a runtime API request, or None to allow it.
+
+        It needs a declared length within the limit and, unless it acquires a task, a running task's token.
+        """
         length = _read_content_length(headers)
         if length is None:
             return 411
@@ -223,6 +227,7 @@ def _read_content_length(headers: list[tuple[bytes, bytes]]) -> int | None:
 
 
 def _matches_credential(presented: bytes | None, expected: bytes) -> bool:
+    """Return whether a credential was presented and is the expected one, comparing in constant time."""
     return presented is not None and hmac.compare_digest(presented, expected)
 
 
