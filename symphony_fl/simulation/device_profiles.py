@@ -133,7 +133,7 @@ class Fleet:
 
 
 def drawn(mean: float, jitter: float, seed: int, agent: int, round: int) -> float:
-    """Sample a log-normal duration with the given mean, seeded by (seed, agent, round)."""
+    """Sample a log-normal duration with this mean and log-space deviation `jitter`, seeded by (seed, agent, round)."""
     if not jitter:
         return mean
     # Python's Gaussian with a string seed is stable across versions and machines.
@@ -147,7 +147,7 @@ def round_samples(recipe: Recipe) -> int:
 
 
 def recipe_fleet(recipe: Recipe) -> Fleet:
-    """Build the devices that the recipe's clock describes.
+    """Build each agent's simulated speed, link and availability from the recipe's `clock`, cycling through its lists.
 
     Raises
     ------
@@ -200,7 +200,10 @@ def agent_speeds(speeds: Sequence[str], agents: int) -> list[float]:
 
 
 def speed_of(text: str) -> float:
-    """Parse a speed: a number, or a device name, whose speed is its memory bandwidth relative to an RTX 3060."""
+    """Parse a speed: a number, or a device name, whose speed is its memory bandwidth relative to an RTX 3060.
+
+    Raises RecipeError for an unknown name, or a number that is not positive and finite.
+    """
     if text in DEVICES:
         return DEVICES[text].bandwidth / DEVICES["rtx3060"].bandwidth
     try:
@@ -215,7 +218,7 @@ def speed_of(text: str) -> float:
 
 
 def weight_bytes(recipe: Recipe) -> float | None:
-    """Return the size of the frozen weights, a lower bound on device memory, or None for an unknown model."""
+    """Return the bytes of the frozen weights, a lower bound on device memory, or None for an unknown model."""
     parameters = registry.get_model_spec(recipe.model.name).parameters or PARAMETERS.get(recipe.model.name)
     if parameters is None:
         return None
@@ -242,7 +245,7 @@ def check_hardware(recipe: Recipe) -> Fleet:
 
 
 def _parse_link(text: str) -> tuple[float, float]:
-    """Parse "10" or "5/50" into Mbit/s (up, down)."""
+    """Parse "10" or "5/50" into Mbit/s (up, down). Raises RecipeError unless both are positive and finite."""
     up, slash, down = text.partition("/")
     try:
         rates = (float(up), float(down if slash else up))
@@ -256,6 +259,7 @@ def _parse_link(text: str) -> tuple[float, float]:
 
 
 def _check_availability(value: float) -> float:
+    """Return the fraction of time online. Raises RecipeError unless it is from `LEAST_AVAILABLE` to 1."""
     if not LEAST_AVAILABLE <= value <= 1:
         raise RecipeError(f"clock.availability = {value!r}: must be at least {LEAST_AVAILABLE} and at most 1")
     return value

@@ -48,7 +48,10 @@ Barrier = Callable[[Fleet, Traffic, float], float]
 
 
 def peers(fleet: Fleet, round: Traffic, start: float) -> float:
-    """Return a round's end for agents that train locally and exchange: max over a of end(t, d + c(n, n) + u)."""
+    """Return the time at which a gossip round ends: when the slowest agent has downloaded, trained and uploaded.
+
+    That is max over a of end(t, d + c(n, n) + u).
+    """
     return max(
         fleet.end(
             agent,
@@ -105,6 +108,7 @@ def in_turn(fleet: Fleet, round: Traffic, start: float) -> float:
 
 
 def _compute_training_end(fleet: Fleet, round: Traffic, start: float) -> float:
+    """Return the time at which the trainer has downloaded, trained on all samples and uploaded, from `start`."""
     hardware = fleet.agents[TRAINER]
     seconds = hardware.download(round.received.get(TRAINER, 0.0)) + hardware.upload(
         round.sent.get(TRAINER, 0.0)
@@ -113,6 +117,7 @@ def _compute_training_end(fleet: Fleet, round: Traffic, start: float) -> float:
 
 
 def _compute_generation_end(fleet: Fleet, round: Traffic, start: float) -> float:
+    """Return the time at which the slowest worker has downloaded, generated its equal share and uploaded."""
     others = [agent for agent in range(round.network) if agent != TRAINER]
     ends = []
     for agent in others:
@@ -135,7 +140,7 @@ BARRIERS: dict[str, Barrier] = {
 
 
 def barrier_of(recipe: Recipe) -> Barrier:
-    """Return the formula for a recipe's rounds.
+    """Return the function that computes a round's simulated end time under the recipe's strategy.
 
     Raises
     ------
@@ -213,7 +218,10 @@ def _read_traffic(history: History, recipe: Recipe) -> list[Traffic]:
 
 
 def _read_recorded_clock(history: History, recipe: Recipe, fleet: Fleet) -> dict[int, float]:
-    """Return, for each evaluated round, the recorded clock at its last agent's evaluation."""
+    """Return, for each evaluated round, the recorded clock in seconds at its last agent's evaluation.
+
+    Raises TimeError if the run used a virtual clock with other devices than `fleet`.
+    """
     if isinstance(recipe.clock, VirtualClockOptions) and recipe_fleet(recipe) != fleet:
         raise TimeError(
             "async_gossip: the run used different devices or links; rerun it with these clock settings"
