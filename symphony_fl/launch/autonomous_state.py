@@ -27,7 +27,7 @@ class AgentState(BaseModel):
     addresses: tuple[str, ...] = ()  # for invitations
 
     def describe(self) -> str:
-        """Return the phase, or the problem that overrides it."""
+        """Return the phase, followed by any problem in parentheses unless the agent is revoked."""
         if not self.problem or self.phase == "revoked":
             return self.phase
         return f"{self.phase} ({self.problem})"

@@ -25,8 +25,7 @@ ENTRY = "flower.account-auth.{address}.{name}"  # a key in the store of `flwr`
 
 
 def credentials(folder: Path) -> tuple[Path, Path]:
-    """Return the paths of the operator's and the proxy's credentials in a private folder, creating them if
-    needed.
+    """Return the paths of the operator's and the proxy's credentials in a private folder, creating missing ones.
 
     Raises
     ------
@@ -40,7 +39,7 @@ def credentials(folder: Path) -> tuple[Path, Path]:
 
 
 def hand_to_flower(credential: Path, home: Path, address: str) -> None:
-    """Store a credential in this FLWR_HOME, as if `flwr` had logged in to the SuperLink at `address`.
+    """Overwrite the credential store of this FLWR_HOME, as if `flwr` had logged in to the SuperLink at `address`.
 
     There is no refresh token, so a rejection is final.
     """

@@ -41,7 +41,7 @@ class Display(Protocol):
 
 
 def display() -> Display:
-    """Return the display that suits standard output."""
+    """Return a live progress bar if standard output is a terminal, and otherwise a display of plain lines."""
     return Bar() if sys.stdout.isatty() else Lines()
 
 
@@ -85,6 +85,7 @@ class Lines:
         self.heading(f"  {text}")
 
     def step(self, step: Step) -> None:
+        """Record the progress. Print each new stage outside the rounds, and agent details every `DETAILS_SECONDS`."""
         with self._lock:
             if self._watch.hear(step, self._clock()) and not step.round:
                 self._put(f"  {self._watch.what()}")
@@ -101,6 +102,7 @@ class Lines:
                 self._put(f"  {self._watch.status(now)}")
 
     def _put(self, text: str) -> None:
+        """Write a line and restart the silence timer. The caller holds the lock."""
         self._last = self._clock()
         self._write(text)
 
@@ -141,6 +143,7 @@ class Bar:
         self._watch.hear(step, time.monotonic())
 
     def _render(self) -> Any:
+        """Build the live display: spinner, status, bar of rounds and metrics, above any lines about the agents."""
         from rich.console import Group
         from rich.progress_bar import ProgressBar
         from rich.spinner import Spinner

@@ -23,9 +23,7 @@ _EXCEPTION = re.compile(r"^[A-Za-z_][\w.]*(?:: .*)?$")
 
 
 def cause(log: str) -> str:
-    """Return the root exception of the last failure in one line; without tracebacks, the last line with an
-    error.
-    """
+    """Return the root exception of the log's last traceback in one line, or else its last line with "Error"."""
     lines = _COLOUR.sub("", log).splitlines()
     chain = _find_last_chain(lines)
     if chain:
@@ -35,7 +33,7 @@ def cause(log: str) -> str:
 
 
 def said(reason: str) -> str:
-    """Return the app's own message from an agent's failure, which Ray reports as a whole traceback."""
+    """Return the last line of an agent's error without Flower's prefix, since Ray reports a whole traceback."""
     lines = [line.strip() for line in reason.strip().removesuffix("'>").splitlines() if line.strip()]
     return reason if len(lines) < 2 else lines[-1].removeprefix(RAISED)
 
@@ -69,7 +67,7 @@ def _find_last_chain(lines: list[str]) -> list[str]:
 
 
 def _read_exception(lines: list[str], at: int) -> tuple[int, str]:
-    """Skip the frames that start at line `at`. Return the next line's index and the exception's line."""
+    """Skip the traceback frames from line `at`. Return the next line's index and the exception's line, or ""."""
     while at < len(lines) and (not lines[at].strip() or lines[at][0] in " \t"):
         at += 1
     if at < len(lines) and _EXCEPTION.match(lines[at].strip()):

@@ -22,7 +22,7 @@ to 10 s."""
 
 
 def check_feasible(recipe: Recipe, in_process: bool) -> None:
-    """Reject a recipe that cannot run on this machine alone.
+    """Reject a recipe that needs real devices, an unavailable model, or more memory than this machine has.
 
     Raises
     ------
@@ -38,7 +38,9 @@ def check_feasible(recipe: Recipe, in_process: bool) -> None:
 
 
 def check_simulated(recipe: Recipe, in_process: bool) -> None:
-    """Reject features that need devices, and more SuperNodes than a simulation holds. Only the recipe is read.
+    """Reject settings that a simulation cannot honour, such as device-only features or too many SuperNodes.
+
+    Also checks the tracking URI, the feedback file and any configured Ray cluster. No model is loaded.
 
     Raises
     ------
@@ -84,7 +86,7 @@ def check_simulated(recipe: Recipe, in_process: bool) -> None:
 
 
 def check_needs_no_devices(recipe: Recipe) -> None:
-    """Raise RecipeError for a strategy that cannot be simulated."""
+    """Raise RecipeError if the recipe is autonomous or starts from a run stored on devices, so cannot be simulated."""
     if recipe.adapter.earlier_run:
         raise RecipeError(
             f"adapter.start = {recipe.adapter.start!r}: needs --network; without it, give the run's path"
@@ -97,7 +99,7 @@ def check_needs_no_devices(recipe: Recipe) -> None:
 
 
 def _check_address(uri: str) -> None:
-    """Reject an invalid tracking URI, or a relative path, which Flower's processes would resolve differently."""
+    """Raise LocalRecipeError for an invalid tracking URI or a relative path, which Flower would resolve differently."""
     file = sqlite_file(uri)
     if uri and not (file.is_absolute() if file else "://" in uri or uri.startswith(("/", "databricks"))):
         raise LocalRecipeError(

@@ -93,7 +93,10 @@ def run_recipe(
 def _run_once(
     link: SuperLink, recipe: Recipe, launch: Launch, progress: Progress, app: Path, steps: Steps
 ) -> tuple[str, str]:
-    """Start the run, and return Flower's final status and the cause of a failure."""
+    """Start the run and follow its log to the end. Return Flower's final status and the cause of a failure, or "".
+
+    On a network, it keeps reconnecting while the SuperLink is unreachable.
+    """
     recipe_file = launch.recipe_file
     log = recipe_file.with_name(LOG)
     before = log.stat().st_size if log.exists() else 0
@@ -116,13 +119,17 @@ def _run_once(
 
 
 def _explain_status(status: str, details: str, log: Path, before: int) -> tuple[str, str]:
+    """Return (status, cause of failure): "", the executor's report of a dead process, or else the log's last error.
+
+    The log's first `before` bytes belong to an earlier start.
+    """
     if status == COMPLETED:
         return status, ""
     return status, details if details.startswith(ENDED) else last_error(log, before)
 
 
 def new_run_folder(recipe: Recipe) -> Path:
-    """Return a new, readably named run directory under the Symphony folder."""
+    """Return the path for a new run, named by recipe, seed and time, under the Symphony folder. It is not created."""
     stamp = time.strftime("%Y%m%d-%H%M%S")
     return (
         symphony_folder() / "runs" / f"{safe_name(recipe.name)}-s{recipe.seed}-{stamp}-{secrets.token_hex(2)}"
@@ -184,7 +191,7 @@ def started(lines: Iterable[str]) -> int:
 
 
 def _start(link: SuperLink, recipe_file: Path, app: Path) -> int:
-    """Start a run on a network and return its id."""
+    """Submit a copy of the app to a network with `flwr run`, and return the run's id. Raises LaunchError."""
     with staged(app) as copy:
         command = [
             "flwr",
@@ -212,7 +219,7 @@ def _build_run_config(recipe_file: Path) -> list[str]:
 
 
 def simulation_of(recipe: Recipe, at_once: int = 0, threads: int = 1) -> str:
-    """Return Flower's simulation options: the number of SuperNodes and the resources of each active agent."""
+    """Return the `--federation-config` value: the number of SuperNodes, and Ray's resources per active agent."""
     on_cluster = bool(read_cluster_address())
     words = [
         f"num-supernodes={-(-recipe.places // recipe.agents_per_node)}",
@@ -227,7 +234,10 @@ def simulation_of(recipe: Recipe, at_once: int = 0, threads: int = 1) -> str:
 
 
 def _follow(link: SuperLink, run_id: int, log: Path, progress: Progress, steps: Steps, seen: int) -> int:
-    """Follow a run's log until the run ends or the SuperLink is unreachable. Return the line count so far."""
+    """Append a run's log to `log`, skipping `seen` lines, until it ends or the SuperLink is unreachable.
+
+    Return the line count so far.
+    """
     with _stream_flwr(link, ["flwr", "log", str(run_id), *_get_connection_args(link)]) as lines:
         return _write_log(lines, log, progress, steps, seen)
 
@@ -254,9 +264,7 @@ def _write_log(lines: Iterable[str], log: Path, progress: Progress, steps: Steps
 
 @contextmanager
 def _stream_flwr(link: SuperLink, command: list[str]) -> Iterator[Iterable[str]]:
-    """Yield a running `flwr` command's lines, and terminate it afterwards: a silent one would not notice the
-    closed pipe.
-    """
+    """Yield a `flwr` command's output lines, then terminate it: a silent one would not notice the closed pipe."""
     with subprocess.Popen(
         **bind_to_parent(command, signal.SIGKILL),
         env=link.environment,
@@ -273,7 +281,10 @@ def _stream_flwr(link: SuperLink, command: list[str]) -> Iterator[Iterable[str]]
 
 
 def _fetch_status(link: SuperLink, run_id: int) -> tuple[str, str]:
-    """Return Flower's final status and its details. `flwr run --stream` exits with 0 even for a failed run."""
+    """Poll `flwr list` for up to `STOP_SECONDS` until the run has finished, and return (status, details).
+
+    The status is "unknown" without an answer. `flwr run --stream` exits with 0 even for a failed run.
+    """
     deadline = time.monotonic() + STOP_SECONDS
     while True:
         listed = _parse_json_output(
@@ -294,6 +305,7 @@ def _get_connection_args(link: SuperLink) -> list[str]:
 
 
 def _run_flwr(link: SuperLink, command: list[str]) -> subprocess.CompletedProcess[str]:
+    """Run a `flwr` command with captured output and a timeout of 300 s, without checking its exit status."""
     return subprocess.run(
         **bind_to_parent(command, signal.SIGKILL),
         env=link.environment,
@@ -306,7 +318,7 @@ def _run_flwr(link: SuperLink, command: list[str]) -> subprocess.CompletedProces
 
 
 def _parse_json_output(text: str) -> dict[str, Any]:
-    """Parse flwr's JSON output, skipping the notices before it."""
+    """Parse flwr's JSON output, skipping the notices before it. Return an empty dict if there is no valid JSON."""
     start = text.find("{")
     try:
         values: dict[str, Any] = json.loads(text[start:]) if start >= 0 else {}

@@ -96,6 +96,7 @@ def _configure(home: Path, address: str) -> None:
 
 
 def _build_environment(home: Path) -> dict[str, str]:
+    """Return the environment of the SuperLink and its runs: files in the given folder, one thread, no `RAY_ADDRESS`."""
     # Build the SuperLink's environment. Runs use their own Ray, regardless of the user's `RAY_ADDRESS`.
     inherited = {name: value for name, value in build_child_environment().items() if name != "RAY_ADDRESS"}
     return {
@@ -119,6 +120,7 @@ def _build_environment(home: Path) -> dict[str, str]:
 
 
 def _start(command: list[str], environment: dict[str, str], log: Path) -> subprocess.Popen[bytes]:
+    """Start a command in its own session, with its output in `log`. It is killed when this process dies."""
     with log.open("wb") as output:
         return subprocess.Popen(
             **bind_to_parent(command, signal.SIGKILL),
@@ -138,6 +140,7 @@ def _find_free_port() -> int:
 
 
 def _wait_until_healthy(process: subprocess.Popen[bytes], log: Path, address: str) -> None:
+    """Wait for the SuperLink's `/health`. Raises LaunchError if it exits or takes more than `STARTUP_SECONDS`."""
     direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     deadline = time.monotonic() + STARTUP_SECONDS
     while time.monotonic() < deadline:

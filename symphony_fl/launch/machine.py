@@ -54,7 +54,7 @@ def _get_user() -> str:
 
 
 def commit(checkout: Path) -> str:
-    """Return a checkout's commit, marked if files differ from it; "unknown" without git."""
+    """Return a checkout's short commit hash, marked if tracked files differ; "unknown (...)" outside a checkout."""
     try:
         head = _git(checkout, "rev-parse", "--show-toplevel", "HEAD")
         # An installed package may lie in a virtual environment inside a checkout of something else.

@@ -28,7 +28,7 @@ CODE = (
 
 
 def download_models(recipe: Recipe, progress: Progress) -> None:
-    """Download the weights of the recipe's model and writers, so that no handshake or round waits for them."""
+    """Download the recipe's model and any that write questions for its data, so that no handshake or round waits."""
     download_weights(recipe.model.name, recipe.model.revision, progress)
     for rows in recipe.tasks.rows:
         if is_model_writer(rows.writer):
@@ -36,7 +36,7 @@ def download_models(recipe: Recipe, progress: Progress) -> None:
 
 
 def missing_start(recipe: Recipe, cache: Path | None = None) -> bool:
-    """Return whether the recipe needs a bootstrapped initial adapter that is neither cached nor shipped."""
+    """Return whether a CPU run needs a bootstrapped initial adapter that is neither cached nor shipped."""
     names = {start_name(recipe, agent) for agent in _pick_one_per_rank(recipe)} - {""}
     return any(_is_missing(name, cache) for name in names) and chosen_device(recipe.model.device) == "cpu"
 
@@ -53,6 +53,7 @@ def build(recipe_json: str) -> None:
 
 
 def _pick_one_per_rank(recipe: Recipe) -> list[int]:
+    """Return one agent id for each LoRA rank in the recipe."""
     return list({agent_rank(recipe, agent): agent for agent in range(recipe.agents)}.values())
 
 
@@ -96,6 +97,7 @@ def built_meanwhile(recipe: Recipe, environment: dict[str, str], progress: Progr
 
 
 def _is_missing(name: str, cache: Path | None) -> bool:
+    """Return whether no build called `name` is shipped or in `cache`, by default the model cache."""
     cached = (models_folder() if cache is None else cache).glob(f"{name}-*")
     shipped = any(entry.startswith(f"{name}-") for entry in list_shipped())
     return not shipped and not any(path.is_dir() for path in cached)

@@ -106,7 +106,7 @@ def read_step(line: str) -> Step | None:
 
 
 def pass_on(line: str, progress: Progress, steps: Steps) -> None:
-    """Route a log line to `steps` or `progress`."""
+    """Pass a log line's progress event to `steps`, or its text after `MARK` to `progress`. Ignore other lines."""
     step = read_step(line)
     if step is not None:
         steps(step)
@@ -150,6 +150,7 @@ class Watch:
         return new
 
     def _advance(self, step: Step, now: float) -> None:
+        """Record the step's round as finished at `now`, unless it or a later one already is."""
         # Advance to a finished round. Without a barrier, an evaluated round's metrics may follow later
         # rounds'.
         if self._began is None or step.round > self.round:
@@ -159,7 +160,10 @@ class Watch:
                 self._since = now
 
     def _is_step_outdated(self) -> bool:
-        """Return whether the last step's round is over. Runs without a round barrier report no further steps."""
+        """Return whether the last step is superseded: all agents are ready, or a later round has finished.
+
+        Runs without a round barrier report no further steps.
+        """
         step = self.step
         if step is None or self._began is None:
             return False
@@ -194,7 +198,7 @@ class Watch:
         return f"{where}: {step.done} of {step.of} agents {ROUND[step.stage]}"
 
     def share(self) -> float:
-        """Return the completed fraction of the rounds, from 0 to 1."""
+        """Return the completed fraction of the run, from 0 to 1. A round's training counts as up to 0.8 of it."""
         if not self.rounds:
             return 0.0
         step, part = self.step, 0.0

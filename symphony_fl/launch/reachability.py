@@ -21,7 +21,10 @@ MAX_LISTED = 8
 
 @contextmanager
 def record_contact(folder: Path, probe: Callable[[], object]) -> Iterator[None]:
-    """Record each return of `probe`, which blocks or raises while the SuperLink is down."""
+    """Call `probe` every `PROBE_SECONDS` during the block, and touch the run's contact file whenever it returns.
+
+    `probe` must block or raise while the SuperLink is down.
+    """
     path = folder / CONTACT_FILE
 
     def touch() -> None:
@@ -82,7 +85,7 @@ def describe_network(folder: Path, rounds: int, now: float) -> Step:
 
 
 def _list_agents(state: AutonomousState, now: float) -> list[str]:
-    """Describe the agents; in a large network, those that have been silent longest."""
+    """Return a status line for each agent, limited to the `MAX_LISTED` that have been silent longest."""
     listed = sorted(state.agents, key=lambda agent_id: state.agents[agent_id].contact)[:MAX_LISTED]
     lines = []
     for agent_id in sorted(listed):
@@ -97,6 +100,7 @@ def _list_agents(state: AutonomousState, now: float) -> list[str]:
 
 
 def _read_contact(folder: Path) -> float:
+    """Return the Unix time at which the SuperLink last answered the ServerApp, or 0 if it never has."""
     try:
         return (folder / CONTACT_FILE).stat().st_mtime
     except FileNotFoundError:
@@ -105,6 +109,7 @@ def _read_contact(folder: Path) -> float:
 
 @contextmanager
 def _repeat(action: Callable[[], None]) -> Iterator[None]:
+    """Call `action` every `PROBE_SECONDS` on a background thread during the block."""
     done = threading.Event()
 
     def work() -> None:

@@ -47,7 +47,10 @@ def share_machine(runs: int) -> Iterator[None]:
 
 
 def allocate_resources(recipe: Recipe, folder: Path, progress: Progress, *, in_process: bool) -> Resources:
-    """Write the run's `resources.json`. A resumed run keeps its values if the machine can still provide them."""
+    """Plan and report the agents' threads, memory and devices, write them to `resources.json`, and return them.
+
+    A resumed run keeps its values if the machine can still provide them.
+    """
     stored = read_resources(folder)
     resources = plan_resources(recipe, in_process=in_process, stored=stored)
     if stored.threads and (stored.threads, stored.memory) != (resources.threads, resources.memory):
@@ -79,7 +82,10 @@ def report_resources(recipe: Recipe, resources: Resources, progress: Progress) -
 
 
 def plan_resources(recipe: Recipe, *, in_process: bool, stored: Resources | None = None) -> Resources:
-    """Divide the machine. Unless `limits.at_once` is set, fewer agents work at once if memory is short.
+    """Return each simulated agent's threads, memory budget and devices, and the number that work at once.
+
+    Unless `limits.at_once` is set, fewer work at once if memory is short. A resumed run's `stored` values are reused
+    where they fit.
 
     Raises
     ------
@@ -122,7 +128,10 @@ def uses_cluster_accelerators(recipe: Recipe) -> bool:
 
 
 def _divide_memory(recipe: Recipe, tokens: int, most: int, stored: int, in_process: bool) -> tuple[int, int]:
-    """Return the number of concurrent agents, at most `most`, and the budget of each."""
+    """Return the most concurrent agents, from 1 to `most`, whose memory needs fit, and each one's budget in bytes.
+
+    `tokens` is the longest sequence, and `stored` a resumed run's budget. With `limits.at_once`, the count is `most`.
+    """
     free, shape = _memory_per_run or read_free_memory(), read_model_shape(recipe)
     minimum, wanted = estimate_needed_bytes(recipe, tokens), parse_memory(recipe.limits.memory)
     stored = 0 if wanted else stored

@@ -65,7 +65,10 @@ def load_resumed_recipe(folder: Path, overrides: Sequence[str] = ()) -> Recipe:
 
 
 def adopt_stored_recipe(recipe: Recipe, folder: Path) -> Recipe:
-    """Return the directory's recipe if it has the same settings, so that an older release's run keeps its identity."""
+    """Return the directory's stored recipe if it has the same settings, and otherwise `recipe`.
+
+    An older release's run thus keeps its identity.
+    """
     stored = _read_stored_recipe(recipe, folder) if (folder / RECIPE).exists() else recipe
     return stored if stored.digest == recipe.digest else recipe
 
@@ -135,7 +138,7 @@ def prepare_folder(recipe: Recipe, folder: Path) -> Path:
 
 
 def create_run(recipe: Recipe, folder: Path) -> None:
-    """Store a new run's recipe and tracking destination. The caller holds the lock."""
+    """Store a new run's recipe and tracking destination, and add it to the list of runs. The caller holds the lock."""
     save_environment(folder)
     record_run(folder)
     write_atomically(folder / RECIPE, recipe.to_json().encode())
@@ -154,7 +157,7 @@ def reopen_run(recipe: Recipe, folder: Path) -> float:
 
 @contextmanager
 def lock_run(folder: Path) -> Iterator[None]:
-    """Hold a run's lock. Raises RecipeError if another process keeps it."""
+    """Hold a run's lock. Raises RecipeError if another process still holds it after `LOCK_SECONDS`."""
     busy = RecipeError(f"run-dir = {str(folder)!r}: another process is using this directory")
     with locked(folder / "run.lock", LOCK_SECONDS, busy):
         yield
@@ -187,7 +190,11 @@ class Launch:
 
 @contextmanager
 def open_launch(recipe: Recipe, folder: Path) -> Iterator[Launch]:
-    """Prepare the directory for one start, and undo the launcher's writes if the resume is rejected."""
+    """Create or check the run directory, and yield one start of the run, with changed settings in a temporary recipe.
+
+    If the block raises LaunchError before anything was tracked, as for a rejected resume, the previous `resources.json`
+    is restored.
+    """
     recipe_file = prepare_folder(recipe, folder)
     pending = folder / f".recipe-{secrets.token_hex(4)}.json"
     if _read_stored_recipe(recipe, folder).digest != recipe.digest:
@@ -207,12 +214,13 @@ def open_launch(recipe: Recipe, folder: Path) -> Iterator[Launch]:
 
 
 def _read_stored_recipe(recipe: Recipe, folder: Path) -> Recipe:
+    """Load the directory's recipe, or return `recipe` itself if its JSON is identical."""
     path = folder / RECIPE
     return recipe if path.read_bytes() == recipe.to_json().encode() else load_recipe(str(path))
 
 
 def _stat_file(path: Path) -> tuple[int, int] | None:
-    """Return a value that changes when the file is written, or None if it is missing."""
+    """Return a file's (modification time in ns, size), or None if it is missing."""
     try:
         status = path.stat()
     except FileNotFoundError:

@@ -92,6 +92,7 @@ class InProcess:
             return self._run_process(launch, folder, progress, steps)
 
     def _run_process(self, launch: Launch, folder: Path, progress: Progress, steps: Steps) -> dict[str, Any]:
+        """Run the server process to its end while following its log, and return its result. Raises LaunchError."""
         log = folder / LOG
         before = log.stat().st_size if log.exists() else 0
         steps(Step("processes"))
@@ -116,6 +117,7 @@ class InProcess:
 
 
 def _start(folder: Path, recipe_file: Path) -> subprocess.Popen[str]:
+    """Start `strategies.in_process` in its own session, with both output streams on one pipe."""
     return subprocess.Popen(
         [*PYTHON, "-m", "strategies.in_process", str(folder), str(recipe_file)],
         env=_build_environment(),
@@ -143,6 +145,7 @@ def cores() -> int:
 
 
 def _build_environment() -> dict[str, str]:
+    """Return the run's environment, with one OpenMP thread and this process as the launcher to exit with."""
     return {
         **build_child_environment(),
         # OpenMP's threads do not survive a fork. Workers raise the count afterwards.

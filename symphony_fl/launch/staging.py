@@ -35,6 +35,7 @@ def staged(app: Path) -> Iterator[Path]:
 
 
 def _read_project_file(app: Path, name: str) -> str:
+    """Read one of `FILES` from the metadata of a wheel installed in `app`, or else from the checkout `app`."""
     for installed in distributions(name="symphony-fl", path=[str(app)]):
         if text := installed.read_text(FILES[name]):
             return text
