@@ -23,6 +23,7 @@ import socket
 import subprocess
 import time
 import tomllib
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -168,6 +169,7 @@ class Admission:
         self.say = say
         self._done: set[bytes] = set()
         self._unread: set[Path] = set()
+        self._failures: Counter[Path] = Counter()
         self._next_scan = 0.0
         self._pending: tuple[Path, bytes, subprocess.Popen[str]] | None = None
 
@@ -177,7 +179,8 @@ class Admission:
             self._poll_registration()
         elif time.monotonic() >= self._next_scan:
             self._next_scan = time.monotonic() + ADMIT_SECONDS
-            for path in sorted(self.nodes.glob("*.pub")):
+            # The fewest failures first, so that a failing key cannot block the others.
+            for path in sorted(self.nodes.glob("*.pub"), key=lambda path: (self._failures[path], path)):
                 key = self._read_key(path)
                 if key is not None and key not in self._done:
                     command = ["flwr", "supernode", "register", str(path), CONNECTION]
@@ -218,6 +221,8 @@ class Admission:
         elif "nvalid" in output:
             self._done.add(key)
             self.say(f"{path.name} is not a valid node public key: {' '.join(output.split())[:300]}")
+        else:
+            self._failures[path] += 1
 
 
 def _build_superlink(

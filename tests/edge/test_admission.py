@@ -42,3 +42,19 @@ def test_a_file_that_cannot_be_read_is_named_once_and_the_others_are_admitted(
         "b.pub cannot be read",
         "admitted c.pub",
     ]
+
+
+def test_a_key_that_keeps_failing_does_not_block_the_others(tmp_path, monkeypatch):
+    flwr = tmp_path / "flwr"
+    flwr.write_text('#!/bin/sh\ncase "$3" in */a.pub) exit 1;; esac\n')
+    flwr.chmod(0o700)
+    for name in "ab":
+        (tmp_path / f"{name}.pub").write_text(name)
+    monkeypatch.setattr("symphony_fl.edge.network.ADMIT_SECONDS", 0.0)
+    lines = []
+    admission = Admission(tmp_path, {"PATH": str(tmp_path)}, lines.append)
+    for _ in range(2):
+        admission.look()
+        admission._pending[2].wait()
+        admission.look()
+    assert lines == ["admitted b.pub"]
