@@ -28,7 +28,7 @@ import httpx
 
 from symphony_fl.edge.admitted import Admitted, NotAdmitted
 from symphony_fl.edge.invitations import AUTHORITY_PATH, JOIN_PATH, MAX_JOIN, Invitations, NotInvited
-from symphony_fl.edge.wire import PIECE, STALL_SECONDS, Crowd, Gone, ProposalStats, Refused, Wire, group
+from symphony_fl.edge.wire import PIECE, STALL_SECONDS, Crowd, Gone, Refused, RejectionCounter, Wire, group
 from symphony_fl.launch.credential import FLEET_HEADER
 from symphony_fl.storage.private import EdgeError, private_file
 
@@ -80,7 +80,7 @@ class FleetProxy:
         self.admitted = admitted
         self.invitations = invitations
         self.crowd = Crowd()
-        self.tally = ProposalStats(say)
+        self.tally = RejectionCounter(say)
         self._proxy_headers = [(FLEET_HEADER, token.encode()), (b"accept-encoding", b"identity")]
         self._in_flight: Counter[bytes] = Counter()
 

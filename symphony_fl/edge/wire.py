@@ -179,7 +179,7 @@ class Crowd:
             self._authenticated += Counter()
 
 
-class ProposalStats:
+class RejectionCounter:
     """Counts rejections by reason, and logs each reason at most every ten seconds."""
 
     def __init__(self, say: Callable[[str], None]) -> None:
@@ -211,3 +211,6 @@ def group(address: str) -> str:
     if ip.ipv4_mapped:
         return str(ip.ipv4_mapped)
     return str(ipaddress.ip_network((ip, 64), strict=False))
+
+
+ProposalStats = RejectionCounter  # its released name
