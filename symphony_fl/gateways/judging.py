@@ -11,7 +11,7 @@ import logging
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from http import HTTPStatus
 from itertools import combinations
@@ -87,7 +87,8 @@ class Judging:
             for answer in step.answers:
                 if answer.reward is not None:
                     content = Reward(prompt_of(entry.request, step), answer.text, answer.reward)
-                    self._store_feedback(answer, self._did, "judge", step.skill, [content])
+                    with suppress(Refused):  # an offline device is logged; the others still get their rewards
+                        self._store_feedback(answer, self._did, "judge", step.skill, [content])
 
     def have_compared(self, entry: Entry) -> None:
         """Have a panel of agents compare each step's unverifiable winning answer with another, and store preferences.

@@ -113,10 +113,15 @@ class RequestStore:
             if entry.id.endswith(_PRUNE_SUFFIX):
                 by_author = _requests.c.author == entry.author
                 newest = sql.select(_requests.c.id).where(by_author).order_by(_requests.c.created.desc())
-                ended = by_author & (_requests.c.state != WORKING)
-                connection.execute(
-                    _requests.delete().where(ended & _requests.c.id.not_in(newest.limit(MOST_KEPT)))
+                old = (
+                    by_author
+                    & (_requests.c.state != WORKING)
+                    & _requests.c.id.not_in(newest.limit(MOST_KEPT))
                 )
+                connection.execute(
+                    _shown.delete().where(_shown.c.request.in_(sql.select(_requests.c.id).where(old)))
+                )
+                connection.execute(_requests.delete().where(old))
 
     def update(self, entry: Entry) -> None:
         """Overwrite a stored request."""

@@ -20,6 +20,7 @@ from symphony_fl.gateways.access import assertion_of
 from symphony_fl.gateways.app import create_app, parts_of
 from symphony_fl.gateways.console import impact
 from symphony_fl.gateways.context import Parts
+from symphony_fl.gateways.judging import Judging
 from symphony_fl.gateways.store import COMPLETED, FAILED, WORKING, Entry, RequestStore
 from symphony_fl.gateways.views import AnswerView, StepView
 from symphony_fl.identity.did_key import did_from_public_key, generate_private_key, public_key_of
@@ -146,6 +147,27 @@ def test_ratings_become_feedback_for_the_answering_agent(client: TestClient, par
     assert not any(one.provenance.consent for one in records), (
         "they agreed to judges and learning, not to exports"
     )
+
+
+def test_an_offline_device_costs_the_others_no_reward(parts, tmp_path):
+    offline, online = parts.run.agents
+    answers = [
+        AnswerView(id=str(n) * 32, text="cba", agent=agent.did, adapter="", confidence=0.5, reward=1.0)
+        for n, agent in enumerate((offline, online))
+    ]
+    step = StepView(skill="reverse", question="abc", answers=answers, elected=answers[0].id)
+    outcome = {"steps": [step.model_dump()], "answer": "cba"}
+    entry = Entry("b" * 32, parts.access.did, COMPLETED, 0.0, Request("abc", consent=True), (), outcome)
+    delivered = []
+
+    def send(agent, award, records):
+        if agent == offline.did:
+            raise EdgeError("offline")
+        delivered.append(agent)
+
+    folders = {agent.did: tmp_path / str(agent.number) for agent in parts.run.agents}
+    Judging(parts.store, parts.desk.orchestrator.network, folders, parts.access.did, send=send).take_up(entry)
+    assert delivered == [online.did]
 
 
 def test_judges_and_agents_get_the_document_that_an_answer_is_about(client: TestClient, parts: Parts) -> None:

@@ -244,6 +244,9 @@ def test_no_author_fills_the_disk(parts: Parts, monkeypatch: pytest.MonkeyPatch)
             state = store.WORKING if number == 1 else store.REJECTED
             name = f"{len(author)}{number}".rjust(30, "0") + ("00" if number == 7 else "01")
             parts.store.add(Entry(name, author, state, float(number), Request("a"), (), {}))
+            parts.store.show(parts.store.get(name), [name])
+    with parts.store._engine.connect() as connection:
+        assert len(connection.execute(store._shown.select()).all()) == 5
     assert [entry.created for entry in parts.store.of("greedy")] == [7, 6, 5, 1]  # one is being answered
     assert len(parts.store.of("other")) == 1
 
