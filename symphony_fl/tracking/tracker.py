@@ -364,8 +364,10 @@ def ended_run(recipe: Recipe, folder: Path) -> Iterator[Tracker]:
     busy = RecipeError(f"{folder}: another process is using this directory")
     with locked(folder / "run.lock", 1.0, busy):
         tracker = open_tracker(recipe, folder.name, folder)
-        yield tracker
-        tracker.finish("FINISHED")
+        try:
+            yield tracker
+        finally:
+            tracker.finish("FINISHED")
 
 
 def run_tags(recipe: Recipe) -> dict[str, str]:

@@ -14,7 +14,7 @@ from mlflow import MlflowClient
 from symphony_fl.config.recipe import load_recipe
 from symphony_fl.launch.flower import prepare_folder
 from symphony_fl.tracking.mlflow_store import log_summary, make_store
-from symphony_fl.tracking.tracker import Tracker
+from symphony_fl.tracking.tracker import Tracker, ended_run
 
 
 def test_artifacts_are_next_to_the_store_for_any_working_folder(
@@ -34,6 +34,16 @@ def test_artifacts_are_next_to_the_store_for_any_working_folder(
     assert list(gone.iterdir()) == []
     assert len(list(home.glob("artifacts/symphony-fl/**/result.json"))) == 2
     assert MlflowClient(uri).list_artifacts(tracker.parent, "plots")[0].path == "plots/result.json"
+
+
+def test_a_failing_analysis_leaves_the_run_finished(tmp_path):
+    uri = empty_store(tmp_path)
+    recipe = load_recipe("smoke", [f"tracking.uri={uri}"])
+    (tmp_path / "run").mkdir()
+    with pytest.raises(ZeroDivisionError), ended_run(recipe, tmp_path / "run") as tracker:
+        parent = tracker.parent
+        raise ZeroDivisionError
+    assert MlflowClient(uri).get_run(parent).info.status == "FINISHED"
 
 
 def test_a_run_logs_its_origin_and_its_outputs(tmp_path: Path) -> None:
