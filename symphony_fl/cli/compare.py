@@ -9,6 +9,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
@@ -108,11 +109,10 @@ def _wait_for(server: subprocess.Popen[bytes], address: str, log: IO[str]) -> No
 
     deadline = time.monotonic() + START_SECONDS
     while server.poll() is None and time.monotonic() < deadline:
-        try:
+        with suppress(httpx.TransportError):
             if httpx.get(f"{address}/health", timeout=2, trust_env=False).is_success:
                 return
-        except httpx.TransportError:
-            time.sleep(0.2)
+        time.sleep(0.2)
     log.seek(0)
     lines = log.read().strip().splitlines() or ["no output"]
     raise LaunchError(f"the MLflow UI failed to start: {lines[-1]}")

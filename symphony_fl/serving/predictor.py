@@ -193,7 +193,8 @@ class Predictor:
                 predictions[index] = prediction
         problem = f"the prompt and its answer exceed the model's context of {policy.base.context} tokens"
         if skips[LogitsNotFinite.name]:
-            problem = "the model's logits are not finite"
+            cause = "the model's logits are not finite"
+            problem = cause if skips.total() == skips[LogitsNotFinite.name] else f"{cause}, or {problem}"
         return [predictions.get(index, Prediction("", None, problem)) for index in range(len(prompts))]
 
     def _constrain(self, policy: Policy, prompt: Prompt, greedy: Prediction) -> Prediction:

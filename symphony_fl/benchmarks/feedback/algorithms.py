@@ -6,7 +6,6 @@ its own process, so that its peak memory can be measured.
 
 from __future__ import annotations
 
-import resource
 import tempfile
 import time
 from collections.abc import Mapping, Sequence
@@ -14,6 +13,8 @@ from concurrent.futures import ProcessPoolExecutor
 from multiprocessing import get_context
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
+
+from symphony_fl.learning.model.free_memory import read_peak_memory
 
 if TYPE_CHECKING:
     import numpy as np
@@ -82,7 +83,7 @@ def _train_and_measure(overrides: Sequence[str]) -> Figures:
         state = _train(recipe, policy, start, store)
         seconds = time.process_time() - begun
         after = _measure_all(recipe, policy, start, store)
-    peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1000
+    peak = read_peak_memory() / 1e6
     metrics: Figures = {name: [before[name], after[name]] for name in MEASURES}
     if "judge/head" in state:
         metrics["judge"] = _measure_reward_model(policy, state)

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import json
-import resource
 import tempfile
 import time
 from concurrent.futures import ProcessPoolExecutor
 from multiprocessing import get_context
 from pathlib import Path
+
+from symphony_fl.learning.model.free_memory import read_peak_memory
 
 SIZES = (100_000, 1_000_000)  # records; memory must not grow with their number
 _WORDS = "An answer is better where it says what was asked, names its source and leaves out all else. " * 2
@@ -61,4 +62,4 @@ def _measure_import(file: Path) -> dict[str, float]:
 
 def _read_peak_mb() -> float:
     """Return this process's peak resident memory so far, in MB on Linux."""
-    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1000
+    return read_peak_memory() / 1e6
