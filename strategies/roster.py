@@ -253,7 +253,8 @@ class Roster:
         for member in waiting:
             if self._describe_mismatch(member):  # it connected before the others agreed on a start
                 self._reject_node(member.node, self._describe_mismatch(member))
-                del self._members[member.agent], self._agents[member.node]
+                del self._members[member.agent]
+                self._agents = {node: agent for node, agent in self._agents.items() if agent != member.agent}
         return [member for member in waiting if member.agent in self._members]
 
     def agent_of(self, node: int) -> int | None:

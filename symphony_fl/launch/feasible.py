@@ -75,11 +75,12 @@ def check_simulated(recipe: Recipe, in_process: bool) -> None:
         )
     if isinstance(source, FileOptions) and not Path(source.path).expanduser().is_file():
         raise LocalRecipeError(f"feedback.source.path = {source.path!r}: must be a file")
-    nodes = -(-recipe.agents // recipe.agents_per_node)
+    nodes = -(-recipe.places // recipe.agents_per_node)
     if nodes > MAX_NODES and not in_process:
-        least = -(-recipe.agents // MAX_NODES)
+        least = -(-recipe.places // MAX_NODES)
+        joiners = f" with guests.most = {recipe.guests.most}" if recipe.guests.most else ""
         raise RecipeError(
-            f"agents = {recipe.agents}: needs {nodes} SuperNodes with agents_per_node = "
+            f"agents = {recipe.agents}{joiners}: needs {nodes} SuperNodes with agents_per_node = "
             f"{recipe.agents_per_node}, but at most {MAX_NODES} can be simulated (Flower's round time grows "
             f"quadratically); set agents_per_node={least} or more, or pass --in-process"
         )

@@ -27,6 +27,8 @@ def test_a_simulation_has_a_node_limit() -> None:
     check_feasible(load_recipe("smoke", ["agents=100000", "agents_per_node=100"]), in_process=False)
     with pytest.raises(RecipeError, match="1001 SuperNodes .* agents_per_node=2 or more"):
         check_feasible(load_recipe("smoke", ["agents=1001"]), in_process=False)
+    with pytest.raises(RecipeError, match="guests.most = 1: needs 1001 SuperNodes"):
+        check_feasible(load_recipe("smoke", ["agents=1000", "guests.most=1"]), in_process=False)
 
 
 class Hub(BaseHTTPRequestHandler):
