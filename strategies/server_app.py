@@ -306,7 +306,9 @@ def _fetch_initial_arrays(grid: Grid, roster: Roster, recipe: Recipe, config: Co
         return ArrayRecord()
     first = roster.members()[0]
     message = Message(RecordDict({CONFIG: config}), first.node, ADAPTER_QUERY)
-    (reply,) = grid.send_and_receive([message], timeout=recipe.limits.round_timeout)
+    reply = next(iter(grid.send_and_receive([message], timeout=recipe.limits.round_timeout)), None)
+    if reply is None:
+        raise RuntimeError(f"agent {first.agent} did not send its adapter within limits.round_timeout")
     if reply.has_error():
         raise RuntimeError(f"agent {first.agent} could not send its adapter: {reply.error.reason}")
     return reply.content.array_records[ARRAYS]

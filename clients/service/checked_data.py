@@ -97,6 +97,7 @@ class CheckedData:
             if file.stat().st_size > MAX_COPY_BYTES:
                 copy.parents[1].joinpath(_CURRENT).unlink(missing_ok=True)
                 self._copies.pop(key, None)
+                self.invalid.discard(key)
                 return True
             if shutil.disk_usage(self._folder.parent).free < file.stat().st_size + SPARE_BYTES:
                 self.lacks_space = True
