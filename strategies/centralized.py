@@ -203,9 +203,10 @@ class Centralized(Strategy):
         return message
 
     def _process_replies(self, step: int, generated: int, replies: Iterable[Message]) -> set[int]:
-        """Record replies and post their envelopes in agent order, so that the order of arrival does not matter.
+        """Record training replies, confirm deliveries, and queue outgoing messages and missing weights.
 
-        Return the agents whose replies were valid. `generated` is the step that the workers were asked for.
+        Replies are handled in agent order, so that the order of arrival does not matter. Return the agents with valid
+        replies; the others repeat the handshake. `step` is the trainer's step, and `generated` the workers'.
         """
         agent_replies = [(self.roster.agent_of(reply.metadata.src_node_id), reply) for reply in replies]
         done = set()

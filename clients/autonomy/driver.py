@@ -200,7 +200,7 @@ class AutonomousRun:
         self._network.learn_addresses(unpack_address_book(content))
         if STOP in content.config_records[CONFIG]:
             self.stop(config_value(content, STOP, bytes))
-        self._accept_orders(content)
+        self._apply_membership_changes(content)
         outbox = self._network.exchange_mail(unpack_envelopes(content, MAIL))
         reports = self.loop.backlog.collect(config_value(content, CONFIRMED, int))
         config = ConfigRecord({REPORTS: reports, ADDRESSES: self._direct.addresses()})
@@ -211,8 +211,11 @@ class AutonomousRun:
                 config[FINAL] = json.dumps(self.loop.final)
         return RecordDict({CONFIG: config, OUTBOX: pack_envelopes(outbox)})
 
-    def _accept_orders(self, content: RecordDict) -> None:
-        """Merge the server's membership records, and record its signed revocations of other, still active agents."""
+    def _apply_membership_changes(self, content: RecordDict) -> None:
+        """Merge the server's membership records, then apply its signed revocations of other, still active agents.
+
+        Raises Refusal at the first invalid revocation.
+        """
         config = content.config_records[CONFIG]
         orders = config_value(content, REVOCATIONS, list) if REVOCATIONS in config else []
         with self.loop.lock:

@@ -98,7 +98,10 @@ def wanted(points: Sequence[str], seeds: Sequence[int]) -> list[tuple[str, Recip
 def finished(
     wanted: Sequence[tuple[str, Recipe]], rows: Sequence[Mapping[str, Any]]
 ) -> list[Mapping[str, Any]]:
-    """Return the completed rows of the wanted runs. Matching by digest excludes earlier versions of a recipe."""
+    """Return the last completed row of each (label, recipe) in `wanted`, in that order, omitting unfinished runs.
+
+    Matching by digest excludes earlier versions of a recipe.
+    """
     completed = {(row["point"], row["recipe_digest"]): row for row in rows if row["status"] == "completed"}
     keys = [(point, recipe.digest) for point, recipe in wanted]
     return [completed[key] for key in keys if key in completed]

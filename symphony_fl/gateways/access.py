@@ -159,7 +159,7 @@ def _read_subject(assertion: str) -> str:
     if len(assertion) > MAX_TOKEN:
         raise AccessDenied("assertion: too long")
     try:
-        did = json.loads(_decode_base64(assertion.split(".")[1]))["sub"]
+        did = json.loads(_decode_base64url(assertion.split(".")[1]))["sub"]
     except (IndexError, KeyError, TypeError, ValueError):
         raise AccessDenied("assertion: must be a JSON web token with a subject") from None
     return str(did)
@@ -170,14 +170,14 @@ def _import_public_key(did: str) -> OKPKey:
         public = public_key_from_did(did)
     except IdentityError as error:
         raise AccessDenied(f"assertion: its subject must be a did:key ({error})") from None
-    return OKPKey.import_key({"kty": "OKP", "crv": "Ed25519", "x": _encode_base64(public)})
+    return OKPKey.import_key({"kty": "OKP", "crv": "Ed25519", "x": _encode_base64url(public)})
 
 
-def _encode_base64(data: bytes) -> str:
+def _encode_base64url(data: bytes) -> str:
     return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
 
 
-def _decode_base64(text: str) -> bytes:
+def _decode_base64url(text: str) -> bytes:
     return base64.urlsafe_b64decode(text + "=" * (-len(text) % 4))
 
 
@@ -185,7 +185,7 @@ def signing_key(private_key: bytes) -> OKPKey:
     """Convert an agent's private key to a JOSE key."""
     public = public_key_of(private_key)
     return OKPKey.import_key(
-        {"kty": "OKP", "crv": "Ed25519", "x": _encode_base64(public), "d": _encode_base64(private_key)}
+        {"kty": "OKP", "crv": "Ed25519", "x": _encode_base64url(public), "d": _encode_base64url(private_key)}
     )
 
 

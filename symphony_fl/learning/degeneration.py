@@ -21,7 +21,7 @@ _WORD = re.compile(r"[\u0e00-\u0eff\u3040-\u30ff\u3400-\u9fff]|[^\W\u0e00-\u0eff
 
 
 def is_copy(prompt: str, completion: str) -> bool:
-    """Return whether most of a completion is copied from its prompt."""
+    """Return whether a completion of at least `MIN_COPY_WORDS` words copies `COPY_SHARE` of them from its prompt."""
     words = _split_words(completion)
     if len(words) < MIN_COPY_WORDS:
         return False

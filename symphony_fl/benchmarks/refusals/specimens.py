@@ -163,7 +163,10 @@ def _build_exchange_specimens(signers: Signers) -> list[Specimen]:
 
 
 def _build_statement_specimens() -> list[Specimen]:
-    """Build specimens of signed statements, such as bids and leases, each plain and re-signed, and a key rotation."""
+    """Build fuzzing inputs for a key rotation and for signed statements, such as bids and leases.
+
+    Each statement appears twice: to be mutated, and to be mutated and then signed again.
+    """
     did = did_from_public_key(public_key_of(_KEY))
     measured = Measurement("sort", "heldout", 0.5, 10, _ZEROS)
     endorsement = seal_endorsement(_OTHER, did, _ZEROS, NOW, measured)

@@ -82,7 +82,7 @@ class RandomizedLabels:
         return _list_preferences(self.draw_records(store, count, rng))
 
     def draw_records(self, store: FeedbackStore, count: int, rng: np.random.Generator) -> list[Record]:
-        """Draw the same preferences as `draw`, with their provenance."""
+        """Sample up to `count` preference records without replacement, unsigned and with randomized labels."""
         self._refresh_index(store)
         indices = rng.choice(len(self._index), min(count, len(self._index)), replace=False)
         drawn = self._randomize(store.numbered(self._index["number"][indices].tolist()))

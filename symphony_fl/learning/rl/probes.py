@@ -62,10 +62,12 @@ class Probes:
         """
         rewards_by_skill: dict[str, tuple[float, int]] = {}
         with meter.skipping():
-            rewards_by_skill = self._probe(gradient, round, meter)
+            rewards_by_skill = self._evaluate_skills(gradient, round, meter)
         return rewards_by_skill
 
-    def _probe(self, gradient: PolicyGradient, round: int, meter: Meter) -> dict[str, tuple[float, int]]:
+    def _evaluate_skills(
+        self, gradient: PolicyGradient, round: int, meter: Meter
+    ) -> dict[str, tuple[float, int]]:
         sequence = np.random.SeedSequence([self.seed, _STREAM, round])
         rng, seeds = np.random.default_rng(sequence), sequence.generate_state(2)
         skills = [get_skill(name) for name in self.turn(round)]

@@ -248,7 +248,10 @@ def _score_contains(gold: str, reply: str) -> float:
 
 
 def _contains(gold: str, reply: str) -> bool:
-    """Return whether `gold` occurs in `reply`, in the same case and not as part of a longer word or number."""
+    """Return whether the non-empty `gold` occurs in `reply` as a whole word or number, in the same case.
+
+    A unit may follow a number, as in `5kg`.
+    """
     pattern = re.escape(gold)
     if gold[0].isdecimal():
         pattern = rf"(?<!\d[.,])(?<!(?<!\w)[-−.]){pattern}"
