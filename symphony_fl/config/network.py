@@ -13,7 +13,7 @@ class GuestOptions(Options):
 
     most: int = option(
         0,
-        "maximum concurrent late joiners; requires gossip with the epidemic rule",
+        "maximum concurrent late joiners; requires gossip or autonomous, with the epidemic rule",
         low=0,
         high=1000,
     )
