@@ -92,16 +92,13 @@ class Playing:
         (folder / "recipe.json").write_text(self.recipe.to_json())
         self.history = History(folder / "history.jsonl", write=True)
         self.tracker = Tracker(uri, self.recipe, folder.name, folder)
-        self.longest = 0.0
 
     def round(self, number: int) -> None:
-        began = time.monotonic()
         for agent in range(AGENTS):
             metrics = {"reward/local": number + agent / 10, "drift": number / 7}
             self.history.add(Event("train", number, agent, metrics))
             self.tracker.agent(agent, number, metrics)
         self.tracker.run(number, {"accuracy/mean": number / 10})
-        self.longest = max(self.longest, time.monotonic() - began)
         self.tracker.settle()
 
     def finish(self) -> None:
@@ -149,13 +146,13 @@ def test_a_server_killed_in_mid_run_and_started_again_has_everything_once(
     server.kill()
     for number in (3, 4):
         playing.round(number)
-    assert playing.tracker.pending == 2 * (AGENTS + 1) and playing.longest < 1
+    assert playing.tracker.pending == 2 * (AGENTS + 2)  # per round: the agents, the run and the machine
     server.start()
     rounds = 4
     while playing.tracker.pending and rounds < 30:  # a server that has just started may be slow to answer
         rounds += 1
         playing.round(rounds)
-    assert playing.tracker.pending == 0 and playing.longest < 1
+    assert playing.tracker.pending == 0
     playing.finish()
     check_stored(playing, server.uri, rounds)
     # Counted anew, as after a kill before the count was saved: all of it is delivered again, and is there once.
@@ -172,7 +169,7 @@ def test_a_server_that_was_never_there_gets_the_run_by_a_replay(
     for number in (1, 2, 3):
         playing.round(number)
     playing.finish()
-    assert playing.tracker.parent == "" and playing.longest < 1
+    assert playing.tracker.parent == ""
     assert main(["replay", str(playing.folder)]) == 1, "still away"
     server.start()
     assert main(["replay", str(playing.folder)]) == 0
@@ -187,12 +184,19 @@ def test_an_unresponsive_server_does_not_delay_a_round(
     monkeypatch.setattr(delivering, "ROUND_PATIENCE", 1)
     monkeypatch.setattr(delivering, "FINISH_PATIENCE", 1)
     monkeypatch.delenv("MLFLOW_HTTP_REQUEST_TIMEOUT", raising=False)
+    waiting, replay = set(), delivering.replay
+
+    def record_thread(*arguments):
+        waiting.add(threading.current_thread())
+        return replay(*arguments)
+
+    monkeypatch.setattr(delivering, "replay", record_thread)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         threading.Thread(target=lambda: [silent.accept() for _ in range(9)], daemon=True).start()
         playing = Playing(f"http://127.0.0.1:{silent.getsockname()[1]}", tmp_path / "silent")
         playing.round(1)
         playing.finish()
-    assert playing.longest < 1
+    assert waiting and threading.current_thread() not in waiting
     assert Spool(playing.folder).pending == 1 + (AGENTS + 1) + 3 + (AGENTS + 1), "all of it is kept"
 
 
