@@ -37,7 +37,8 @@ ONE_INSTRUCTION = {
     "ltrim": LONG + "SELECT length(ltrim(replace(x, 'a', 'b'), substr(x, 1, 8200) || 'b')) FROM w",
     "rtrim": LONG + "SELECT length(rtrim(replace(x, 'a', 'b'), substr(x, 1, 8200) || 'b')) FROM w",
     "trim": LONG + "SELECT length(trim(replace(x, 'a', 'b'), substr(x, 1, 8200) || 'b')) FROM w",
-    "trim of each row": LONG + f"SELECT count(*) FROM w, {PAIRS} WHERE ltrim(x, a.id + b.id + c.id) = 'b'",
+    "trim of each row": LONG
+    + f"SELECT count(*) FROM w, {PAIRS} WHERE ltrim(x, a.id + b.id + c.id + d.id + e.id) = 'b'",
 }
 BY_AND_BY = {
     "like": LONG + f"SELECT count(*) FROM w, {PAIRS} WHERE {MATCHES.format('a' * 90)}",

@@ -264,7 +264,7 @@ def test_thousands_of_mutations_none_accepted_none_crashes(make_run: MakeRun) ->
     seen: dict[str, int] = {}
     runs = [make_run("topk", "int8"), make_run("random", "bfloat16"), make_run("dense", "sign", size=300)]
     mutated, many = 0, few_or(12_000)
-    for batch in range(many // 500 + 1):
+    for batch in range(many // 450 + 1):  # a few mutations leave the envelope unchanged
         run = runs[batch % len(runs)]
         envelopes = [run.seal(agent, round).data for agent in (0, 1) for round in (3, 4)]
         for _ in range(500):

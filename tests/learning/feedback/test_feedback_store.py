@@ -104,7 +104,7 @@ def test_third_party_formats_are_read(values: dict[str, Any], content: Content) 
     assert read(values, SAID) == [Record(content, SAID)]
 
 
-@given(st.one_of(CONTENTS.filter(lambda c: isinstance(c, Preference | Ranking))))
+@given(CONTENTS.filter(lambda c: isinstance(c, Preference | Ranking) and c.prompt.strip()))
 def test_comparisons_survive_every_format(content: Preference | Ranking) -> None:
     texts = content.completions if isinstance(content, Ranking) else (content.chosen, content.rejected)
     for form, writer in WRITERS.items():
@@ -116,6 +116,7 @@ def test_comparisons_survive_every_format(content: Preference | Ranking) -> None
     ("bad", "said"),
     [
         ("{", "not readable as JSON"),
+        (PAIR | {"prompt": "\r"}, "prompt = '': must be text, and not empty"),
         ("[1, 2]", "must be a JSON object, got list"),
         ({"prompt": "q", "chosen": "a"}, "rejected: missing"),
         (

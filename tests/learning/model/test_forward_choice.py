@@ -21,7 +21,8 @@ def test_a_policy_reports_its_forward_pass(caplog: pytest.LogCaptureFixture) -> 
         plain = Shape().policy()
         asked = Policy(plain.base, rank=2, alpha=4.0, plain=False)
         dropping = Policy(plain.base, rank=2, alpha=4.0, dropout=0.1)
-    assert [record.getMessage().split(": ", 1)[1] for record in caplog.records] == [
+    records = [record for record in caplog.records if record.name.startswith("symphony_fl")]
+    assert [record.getMessage().split(": ", 1)[1] for record in records] == [
         "forward pass uses llama_forward",
         "forward pass uses transformers (asked for)",
         "forward pass uses transformers (dropout in the adapter)",
