@@ -103,9 +103,10 @@ class AutonomousRun:
         wake: Callable[[], None],
     ) -> None:
         self.loop: AgentLoop = (TreeLoop if agent.recipe.aggregates else AgentLoop)(agent, assignment)
-        self._network = PeerNetwork(self.loop, endpoint, wake)
         self._direct = direct
         self._known: object = None  # the addresses, keys and schedule last passed to `direct`
+        self._update_peers()  # a peer delivers side messages as soon as it is connected
+        self._network = PeerNetwork(self.loop, endpoint, wake)
         self._flushed = b""  # the inventory last sent to the peers
         self._server_contact: float | None = None
 

@@ -26,6 +26,7 @@ MESSAGE_LIMIT = (1 << 20) + 64  # bytes
 MESSAGE_SECONDS = 10.0  # timeout for sending or receiving one message
 WINDOW = 2 << 20  # bytes that a peer may send before they are read
 MOST_PEERS = 256  # maximum connected peers
+NOT_SERVING = b"not serving"  # the reason for closing a connection without a handler
 EACH = 2  # connections per peer, since both sides may dial at once
 
 Connect = Callable[[Destination], Awaitable[Any]]
@@ -55,7 +56,7 @@ class Links:
 
     Attributes
     ----------
-    handler : receives the messages; None rejects them all.
+    handler : receives the messages; None drops them all.
     accepted : the number of open incoming connections.
     """
 
@@ -117,6 +118,8 @@ class Links:
     async def _serve(self, connection: Any, did: str) -> None:
         """Register a connection for sending, and pass its messages to the handler until it ends.
 
+        Without a handler, the connection is closed but not rejected: members start and finish at different times.
+
         Raises
         ------
         UnknownSender
@@ -124,7 +127,9 @@ class Links:
         Slow, Truncated, Malformed
             It sent an invalid message.
         """
-        self._get_handler(did)
+        if self._get_handler(did) is None:
+            connection.close(0, NOT_SERVING)
+            return
         connection.set_max_concurrent_bi_streams(0)
         connection.set_max_concurrent_uni_streams(64)
         connection.set_receive_window(WINDOW)
@@ -136,17 +141,20 @@ class Links:
                 except self._failure:  # the other side has closed, or is gone
                     return
                 message = await self._read_message(stream)
-                self._get_handler(did).receive(did, *message)
+                if (handler := self._get_handler(did)) is None:
+                    connection.close(0, NOT_SERVING)
+                    return
+                handler.receive(did, *message)
         finally:
             self._remove_connection(did, connection)
 
-    def _get_handler(self, did: str) -> MessageHandler:
-        """Return the current handler, which may have changed since the connection opened.
+    def _get_handler(self, did: str) -> MessageHandler | None:
+        """Return the current handler, if any, which may have changed since the connection opened.
 
-        Raises UnknownSender if there is none, or if `did` is blocked or not admitted.
+        Raises UnknownSender if `did` is blocked, or the handler does not admit it.
         """
         handler = self.handler
-        if handler is None or self._is_blocked(did) or not handler.admits(did):
+        if self._is_blocked(did) or (handler is not None and not handler.admits(did)):
             raise refusals.UnknownSender(f"{did} may not send messages to this agent")
         return handler
 

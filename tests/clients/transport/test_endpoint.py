@@ -21,6 +21,7 @@ from symphony_fl.exchange.messages.direct_message import (
 )
 from symphony_fl.identity.did_key import did_from_public_key, public_key_of
 from symphony_fl.mesh import endpoint as module
+from symphony_fl.mesh import links
 from symphony_fl.mesh.endpoint import ALPN, Endpoint, EndpointError, open_device_endpoint
 from symphony_fl.mesh.mail_handler import Destination
 from symphony_fl.refusals import Refusal
@@ -99,6 +100,20 @@ def test_challenges_are_answered_in_time_or_not_at_all(
     handler.open.clear()
     assert endpoints["ann"].ask(question, 0.2) == b""
     handler.open.set()
+
+
+@pytest.mark.parametrize("protocol", [links.REPLICATION, links.SOCIETY])
+def test_a_peer_that_starts_first_is_not_counted_as_a_stranger(endpoints, handler, protocol):
+    ann, bob = endpoints["ann"], endpoints["bob"]
+
+    async def connect():
+        connection = await ann._connect(
+            Destination(DIDS["bob"], tuple(bob.addresses()), b""), protocol=protocol
+        )
+        return await connection.closed()
+
+    assert "not serving" in str(ann.loop.wait(connect(), None))
+    assert handler.counts == []
 
 
 def test_an_unknown_key_is_rejected(endpoints: dict[str, Endpoint], handler: MailHandler) -> None:
