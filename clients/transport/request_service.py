@@ -80,10 +80,13 @@ class RequestService:
         roster = {int(agent_id): did for agent_id, did in self._agent.state.roster.items()}
         removed = self._agent.exchange.list_removed()
         self._roster = {agent_id: did for agent_id, did in roster.items() if agent_id not in removed}
+        new_members = set(self._roster.values()).difference(() if self._node is None else self._known)
         self._known = {did: addresses.get(agent_id, ()) for agent_id, did in self._roster.items()}
         first = range(min(REGISTRIES, self._agent.recipe.agents))
         if self._node is None and roster.keys() >= set(first):
             self._node = self._join([roster[agent_id] for agent_id in first])
+        if self._node is not None and new_members:
+            self._node.expect_agents(new_members)
 
     def evaluated(self) -> None:
         """Publish a new evaluation's scores, and update the accounts from the ledger."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import TypeVar
 
 from clients.transport.feedback_link import CONFIRM_SECONDS, FEEDBACK, STORED, FeedbackInbox, FeedbackLink
@@ -107,6 +107,10 @@ class SocietyNode:
     def changed(self) -> None:
         """Register again after this agent's capabilities have changed."""
         self.call(lambda: self._perform_actions(self._member.changed(time.time())))
+
+    def expect_agents(self, dids: Collection[str]) -> None:
+        """Start looking for new members in the registries, without waiting; see `Member.expect_agents`."""
+        self._endpoint.loop.call(lambda: self._perform_actions(self._member.expect_agents(dids, time.time())))
 
     def call(self, step: Callable[[], T]) -> T:
         """Run a function on the endpoint's thread, where it may access the member, and return its result."""

@@ -7,7 +7,7 @@ thousand agents in one process (`in_memory.py`) and on devices.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 
 from symphony_fl import refusals
 from symphony_fl.identity.canonical import pack, unpack
@@ -32,7 +32,7 @@ from symphony_fl.society.routing.router import Router
 PEER_RATE, PEER_BURST = 200.0, 1000.0  # messages per second from one agent, of any author
 MAX_PEERS = 4096  # maximum peers tracked by the rate limiter
 DEGREE = 8  # neighbours that an agent chooses among those a registry names
-MEET, ALONE = 60.0, 5.0  # seconds between neighbour lookups, with and without neighbours
+MEET, ALONE = 60.0, 5.0  # seconds between neighbour lookups: normally, and while alone or expecting agents
 LOOKUP = 0.5  # seconds that a request waits for a registry
 
 
@@ -82,6 +82,8 @@ class Member:
         self._directory = directory
         self.registry = registry
         self._next_neighbour_lookup = 0.0
+        self._expected: frozenset[str] = frozenset()
+        self._expected_until = 0.0
         self._unsent: list[Action] = []  # returned by the next `wake`
         self._receivers = {
             "beacon": self._handle_beacon,
@@ -145,13 +147,24 @@ class Member:
         """Run the timers that are due, and return the pending actions."""
         if self._directory is not None:
             if self._next_neighbour_lookup <= now:
-                self._next_neighbour_lookup = now + (MEET if self.neighbours else ALONE)
+                is_expecting = now < self._expected_until and not self.scores.keys() >= self._expected
+                self._next_neighbour_lookup = now + (MEET if self.neighbours and not is_expecting else ALONE)
                 self._look_up((), 0, now)
             self._unsent += self._directory.wake(now)
         if self.registry is not None and self.registry.wake_at() <= now:
             self._unsent += self.registry.wake(now)
         actions, self._unsent = self._unsent + self._requester.wake(now, self.neighbours), []
         return actions
+
+    def expect_agents(self, dids: Collection[str], now: float) -> list[Action]:
+        """Look up neighbours now, and often until these new members are found or `MEET` seconds have passed.
+
+        A member registers only after its first evaluation. Return the actions of `wake`.
+        """
+        pending = self._expected if now < self._expected_until else frozenset()
+        self._expected, self._expected_until = pending.union(dids) - {self.did}, now + MEET
+        self._next_neighbour_lookup = now
+        return self.wake(now)
 
     def changed(self, now: float) -> list[Action]:
         """Renew the registration after this agent's capabilities have changed, and return the actions of `wake`."""

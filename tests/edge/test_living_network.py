@@ -78,7 +78,7 @@ def test_devices_start_join_and_leave_without_a_server(folder, start, capsys):
     assert sum(health(folder / n)["autonomous"]["rejected"].get("invitation replayed", 0) for n in "12")
 
     served = LiveRun(folder / "1", folder / "gateway")
-    wait_for(folder, [1], lambda _: list_available(served) & {0, 2} == {2})
+    wait_for(folder, [1], lambda _: list_available(served) == {2, 3})
     assert 0 in {agent.number for agent in served.agents}
 
     start(0)

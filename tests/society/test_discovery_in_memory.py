@@ -71,6 +71,34 @@ def test_the_specialist_is_found_in_one_step(network: InMemoryNetwork) -> None:
     assert not any(member.refused for member in network.members.values())
 
 
+@pytest.mark.parametrize("is_expected", [True, False])
+def test_an_expected_member_is_found_soon_after_it_registers(is_expected):
+    network = InMemoryNetwork(lambda sender, to: 0.01, _solve, NOW)
+
+    def join(number, registry=None):
+        directory = Directory(DIDS[:1], partial(_lease, number))
+        offer = partial(_offer, number)
+        network.join(
+            Member(KEYS[number], offer, LinUCB(), DIDS.__contains__, directory=directory, registry=registry)
+        )
+
+    join(0, Registry(DIDS[0], DIDS[:1], lambda did: ("compute", "requester")))
+    join(1)
+    network.run_until(NOW + 10)
+    member = network.members[DIDS[1]]
+    if is_expected:
+        member.expect_agents([DIDS[2]], network.now)
+        network.join(member)
+    network.run_until(NOW + 20)
+    join(2)
+    network.run_until(NOW + 27)
+    assert (DIDS[2] in member.scores) == is_expected
+    network.run_until(NOW + 35)
+    lookups = network.sent["lookup"]
+    network.run_until(NOW + 55)
+    assert network.sent["lookup"] == lookups
+
+
 def test_losing_a_registry_loses_nothing(network: InMemoryNetwork) -> None:
     network.leave(DIDS[0])
     society = network.as_seen_by(DIDS[4])

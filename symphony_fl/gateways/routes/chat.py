@@ -41,6 +41,7 @@ router = APIRouter(prefix="/v1", tags=["chat completions"])
 @router.get("/models")
 def models(caller: Requester, gateway: Gateway) -> ModelList:
     """List the models: the whole network, each skill and each agent that can answer."""
+    gateway.run.renew()
     names = [MODEL, *gateway.run.skills, *(f"agent-{agent.number}" for agent in gateway.run.list_available())]
     return ModelList(data=[Model(id=name, owned_by=gateway.access.did) for name in dict.fromkeys(names)])
 
