@@ -165,8 +165,10 @@ def train(
     }
     report = partial(print, flush=True)
     # `symphony start` runs such a recipe on devices, without a network.
-    is_autonomous = not {"strategy=autonomous", "strategy.name=autonomous"}.isdisjoint(overrides)
-    on_devices = network is not None or (dry_run and is_autonomous)
+    strategies = [
+        word.partition("=")[2] for word in overrides if word.startswith(("strategy=", "strategy.name="))
+    ]
+    on_devices = network is not None or (dry_run and strategies[-1:] == ["autonomous"])
     recipe = plan_training(
         TrainRequest(data, model, agents, partition, rows, overrides, on_devices, epochs, minutes, start),
         report,

@@ -120,6 +120,18 @@ def test_autonomous_training_gets_a_direct_transport_and_no_schedule(chat_model,
     assert (recipe.exchange.transport, recipe.learner.schedule) == ("iroh", "constant")
 
 
+@pytest.mark.parametrize(
+    ("overrides", "is_for_devices"),
+    [("strategy.name=autonomous", True), ("strategy=autonomous strategy=gossip", False)],
+)
+def test_a_dry_run_plans_for_devices_if_the_last_strategy_is_autonomous(
+    chat_model, write_tickets, tmp_path, overrides, is_for_devices
+):
+    words = [write_tickets(), "--model", chat_model, "--run-dir", str(tmp_path / "run"), "--dry-run"]
+    assert main(["train", *words, *overrides.split()]) == 0
+    assert ("tickets.csv" not in (tmp_path / "run" / "recipe.yaml").read_text()) == is_for_devices
+
+
 def test_a_recipe_for_devices_names_no_file(chat_model, write_tickets):
     recipe = plan_training(TrainRequest([write_tickets()], chat_model, on_devices=True), print)
     assert "tickets.csv" not in recipe.to_json()
