@@ -28,6 +28,7 @@ def rows(tmp_path: Path) -> Iterator[Path]:
     registry._INSTALLED.clear()
 
 
+@pytest.mark.integration
 def test_a_process_that_has_checked_no_recipe_trains_on_its_rows(rows: Path) -> None:
     base = Base("untrained", initial_model(1).eval().requires_grad_(False), tiny_tokenizer(), b"0" * 16)
     given = ("selfplay=none", "curriculum=uniform", "memory=none")

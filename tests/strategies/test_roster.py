@@ -77,6 +77,30 @@ def test_latecomers_that_begin_with_another_adapter_are_refused_by_name(
     assert len(roster.members()) == 3
 
 
+def test_an_evicted_late_joiner_loses_its_earlier_nodes_too():
+    key, roster = generate_private_key(), Roster(1, ConfigRecord({"run": RUN}), places=2)
+    for node in (11, 12):  # it reconnects before the others agree on a start
+        roster._admit(node, introduction(1, key, start="bb"), NONCE_SENT)
+    roster._present = {12}
+    assert roster.agent_of(12) == 1
+    roster.begin_with({0: "aa", 1: "aa"})
+    assert roster.newcomers() == []
+    assert [roster.agent_of(node) for node in (11, 12)] == [None, None]
+
+
+def test_fedavg_names_the_agent_that_sends_no_initial_adapter():
+    TaskIdentity.run_id, TaskIdentity.node_id, TaskIdentity.task_id = 1, 1, 1
+
+    class SilentGrid:
+        def send_and_receive(self, messages, timeout):
+            return []
+
+    roster = Roster(1, ConfigRecord({"run": RUN}))
+    roster._admit(11, introduction(0, generate_private_key()), NONCE_SENT)
+    with pytest.raises(RuntimeError, match="agent 0 did not send its adapter within limits.round_timeout"):
+        server_app._fetch_initial_arrays(SilentGrid(), roster, load_recipe("fedavg"), ConfigRecord())
+
+
 def test_a_key_that_the_known_one_signed_over_to_is_admitted_and_passed_on() -> None:
     keys = [generate_private_key() for _ in range(3)]
     old, new, third = keys

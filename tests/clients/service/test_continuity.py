@@ -83,6 +83,20 @@ def test_a_bad_change_of_the_data_keeps_the_last_good_rows(start, tmp_path, capl
     assert len(list((device.folder / "data").rglob("rows.csv"))) == 1
 
 
+def test_a_file_too_large_to_copy_clears_the_warning_about_a_bad_change(start, tmp_path, monkeypatch):
+    monkeypatch.setattr("clients.service.checked_data.MAX_COPY_BYTES", len(ROWS))
+    file = tmp_path / "rows.csv"
+    file.write_text(ROWS)
+    device = start(bindings=Bindings(data={"mine": str(file)})).greet(*PRIVATE)
+    device.ask("train", 1)
+    file.write_text("")
+    device.ask("train", 2)
+    assert device.describe()["problem"] == problems.STALE_DATA
+    file.write_text(ROWS + "<reverse>ba=,ab\n")
+    device.ask("train", 3)
+    assert count_rows(device) == 43 and "problem" not in device.describe()
+
+
 def test_a_run_starts_from_the_adapter_of_an_earlier_one(start):
     device, newcomer = start().greet(), start("newcomer")
     device.complete_round()
