@@ -41,6 +41,7 @@ class AgentLoop(RoundLoop[Report]):
         terms = Terms(exchange.session.run, assignment.operator, exchange.span, *limits, agent.recipe.agents)
         super().__init__(agent.number, agent.key, folder, terms, options, assignment, clock, wall_clock)
         self.replicator.is_pinned = agent.known_keys.pins is not None
+        self._needs_scores = agent.recipe.requests and not self._has_scores()
         self.publish()
         self.backlog = Backlog(folder / "backlog.sqlite", options.max_backlog)
         for round, report in sorted(
@@ -109,16 +110,23 @@ class AgentLoop(RoundLoop[Report]):
         self.agent.commit()
 
     def _advance(self, round: int) -> Report:
-        previous = self._own_round
-        is_due = previous % self.agent.recipe.tasks.evaluate_every == 0 and self.backlog.is_new(
-            "evaluate", previous
-        )
-        if not (self.round and is_due):
+        """Evaluate if the interval has passed or the agent has no scores to bid with; otherwise train `round`."""
+        previous, interval = self._own_round, self.agent.recipe.tasks.evaluate_every
+        is_due = self.round > 0 and previous % interval == 0 and self.backlog.is_new("evaluate", previous)
+        if not (is_due or self._needs_scores):
             return self._train(round)
         self.agent.begin()
         report = self.agent.evaluate(previous)
-        self.backlog.add("evaluate", previous, self._describe(report))
+        self._needs_scores = False
+        if is_due:
+            self.backlog.add("evaluate", previous, self._describe(report))
         return report
+
+    def _has_scores(self) -> bool:
+        """Return whether the ledger has current scores for the run's skills, as after a server's first evaluation."""
+        capabilities = None if self.agent.ledger is None else self.agent.ledger.capabilities()
+        measured = set() if capabilities is None else {one.skill for one in capabilities.skills}
+        return measured >= set(self.agent.recipe.tasks.skills)
 
     def _train(self, round: int) -> Report:
         """Train and commit a round, offer its update to the peers, and queue its report for the server.

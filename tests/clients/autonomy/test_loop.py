@@ -223,3 +223,16 @@ def test_tree_folds_checkpoints_and_stops_on_order(tmp_path):
     network.loops[1].replicator.accept_stop(seal_stop(OPERATOR_KEY, network.loops[0].exchange.session.run))
     network.finish()
     assert network.loops[0].exchange.checkpoint.info.round >= 4
+
+
+def test_agents_that_serve_requests_are_evaluated_before_their_first_round(tmp_path):
+    network = Network(tmp_path, *"agents=2 rounds=4 ledger=true requests=true guests.most=1".split())
+    network.run_to_round(1)
+    network.join(2, sponsor=0)
+    network.run_until(lambda: network.loops[2].round)
+    assert all(loop.agent.ledger.capabilities() and not loop.final for loop in network.loops.values())
+    assert network.loops[2].backlog.count() == (1, 0)  # the server gets no report of that evaluation
+    network.kill(1)
+    network.start(1)
+    assert not network.loops[1]._needs_scores
+    network.finish()
