@@ -91,7 +91,15 @@ class InstalledAppOnly:
         """Pull and store the next message, wake the executor, and return the run id. The signature is Flower's.
 
         A message of another app is answered with an error. Return None without a message, or if its run has ended.
+
+        An unsent reply takes precedence: its run id is returned without pulling, so that Flower sends it. Flower waits
+        for one reply per message, so a reply to a message that it gave up on would delay every later one by a message.
         """
+        if replies := state.get_messages_legacy(is_reply=True):
+            state.delete_messages(message_ids=[reply.metadata.message_id for reply in replies])
+            for reply in replies:  # reading marked it as retrieved
+                state.store_message(reply)
+            return replies[0].metadata.run_id
         received = receive()
         if received is None:
             return None

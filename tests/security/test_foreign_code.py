@@ -134,6 +134,20 @@ def test_a_message_of_our_app_arrives_without_its_bundle(tmp_path: Path) -> None
     assert read_refused_runs(tmp_path) == {}
 
 
+def test_a_leftover_reply_is_sent_before_the_next_message_is_pulled(tmp_path):
+    state, _ = _received(tmp_path, "mallory/mallory")  # leaves an unsent reply
+    pulls, unused = [], dict.fromkeys(("get_run", "get_fab", "pull_object", "confirm_message_received"))
+
+    def pull():
+        return InstalledAppOnly(node._pull_and_store_message)(
+            state, state.object_store, {}, lambda: pulls.append(1), trusted_entities=None, **unused
+        )
+
+    assert pull() == 7 and not pulls
+    assert len(state.get_messages_legacy(is_reply=True)) == 1
+    assert pull() is None and pulls == [1]
+
+
 @pytest.mark.slow
 def test_a_run_of_another_app_is_rejected_by_name_and_counted(network: Open, tmp_path: Path) -> None:
     marks, replies = tmp_path / "marks", tmp_path / "replies.json"
