@@ -33,7 +33,7 @@ test-slow: $(READY)  ## run the remaining slow tests, as the weekly workflow doe
 
 test-all: $(READY)  ## run every test, with many examples per property
 	bash scripts/install_chromium.sh
-	SYMPHONY_TESTS=thorough $(BIN)/python -m pytest -n 2 --dist loadfile
+	SYMPHONY_TESTS=thorough $(BIN)/python -m pytest -n 3 --dist loadfile
 
 lint: $(READY)
 	$(BIN)/ruff check .
