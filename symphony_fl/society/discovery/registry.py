@@ -148,10 +148,15 @@ class Registry:
             raise WrongRole(f"{peer} may not {kind}: must be {' or '.join(sorted(ROLES[kind]))}")
 
     def _handle_register(self, peer: str, data: bytes, now: float) -> list[Send]:
-        """Store a peer's own lease if it is new, and return its confirmation and the forwards to other registries."""
+        """Store a peer's own lease if it is new, and return its confirmation and the forwards to other registries.
+
+        Raises NoRoom if the peer is new and the registry is full.
+        """
         lease = open_lease(data, now)
         if lease.agent != peer:
             raise refusals.UnknownSender(f"{peer} cannot register on behalf of {lease.agent}")
+        if not self._has_capacity_for(peer):
+            raise refusals.NoRoom(f"{MOST} agents are registered already")
         forwards = self._store_leases([lease])
         return [Send(peer, "registered", pack_message(lease.number)), *forwards]
 
@@ -187,15 +192,16 @@ class Registry:
     def _store_leases(self, leases: Sequence[Lease], came_from: str = "") -> list[Send]:
         """Store the leases that are newer than the known ones, and return forwards to all registries but `came_from`.
 
-        Raises NoRoom at a new agent beyond `MOST`; the leases before it stay stored.
+        Leases of new agents beyond `MOST` are skipped and counted as rejections.
         """
         new = []
         for lease in leases:
             current = self._leases.get(lease.agent)
             if current is not None and current.number >= lease.number:
                 continue
-            if current is None and len(self._leases) >= MOST:
-                raise refusals.NoRoom(f"{MOST} agents are registered already")
+            if not self._has_capacity_for(lease.agent):
+                self.refused[refusals.NoRoom.name] += 1
+                continue
             if current is not None:
                 self._drop_lease(current)
             self._leases[lease.agent] = lease
@@ -205,6 +211,9 @@ class Registry:
         if not new:
             return []
         return [Send(other, "leases", pack_message(*new)) for other in self._others if other != came_from]
+
+    def _has_capacity_for(self, agent: str) -> bool:
+        return agent in self._leases or len(self._leases) < MOST
 
     def _drop_lease(self, lease: Lease) -> None:
         del self._leases[lease.agent]

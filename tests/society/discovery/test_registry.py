@@ -131,6 +131,20 @@ def test_a_lease_ends_by_expiry_or_replacement() -> None:
     assert registry.status(NOW + 2 * SECONDS) == {"agents": 0, "skills": {}, "refused": {}}
 
 
+def test_full_registry_stores_and_forwards_the_renewals_in_a_batch(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("symphony_fl.society.discovery.registry.MOST", 1)
+    registry = Registry(DIDS[0], REGISTRIES, roles)
+    registry.receive(DIDS[3], "register", lease(3, NOW, "add"), NOW)
+    assert registry.receive(DIDS[4], "register", lease(4, NOW, "add"), NOW) == [], "no confirmation"
+
+    renewal = lease(3, NOW + 1, "sort")
+    batch = wire.pack_message(lease(4, NOW + 1, "add"), renewal)
+    forwards = registry.receive(DIDS[1], "leases", batch, NOW + 1)
+
+    assert forwards == [Send(DIDS[2], "leases", wire.pack_message(renewal))]
+    assert registry.status(NOW + 1) == {"agents": 1, "skills": {"sort": 1}, "refused": {"no_room": 2}}
+
+
 def test_lookup_filters_by_skill_and_memory_and_ranks_the_best_first() -> None:
     registry = Registry(DIDS[0], (), lambda did: ("compute", "core"))
     for number, skills, memory, load in (
