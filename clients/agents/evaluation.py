@@ -52,8 +52,8 @@ def evaluation(
     write_curve(folder, (metrics["confidence/offset"], metrics["confidence/slope"]))
     if sample := answers.sample_completions(round, "test", recipe.tracking.completions):
         store_completions(folder, sample)
-    may_be_last = round == recipe.rounds or recipe.tasks.patience or recipe.limits.minutes
-    if round == 0 or may_be_last:
+    may_stop_early = recipe.tasks.patience or recipe.limits.minutes or recipe.limits.divergence == "stop"
+    if round in (0, recipe.rounds) or may_stop_early:
         metrics |= generalisation(policy, recipe)
     _export_adapter(policy, folder / "adapter")
     return metrics, solved

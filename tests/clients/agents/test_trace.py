@@ -65,3 +65,16 @@ def test_an_agent_traces_its_own_learning_and_is_asked_what_it_never_trained_on(
     agent.begin()
     assert "accuracy/unseen" not in agent.evaluate(1).metrics, "only first and last evaluations cost more"
     agent.close()
+
+
+@pytest.mark.parametrize("limit", ["limits.divergence=stop", "limits.minutes=5"])
+def test_run_that_may_stop_early_scores_untrained_tasks_in_every_evaluation(
+    tmp_path: Path, limit: str
+) -> None:
+    overrides = ["tasks.skills=[reverse,sort,max]", "tasks.unseen=[swap]", "tasks.harder=['max_long:9']"]
+    agent = Agent(Home(tmp_path), 0, load_recipe("smoke", [*overrides, "rounds=5", limit]), "a-run")
+    agent.begin()
+    agent.train(1)
+    agent.begin()
+    assert {"accuracy/unseen", "accuracy/harder"} <= agent.evaluate(1).metrics.keys()
+    agent.close()
