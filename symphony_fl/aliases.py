@@ -175,6 +175,7 @@ def accept_old_keyword(old: str, new: str) -> Callable[[_Callable], _Callable]:
     """Return a decorator under which a function or class accepts the keyword `old` as `new`, with a warning."""
 
     def decorate(target: _Callable) -> _Callable:
+        """Wrap a function to accept the old keyword. For a class, patch its `__init__` in place."""
         if isinstance(target, type):
             target.__init__ = decorate(target.__init__)  # type: ignore[misc]
             return cast(_Callable, target)
@@ -221,6 +222,7 @@ class _MovedModuleLoader:
         self._current = current
 
     def create_module(self, spec: ModuleSpec) -> None:
+        """Return None, so that Python creates a default module."""
         return None
 
     def exec_module(self, module: ModuleType) -> None:
