@@ -70,6 +70,7 @@ def row(
     expectation = Expectation(session, [did_from_public_key(public_key_of(_KEY))])
 
     def encode() -> bytes:
+        """Select the coordinates to send, and return their signed envelope."""
         indices = session.selection.select(change, 1)
         sealed = seal(session, _KEY, round=1, indices=indices, values=change[indices], adapter=bytes(16))
         return sealed.data

@@ -136,6 +136,7 @@ def _judge_pairs(judge: Generate, pairs: Sequence[Pair]) -> tuple[list[str], lis
     def record_outputs(
         prompts: Sequence[str], *, choices: Sequence[str] = (), **_: object
     ) -> list[Generated]:
+        """Call the judge, append its generations to `outputs`, and return that whole list."""
         outputs.extend(judge(prompts, choices=choices))
         return outputs
 

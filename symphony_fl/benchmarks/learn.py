@@ -169,6 +169,7 @@ def _summarize_turns(measured: Sequence[_Turn], steps: int) -> dict[str, Any]:
 
 
 def _describe_machine() -> dict[str, Any]:
+    """Return the CPU, its one-minute load and the library versions, to store with the timings."""
     return {
         "processor": platform.processor() or platform.machine(),
         "cores": os.cpu_count(),

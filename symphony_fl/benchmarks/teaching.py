@@ -126,6 +126,7 @@ def _measure_accuracy(result: Result) -> dict[str, float]:
     agents = [agent.skills for agent in FinishedRun(result.folder).agents]
 
     def mean(some: list[dict[str, float]], *, requested: bool) -> float:
+        """Average the per-skill scores of `some` agents over the skills in `WORDS` if `requested`, else the others."""
         return fmean(
             score for agent in some for skill, score in agent.items() if (skill in WORDS) is requested
         )

@@ -138,6 +138,7 @@ def _format_before_after(runs: Sequence[Sequence[float]]) -> str:
 
 
 def _tabulate_import(metrics: list[dict[str, float]]) -> Table:
+    """Tabulate the benchmark of importing comparisons, with one row per dict and the first one's keys as columns."""
     rows = tuple(tuple(f"{value:,}" for value in row.values()) for row in metrics)
     return Table("feedback_import", "Import of comparisons", tuple(metrics[0]), rows)
 

@@ -252,6 +252,7 @@ def _build_unsigned_specimens() -> list[Specimen]:
 
 
 def _build_session() -> Session:
+    """Build the specimens' exchange session: sign-coded top 5 % of `ENTRIES` parameters, sent as deltas."""
     layout = Layout(("adapter",), ((ENTRIES,),))
     selection = build_selection("topk", layout, 0.05)
     return Session(_ZEROS, _ZEROS, layout.digest, "deltas", selection, build_codec("sign"))

@@ -95,6 +95,7 @@ def best_single(requests: Sequence[Request]) -> np.ndarray:
             sums[key] = total + float(value), count + 1
 
     def mean(request: Request, bid: Bid) -> float:
+        """Return the bidder's mean value over all its bids for the request's first skill."""
         total, count = sums[request.requirements.skills[0], bid.provider]
         return total / count
 

@@ -94,6 +94,7 @@ class _RandomRewardTasks:
         return self._tasks[:n]
 
     def generate(self, rng: np.random.Generator, difficulty: int | None = None) -> Task:
+        """Return one of the fixed tasks at random, ignoring `difficulty`."""
         return self._tasks[rng.integers(len(self._tasks))]
 
     def verify(self, task: Task, completion: str) -> float:
@@ -105,6 +106,7 @@ class _RenderedForm(TaskForm):
     """Prompts to which the chat template has been applied already."""
 
     def prompt(self, base: Base | TextModel, task: Task, history: Sequence[tuple[str, str]] = ()) -> Prompt:
+        """Return the task's prompt unchanged, ignoring `base` and `history`."""
         return Prompt(task.prompt, whole=True)
 
 

@@ -43,6 +43,7 @@ def measure_step(workload: Workload) -> StepCost:
     rng = np.random.default_rng(workload.seed)
 
     def draw_rewards(completions: list[str], **_: object) -> list[float]:
+        """Return a uniform random reward in [0, 1) for each completion."""
         return [rng.random() for _ in completions]
 
     timer = _StepTimer()
