@@ -146,6 +146,7 @@ def check_centralized(recipe: Recipe) -> None:
 
 
 def _heap_children(agent: int, agents: int, fanout: int) -> range:
+    """Return the ids of `agent`'s children in a `fanout`-ary tree of `agents` nodes, numbered breadth-first from 0."""
     first = agent * fanout + 1
     return range(min(first, agents), min(first + fanout, agents))
 
