@@ -123,6 +123,7 @@ def _clarify(assistant: Orchestrator, request: Request, replies: list[str]) -> T
 
 
 def _format_question(question: ClarifyingQuestion) -> str:
+    """Return the question's text, followed by its choices joined with "; or "."""
     return " ".join([question.text, "; or ".join(question.choices)]).strip()
 
 

@@ -85,6 +85,7 @@ def compare(
         raise RecipeError("compare: name at least one recipe")
 
     def load(name: str, *overrides: str) -> Recipe:
+        """Load and validate a recipe for this machine, with `overrides` and the command's common overrides."""
         return _load_checked(name, overrides, alone=True, in_process=in_process, common=settings)
 
     recipes = [load(name, f"seed={seed}") for seed in seeds or [0] for name in names]
@@ -153,6 +154,10 @@ def frontier(
     check_writable(str(file.with_suffix(".md")))
 
     def run_missing(wanted: list[tuple[str, Recipe]]) -> list[tuple[str, Mapping[str, Any]]]:
+        """Run the (point, recipe) pairs that have not completed, and append each result to the results file.
+
+        Return (point, result) for every wanted pair. A point without a completed run has the status "failed".
+        """
         for point, row in run_each(
             grid.still_to_run(wanted, _read_frontier_rows(file)), runtime_of(in_process)
         ):

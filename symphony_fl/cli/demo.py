@@ -79,6 +79,7 @@ def _train_in_background(folder: Path, recipe: Recipe, *, over: bool) -> Iterato
     shown = display()
 
     def learn() -> None:
+        """Run the recipe, and print a LaunchError to stderr unless the demo is stopping."""
         try:
             runtime.run(recipe, folder, shown.line, steps=shown.step)
         except LaunchError as error:

@@ -121,4 +121,5 @@ def _format_links(fleet: Fleet) -> str:
 
 
 def _format_number(value: float | str | None, form: str, missing: str) -> str:
+    """Format `value` with the format spec `form`, or return `missing` for None."""
     return missing if value is None else format(value, form)
