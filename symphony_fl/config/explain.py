@@ -180,6 +180,7 @@ def option_paths(schema: type[Options], prefix: str = "") -> list[str]:
 
 
 def _is_component(section: type[Options]) -> bool:
+    """Return whether `section` holds the options of a component that a recipe chooses by name."""
     return issubclass(section, ComponentOptions)
 
 

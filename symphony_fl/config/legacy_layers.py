@@ -209,4 +209,5 @@ def _describe_translation(source: str, parent: str, inherited: Settings, setting
 
 
 def _warn(message: str) -> None:
+    """Issue a `RecipeWarning` from a fixed location, so that repeated loads show each message once."""
     warnings.warn(message, RecipeWarning, stacklevel=1)  # one location, so that repeated loads warn once
