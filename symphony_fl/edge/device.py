@@ -155,6 +155,7 @@ def up(device: Device, needs: Needs, say: Callable[[str], None]) -> int:
         notices = Notices(lambda: health(folder), logs / "agent.log", say)
 
         def report_changes() -> None:
+            """Report changes in the agent's health and, once the device is registered, in its connection."""
             if registered.is_set():
                 connection.look()
             notices.look()
@@ -337,5 +338,6 @@ def _select_accelerator(name: str) -> Accelerator | None:
 
 
 def _create_folder(folder: Path) -> Path:
+    """Create `folder` with access for its owner only, unless it exists, and return it."""
     folder.mkdir(exist_ok=True, mode=0o700)
     return folder

@@ -131,6 +131,7 @@ def _load_server_certificate(authority: Path, certificate: Path, key: Path) -> x
 
 
 def _read_bytes(path: Path) -> bytes:
+    """Read a regular file. Raises EdgeError if it cannot be read."""
     try:
         return read_file(path)
     except OSError as error:
@@ -201,6 +202,7 @@ def _build_key_usage(*, signs: bool) -> x509.KeyUsage:
 
 
 def _to_alternative_name(name: str) -> x509.GeneralName:
+    """Return a certificate's subject alternative name: an IP address if `name` is one, else a DNS name."""
     try:
         return x509.IPAddress(ipaddress.ip_address(name))
     except ValueError:

@@ -156,6 +156,7 @@ def _encode_event(event: Awarded | Progress) -> bytes:
 
 
 def _decode_event(data: bytes) -> Awarded | Progress:
+    """Parse the output of `_encode_event`. The number of fields distinguishes an award from a partial answer."""
     _, request, body, *chosen = unpack(data, EVENT, _VERSION)
     if not chosen:
         return Progress(request, body)

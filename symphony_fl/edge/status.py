@@ -243,6 +243,7 @@ def _apply_event(agent: AgentStatus, event: dict[str, Any]) -> None:
 
 
 def _format_value(value: Any) -> str:
+    """Format a bool as "yes" or "no", a dict as "name count, ...", and a list with commas."""
     if isinstance(value, bool):
         return "yes" if value else "no"
     if isinstance(value, dict):

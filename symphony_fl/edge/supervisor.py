@@ -118,6 +118,7 @@ class Supervisor:
         return self._stopped_by
 
     def _request_stop(self, signum: int, frame: FrameType | None) -> None:
+        """Handle a signal by recording its number, which ends the loop of `run`."""
         self._stopped_by = signum
 
     def _supervise(self, unit: Unit) -> None:
@@ -249,5 +250,6 @@ def tail(log: Path, size: int = 4000) -> str:
 
 
 def _describe_exit(process: subprocess.Popen[bytes]) -> str:
+    """Return "signal N" or "status N" for a process that has ended."""
     code = process.returncode
     return f"signal {-code}" if code < 0 else f"status {code}"
