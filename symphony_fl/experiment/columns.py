@@ -83,4 +83,5 @@ def text(found: Estimate | None, form: str) -> str:
 
 
 def _get_paradigm_index(paradigm: str) -> int:
+    """Return the paradigm's position in `PARADIGMS`. Raises ValueError for an unknown name."""
     return [item.name for item in PARADIGMS].index(paradigm)

@@ -33,6 +33,7 @@ SAMPLES = "completions trained on, whole network"
 
 
 def accuracy_over_samples(rows: Rows) -> Figure:
+    """Plot each paradigm's held-out accuracy, averaged over seeds, against the completions trained on."""
     figure = new_figure(8, 4.4)
     axes = figure.add_subplot()
     _plot_curves(axes, rows, "accuracy")
@@ -44,6 +45,7 @@ def accuracy_over_samples(rows: Rows) -> Figure:
 
 
 def reward_over_samples(rows: Rows) -> Figure:
+    """Plot each paradigm's training reward, averaged over seeds, against the completions trained on."""
     figure = new_figure(8, 4.4)
     axes = figure.add_subplot()
     _plot_curves(axes, rows, "reward", markers=False)
@@ -234,6 +236,10 @@ def _plot_line(
     markers: bool = True,
     style: str = "-",
 ) -> None:
+    """Plot (x, lowest, mean, highest) points as a line with a band, in the colour of the paradigm `name`.
+
+    `style` is a matplotlib line style. Up to `FEW` points get markers even without `markers`.
+    """
     marker = BY_NAME[name].marker if markers or len(points) <= FEW else None
     mean_band(axes, points, name, BY_NAME[name].color, marker=marker, style=style)
 
@@ -257,5 +263,6 @@ def _compute_bands(curves: Iterable[Curve]) -> list[tuple[float, float, float, f
 
 
 def _plot_trace(axes: Axes, name: str, curve: Curve, style: str, alpha: float) -> None:
+    """Plot one agent's (x, y) points, if any, in the colour of the paradigm `name`. `style` is a matplotlib format."""
     if curve:
         axes.plot(*zip(*curve, strict=True), style, color=BY_NAME[name].color, alpha=alpha, linewidth=1.2)

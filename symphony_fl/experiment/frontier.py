@@ -205,10 +205,12 @@ def _draw_frontier(results: Sequence[Figures]) -> Figure:
 
 
 def _get_accuracy_by_seed(rows: Sequence[Mapping[str, Any]], point: str) -> dict[int, float]:
+    """Return the final accuracy by seed of the runs of `point`, a recipe name with its overrides."""
     return {row["seed"]: row["accuracy_after"] for row in rows if row["point"] == point}
 
 
 def _estimate_accuracy(rows: Sequence[Mapping[str, Any]], point: str) -> Estimate:
+    """Return the mean final accuracy of `point` over its seeds, with a confidence interval. It must have a row."""
     accuracy = estimate(_get_accuracy_by_seed(rows, point).values())
     assert accuracy is not None, "a point has at least one row"
     return accuracy

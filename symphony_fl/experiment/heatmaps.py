@@ -54,6 +54,7 @@ def affinity_maps(rows: Rows) -> Figure:
 
 
 def _plot_affinity(axes: Axes, row: Row, limit: float) -> AxesImage:
+    """Draw one run's agent-by-skill affinity on a colour scale of ±`limit`, and return the image for a colour bar."""
     affinity_NS = np.array(row["matrices"]["affinity"])
     image = signed_map(axes, affinity_NS, limit, "+.2f")
     cell_labels(axes, [f"agent {agent_id}" for agent_id in row["evaluated"]], row["skills"], size=8)
@@ -62,6 +63,7 @@ def _plot_affinity(axes: Axes, row: Row, limit: float) -> AxesImage:
 
 
 def _draw_placeholder(why: str) -> Figure:
+    """Return a figure that shows only the text `why`, in place of a plot without data."""
     figure = new_figure(8, 1.0)
     axes = figure.add_subplot()
     axes.set_axis_off()

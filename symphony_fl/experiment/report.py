@@ -183,6 +183,7 @@ def into_readme(readme: Path, tables: Mapping[str, Table], source: str) -> None:
 
 
 def _render_plot(rows: Rows, name: str, plot: Plot) -> str:
+    """Draw `plot` from `rows` in the report's style, and return it as inline SVG."""
     return to_svg(styled(lambda: plot.draw(rows)), name, plot.caption)
 
 

@@ -92,6 +92,7 @@ def run_row(planned: Planned, folder: Path) -> Row:
 
 
 def _list_final_evaluations(history: History) -> list[Event]:
+    """Return the agents' evaluation events of the last round that has any."""
     last = history.rounds("evaluate")[-1]
     return [event for event in history.events("evaluate") if event.round == last]
 
@@ -300,4 +301,5 @@ def _mean(values: list[float]) -> float | None:
 
 
 def _get_last_value(curve: Any) -> float | None:
+    """Return the y of the last of a curve's (x, y) points, or None if it is empty."""
     return curve[-1][1] if curve else None

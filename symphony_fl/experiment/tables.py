@@ -82,7 +82,10 @@ def _tabulate_broadcast(rows: Rows) -> Table:
 
 
 def _tabulate_generalisation(rows: Rows) -> Table:
+    """Tabulate final accuracy on held-out tasks, own skills, harder tasks and unseen skills, and the last two gains."""
+
     def gain(name: str, split: str) -> str:
+        """Format the accuracy gain of the paradigm `name` on `split` since the start, paired by seed."""
         after, before = rows.values(name, f"accuracy/{split}"), rows.values(name, f"accuracy/{split}/before")
         return text(paired(after, before), "+.3f")
 
@@ -110,6 +113,7 @@ def _tabulate_generalisation(rows: Rows) -> Table:
 
 
 def _tabulate_specialisation(rows: Rows) -> Table:
+    """Tabulate each paradigm's specialization, diversity of expertise and mean absolute agent-skill affinity."""
     table = by_paradigm(
         rows,
         {
@@ -130,6 +134,7 @@ def _tabulate_specialisation(rows: Rows) -> Table:
 
 
 def _tabulate_similarity(rows: Rows) -> Table:
+    """Tabulate the cosine similarity of updates over time and between agents, and the drift from neighbours."""
     table = by_paradigm(
         rows,
         {
@@ -155,6 +160,7 @@ def _tabulate_interaction(rows: Rows) -> Table:
     """Tabulate first and last rewards, completion and rejection rates, and the accuracy gain over isolated agents."""
 
     def quality(name: str) -> str:
+        """Format the final accuracy of the paradigm `name` minus that of isolated agents, paired by seed."""
         after, alone = rows.values(name, "accuracy/mean"), rows.values(ALONE, "accuracy/mean")
         both = sorted(after.keys() & alone.keys())
         return text(estimate(collaboration(after[seed], alone[seed]) for seed in both), "+.3f")
@@ -204,6 +210,7 @@ def _tabulate_stability(rows: Rows) -> Table:
     """Tabulate the standard deviation over seeds, the samples to 95 % of the gain, and the largest accuracy drop."""
 
     def deviation(name: str) -> str:
+        """Format the standard deviation over seeds of the paradigm `name`'s final accuracy; a dash for one seed."""
         std = spread(rows.values(name, "accuracy/mean").values())
         return NOTHING if std is None else f"{std:.4f}"
 
@@ -257,6 +264,10 @@ def _tabulate_time(rows: Rows) -> Table:
     level = base.mean + TIMED_SHARE * (final.mean - base.mean)
 
     def minutes(name: str, link: str) -> str:
+        """Format the mean minutes until the paradigm `name` reaches the target accuracy at the speed `link`.
+
+        Seeds that miss the target are left out, and "(k of n)" then counts those that reached it.
+        """
         curves = [row["curves"].get(f"accuracy/seconds/{link}", []) for row in rows.of(name)]
         reached = [_find_time_to_level(curve, level) for curve in curves if curve]
         times = [seconds / 60 for seconds in reached if seconds is not None]
