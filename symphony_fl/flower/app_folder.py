@@ -95,6 +95,10 @@ def run_server_app(
         evaluate_config: ConfigRecord | None = None,
         evaluate_fn: EvaluateFn | None = None,
     ) -> Result:
+        """Train through `peer.start` instead of `Strategy.start`, ignoring `grid`.
+
+        Raises GossipError on a second call.
+        """
         if results:
             raise GossipError("the ServerApp starts a second strategy, but an invitation is for one run")
         if timeout and not keeps_timeout:

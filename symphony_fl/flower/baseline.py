@@ -56,12 +56,15 @@ def watch_strategy(strategy: Strategy, logger: RoundLogger) -> None:
         raise GossipError(f"{type(strategy).__name__}.start() must name its grid parameter `grid`")
 
     def run(*args: Any, **kwargs: Any) -> Any:
+        """Call the original ``start`` with a byte-counting grid, and log its settings, metrics and end."""
         call = signature.bind(*args, **kwargs)
         call.apply_defaults()
         values = call.arguments
         grid = values["grid"] = CountingGrid(values["grid"])
 
         def log_results(function: Callable[..., Any], stage: Stage) -> Callable[..., Any]:
+            """Wrap an aggregation hook or ``evaluate_fn`` to log its metrics and the traffic so far under ``stage``."""
+
             def logged(server_round: int, *arguments: Any, **keywords: Any) -> Any:
                 result = function(server_round, *arguments, **keywords)
                 if isinstance(metrics := result[1] if stage == "train" else result, MetricRecord):

@@ -19,6 +19,7 @@ class Mailbox:
 
     @property
     def nbytes(self) -> int:
+        """The total size of the queued packets. Deliveries of the receiver's own updates count as 0."""
         return sum(one.packet.nbytes for one in self.deliveries if one.packet is not None)
 
     def acknowledge(self, round: int) -> None:

@@ -72,6 +72,7 @@ def _handle_request(request: Request, message: Message, context: Context, call_n
 
 
 def _build_reply(message: Message, reply: Reply) -> Message:
+    """Build a reply to `message` that holds only the gossip protocol's record."""
     return Message(RecordDict({KEY: encode_record(reply)}), reply_to=message)
 
 
@@ -108,6 +109,7 @@ def extract_update(peer: GossipClient, content: RecordDict) -> Packet:
     }
 
     def read_metric(key: str) -> float:
+        """Return the train reply's metric `key`. Raises GossipError if it is missing or not a single number."""
         value = metrics.get(key)
         if not isinstance(value, int | float):
             raise GossipError(

@@ -118,6 +118,7 @@ class GossipClient:
 
     @property
     def model(self) -> Model:
+        """The client's current weights, not copied, and its buffers."""
         return Model(self._weights, self.state.buffers)
 
     @property

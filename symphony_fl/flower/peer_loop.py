@@ -114,9 +114,11 @@ class PeerLoop(RoundLoop[int]):
             return self.final is not None and not self.replicator.received
 
     def merge(self, messages: Mapping[str, bytes]) -> None:
+        """Verify the serialized updates, add them to the replica in memory, and count rejections. Keys are ignored."""
         self.count(self.replica.merge(messages.values()))
 
     def read_start(self) -> memoryview:
+        """Return the initial weights as little-endian float32, followed by the buffers, for a joiner."""
         return self._start
 
     def _list_keys(self) -> dict[int, str]:
@@ -132,6 +134,7 @@ class PeerLoop(RoundLoop[int]):
         return parse_updates(self.replica.stored)
 
     def _change_members(self, schedule: Schedule, joiners: Mapping[int, str]) -> None:
+        """Add the `joiners`' did:keys, and drop the updates that `schedule` excludes, in memory only."""
         self.replica.keys |= joiners
         self.replica.reschedule(schedule)
 
@@ -142,11 +145,13 @@ class PeerLoop(RoundLoop[int]):
         return Checkpoint.parse(data, self.replica.format.layout.size)
 
     def _load_checkpoint(self, checkpoint: Checkpoint) -> None:
+        """Replace the replica's checkpoint. Raises FromTheFuture if the new one is beyond the run's last round."""
         if checkpoint.info.round > self.last_round:
             raise FromTheFuture(f"the checkpoint is for round {checkpoint.info.round}")
         self.replica.load_checkpoint(checkpoint)
 
     def _commit(self) -> None:
+        """Write the checkpoint, if it has changed, and then the stored updates to the peer's directory."""
         if self.checkpoint.info != self._saved:  # before the updates that it replaces are deleted
             self._directory.write("checkpoint", self.checkpoint.data)
             self._saved = self.checkpoint.info
@@ -159,9 +164,14 @@ class PeerLoop(RoundLoop[int]):
 
     @property
     def _settle_seconds(self) -> float:
+        """The idle time after which the final evaluation no longer waits for peers to agree: `max_wait`."""
         return self.options.max_wait
 
     def _advance(self, round: int) -> int:
+        """Evaluate the previous round if it is not evaluated yet, else train `round` with the ClientApp.
+
+        A trained update is persisted, merged and published. Return the round that was evaluated or trained.
+        """
         if self._evaluated < round - 1:
             self._evaluate(round - 1)
             return round - 1
@@ -180,6 +190,7 @@ class PeerLoop(RoundLoop[int]):
         return round
 
     def _evaluate_final(self, round: int) -> tuple[int, dict[str, Any]]:
+        """Evaluate the model after `round` and persist the state. Return `round` and the value of `final`."""
         self._evaluate(round)
         self._commit()
         self._directory.write_progress(self.progress)

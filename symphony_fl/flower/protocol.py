@@ -31,6 +31,7 @@ class Packet(NamedTuple):
 
     @property
     def nbytes(self) -> int:
+        """The size of the public key, the envelope and the buffers, without the example count or any framing."""
         return len(self.public_key) + len(self.envelope) + len(self.buffers)
 
 
@@ -137,4 +138,5 @@ def decode_value(data: bytes, kind: type[T], max_bytes: int | None = None) -> T:
 
 @cache
 def _build_adapter(kind: Any) -> TypeAdapter[Any]:
+    """Return a cached pydantic validator for the type `kind`."""
     return TypeAdapter(kind)

@@ -103,6 +103,7 @@ class Relay:
 
     @property
     def round(self) -> int:
+        """The last round whose updates were posted to the mailboxes; 0 before the first."""
         return self._round
 
     def address(self, contents: Mapping[int, RecordDict], action: str) -> list[Message]:
@@ -243,6 +244,7 @@ class Relay:
         topology = self._get_topology(len(nodes)) if len(nodes) > 1 else None
 
         def deliver(sender: int, node: int, weight: float, delay: int = 0) -> None:
+            """Queue `sender`'s update for `node`, due `delay` rounds later but at the latest in the last round."""
             packet = None if node == sender else packets[sender]
             self._mailboxes[node].deliveries.append(
                 Delivery(min(round + delay, self.num_rounds), round, weight, packet)

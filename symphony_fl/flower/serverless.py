@@ -243,6 +243,7 @@ class Peer:
         agent_id = 0 if replica.keys[0] == did else derive_number(did)
 
         def report(round: int, stage: Stage, metrics: MetricRecord) -> None:
+            """Update `traffic`, and send a stage's metrics to the log and to `logger`, if there is one."""
             self.traffic.sent, self.traffic.received = network.sent, network.received
             _log.info("Round %d of %d, %s: %s", round, terms.num_rounds, stage, dict(metrics))
             if logger is not None:

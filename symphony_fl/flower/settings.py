@@ -29,6 +29,7 @@ class _AtMost:
     scheduled = False
 
     def at(self, round: int) -> float:
+        """Return the maximum fraction of coordinates to send, which is the same in every round."""
         return self.density
 
 

@@ -36,6 +36,10 @@ def _run_with_gossip(start: Callable[..., Any]) -> Callable[..., Any]:
 
     @wraps(start)
     def run(self: GossipStrategy, *args: Any, **kwargs: Any) -> Any:
+        """Call ``start`` within a gossip run, and fetch the final model if its loop ended early.
+
+        If a run is already open, or ``start`` lacks Flower's parameters, the call is passed on unchanged.
+        """
         call = signature.bind(self, *args, **kwargs)
         call.apply_defaults()
         values = call.arguments

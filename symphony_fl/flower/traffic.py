@@ -32,8 +32,17 @@ class Traffic:
 class RoundLogger(Protocol):
     """A destination for the metrics of a run."""
 
-    def start(self, parameters: dict[str, object]) -> None: ...
+    def start(self, parameters: dict[str, object]) -> None:
+        """Begin a run. `parameters` holds the strategy's name and settings, not model weights."""
+        ...
 
-    def log_round(self, server_round: int, stage: Stage, metrics: MetricRecord, traffic: Traffic) -> None: ...
+    def log_round(self, server_round: int, stage: Stage, metrics: MetricRecord, traffic: Traffic) -> None:
+        """Record the metrics of one stage of a round, and the cumulative bytes so far.
 
-    def finish(self, failed: bool) -> None: ...
+        The stage "server" is the evaluation by ``evaluate_fn``.
+        """
+        ...
+
+    def finish(self, failed: bool) -> None:
+        """End the run. `failed` is True if it ended with an exception."""
+        ...
