@@ -94,6 +94,7 @@ class Access:
         return self.issue(self.did, str(claims["scope"]).split(), seconds)
 
     def _sign_token(self, kind: str, did: str, roles: Sequence[str], seconds: float) -> str:
+        """Return a JWT for `did` with `roles` as its scope, valid for `seconds`. `kind` is `TOKEN` or `LINK`."""
         now = time.time()
         claims = {
             "iss": self.did,
@@ -166,6 +167,7 @@ def _read_subject(assertion: str) -> str:
 
 
 def _import_public_key(did: str) -> OKPKey:
+    """Return the Ed25519 JWK of a did:key. Raises AccessDenied if `did` is not one."""
     try:
         public = public_key_from_did(did)
     except IdentityError as error:
@@ -174,10 +176,12 @@ def _import_public_key(did: str) -> OKPKey:
 
 
 def _encode_base64url(data: bytes) -> str:
+    """Encode as URL-safe base64 without padding."""
     return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
 
 
 def _decode_base64url(text: str) -> bytes:
+    """Decode URL-safe base64 that may lack its padding."""
     return base64.urlsafe_b64decode(text + "=" * (-len(text) % 4))
 
 

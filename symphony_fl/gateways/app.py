@@ -108,6 +108,7 @@ def create_app(parts: Parts, url: str) -> FastAPI:
 
     @asynccontextmanager
     async def lifespan(app: FastAPI) -> AsyncIterator[None]:
+        """Resume unfinished requests on startup. On shutdown, stop the request manager and close the store."""
         await parts.desk.start()
         yield
         await parts.desk.stop()

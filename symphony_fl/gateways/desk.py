@@ -315,6 +315,7 @@ class Desk:
             trail = self._trails[entry.id] = Trail(graph)
 
             def record(step_index: int, event: Event) -> None:
+                """Add a step's event to the request's trail, and pass it to `follow`, if given."""
                 trail(step_index, event)
                 if follow is not None:
                     follow(step_index, event)

@@ -264,6 +264,7 @@ def prompt_of(request: Request, step: StepView) -> str:
 
 
 def _iter_steps(entries: Iterable[Entry]) -> Iterator[tuple[Entry, StepView]]:
+    """Yield (request, step) for every step of the stored requests."""
     return ((entry, step) for entry in entries for step in view_of(entry).steps)
 
 

@@ -36,6 +36,7 @@ class Seldom(logging.Filter):
 
 
 def _replace_unprintable(text: str) -> str:
+    """Replace every unprintable character except the newline with "?"."""
     return "".join(char if char.isprintable() or char == "\n" else "?" for char in text)
 
 

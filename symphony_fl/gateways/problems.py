@@ -67,20 +67,24 @@ def install(app: FastAPI) -> None:
 
     @app.exception_handler(Refused)
     async def refused(request: Request, error: Refused) -> JSONResponse:
+        """Respond with the error's own status, message and retry delay."""
         return _build_response(error.status, str(error), error.retry_after)
 
     @app.exception_handler(RequestError)
     async def unusable(request: Request, error: RequestError) -> JSONResponse:
+        """Respond with 422 and the error's message."""
         return _build_response(HTTPStatus.UNPROCESSABLE_ENTITY, str(error))
 
     @app.exception_handler(RequestValidationError)
     async def invalid(request: Request, error: RequestValidationError) -> JSONResponse:
+        """Respond with 422, naming the first invalid field and its error."""
         first = error.errors()[0]
         where = ".".join(str(part) for part in first["loc"][1:]) or str(first["loc"][0])
         return _build_response(HTTPStatus.UNPROCESSABLE_ENTITY, f"{where}: {first['msg']}")
 
     @app.exception_handler(HTTPException)
     async def known(request: Request, error: HTTPException) -> JSONResponse:
+        """Convert an HTTPException to problem details. A 405 lists the path's methods in `Allow`."""
         headers = dict(error.headers or {})
         if error.status_code == HTTPStatus.METHOD_NOT_ALLOWED:
             headers["Allow"] = ", ".join(_list_allowed_methods(app, request.url.path))
@@ -90,6 +94,7 @@ def install(app: FastAPI) -> None:
 def _build_response(
     status: HTTPStatus, detail: str, retry_after: int | None = None, headers: Mapping[str, str] | None = None
 ) -> JSONResponse:
+    """Build a problem details response. `retry_after` is in seconds, and a 401 gets a Bearer challenge."""
     problem = build_problem(status, detail)
     response_headers = dict(headers or {})
     if retry_after is not None:

@@ -127,10 +127,12 @@ def install(app: FastAPI) -> None:
 
     @app.exception_handler(SignedOut)
     async def signed_out(request: Request, error: SignedOut) -> Response:
+        """Redirect to the login page; for an htmx request, through the `HX-Redirect` header."""
         if "hx-request" in request.headers:  # htmx would embed the login page in the open one
             return Response(status_code=HTTPStatus.NO_CONTENT, headers={"HX-Redirect": "/login"})
         return RedirectResponse("/login", HTTPStatus.SEE_OTHER)
 
     @app.exception_handler(NotForYou)
     async def not_for_you(request: Request, error: NotForYou) -> Response:
+        """Respond with a 403 page that gives the reason."""
         return page(request, "refused.html", error.caller, HTTPStatus.FORBIDDEN, why=str(error))

@@ -38,6 +38,10 @@ class BodyLimit:
         deadline = asyncio.get_running_loop().time() + SECONDS
 
         async def receive_bounded() -> Message:
+            """Receive the next ASGI message, and authenticate the sender once the body exceeds `SMALL` bytes.
+
+            Raises HTTPException with 408 after the deadline or 413 above `MOST` bytes, or the errors of `_admit`.
+            """
             nonlocal received, complete, sender
             if complete:
                 return await receive()  # waits for the client to disconnect

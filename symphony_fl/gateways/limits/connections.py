@@ -22,10 +22,12 @@ class PromptProtocol(H11Protocol):
     _head_timer: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: Any) -> None:
+        """Accept the connection, and start the timeout for its first request's headers."""
         super().connection_made(transport)
         self._start_head_timer()
 
     def data_received(self, data: bytes) -> None:
+        """Parse `data`. Start the header timeout at a request's first byte, and cancel it once the headers end."""
         before = self.cycle
         if self._head_timer is None and (before is None or before.response_complete):
             self._start_head_timer()
@@ -38,6 +40,7 @@ class PromptProtocol(H11Protocol):
         super().connection_lost(exc)
 
     def _start_head_timer(self) -> None:
+        """Close the connection in `HEAD_SECONDS`, unless the timer is cancelled because the headers have arrived."""
         self._head_timer = self.loop.call_later(HEAD_SECONDS, self.transport.close)
 
     def _cancel_head_timer(self) -> None:

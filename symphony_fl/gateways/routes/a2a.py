@@ -64,6 +64,7 @@ class _Caller(User):
 
     @property
     def user_name(self) -> str:
+        """The caller's did:key."""
         return self._did
 
 
@@ -94,6 +95,7 @@ class _CallContextBuilder(ServerCallContextBuilder):
     """Builds the call context from the caller that the route authenticated."""
 
     def build(self, request: Request) -> ServerCallContext:
+        """Return a context with the authenticated did:key as its user, and only the request's `a2a-` headers."""
         headers = {name: value for name, value in request.headers.items() if name.startswith("a2a-")}
         return ServerCallContext(state={"headers": headers}, user=_Caller(request.state.did))
 

@@ -122,9 +122,11 @@ async def stream_completion(
     """
 
     def encode(choices: list[dict[str, Any]], **fields: object) -> str:
+        """Return a completion chunk as a server-sent event, with `fields` as further top-level keys."""
         return _encode_event({**head, "object": "chat.completion.chunk", "choices": choices, **fields})
 
     def encode_delta(index: int, delta: dict[str, str], reason: str | None = None, **fields: object) -> str:
+        """Return the event that adds `delta` to the choice `index`. `reason` is its finish reason, once it ends."""
         return encode([{"index": index, "delta": delta, "finish_reason": reason}], **fields)
 
     sent, draft = [""] * n, first
@@ -155,4 +157,5 @@ async def stream_completion(
 
 
 def _encode_event(body: Mapping[str, Any]) -> str:
+    """Return `body` as the JSON data of one server-sent event."""
     return f"data: {json.dumps(body)}\n\n"
