@@ -176,10 +176,12 @@ def _parse_statement(issuer: str, fields: list[Any], data: bytes) -> Capabilitie
 
 
 def _check_list(field: str, value: Any, max_length: int) -> None:
+    """Raise ValueError, naming `field`, unless `value` is a list of at most `max_length` items."""
     if not isinstance(value, list) or len(value) > max_length:
         raise ValueError(f"{field}: must be at most {max_length}")
 
 
 def _check_distinct(field: str, keys: list[tuple[str, ...]]) -> None:
+    """Raise ValueError, naming `field`, if `keys` contains a duplicate."""
     if len(set(keys)) < len(keys):
         raise ValueError(f"{field}: contains a duplicate")

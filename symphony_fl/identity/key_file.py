@@ -60,6 +60,7 @@ class KeyFile:
 
     @property
     def did(self) -> str:
+        """The did:key of the current key, which changes with every rotation."""
         return did_from_public_key(public_key_of(self.private_key))
 
     def to_bytes(self) -> bytes:
@@ -241,6 +242,7 @@ def _has_only_legacy_state(folder: Path) -> bool:
 
 
 def _build_permission_error(reason: str) -> KeyFileError:
+    """Return a KeyFileError that adds advice on a leaked or lost key to `reason`."""
     return KeyFileError(
         f"{reason} (if the key may have leaked, run symphony key --rotate; if it is lost, restore it from a backup)"
     )

@@ -72,6 +72,7 @@ class Signers(Collection[str]):
 
 @lru_cache(maxsize=1 << 16)
 def _compute_hint(did: str) -> bytes:
+    """Return the 8-byte key digest that identifies `did` as the sender of a message. Cached."""
     return sender_hint(public_key_from_did(did))
 
 
