@@ -82,6 +82,7 @@ class Lines:
             self._put(text)
 
     def line(self, text: str) -> None:
+        """Print a line, indented below the heading."""
         self.heading(f"  {text}")
 
     def step(self, step: Step) -> None:
@@ -107,6 +108,7 @@ class Lines:
         self._write(text)
 
     def _run_ticker(self) -> None:
+        """Call `tick` every `TICK` seconds until the display's context ends."""
         while not self._done.wait(TICK):
             self.tick()
 
@@ -137,9 +139,11 @@ class Bar:
         self._console.print(text, markup=False, soft_wrap=True)
 
     def line(self, text: str) -> None:
+        """Print an indented line above the status line."""
         self.heading(f"  {text}")
 
     def step(self, step: Step) -> None:
+        """Record the run's progress, which the status line shows at its next redraw."""
         self._watch.hear(step, time.monotonic())
 
     def _render(self) -> Any:

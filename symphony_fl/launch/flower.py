@@ -301,6 +301,7 @@ def _fetch_status(link: SuperLink, run_id: int) -> tuple[str, str]:
 
 
 def _get_connection_args(link: SuperLink) -> list[str]:
+    """Return the `flwr` argument that names the SuperLink connection, or none for the default connection."""
     return [] if link.connection is None else [link.connection]
 
 

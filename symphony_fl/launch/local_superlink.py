@@ -134,6 +134,7 @@ def _start(command: list[str], environment: dict[str, str], log: Path) -> subpro
 
 
 def _find_free_port() -> int:
+    """Return a loopback TCP port that is free now. It is not reserved."""
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         return int(probe.getsockname()[1])

@@ -47,6 +47,7 @@ def origin(checkout: Path) -> dict[str, str]:
 
 
 def _get_user() -> str:
+    """Return the login name, or the numeric user id if it has no name."""
     try:
         return getpass.getuser()
     except (KeyError, OSError):  # a container may run under a number without a name
@@ -67,6 +68,7 @@ def commit(checkout: Path) -> str:
 
 
 def _git(checkout: Path, *words: str) -> subprocess.CompletedProcess[str]:
+    """Run git with the arguments `words` in `checkout`, capturing its output. A nonzero exit status does not raise."""
     return subprocess.run(["git", "-C", str(checkout), *words], capture_output=True, text=True, check=False)
 
 

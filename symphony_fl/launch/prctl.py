@@ -21,5 +21,6 @@ def go_as(program: str) -> None:
 
 
 def _call_prctl(option: int, value: int | bytes) -> None:
+    """Call `prctl(option, value)` on Linux, ignoring its result. Do nothing on other systems."""
     if sys.platform == "linux":
         ctypes.CDLL(None).prctl(option, value)

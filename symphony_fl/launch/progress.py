@@ -220,6 +220,7 @@ class Watch:
         return max(0.0, seconds_per_round * (self.rounds - self.round) - (now - self._newest))
 
     def _format_time_left(self, now: float) -> str:
+        """Return "about ... left", or "" if the estimate is missing or zero. `now` is monotonic time in seconds."""
         left = self.left(now)
         return f"about {duration(left)} left" if left else ""
 

@@ -28,6 +28,7 @@ def record_contact(folder: Path, probe: Callable[[], object]) -> Iterator[None]:
     path = folder / CONTACT_FILE
 
     def touch() -> None:
+        """Call `probe`, and touch the contact file if it returns. Every exception is suppressed."""
         with suppress(BaseException):  # the run's own calls get the same error, or Flower's stop signal
             probe()
             path.touch(0o600)
@@ -62,6 +63,7 @@ def watch_network(folder: Path, rounds: int, steps: Steps) -> Iterator[None]:
     previous = _read_contact(folder)
 
     def report() -> None:
+        """Send the network's state to `steps`, unless the contact file is unchanged since the watch began."""
         if _read_contact(folder) != previous:
             steps(describe_network(folder, rounds, time.time()))
 

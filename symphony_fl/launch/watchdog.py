@@ -22,6 +22,7 @@ def die_with_launcher(grace: float = 0.0) -> None:
         return
 
     def watch() -> None:
+        """Wait for the launcher to exit, then exit with status 1; with `grace`, that long after a SIGTERM to itself."""
         while _is_alive(int(launcher)):
             time.sleep(0.5)
         if grace:
@@ -33,6 +34,7 @@ def die_with_launcher(grace: float = 0.0) -> None:
 
 
 def _is_alive(process: int) -> bool:
+    """Return whether a process with this PID exists, even as a zombie or under another user."""
     try:
         os.kill(process, 0)
     except ProcessLookupError:
