@@ -61,6 +61,7 @@ def read_address_book(text: str) -> dict[int, tuple[str, ...]]:
 
 
 def _parse_json(text: str) -> object:
+    """Parse JSON. Raises AddressError if it is invalid or too deeply nested."""
     try:
         return json.loads(text)
     except (ValueError, RecursionError) as error:

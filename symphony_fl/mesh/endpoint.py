@@ -173,6 +173,7 @@ class Endpoint:
         slots = asyncio.Semaphore(DELIVERIES)
 
         async def send_one(destination: Destination) -> str:
+            """Send one delivery once a slot is free, and return the failure reason, or "" on success."""
             async with slots:
                 return await self._send(destination)
 
@@ -418,6 +419,7 @@ class Endpoint:
         return builder
 
     async def _close(self) -> None:
+        """Close all connections and the QUIC endpoint, then cancel and await the background tasks."""
         self.links.close()
         self.replication.close()
         await self._endpoint.close()
@@ -451,6 +453,7 @@ def open_device_endpoint(
 
 
 def _can_bind(address: str) -> bool:
+    """Return whether a UDP socket can be bound to the host of `host:port`. The port is not checked."""
     host = address.rpartition(":")[0].strip("[]")
     try:
         with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_DGRAM) as probe:

@@ -129,6 +129,7 @@ class Joiner:
         """Fetch and verify the run's manifest."""
 
         def read(data: object) -> Manifest:
+            """Store the sponsor's reply as the signed manifest, then verify and parse it."""
             self._manifest = _BYTES.validate_python(data)
             return open_manifest(self._manifest, self._invitation.run, self._invitation.operator)
 
@@ -142,6 +143,7 @@ class Joiner:
         data = bytearray()
 
         def read(chunk: object) -> None:
+            """Append the next chunk of the weights to `data`. Raises WrongState if it has the wrong size."""
             if len(chunk := _BYTES.validate_python(chunk)) != min(CHUNK_BYTES, size - len(data)):
                 raise WrongState("a chunk of the initial weights has the wrong size")
             data.extend(chunk)
@@ -165,6 +167,10 @@ class Joiner:
         agent_id = open_claim(self._invitation.claim(self._did), run, operator).number
 
         def read(fields: object) -> tuple[Assignment, Welcome, int]:
+            """Parse a sponsor's reply into the assignment, the reply itself and the round of the join record.
+
+            Raises WrongState if its records lack this key's join.
+            """
             welcome = _WELCOME.validate_python(fields)
             log = MemberLog(run, operator, 0, welcome.records)
             if (record := log.find_join(agent_id, self._did)) is None:

@@ -48,13 +48,19 @@ class Pacing(Protocol):
     """The timing of a loop; see the options of the `autonomous` strategy."""
 
     @property
-    def max_wait(self) -> float: ...
+    def max_wait(self) -> float:
+        """The seconds to wait before a round for the live peers' last updates."""
+        ...
 
     @property
-    def peer_timeout(self) -> float: ...
+    def peer_timeout(self) -> float:
+        """The seconds of silence after which a peer counts as absent."""
+        ...
 
     @property
-    def window(self) -> int: ...
+    def window(self) -> int:
+        """The number of rounds by which an update may be late."""
+        ...
 
 
 class RoundLoop(ABC, Generic[R]):

@@ -58,6 +58,7 @@ class DirectNetwork:
         """Stop sending, close the replication connections, stop answering joiners, and unblock removed members."""
 
         async def disconnect() -> None:
+            """Close replication, clear the sponsor and the blocked members, and cancel the sending tasks."""
             self._endpoint.replication.close()
             self._endpoint.sponsor, self._endpoint.blocked = None, frozenset()
             for sender in self._senders.values():
