@@ -107,6 +107,7 @@ def _compute_entropy(profiles_NS: np.ndarray) -> np.ndarray:
 
 
 def _check_scores(scores_NS: np.ndarray) -> None:
+    """Raise ValueError unless the scores are a non-empty [agents, skills] matrix with values in [0, 1]."""
     if scores_NS.ndim != 2 or scores_NS.size == 0:
         raise ValueError(f"scores: shape {scores_NS.shape}, must be [agents, skills], at least one of each")
     if not ((scores_NS >= 0) & (scores_NS <= 1)).all():
