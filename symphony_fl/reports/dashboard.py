@@ -68,6 +68,7 @@ def curves(uri: str, rows: Sequence[Row]) -> list[Curve]:
     """
 
     def series(row: Row, name: str) -> Series:
+        """Fetch the metric `name` of the run in `row`, by round."""
         return metric_series(uri, row["id"], name)
 
     return [
@@ -123,6 +124,7 @@ def write_dashboard(path: Path, title: str, rows: Sequence[Row], drawn: Sequence
 
 
 def _format_status_counts(rows: Sequence[Row]) -> str:
+    """Format the number of runs by status, as in "3 runs: 2 completed, 1 failed"."""
     counts = Counter(str(row["status"]) for row in rows)
     return f"{len(rows)} run{'s' * (len(rows) != 1)}: " + ", ".join(
         f"{count} {status}" for status, count in counts.items()
@@ -235,6 +237,7 @@ def _plot_by_bytes(lines: Mapping[str, Sequence[Curve]]) -> Figure:
 
 
 def _plot_rewards(lines: Mapping[str, Sequence[Curve]]) -> Figure:
+    """Plot the training reward by round, with one line per label: the mean of its runs, with a confidence band."""
     figure, axes = _create_panel(lines, lambda curve: curve.reward, "mean reward of the round's rollouts")
     axes.set_title("Training reward")
     _draw(axes, lines, lambda curve: curve.reward)

@@ -94,6 +94,7 @@ def _format_row(name: str, first: float | None, second: float | None, form: str)
     """Return the cells (name, first, second, second - first) in the format spec `form`, with "-" for None."""
 
     def word(value: float | None, form: str) -> str:
+        """Format `value` with the format spec `form`, or return "-" for None."""
         return "-" if value is None else format(value, form)
 
     change = None if first is None or second is None else second - first

@@ -120,6 +120,7 @@ def to_svg(figure: Figure, name: str, alternative: str) -> str:
 
 
 def _render_svg(figure: Figure) -> str:
+    """Return the figure as an SVG document in `STYLE`, without date or creator metadata."""
     with matplotlib.rc_context(STYLE):
         file = io.StringIO()
         FigureCanvasSVG(figure).print_svg(file, metadata={"Date": None, "Creator": None})

@@ -85,6 +85,7 @@ def plot_learning_curves(history: History, recipe: Recipe) -> Figure:
     name = "score" if recipe.has_answers else "reward"
 
     def read_curve(metric: str) -> dict[int, float]:
+        """Return a validation metric by round, for the rounds that have it."""
         return {round: point[metric] for round, point in curve.items() if metric in point}
 
     panels = {
@@ -142,6 +143,7 @@ def overview(history: History) -> Figure:
 
 
 def _build_figure(history: History, title: str, draw: Draw) -> Figure:
+    """Return a titled figure on whose axes `draw(history, axes)` has plotted, with a legend if it set any labels."""
     figure = new_figure(7.5, 4.8)
     axes = figure.add_subplot()
     axes.set_title(title)
@@ -202,16 +204,19 @@ def _show_notice(axes: Axes, words: str) -> None:
 
 
 def _list_values(history: History, kind: str, metric: str) -> list[float]:
+    """Return all values of `metric` in the events of `kind`, such as "train", over all agents and rounds."""
     return [event.metrics[metric] for event in history.events(kind) if metric in event.metrics]
 
 
 def _plot_accuracy_by_round(history: History, axes: Axes) -> None:
+    """Plot the held-out accuracy on all skills: the mean and range over agents, and a line each if they are few."""
     _plot_lines(history, axes, "evaluate", "accuracy/mean")
     axes.set(ylabel="held-out accuracy, all skills")
     zoom(axes, _list_values(history, "evaluate", "accuracy/mean"))
 
 
 def _plot_accuracy_by_bytes(history: History, axes: Axes) -> None:
+    """Plot each agent's held-out accuracy against its cumulative kilobytes sent, or a notice if nothing was sent."""
     if not any(history.total("bytes/sent").values()):
         _show_notice(axes, "no agent sent anything")
         return
@@ -225,6 +230,7 @@ def _plot_accuracy_by_bytes(history: History, axes: Axes) -> None:
 
 
 def _plot_reward(history: History, axes: Axes) -> None:
+    """Plot the agents' training reward by round, and the mean held-out reward if it was measured."""
     _plot_lines(history, axes, "train", "reward/local")
     axes.set(ylabel="mean reward of the round's rollouts")
     held_out = history.mean("evaluate", "reward/held_out")

@@ -277,4 +277,5 @@ def _count_agents(result: Mapping[str, Any]) -> int:
 
 
 def _format_number(value: float | None, form: str) -> str:
+    """Format `value` with the format spec `form`, or return "-" for None."""
     return "-" if value is None else format(value, form)
