@@ -121,6 +121,7 @@ class Executor:
         awards: list[Awarded] = []
 
         def watch(event: Awarded | Progress) -> None:
+            """Pass awards, and partial answers as drafts, to `follow`. Record the awards, and skip malformed drafts."""
             if isinstance(event, Awarded):
                 awards.append(event)
                 self._follow(index, event)

@@ -60,6 +60,7 @@ class SkillRouter:
 
     @property
     def name(self) -> str:
+        """The name of the wrapped request parser, or "text" without one."""
         return self._parser.name
 
     @property
@@ -68,6 +69,7 @@ class SkillRouter:
         return tuple(self._cards)
 
     def values(self, takes: Takes, text: str) -> tuple[str, ...]:
+        """Extract arguments from the reply to a clarifying question: all of it for "text", else the parser's."""
         return (text,) if takes == "text" else self._parser.values(takes, text)
 
     def clauses(self, text: str) -> list[Clause]:

@@ -17,7 +17,9 @@ class WholeTextInterpreter:
         self._cards = tuple(cards)
 
     def clauses(self, text: str) -> list[Clause]:
+        """Return one clause with the whole text as its only value and all skills as its candidates."""
         return [Clause(text, self._cards, (text,))]
 
     def values(self, takes: Takes, text: str) -> tuple[str, ...]:
+        """Return the whole text as the only value, ignoring `takes`."""
         return (text,)
