@@ -86,6 +86,10 @@ def _complete_batch(policy: Policy, jobs: Sequence[Job], limit: int) -> list[Rep
         return decode_texts(tokenizer, [ids])[0]
 
     def observe(row: int, ids: list[int]) -> bool:
+        """Stream the text of a batch row's tokens so far, if its job asks for that and the text has grown.
+
+        Return True to stop the row because its job has passed its deadline.
+        """
         index, choice = rows[row]
         job = jobs[index]
         # A reasoning tag that the prompt opened may still be prepended to the text.

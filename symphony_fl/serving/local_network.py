@@ -228,6 +228,10 @@ class LocalNetwork:
         """Build an agent's bidding function: it bids on its skills, with its held-out score as confidence."""
 
         def offer(wanted: Requirements, left: float) -> Terms | None:
+            """Return the agent's terms for a task with `left` seconds to its deadline.
+
+            Return None if the task names no skill, or one that the agent lacks.
+            """
             agent = self._agents[did]
             if not wanted.skills or not agent.skills.keys() >= set(wanted.skills):
                 return None

@@ -66,6 +66,10 @@ def _build_chat_template(
     """Return the Go template, and the tag that ends a reply. `before` and `after` surround a user's text."""
 
     def split(*roles: str) -> list[str]:
+        """Render one message per role, and return the chat template's text before, between and after their contents.
+
+        Raises RecipeError if the template drops or repeats a content.
+        """
         text = form.render_messages(model, [{"role": role, "content": _SLOT} for role in roles]).text
         start = model.tokenizer.bos_token
         if start and model.tokenizer("")["input_ids"][:1] == [model.tokenizer.bos_token_id]:

@@ -107,6 +107,10 @@ def predict_file(
     outcome = Outcome()
 
     def answer_rows() -> Iterator[dict[str, Any]]:
+        """Yield each row with its prediction and confidence, or None for both, updating `outcome` and `progress`.
+
+        An unreadable row is yielded as its raw text alone.
+        """
         rows = read([])
         progress(0, survey.rows)
         while chunk := list(islice(rows, CHUNK_ROWS)):

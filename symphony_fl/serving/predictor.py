@@ -221,7 +221,9 @@ class HasFolder(Protocol):
     """The result of a run."""
 
     @property
-    def folder(self) -> Path: ...
+    def folder(self) -> Path:
+        """The run's directory."""
+        ...
 
 
 def load(run: str | Path | HasFolder | None = None, *, agent: int = 0, skill: str = "") -> Predictor:

@@ -31,6 +31,7 @@ def describe_result(schema: Schema, completion: str) -> str:
 
 
 def _format_cell(cell: Cell) -> str:
+    """Format a SQL value on one line of limited length: None as NULL, bytes as their count, a float to 10 digits."""
     if isinstance(cell, bytes):
         return f"<{len(cell):,} bytes>"
     return (

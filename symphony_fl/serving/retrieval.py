@@ -55,4 +55,5 @@ def retrieve_passage(skill: DocumentSkill, agent: int, question: str) -> Passage
 
 @lru_cache(maxsize=16)
 def _build_index(documents: ClozeSet) -> PassageIndex:
+    """Return a cached full-text index of the documents' passages."""
     return PassageIndex(documents.passages)
