@@ -199,4 +199,5 @@ class InMemoryNetwork:
         self._schedule_at(self.now + seconds, callback)
 
     def _schedule_at(self, when: float, callback: Callable[[], None]) -> None:
+        """Queue `callback` for the virtual time `when`, in seconds. Callbacks of equal time run in the order queued."""
         heapq.heappush(self._events, (when, next(self._order), callback))

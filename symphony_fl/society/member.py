@@ -218,12 +218,15 @@ class Member:
         return [Send(did, "proof", data) for did in self.neighbours if did != peer]
 
     def _handle_bid(self, peer: str, data: bytes, now: float) -> list[Action]:
+        """Record `peer`'s bid on a request of this agent, and return any awards to send; see `Requester.bid`."""
         return self._requester.bid(peer, data, now)
 
     def _handle_award(self, peer: str, data: bytes, now: float) -> list[Action]:
+        """Accept an award to this agent, and return the action that starts its task; see `Provider.awarded`."""
         return self._provider.awarded(data, now)
 
     def _handle_answer(self, peer: str, data: bytes, now: float) -> list[Action]:
+        """Record an answer to a request of this agent, and return the next actions; see `Requester.answered`."""
         return self._requester.answered(data, now)
 
     # --- discovery

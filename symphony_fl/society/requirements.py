@@ -62,5 +62,6 @@ class Requirements:
 
 
 def _check_name(field: str, value: object) -> None:
+    """Raise ValueError, naming `field`, unless `value` is 1 to `MAX_NAME` printable ASCII characters without spaces."""
     if type(value) is not str or not 0 < len(value) <= MAX_NAME or not all("!" <= c <= "~" for c in value):
         raise ValueError(f"{field} = {str(value)[:40]!r}: must be 1 to {MAX_NAME} printable ASCII characters")

@@ -183,5 +183,6 @@ def _hash_chain(value: bytes, times: int) -> bytes:
 
 
 def _check_number(field: str, value: object, low: int, high: int) -> None:
+    """Raise ValueError, naming `field`, unless `value` is an int from `low` to `high` inclusive."""
     if type(value) is not int or not low <= value <= high:
         raise ValueError(f"{field} = {str(value)[:40]}: must be an integer from {low} to {high}")

@@ -123,6 +123,7 @@ class BeaconLog:
             raise refusals.Expired(f"the beacon was issued {now - beacon.issued:.0f} s ago and has expired")
 
     def _evict_expired(self, now: float) -> None:
+        """Forget the accepted beacons that are too old to be replayed at `now`. Bans are unaffected."""
         while self._order and self._order[0][0] < now:
             _, key, digest = self._order.popleft()
             del self._numbers[key]

@@ -211,12 +211,14 @@ def _parse_fields(kind: str, read: Callable[[], T]) -> T:
 
 
 def _check_digest(value: Any) -> bytes:
+    """Return `value` if it is `DIGEST_BYTES` bytes, else raise ValueError."""
     if len(_check_bytes(value)) != DIGEST_BYTES:
         raise ValueError(f"a digest is not {DIGEST_BYTES} bytes")
     return bytes(value)
 
 
 def _check_bytes(value: Any) -> bytes:
+    """Return `value` if it is bytes, else raise ValueError."""
     if type(value) is not bytes:
         raise ValueError("bytes are expected")
     return value

@@ -126,5 +126,6 @@ class Provider:
             self._drop_bid(digest)
 
     def _drop_bid(self, digest: bytes) -> None:
+        """Forget the open bid on the beacon with this digest, and the request that it was for."""
         beacon = self._open_bids.pop(digest).beacon
         self._requests.discard((beacon.author, beacon.request))

@@ -142,8 +142,10 @@ class Directory:
 
     @property
     def _registry(self) -> str:
+        """The did:key of the registry in use, which changes when it stops answering."""
         return self._registries[self._current]
 
     def _check_registry(self, peer: str) -> None:
+        """Raise WrongRole unless `peer` is one of the configured registries."""
         if peer not in self._registries:
             raise WrongRole(f"{peer} is not a registry")

@@ -138,6 +138,7 @@ def _build_cosigned_text(log: str, size: int, root: bytes, time: int) -> bytes:
 
 
 def _is_valid_signature(did: str, signature: bytes, message: bytes) -> bool:
+    """Return whether `signature` is `did`'s Ed25519 signature of `message`. Raises IdentityError for a bad `did`."""
     try:
         Ed25519PublicKey.from_public_bytes(public_key_from_did(did)).verify(signature, message)
     except InvalidSignature:

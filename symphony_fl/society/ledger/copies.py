@@ -169,6 +169,7 @@ def _read_log(database: sqlite3.Connection, source: str, log: str, own: int, for
 
 
 def _check_record(data: Any) -> bytes:
+    """Return `data` if it is bytes, else raise ValueError. The record is not parsed."""
     if type(data) is not bytes:
         raise ValueError("a record is not bytes")
     return data

@@ -19,6 +19,7 @@ def leaf_hash(data: bytes) -> bytes:
 
 
 def _hash_children(left: bytes, right: bytes) -> bytes:
+    """Return an inner node's hash: SHA-256 of the byte 0x01 and its children's hashes."""
     return hashlib.sha256(b"\1" + left + right).digest()
 
 

@@ -177,5 +177,6 @@ def _check_rows(field: str, rows: Any, width: int, limit: int) -> Any:
 
 
 def _check_bytes(field: str, value: Any, limit: int) -> None:
+    """Raise ValueError, naming `field`, unless `value` is 1 to `limit` bytes."""
     if type(value) is not bytes or not 0 < len(value) <= limit:
         raise ValueError(f"{field}: must be 1 to {limit} bytes")

@@ -39,4 +39,5 @@ def has_schema(database: sqlite3.Connection) -> bool:
 
 
 def _list_objects(database: sqlite3.Connection) -> list[tuple[str, str, str]]:
+    """Return (type, name, SQL) of every table, index, view and trigger, sorted by name."""
     return database.execute("SELECT type, name, sql FROM sqlite_master ORDER BY name").fetchall()

@@ -186,10 +186,12 @@ def _read_checkpoint(row: Any) -> Checkpoint:
 
 
 def _encode_fork(fork: Fork) -> list[object]:
+    """Return a fork proof as the msgpack row [earlier checkpoint, later checkpoint, consistency proof]."""
     return [_encode_checkpoint(fork.earlier), _encode_checkpoint(fork.later), list(fork.nodes)]
 
 
 def _read_fork(row: Any) -> Fork:
+    """Parse a row of `_encode_fork`, without verifying the proof. Raises ValueError or TypeError if it is malformed."""
     earlier, later, nodes = row
     return Fork(_read_checkpoint(earlier), _read_checkpoint(later), _read_list(nodes, _read_node))
 
@@ -238,6 +240,7 @@ def _read_list(rows: Any, read: Callable[[Any], _T], most: int = MAX_LISTED) -> 
 
 
 def _check_bytes(value: Any, length: int) -> bytes:
+    """Return `value` if it is exactly `length` bytes, else raise ValueError."""
     if type(value) is not bytes or len(value) != length:
         raise ValueError(f"must be {length} bytes")
     return value

@@ -139,4 +139,5 @@ _LATENCY = FEATURES.index("latency")
 
 
 def _format_key(agent: str, skill: str) -> str:
+    """Return "agent skill", the key of an agent's statistics for one skill."""
     return f"{agent} {skill}"

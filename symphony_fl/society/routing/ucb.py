@@ -39,6 +39,7 @@ class UCB:
         total = max(1.0, sum(outcomes for _, outcomes in cells))
 
         def index(rewards: float, outcomes: float) -> float:
+            """Return the upper confidence bound for a discounted reward sum and outcome count; 1e6 if untried."""
             if outcomes < 1e-6:
                 return 1e6
             return rewards / outcomes + math.sqrt(self._bonus * math.log(total) / outcomes)
