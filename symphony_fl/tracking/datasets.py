@@ -87,12 +87,14 @@ def _describe_rows(rows: RowsOptions) -> str:
 
 
 def _hash_file(file: Path) -> str:
+    """Return the full SHA-256 of the file's contents, in hex."""
     with file.open("rb") as stream:
         return hashlib.file_digest(stream, "sha256").hexdigest()
 
 
 @lru_cache(maxsize=16)
 def _hash_hub_rows(name: str, split: str, config: str) -> str:
+    """Read a split of the Hugging Face dataset `name`, and return a shortened SHA-256 of its rows. Cached."""
     digest = hashlib.sha256()
     for part in stream_table(name, [], split=split, config=config):
         for _, row in part.records:

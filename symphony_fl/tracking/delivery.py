@@ -76,6 +76,7 @@ class SpoolDelivery:
         self._raise_failure()
 
     def _raise_failure(self) -> None:
+        """Raise the error that ended the delivery thread, if there is one."""
         if self._failure is not None:
             raise self._failure
 
@@ -123,6 +124,7 @@ class SpoolDelivery:
             )
 
     def _open_store(self) -> Store:
+        """Return the tracking store, opening it if it is not open yet."""
         if self._store is None:
             self._store = open_store(self._uri, self._spool.state)
         return self._store

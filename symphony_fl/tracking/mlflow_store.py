@@ -210,6 +210,10 @@ class MLflowStore:
 
 
 def _build_dataset_input(dataset: Mapping[str, str]) -> DatasetInput:
+    """Build MLflow's input from a dataset's "name", "digest", "source" and "context".
+
+    A source that is an absolute path is local, and any other is a Hugging Face dataset.
+    """
     source = dataset["source"]
     kind, location = (
         ("local", {"uri": source}) if Path(source).is_absolute() else ("hugging_face", {"path": source})

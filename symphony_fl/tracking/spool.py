@@ -138,6 +138,7 @@ class Spool:
         write_atomically(self._state_path, json.dumps(values).encode())
 
     def close(self) -> None:
+        """Sync the records to disk and close the file. The delivery state is persisted only by `save`."""
         self.sync()
         self._file.close()
 

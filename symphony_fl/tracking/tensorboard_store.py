@@ -68,6 +68,7 @@ class TensorBoardStore:
         return writer
 
     def _get_writer(self, run: str) -> SummaryWriter:
+        """Return the writer for a run's name in the spool, creating it and its event file on first use."""
         if run not in self._writers:
             self._writers[run] = SummaryWriter(str(self._folder / self._state["runs"][run]))
         return self._writers[run]

@@ -40,6 +40,7 @@ class WandbStore:
             self._write(entry, folder)
 
     def close(self) -> None:
+        """Finish the open offline run, if any, with exit code 1 if the tracked run failed or was killed."""
         if self._open is not None:
             self._open.finish(exit_code=int(self._failed))
             self._open = None
