@@ -9,7 +9,7 @@ from dataclasses import asdict, dataclass
 from typing import Any, Final, Literal
 
 import sqlalchemy as sql
-from sqlalchemy.engine import Engine
+from sqlalchemy.engine import Connection, Engine
 
 from symphony_fl.gateways.migrations.upgrade import upgrade_database
 from symphony_fl.requests.request import Chat, Request
@@ -111,17 +111,7 @@ class RequestStore:
         with self._engine.begin() as connection:
             connection.execute(_requests.insert().values(_to_row(entry)))
             if entry.id.endswith(_PRUNE_SUFFIX):
-                by_author = _requests.c.author == entry.author
-                newest = sql.select(_requests.c.id).where(by_author).order_by(_requests.c.created.desc())
-                old = (
-                    by_author
-                    & (_requests.c.state != WORKING)
-                    & _requests.c.id.not_in(newest.limit(MOST_KEPT))
-                )
-                connection.execute(
-                    _shown.delete().where(_shown.c.request.in_(sql.select(_requests.c.id).where(old)))
-                )
-                connection.execute(_requests.delete().where(old))
+                _prune_requests(connection, entry.author)
 
     def update(self, entry: Entry) -> None:
         """Overwrite a stored request."""
@@ -222,6 +212,23 @@ class RequestStore:
     def _fetch_entries(self, query: sql.Select[Any]) -> list[Entry]:
         with self._engine.connect() as connection:
             return [_to_entry(row) for row in connection.execute(query)]
+
+
+def _prune_requests(connection: Connection, author: str) -> None:
+    """Delete an author's requests beyond the newest `MOST_KEPT`, with their answers and the marks of their ratings.
+
+    Requests that are being answered stay, and so does the feedback that the agents have stored.
+    """
+    by_author = _requests.c.author == author
+    newest = sql.select(_requests.c.id).where(by_author).order_by(_requests.c.created.desc())
+    is_old = by_author & (_requests.c.state != WORKING) & _requests.c.id.not_in(newest.limit(MOST_KEPT))
+    is_old_answer = _shown.c.request.in_(sql.select(_requests.c.id).where(is_old))
+    answer_id = sql.func.substr(_judgements.c.subject, 1, 32)  # a pair's id starts with its first answer's
+    connection.execute(
+        _judgements.delete().where(answer_id.in_(sql.select(_shown.c.id).where(is_old_answer)))
+    )
+    connection.execute(_shown.delete().where(is_old_answer))
+    connection.execute(_requests.delete().where(is_old))
 
 
 def _configure_sqlite(connection: Any, record: object) -> None:

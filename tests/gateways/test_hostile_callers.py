@@ -251,6 +251,20 @@ def test_no_author_fills_the_disk(parts: Parts, monkeypatch: pytest.MonkeyPatch)
     assert len(parts.store.of("other")) == 1
 
 
+def test_ratings_are_pruned_with_their_request(parts: Parts, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(store, "MOST_KEPT", 2)
+    subjects = []
+    for index, suffix in enumerate(("01", "01", "00")):
+        entry = Entry(f"{index:030}{suffix}", "ann", store.COMPLETED, float(index), Request("a"), (), {})
+        first, second = (f"{index}{letter}".rjust(32, "0") for letter in "ab")
+        parts.store.add(entry)
+        parts.store.show(entry, [first, second])
+        for subject in (second, f"{first}-{second}"):
+            parts.store.judge(subject, "bob", 0.0)
+            subjects.append(subject)
+    assert parts.store.judged_by("bob", subjects) == set(subjects[2:])
+
+
 def test_agent2agent_keeps_no_long_messages(client: TestClient, parts: Parts) -> None:
     message = {"messageId": "1", "role": "ROLE_USER", "parts": [{"text": "a" * MAX_MESSAGE}]}
     call = {"jsonrpc": "2.0", "id": "1", "method": "SendMessage", "params": {"message": message}}
