@@ -225,8 +225,10 @@ class Meter:
         )
 
     def _mean(self, name: str) -> float:
+        """Return the mean of the values added under `name`, or 0 if there are none."""
         return self.sums[name] / self.counts[name] if self.counts[name] else 0.0
 
 
 def _mean(values: Sequence[float]) -> float:
+    """Return the mean, or 0 without values."""
     return sum(values) / len(values) if values else 0.0

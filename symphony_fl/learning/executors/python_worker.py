@@ -52,6 +52,7 @@ def builtins_of_programs() -> dict[str, object]:
         modules[name] = types.SimpleNamespace(**{member: getattr(module, member) for member in members})
 
     def import_module(name: str, *_: object) -> types.SimpleNamespace:
+        """Stand in for ``__import__``: return only a module's allowed members, or raise ImportError."""
         if name not in modules:
             raise ImportError(f"{name} is not allowed")
         return modules[name]

@@ -81,6 +81,7 @@ class Guard:
         connection.set_authorizer(self._authorize)
 
     def close(self) -> None:
+        """Close the connection that was passed to the constructor."""
         self._connection.close()
 
     def shrink(self) -> None:

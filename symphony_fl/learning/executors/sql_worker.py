@@ -100,6 +100,7 @@ def _write_frame(message: dict[str, Any]) -> None:
 
 
 def _encode_bytes(cell: bytes) -> dict[str, str]:
+    """Represent a BLOB cell for JSON as ``{"hex": digits}``."""
     return {"hex": cell.hex()}
 
 

@@ -101,6 +101,7 @@ def _entropy(probs: np.ndarray) -> np.ndarray:
 
 
 def _check_distributions(prior_H: np.ndarray, answers_QHY: np.ndarray) -> None:
+    """Raise ValueError unless the shapes are [H] and [Q, H, Y] and each last axis is a probability distribution."""
     if answers_QHY.ndim != 3 or answers_QHY.shape[1:2] != prior_H.shape:
         raise ValueError(
             f"answers {answers_QHY.shape}: must be [questions, {prior_H.size} hypotheses, answers]"

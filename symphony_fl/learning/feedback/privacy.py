@@ -127,6 +127,7 @@ class RandomizedLabels:
 
 
 def _list_preferences(records: Iterable[Record]) -> list[Preference]:
+    """Return the contents of the preference records, skipping records of other kinds."""
     return [record.content for record in records if isinstance(record.content, Preference)]
 
 

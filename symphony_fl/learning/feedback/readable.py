@@ -53,6 +53,7 @@ def _count_tokens(tokenizer: Tokenizer, texts: Sequence[str]) -> list[int | None
 
 
 def _list_completions(content: Judged) -> tuple[str, ...]:
+    """Return (chosen, rejected) of a preference, all completions of a ranking, or else the single completion."""
     match content:
         case Preference():
             return (content.chosen, content.rejected)

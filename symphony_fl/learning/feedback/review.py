@@ -45,6 +45,7 @@ class JudgeGeneration(PolicyGeneration):
     """Raises `PromptTooLong` for a prompt beyond the model's context, where a choice would mean nothing."""
 
     def _choose(self, prompts: Sequence[str], choices: Sequence[str]) -> list[Generated]:
+        """Return each prompt's most probable choice. Raises `PromptTooLong` if any prompt leaves no space for one."""
         base = self.policy.base
         if len(readable(list(map(Prompt, prompts)), base.tokenizer, base.context, CHOICE_TOKENS)) < len(
             prompts

@@ -249,6 +249,7 @@ class FeedbackRow:
         return next((self._by_name[name] for name in FIELDS[field] if name in self._by_name), "")
 
     def _has_value(self, field: str) -> bool:
+        """Return whether a field has a column with a non-empty value, without marking the column as read."""
         return bool(name := self._find(field)) and not _is_empty(self._values[name])
 
     def _take(self, field: str) -> tuple[str, Any]:
@@ -263,6 +264,7 @@ class FeedbackRow:
         return name, value
 
     def _take_text(self, field: str) -> str:
+        """Mark a field's column as read and return its text. Raises `RecordError` if it is missing or not a scalar."""
         return _to_text(*self._take(field))
 
     def _take_optional(self, field: str) -> str:
@@ -270,12 +272,14 @@ class FeedbackRow:
         return self._take_text(field) if self._has_value(field) else ""
 
     def _describe_missing(self, field: str) -> RecordError:
+        """Return, without raising it, the error for a field that has no column. It lists the row's columns."""
         return RecordError(
             f"{field}: missing; add it, or pass --column {field}=NAME with one of {list_names(self._values)}"
         )
 
 
 def _is_empty(value: Any) -> bool:
+    """Return whether a value is None, NaN, or an empty string, list or dict. Zero and False are not empty."""
     return value is None or value in ("", [], {}) or value != value  # NaN
 
 

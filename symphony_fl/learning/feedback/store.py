@@ -288,6 +288,7 @@ def _to_row(record: Record) -> tuple[str, bool, bytes, str, str, str, int, str, 
 
 
 def _to_record(row: tuple[str, str, str, str, int, str, int, bytes]) -> Record:
+    """Build a record from a row (kind, JSON content, author, role, time, domain, consent, signature)."""
     kind, content, giver, role, time, domain, consent, signature = row
     return Record(
         _decode_content(kind, content), Provenance(giver, role, time, domain, bool(consent)), signature
@@ -295,5 +296,6 @@ def _to_record(row: tuple[str, str, str, str, int, str, int, bytes]) -> Record:
 
 
 def _decode_content(kind: str, text: str) -> Content:
+    """Build the content class named `kind` from `text`, a JSON array of its fields in order."""
     make: Callable[..., Content] = CONTENTS[kind]
     return make(*(tuple(value) if isinstance(value, list) else value for value in json.loads(text)))

@@ -318,6 +318,7 @@ def as_dataset(path: Path, kind: str) -> IterableDataset:
 
 
 def _iter_trl_rows(path: Path, kind: str) -> Iterator[dict[str, Any]]:
+    """Yield the records of one kind from the feedback database at `path`, as rows of TRL's dataset format."""
     store = FeedbackStore(path)
     try:
         for record in store:

@@ -39,6 +39,7 @@ class _Case:
 
     @property
     def votes(self) -> list[Choice]:
+        """Each panel judge's currently preferred choice, without the final judge's."""
         return [opinion.preferred for opinion in self.opinions]
 
     @property

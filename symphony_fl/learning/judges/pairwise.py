@@ -106,6 +106,7 @@ def _compute_log_odds(generated: Generated) -> float:
 
 
 def _sigmoid(odds: float) -> float:
+    """Convert log-odds to a probability."""
     return 1 / (1 + math.exp(-odds))
 
 

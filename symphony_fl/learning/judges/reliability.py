@@ -105,4 +105,5 @@ def reliabilities(
 
 
 def _mean(values: Sequence[float]) -> float:
+    """Return the mean, or 0 without values."""
     return sum(values) / len(values) if values else 0.0

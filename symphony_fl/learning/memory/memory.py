@@ -271,6 +271,7 @@ class Memory:
         return Episode(Task(*row[:5]), *row[5:])
 
     def _query_int(self, query: str, *values: str | int) -> int:
+        """Run an SQL query with `values` as its parameters, and return the first column of its first row."""
         return int(self._database.execute(query, values).fetchone()[0])
 
     def _forget_indices(self) -> None:
@@ -286,6 +287,7 @@ def _to_result_columns(episode: Episode) -> tuple[str, float, int, bytes]:
 
 
 def _check_count(count: int) -> None:
+    """Raise ValueError if a row limit is negative."""
     if count < 0:  # SQLite would treat it as no limit
         raise ValueError(f"count = {count}: must be at least 0")
 

@@ -248,6 +248,7 @@ class Policy:
             yield self.base.weights.tensors[f"{layer}.weight"], adapter
 
     def _list_module_parameters(self) -> list[tuple[str, torch.nn.Parameter]]:
+        """Return the peft model's adapter parameters, frozen ones included, by name. Builds that model if needed."""
         from symphony_fl.learning.model.modules.peft_adapters import adapter_parameters
 
         return adapter_parameters(self.model)

@@ -40,6 +40,7 @@ class CoredB(torch.nn.Module):
         return self.basis @ self.core
 
     def forward(self, x: torch.Tensor) -> torch.Tensor:
+        """Map LoRA A's output [..., rank] through the core and then the basis, to [..., out_features]."""
         return linear(linear(x, self.core), self.basis)
 
     def draw_bases(self, weight: torch.Tensor, a: torch.nn.Linear, seed: int) -> None:

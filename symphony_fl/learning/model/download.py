@@ -68,12 +68,14 @@ def _build_bar(label: str, report: Callable[[str], None]) -> Any:
 
     class LineBar(tqdm):  # type: ignore[misc]
         def display(self, *_: Any, **__: Any) -> None:
+            """Report the megabytes so far instead of drawing a bar, if the total is known and a report is due."""
             nonlocal reported_at
             if self.total and time.monotonic() - reported_at >= REPORT_SECONDS:
                 reported_at = time.monotonic()
                 report(f"{label}: {self.n / 1e6:,.0f} of {self.total / 1e6:,.0f} MB")
 
         def close(self) -> None:
+            """Disable the bar without printing a final line."""
             self.disable = True
 
     return LineBar

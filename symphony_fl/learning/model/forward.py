@@ -85,6 +85,7 @@ class BudgetedForward(Forward, ABC):
 
     @cached_property
     def shape(self) -> ModelShape:
+        """The sizes that determine the model's memory use, computed once."""
         return self.compute_shape()
 
     @abstractmethod
@@ -157,6 +158,7 @@ class LlamaForward(BudgetedForward):
         return self.llama.head(states)
 
     def new_cache(self) -> KeyValues:
+        """Create an empty cache. For a wide model, it stores a prompt once for all rows that continue it."""
         return ForkingKeyValues() if self.llama.is_wide else KeyValues()
 
     def logits(
@@ -220,6 +222,7 @@ class RecordGradients:
         return list(torch.autograd.grad(self._shared, parameters, copy_gradients, is_grads_batched=True))
 
     def _copy_projection(self, projection: Projection) -> Projection:
+        """Return the projection with per-record copies of its adapter factors, or unchanged if it has no adapter."""
         if projection.a is None or projection.b is None:
             return projection
         return replace(projection, a=self._copy_factor(projection.a), b=self._copy_factor(projection.b))

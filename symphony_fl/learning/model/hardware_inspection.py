@@ -37,6 +37,7 @@ def _inspect_accelerator(device: str) -> Accelerator:
     """
 
     def multiply(dtype: torch.dtype) -> None:
+        """Run a small matrix product on the device, and raise RuntimeError if its result is wrong."""
         ones = torch.ones(8, 8, dtype=dtype, device=device)
         if (ones @ ones).sum().item() != 8**3:
             raise RuntimeError(f"a matrix product in {dtype} is wrong")

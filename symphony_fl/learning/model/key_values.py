@@ -43,12 +43,14 @@ class GrowingKeyValues(KeyValues):
         self._buffers: dict[int, list[torch.Tensor]] = {}  # `layers` are views of these
 
     def batch_select_indices(self, rows: torch.Tensor) -> None:
+        """Keep these rows, in this order, and release the spare capacity."""
         self._buffers.clear()
         super().batch_select_indices(rows)
 
     def append(
         self, layer: int, keys: torch.Tensor, values: torch.Tensor
     ) -> tuple[torch.Tensor, torch.Tensor]:
+        """Write new keys and values [B, K, n, D] into the layer's buffers, and return views of all tokens."""
         if layer == len(self.layers):
             return super().append(layer, keys.clone(), values.clone())  # views would keep the queries alive
         start = self.layers[layer][0].shape[2]
@@ -93,6 +95,7 @@ class ForkingKeyValues(GrowingKeyValues):
         self._holds_prompts = False
 
     def batch_select_indices(self, rows: torch.Tensor) -> None:
+        """Keep these rows, in this order. If a row repeats, cached prompts become shared instead of being copied."""
         self._segments = [_Segment(segment.layers, segment.source[rows]) for segment in self._segments]
         if self._holds_prompts and len(set(rows.tolist())) < len(rows):
             layers = [(keys.contiguous(), values.contiguous()) for keys, values in self.layers]
@@ -103,6 +106,10 @@ class ForkingKeyValues(GrowingKeyValues):
     def append(
         self, layer: int, keys: torch.Tensor, values: torch.Tensor
     ) -> tuple[torch.Tensor, torch.Tensor]:
+        """Append keys and values [B, K, n, D], and return those of the unshared tokens only; `expand` gives all.
+
+        Unlike the base class, this carries the gradient if gradients are enabled.
+        """
         self._holds_prompts |= keys.shape[2] > 1
         if torch.is_grad_enabled():
             return KeyValues.append(self, layer, keys, values)

@@ -320,11 +320,13 @@ class _FoldedLinear(torch.autograd.Function):
     def forward(
         ctx: Any, x: torch.Tensor, weight: torch.Tensor, a: torch.Tensor, b: torch.Tensor
     ) -> torch.Tensor:
+        """Return x weight^T. `weight` already includes b a; the factors are passed only to receive gradients."""
         ctx.save_for_backward(x, weight, a, b)
         return linear(x, weight)
 
     @staticmethod
     def backward(ctx: Any, dy: torch.Tensor) -> tuple[torch.Tensor | None, ...]:  # type: ignore[override]
+        """Return the gradients (dx, None, da, db). Factors with a leading record axis get one gradient per record."""
         x, weight, a, b = ctx.saved_tensors
         x_needs, _, a_needs, b_needs = ctx.needs_input_grad
         dx = dy @ weight if x_needs else None
@@ -342,12 +344,14 @@ class _GatedLinear(torch.autograd.Function):
     def forward(
         ctx: Any, gate_up: torch.Tensor, weight: torch.Tensor, a: torch.Tensor | None, b: torch.Tensor | None
     ) -> torch.Tensor:
+        """Project silu(gate) * up, the two halves of `gate_up`'s last axis. `a` and `b` are None without an adapter."""
         ctx.save_for_backward(gate_up, weight, a, b)
         gate, up = gate_up.chunk(2, dim=-1)
         return UnfoldedProjection(weight, a, b)(silu(gate).mul_(up))
 
     @staticmethod
     def backward(ctx: Any, dy: torch.Tensor) -> tuple[torch.Tensor | None, ...]:  # type: ignore[override]
+        """Return the gradients (d gate_up, None, da, db); da and db are None without an adapter."""
         gate_up, weight, a, b = ctx.saved_tensors
         gate, up = gate_up.chunk(2, dim=-1)
         activated, dx, da, db = silu(gate), dy @ weight, None, None

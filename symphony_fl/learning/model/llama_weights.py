@@ -88,9 +88,11 @@ class LlamaWeights:
         """Build the model with these linear layers' adapters folded in."""
 
         def part(name: str) -> tuple[torch.Tensor, Factors | None]:
+            """Return a linear layer's weight and its adapter, or None if it has none."""
             return self.tensors[f"{name}.weight"], adapters.get(name)
 
         def together(layer: str, *names: str) -> Projection:
+            """Concatenate the linear layers `names` under the prefix `layer` into one projection."""
             return side_by_side([part(f"{layer}.{name}") for name in names])
 
         def decoder_layer(layer: str) -> Layer:

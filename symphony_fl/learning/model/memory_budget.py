@@ -76,6 +76,7 @@ class ModelShape:
         config = {**config, **(config.get("text_config") or {})}
 
         def read(*names: str, default: int = 0) -> int:
+            """Return the first non-zero setting among `names` (the maximum of a list), or else `default`."""
             value = next((config[name] for name in names if config.get(name)), default)
             return int(max(value) if isinstance(value, list) else value)
 

@@ -87,6 +87,7 @@ class FastTokenizer:
         return [self._backend.decode(row, skip_special_tokens=skip_special_tokens) for row in ids]
 
     def convert_ids_to_tokens(self, ids: int) -> str:
+        """Return the vocabulary entry of a single token id. Unlike transformers' method, this takes no list."""
         return str(self._backend.id_to_token(ids))
 
     def _can_encode(self, text: str) -> bool:

@@ -76,5 +76,6 @@ def guidance(guides: Sequence[Record]) -> dict[str, str]:
 
 
 def _text(record: Record) -> str:
+    """Return the text of a record whose content is a `Guide`."""
     assert isinstance(record.content, Guide)
     return record.content.text

@@ -88,6 +88,7 @@ def _find_stop(text: str, stop: Stop) -> int:
 
 
 def _get_end_text(stop: Stop) -> str:
+    """Return the string that ends the completion: `stop` itself, or the ``end`` of an `After`."""
     return stop if isinstance(stop, str) else stop.end
 
 

@@ -129,5 +129,6 @@ def load_optimizer_arrays(
 
 
 def _flatten_moment(moment: torch.Tensor | None, parameter: torch.Tensor) -> np.ndarray:
+    """Return a flat float32 copy of an optimizer moment; zeros of the parameter's size if it is None."""
     moment = torch.zeros_like(parameter) if moment is None else moment
     return moment.detach().reshape(-1).float().cpu().numpy().copy()

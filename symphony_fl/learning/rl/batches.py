@@ -118,6 +118,7 @@ class TextRows:
 
     @property
     def tokens(self) -> Tokens:
+        """The ids and masks of the prompts and completions as one tuple, without copying."""
         return Tokens(self.prompt_ids, self.prompt_mask, self.completion_ids, self.completion_mask)
 
     def split(self, forward: Forward, mode: Mode, *, shares: bool = True) -> Iterator[TextRows]:

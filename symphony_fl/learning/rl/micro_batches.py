@@ -94,6 +94,7 @@ def split_rows(
     )
 
     def find_end(start: int) -> int:
+        """Return the exclusive end of the micro-batch at `start`. If memory runs out, prefer a prompt boundary."""
         prompts, rows, widths, boundary = set(), set(), (0, 0), 0
         for row in range(start, count):
             if row > start and prompt_keys[row] != prompt_keys[row - 1]:

@@ -112,6 +112,7 @@ class PolicyGradient:
         total = 0.0
 
         def compute_losses() -> Iterator[torch.Tensor]:
+            """Yield each micro-batch's share of the mean loss per token, and add it to `total`."""
             nonlocal total
             for part in rows.split(self.policy.forward(train=True), "train"):
                 loss = -part.logprobs(self.policy.forward(train=True)).sum() / rows.completion_mask.sum()

@@ -38,8 +38,8 @@ class Probes:
     skills : names of all skills of the network, in the run's order.
     tasks : number of tasks per probed skill.
     skills_a_round : how many skills are probed in a round.
-    seed : the agent's own.
-    proposed : the agent's model writes them; else they are drawn.
+    seed : the agent's random seed.
+    proposed : whether the agent's model writes the tasks, instead of the skills generating them.
     """
 
     skills: tuple[str, ...]
@@ -92,6 +92,7 @@ class Probes:
         return [skill.difficulties[offset % len(skill.difficulties)] for offset in range(self.tasks)]
 
     def _draw_tasks(self, skills: Sequence[Skill], rng: np.random.Generator) -> list[Task]:
+        """Draw `tasks` tasks of each skill, cycling through its difficulties and avoiding held-out prompts."""
         return [
             draw_training_task(skill, rng, difficulty=level)
             for skill in skills

@@ -64,6 +64,7 @@ class RolloutLearner:
         return meter.report(steps=1)
 
     def _learn(self, parts: Sequence[Sampled], known: Collection[bytes], seed: int, meter: Meter) -> None:
+        """Score the rollouts and update the adapter as `learn` does, but raise the errors that it counts as skips."""
         scored = []
         rows = sum(len(part.rollout.completion_mask) for part in parts)
         all_tokens = max(1, sum(int(part.rollout.completion_mask.sum()) for part in parts))

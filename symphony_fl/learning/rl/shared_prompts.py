@@ -43,6 +43,7 @@ def read_prompts(
     cache = forward.new_cache()
 
     def read(ids: torch.Tensor, mask: torch.Tensor) -> torch.Tensor:
+        """Add `ids` to the cache and return the last position's logits or states. `mask` also covers the cache."""
         positions = _compute_positions(mask)[:, -ids.shape[1] :]
         if as_states:
             return forward.states(ids, mask, positions, cache)[:, -1:]
@@ -86,6 +87,7 @@ def completion_logprobs(
     ids = completion_ids.flatten()
 
     def score(logits: torch.Tensor, indices: torch.Tensor) -> torch.Tensor:
+        """Return the log-probabilities of the completion tokens at `indices`, positions in the flattened [B, T]."""
         return gather_logprobs(logits if temperature == 1.0 else logits / temperature, ids[indices])
 
     return score_tokens(
@@ -103,6 +105,7 @@ def score_tokens(forward: Forward, tokens: Tokens, score: Score) -> torch.Tensor
     indices_DT = rows_D.unsqueeze(1) * width + torch.arange(width, device=rows_D.device)
 
     def compute(part: Tokens, rows: slice) -> torch.Tensor:
+        """Score one micro-batch, the slice `rows` of the distinct rows, in chunks if its logits do not fit at once."""
         indices = indices_DT[rows, : part.widths[1]]
         if isinstance(forward, BudgetedForward):
             chunk = plan_memory(forward.shape, sum(tokens.widths)).chunk_tokens

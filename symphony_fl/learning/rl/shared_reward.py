@@ -64,9 +64,9 @@ class SharedReward:
 
     Parameters
     ----------
-    number : the agent's own, 0..N-1
-    agents : N
-    skills : the run's, in an order that never changes: the state stores them by index
+    number : the agent's index, 0..N-1
+    agents : the number of agents, N
+    skills : the run's skill names, in an order that never changes: the state stores them by index
     window : rounds averaged over
     delay : rounds before the current one at which the window ends
     trim : share of the agents cut at each end, at least one where there are three; None for the median
@@ -228,6 +228,7 @@ class SharedReward:
             self.agents = agents
 
     def _arrays(self) -> dict[str, np.ndarray]:
+        """Return the ring buffers by name, not copied: rounds [N, K], counts [N, K, S] and means [N, K, S]."""
         return {"rounds": self._rounds_NK, "counts": self._counts_NKS, "means": self._means_NKS}
 
     def _find_rejection_reason(self, sender: int, round: int) -> str | None:

@@ -28,6 +28,7 @@ def check_training_step(policy: Policy, tolerance: float) -> list[tuple[bool, st
         mask = rollout.completion_mask
 
         def score() -> torch.Tensor:
+            """Return the sampled tokens' log-probabilities under the current adapter, flattened without padding."""
             tokens = rollout.prompt_ids, rollout.prompt_mask, rollout.completion_ids, mask
             return completion_logprobs(policy.forward(train=True), *tokens)[mask.bool()]
 

@@ -63,6 +63,7 @@ class _EagerGradient(torch.autograd.Function):
 
     @staticmethod
     def forward(ctx: Any, score: Score, states: torch.Tensor, indices: torch.Tensor) -> torch.Tensor:
+        """Return ``score(states, indices)`` [N] for states [N, H], saving only its Jacobian for the backward pass."""
         # The hooks hide this inner graph from an enclosing checkpoint.
         with torch.enable_grad(), torch.autograd.graph.saved_tensors_hooks(torch.detach, torch.detach):
             states = states.detach().requires_grad_()
@@ -73,4 +74,5 @@ class _EagerGradient(torch.autograd.Function):
 
     @staticmethod
     def backward(ctx: Any, gradient: torch.Tensor) -> tuple[None, torch.Tensor, None]:  # type: ignore[override]
+        """Return (None, the states' gradient [N, H], None) from the values' `gradient` [N]."""
         return None, gradient.unsqueeze(1) * ctx.saved_tensors[0], None

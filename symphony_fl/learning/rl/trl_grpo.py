@@ -144,6 +144,7 @@ class TRLGRPO:
         return self._meter.report(steps)
 
     def _improve(self, round: int, steps: int) -> None:
+        """Sample the tasks of `steps` steps of a round, train the adapter on them with TRL, and record the metrics."""
         if steps > 0:
             self._first_step = (round - 1) * steps
             batches = [self._sample_fitting_tasks(round, step) for step in range(steps)]
@@ -342,6 +343,7 @@ class _Trainer(GRPOTrainer):
     def training_step(
         self, model: torch.nn.Module, inputs: object, num_items_in_batch: object = None
     ) -> torch.Tensor:
+        """Run the step hook and TRL's step, and record its time, less generation and scoring, as backward time."""
         run_step_hook()
         before = self.meter.seconds["generate"] + self.meter.seconds["score"]
         start = time.perf_counter()
@@ -351,6 +353,7 @@ class _Trainer(GRPOTrainer):
         return loss
 
     def _generate(self, prompts: list[str]) -> object:
+        """Generate completions as TRL does, and record the time in `meter`."""
         with self.meter.clock("generate"):
             return super()._generate(prompts)
 
@@ -366,6 +369,7 @@ class _Trainer(GRPOTrainer):
         return batch
 
     def _get_per_token_logps_and_entropies(self, *args: Any, **kwargs: Any) -> Any:
+        """Put all submodules except the adapter's dropout into evaluation mode, then call TRL's method."""
         # TRL's `disable_dropout` misses functional dropout. The root keeps its mode, because TRL reads it.
         for name, module in self.model.named_modules():
             if name and ".lora_dropout" not in name:
@@ -373,6 +377,7 @@ class _Trainer(GRPOTrainer):
         return super()._get_per_token_logps_and_entropies(*args, **kwargs)
 
     def _compute_loss(self, model: torch.nn.Module, inputs: object) -> torch.Tensor:
+        """Freeze every parameter outside `adapter`, then return TRL's loss."""
         # Refreeze the frozen factors, which peft marks as trainable when it re-enables the adapter.
         trained = {id(parameter) for parameter in self.adapter}
         for parameter in self.model.parameters():

@@ -51,7 +51,7 @@ def common_start(
     policy
         A build trains its adapter in place and restores it afterwards.
     seed
-        The run's.
+        The run's seed, which determines the initial adapter.
     settings
         How the bootstrap's optimizer and sampling are set; these are part of the digest.
     name
@@ -67,6 +67,7 @@ def common_start(
     initial = policy.initial(seed)  # also initializes the frozen factors
 
     def build(folder: Path) -> None:
+        """Train the initial adapter with the bootstrap, save it in `folder`, and restore the policy's adapter."""
         logger.warning(
             "training the initial adapter on the proposal format, once for all agents; caching it in %s",
             folder.parent,

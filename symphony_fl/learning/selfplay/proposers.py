@@ -85,6 +85,10 @@ class CellProposer:
         self.times: Counter[str] = Counter()  # how often a task was written in this round, by prompt
 
     def requests(self, rng: np.random.Generator, count: int, found: Sequence[Task] = ()) -> list[Request]:
+        """Return `count` requests, rounded up to whole groups of equal requests, one group per drawn cell.
+
+        `found` holds the step's tasks so far, which count towards their skills' shares in the curriculum.
+        """
         draws_by_skill = {name: n / self.group for name, n in Counter(task.skill for task in found).items()}
         indices = self.curriculum.draw(rng, -(-count // self.group), draws_by_skill)
         cell_requests = [
@@ -140,6 +144,7 @@ class FreeProposer:
         self.prompt = free_prompt(list(skills.values()), tokenizer)
 
     def requests(self, rng: np.random.Generator, count: int, found: Sequence[Task] = ()) -> list[Request]:
+        """Return the common prompt `count` times, rounded up to a multiple of `group`. Ignores `rng` and `found`."""
         return [Request(self.prompt, None)] * (-(-count // self.group) * self.group)
 
     def read(self, request: Request, text: str) -> Task | None:
@@ -151,6 +156,10 @@ class FreeProposer:
         return None
 
     def advantages(self, written: Sequence[Task | None], success: Mapping[str, float]) -> torch.Tensor:
+        """Return each proposal's learnability reward minus the mean over all proposals, float32 [n].
+
+        `written` holds None for an invalid proposal; `success` is the solver's success rate by prompt.
+        """
         rewards = proposal_rewards(written, success)
         return group_advantages(rewards.view(1, -1)).flatten()
 
@@ -191,6 +200,7 @@ def proposal_rewards(
 
 
 def _try_parse(skill: ProposingSkill, text: str, level: int) -> Task | None:
+    """Parse a proposal as a task of difficulty `level`; return None if it is invalid."""
     try:
         return skill.parse_proposal(text, level)
     except ProposalError:

@@ -183,6 +183,7 @@ def parse_proposal(seed: Task, text: str) -> Task | None:
 
 
 def _get_row_skill(task: Task) -> PromptAnswer:
+    """Return the task's registered skill, which must be one defined by a user's rows."""
     skill = get_skill(task.skill)
     assert isinstance(skill, PromptAnswer)  # checked with the recipe
     return skill

@@ -71,10 +71,12 @@ _PROPOSED_HAD = {1: range(1, 10), 2: range(1, 100), 3: range(10, 100)}
 
 
 def _draw(rng: np.random.Generator, numbers: range) -> int:
+    """Draw one integer uniformly from a range of step 1."""
     return int(rng.integers(numbers[0], numbers[-1] + 1))
 
 
 def _get_digit_range(digits: int) -> range:
+    """Return the positive integers with exactly this many digits: 10 to 99 for 2."""
     return range(10 ** (digits - 1), 10**digits)
 
 

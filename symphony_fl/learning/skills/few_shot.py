@@ -37,14 +37,14 @@ NUMBER = re.compile(r"(-?\d+)[^\d\n]*")
 
 @dataclass(frozen=True)
 class FewShotSkill:
-    """One skill. It satisfies ``Skill``, proposes, and can teach how to.
+    """A ``Skill`` with few-shot prompts. It supports self-play and gives example proposals to train on.
 
     Attributes
     ----------
     draw : (rng, difficulty) to a question.
     solve : (question, difficulty) to its answer; raises ProposalError if the question violates the format or bounds
         of ``draw``.
-    examples : of answering, before every question.
+    examples : solved questions that precede every question.
     frame : the text before and after a question in its prompt.
     shots : the proposer's examples, by difficulty.
     instruction : the instruction for chat models.
@@ -67,6 +67,7 @@ class FewShotSkill:
 
     @property
     def computes_answer(self) -> bool:
+        """Always true: `solve` computes a proposal's answer from its question."""
         return True
 
     def generate(self, rng: np.random.Generator, difficulty: int | None = None) -> Task:

@@ -80,6 +80,7 @@ def f1(prediction: str, golds: Sequence[str]) -> float:
 
 
 def _f1(prediction: str, gold: str) -> float:
+    """Return the F1 score of the word overlap between the normalised prediction and one gold answer."""
     predicted, expected = _normalise_pair(prediction, gold)
     return overlap_f1(predicted.split(), expected.split())
 

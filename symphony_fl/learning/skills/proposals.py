@@ -149,6 +149,10 @@ class ReadingProposals:
     """Proposals of each difficulty, as (question, answer): without them a model does not know the form."""
 
     def prompt(self, examples: Sequence[tuple[str, str]], difficulty: int) -> str:
+        """Return a prompt for a new passage, question and answer, with the built-in examples of this difficulty.
+
+        Of the (question, answer) pairs in `examples`, only those with a passage are shown.
+        """
         with_passage = (one for one in examples if "Passage:" in one[0])
         shown = "".join(
             f"{question}\nA: {answer}\n\n" for question, answer in (*self.shots[difficulty], *with_passage)

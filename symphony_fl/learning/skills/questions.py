@@ -81,6 +81,7 @@ class QuestionSkill:
 
     @property
     def computes_answer(self) -> bool:
+        """Whether a proposal's answer is computed from its question alone, rather than taken from the proposal."""
         return self.proposals.computes_answer
 
     @property
@@ -93,6 +94,7 @@ class QuestionSkill:
         return Task(self.name, self.form.prompt(question), answer, level)
 
     def verify(self, task: Task, completion: str) -> float:
+        """Score a completion in [0, 1] against the accepted answers, one per line of ``task.answer``."""
         return self.score(completion, task.answer.split("\n"))
 
     def chat(self, task: Task) -> list[dict[str, str]]:

@@ -64,6 +64,7 @@ class RewardFunctions:
 
     @cached_property
     def _functions(self) -> tuple[Callable[..., Any], ...]:
+        """The callables of `entries`, loaded on first use. Raises RewardError for an invalid entry or weights."""
         if len(self.weights) not in (0, len(self.entries)) or not all(map(math.isfinite, self.weights)):
             raise RewardError(
                 f"reward_weights = {list(self.weights)}: must be one finite number for each of the "

@@ -101,4 +101,5 @@ class ValueHead:
             self._optimizer.step()
 
     def _predict_values(self, states: torch.Tensor) -> torch.Tensor:
+        """Return the predicted final reward at each token, [B, T], from hidden states [B, T, H]."""
         return states @ self._layer[:-1] + self._layer[-1]

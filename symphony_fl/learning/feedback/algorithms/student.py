@@ -98,6 +98,7 @@ class Student:
             self.gradient.step(self._iter_losses(linear), self.meter)
 
     def _render_prompt(self, prompt: str) -> Prompt:
+        """Render a record's stored prompt as model input, in the task form of the training settings."""
         return render_prompt(self.policy.base, self.gradient.settings.form, prompt)
 
     def _iter_losses(self, loss: torch.Tensor) -> Iterator[torch.Tensor]:

@@ -39,12 +39,14 @@ class GrowingLayer(DynamicLayer):
     def update(
         self, key_states: torch.Tensor, value_states: torch.Tensor, *args: Any, **kwargs: Any
     ) -> tuple[torch.Tensor, torch.Tensor]:
+        """Append new tokens' keys and values [B, K, n, D], and return those of all tokens."""
         if not self.is_initialized:
             self.lazy_initialization(key_states, value_states)
         self.keys, self.values = self._storage.append(0, key_states, value_states)
         return self.keys, self.values
 
     def batch_select_indices(self, indices: torch.Tensor) -> None:
+        """Keep these batch rows, in this order, in place. An empty layer stays unchanged."""
         if self._storage.layers:
             self._storage.batch_select_indices(indices)
             self.keys, self.values = self._storage.layers[0]
@@ -61,6 +63,7 @@ class OpaqueCache:
         self._history: torch.Tensor | None = None  # ids and positions [2, B, L]
 
     def batch_select_indices(self, indices: torch.Tensor, /) -> None:
+        """Keep these rows of the token history and drop the native cache, so the next pass reads the tokens again."""
         self.native = None
         if self._history is not None:
             self._history = self._history[:, indices]

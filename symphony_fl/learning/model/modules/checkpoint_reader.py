@@ -44,6 +44,7 @@ def _find_weights(source: str, revision: str) -> list[str]:
     """Return the local paths of the single safetensors file or of all shards, downloading them if needed."""
 
     def find(name: str) -> str:
+        """Return the local path of a checkpoint's file, downloading it if needed. Raises OSError if it is missing."""
         return str(cached_file(source, name, revision=revision))
 
     try:

@@ -69,6 +69,7 @@ class ModuleForward(BudgetedForward):
         )
 
     def new_cache(self) -> Cache:
+        """Create an empty key-value cache, or an `OpaqueCache` if the rows of the model's cache cannot be copied."""
         return create_cache(self._model) if self.forks_cache else OpaqueCache()
 
     def logits(
@@ -93,6 +94,7 @@ class ModuleForward(BudgetedForward):
         captured = []
 
         def capture_input(_: Any, inputs: tuple[torch.Tensor]) -> torch.Tensor:
+            """Record the output layer's input, and pass on only its last position to avoid computing all logits."""
             captured.append(inputs[0])
             return inputs[0][:, -1:].detach()
 
@@ -110,6 +112,10 @@ class ModuleForward(BudgetedForward):
     def read_rows(
         self, ids: torch.Tensor, mask: torch.Tensor, positions: torch.Tensor, *, checkpointed: bool
     ) -> torch.Tensor:
+        """Return the `states` of whole rows, without a cache. ``checkpointed`` saves only each layer's input.
+
+        Raises MemoryBudgetError if ``checkpointed`` is set and the model has no layers that can be checkpointed.
+        """
         if not checkpointed:
             return self.states(ids, mask, positions, None)
         # Transformers' own switch needs training mode, which would enable the base model's dropout.
@@ -122,6 +128,10 @@ class ModuleForward(BudgetedForward):
             return self.states(ids, mask, positions, None)
 
     def project(self, states: torch.Tensor) -> torch.Tensor:
+        """Return float32 logits [..., V] of states [..., hidden], with the model's own scaling or capping, if any.
+
+        Call `states` first, because it detects that transformation and the output layer's dtype.
+        """
         inputs = states.reshape(1, -1, states.shape[-1]).to(self._head_dtype)
         if self._transforms_logits:
             # Run the model on one token, and give its output layer the states instead.
@@ -134,6 +144,7 @@ class ModuleForward(BudgetedForward):
 
     @contextmanager
     def pack_weights(self) -> Iterator[None]:
+        """Run the base model's plain linear layers with packed float16 weights in this context, without gradients."""
         forwards = {
             module: partial(apply_linear, weight=module.weight, bias=module.bias)
             for name, module in self._model.named_modules()
@@ -271,6 +282,7 @@ def _list_linear_layers(model: LlamaForCausalLM) -> Sequence[Any]:
 
 
 def _unwrap_peft(model: torch.nn.Module) -> Any:
+    """Return the transformers model inside a peft wrapper, with its adapter layers, or else `model` itself."""
     return model.get_base_model() if isinstance(model, PeftModel) else model
 
 

@@ -51,6 +51,7 @@ def load_cached(
     quantizing = False
 
     def save(folder: Path) -> None:
+        """Quantize the model and write it to `folder`, keeping it in `model` in case writing fails."""
         nonlocal model, quantizing
         logger.warning("quantizing the model to 4 bit, once, into %s", models_folder() / name)
         quantizing = True
@@ -75,6 +76,7 @@ def load_cached(
 
 
 def _save_model(model: PreTrainedModel, folder: Path) -> None:
+    """Save a model to `folder`, bypassing transformers' validation of its generation settings."""
     # `save_pretrained` rejects generation settings that load fine, such as a temperature without `do_sample`.
     generation, model.generation_config = model.generation_config, GenerationConfig()
     try:

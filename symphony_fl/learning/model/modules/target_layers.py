@@ -75,4 +75,5 @@ def unfit(model: PreTrainedModel, targets: Sequence[str]) -> ModelError:
 
 
 def _get_leaf_name(name: str) -> str:
+    """Return the last part of a dotted module name: ``q_proj`` for ``layers.0.self_attn.q_proj``."""
     return name.rpartition(".")[2]

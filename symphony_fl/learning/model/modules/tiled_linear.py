@@ -20,6 +20,7 @@ class TiledLinear4bit(Linear4bit):
     """Tiles small CPU batches that need no gradient. All other products are left to bitsandbytes."""
 
     def forward(self, x: torch.Tensor) -> torch.Tensor:
+        """Apply the layer. For a small CPU batch without gradient, dequantize the weight a tile of rows at a time."""
         state = self.weight.quant_state
         tile_rows = max(1, TILE_ELEMENTS // self.in_features)
         if (

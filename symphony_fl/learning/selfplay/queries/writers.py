@@ -121,6 +121,7 @@ def build_writer(name: str, device: str, dtype: str) -> Writer:
 
 
 def _build_backward_prompt(sql: str) -> Prompt:
+    """Return the prompt that asks for the one-line question that an SQL query answers."""
     return Prompt(f"SQL: {sql}\nQuestion:", ("\n",))
 
 

@@ -136,4 +136,5 @@ def _build_generator(schema: Schema, tables: tuple[str, ...], shapes: tuple[str,
 
 
 def _is_trainable(sql: str) -> bool:
+    """Return whether a query is outside the tenth that is held out for evaluation, by the hash of its text."""
     return not is_reserved(sql)

@@ -102,6 +102,7 @@ def describe_tables(
     keys |= {(link.parent, name) for link in links for name in link.targets}
 
     def rank(column: Column) -> tuple[bool, float, int]:
+        """Return a sort key: required and join columns first, then by relevance, then by position in the table."""
         is_needed = column in required or (column.table, column.name) in keys
         score = _score_name(column.name, stems) + (column in values)
         return not is_needed, -score, schema.tables[column.table].columns.index(column)
@@ -184,6 +185,7 @@ def _choose_spelling(cells: Sequence[Cell], question: str) -> Cell:
 
 
 def _stem_words(words: Words) -> frozenset[str]:
+    """Return the set of the words' singular forms."""
     return frozenset(map(make_singular, words))
 
 

@@ -26,6 +26,7 @@ from symphony_fl.learning.skills.databases.shapes import choose
 
 
 def _split(text: str) -> list[str]:
+    """Split alternative phrases at each ``|``."""
     return text.split("|")
 
 

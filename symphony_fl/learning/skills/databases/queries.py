@@ -71,6 +71,7 @@ class Query:
         return " ".join(clauses)
 
     def _format_column(self, column: Column) -> str:
+        """Return a column's SQL name, qualified by its table if the query has joins."""
         return (f"{quote_name(column.table)}." if self.joins else "") + quote_name(column.name)
 
     def _format_aggregate(self) -> str:

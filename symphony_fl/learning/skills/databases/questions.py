@@ -146,6 +146,7 @@ def _convert_row(row: dict[str, Any], schemas: Sequence[Schema], folder: Path) -
 
 
 def _read_text(row: dict[str, Any], part: str) -> str:
+    """Return the value under the key `part` as stripped text, or an empty string if it is missing or None."""
     return "" if row.get(part) is None else to_text(row[part]).strip()
 
 

@@ -101,6 +101,7 @@ def is_lucky(expected: Expected, query: str) -> bool:
     used = _list_values(tree, names)
 
     def is_used(value: Words) -> bool:
+        """Return whether one of the query's values contains these words."""
         return any(contains_words(literal, value) for literal in used)
 
     if expected.sql:

@@ -198,12 +198,15 @@ class DatabaseSkill(PromptAnswer):
         )
 
     def _render(self, tables: str, question: str) -> str:
+        """Fill the prompt template with the schema text `tables` and the question."""
         return parse_template(self.template).render([tables, question])
 
     def _make_task(self, example: Example, level: int = OWNER_LEVEL) -> Task:
+        """Build a row's task, by default at the level of the `questions` file's rows."""
         return super()._make_task(example, level)
 
     def _load(self, path: str, split: str, progress: Progress | None, *, deduplicate: bool) -> RowSet:
+        """Read a table of questions about this skill's databases, ignoring `progress`. Raises SkillError."""
         mapping = self.prompt, self.answer, self.template
         source = RowSource(path, split, self.config, *mapping, self.metric, deduplicate)
         with self._naming_errors():

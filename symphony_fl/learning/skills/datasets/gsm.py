@@ -142,6 +142,10 @@ class ExpressionProposals:
     )  # question, expression, operations
 
     def prompt(self, examples: Sequence[tuple[str, str]], difficulty: int) -> str:
+        """Return a prompt for a new question and its expression, with the built-in examples of this difficulty.
+
+        Of the (question, answer) pairs in `examples`, only the questions are shown.
+        """
         shown = "".join(f"- {question.removeprefix('Q: ')}\n" for question, _ in examples)
         examples_text = f"Some questions:\n{shown}\n" if shown else ""
         shots = "".join(

@@ -131,6 +131,7 @@ def right_rows(
 
 
 def _is_text(value: Any) -> bool:
+    """Return whether a value is a string that is not blank."""
     return isinstance(value, str) and bool(value.strip())
 
 

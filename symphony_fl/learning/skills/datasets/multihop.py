@@ -105,6 +105,10 @@ class ChainProposals:
     tokens = 128
 
     def prompt(self, examples: Sequence[tuple[str, str]], difficulty: int) -> str:
+        """Return a prompt for new facts and a question of `difficulty` hops.
+
+        Built-in examples and the (question, answer) `examples` with that many hops are shown, without their answers.
+        """
         shots = [question for question, _ in (*WORLD_FORM.examples, *examples)]
         shown = "".join(f"{question}\n\n" for question in shots if _count_hops(question) == difficulty)
         if difficulty == 3:

@@ -90,5 +90,6 @@ def check_split(folder: Path, split: str, digest: str = "") -> bool:
 
 
 def _sha256(file: Path) -> str:
+    """Return the SHA-256 of a file's contents in hexadecimal."""
     with file.open("rb") as opened:
         return hashlib.file_digest(opened, "sha256").hexdigest()

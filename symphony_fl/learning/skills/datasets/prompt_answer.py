@@ -116,10 +116,12 @@ class PromptAnswer:
 
     @cached_property
     def _rows(self) -> RowSet:
+        """All rows of this agent's training source, read on first use."""
         return self.load_rows()
 
     @cached_property
     def _test(self) -> RowSet | None:
+        """The rows of the test source, read on first use; None without one."""
         return self.load_test()
 
     @cached_property
@@ -147,6 +149,7 @@ class PromptAnswer:
 
     @cached_property
     def _validation_hashes(self) -> frozenset[int]:
+        """Prompt hashes of the validation tasks."""
         return frozenset(hash_prompt(task.prompt) for task in self.validation_tasks)
 
     @cached_property
@@ -378,6 +381,7 @@ class PromptAnswer:
             )
 
     def _make_task(self, example: Example, level: int = 1) -> Task:
+        """Build a row's task at difficulty `level`. Its answer is the first accepted one, or empty if there is none."""
         return Task(self.name, example.prompt, next(iter(example.answers), ""), level, example=example)
 
     def _load(self, path: str, split: str, progress: Progress | None, *, deduplicate: bool) -> RowSet:
@@ -405,6 +409,7 @@ class PromptAnswer:
         )
 
     def _read(self, source: RowSource, progress: Progress | None) -> RowSet:
+        """Load a source's rows as prompts and answers. Subclasses override this to read other kinds of source."""
         return load_row_set(source, progress)
 
     @contextmanager
@@ -435,6 +440,7 @@ def stop_of(metric: str) -> tuple[str, ...]:
 
 
 def _score_one(metric: str, answer: str, completion: str) -> float:
+    """Score a completion against a single accepted `answer` with the named metric."""
     return score_answer(metric, [answer], completion)
 
 

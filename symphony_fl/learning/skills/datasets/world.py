@@ -84,6 +84,7 @@ class Names:
                 return name
 
     def _one(self, letters: str) -> str:
+        """Draw one of `letters` uniformly."""
         return letters[int(self.rng.integers(len(letters)))]
 
 
@@ -146,6 +147,7 @@ def read_facts(text: str) -> list[Fact]:
 
 
 def _read_fact(sentence: str) -> Fact:
+    """Parse a sentence as a fact of one of `RELATIONS`. Raises ProposalError if it matches none."""
     for relation in RELATIONS:
         pair = relation.read(sentence)
         if pair is not None:

@@ -67,8 +67,11 @@ _REASONS: dict[str, ProposalReason] = {
 
 @dataclass(frozen=True)
 class CodeSkill:
-    """One mode. ``write`` makes (question, answer) of an example, ``read`` the program and inputs of those again;
-    ``judge(question, answer, completion)`` says whether a completion is right."""
+    """A skill for one of the three modes of reasoning about a program.
+
+    ``write`` turns an example into (question, answer), and ``read`` recovers the program and its inputs from them.
+    ``judge(question, answer, completion)`` returns whether a completion is correct.
+    """
 
     name: str
     write: Callable[[Example], tuple[str, str]]
@@ -112,6 +115,7 @@ class CodeSkill:
         return float(self.judge(question_of(task.prompt), task.answer, completion))
 
     def chat(self, task: Task) -> list[dict[str, str]]:
+        """Return one user message: the instruction and the task's question, without the few-shot examples."""
         return [{"role": "user", "content": f"{self.instruction}{BLANK}{question_of(task.prompt)}"}]
 
     def propose_prompt(self, examples: Sequence[Task], difficulty: int) -> str:
@@ -131,6 +135,10 @@ class CodeSkill:
         return "\n".join([*lines, "Task:"])
 
     def parse_proposal(self, text: str, difficulty: int) -> Task:
+        """Parse a proposed program and its calls into a task, running it in the sandbox with a new time allowance.
+
+        Raises ProposalError if it is invalid; see `parse_within`.
+        """
         return self.parse_within(text, difficulty, Allowance(2 * _PROPOSAL_LIMITS.batch_seconds))
 
     def parse_within(self, text: str, difficulty: int, allowance: Allowance) -> Task:

@@ -84,6 +84,10 @@ class SpiderWorld:
         return ()
 
     def databases(self, header: str, gold: str) -> list[Database]:
+        """Open the one Spider database that `header` names, ignoring `gold`. The caller closes it.
+
+        Raises SchemaError if the name is unknown.
+        """
         name = self.header(header).partition(":")[0]  # a name of tables.json, so it leads to no other folder
         return [Database.from_file(self._file(name))]
 
@@ -105,6 +109,7 @@ class SpiderWorld:
         return difficulty_of(query)
 
     def _file(self, name: str) -> Path:
+        """Return the path of the SQLite file of the database with this id."""
         return self.folder / "database" / name / f"{name}.sqlite"
 
     def difficulties(self) -> range:

@@ -114,18 +114,20 @@ class GeneratedWorld:
         return draw_question(rng, difficulty)
 
     def header(self, text: str) -> str:
+        """Parse a one-line schema and return it in canonical form. Raises SchemaError if it is invalid."""
         return schema_text(parse_schema(text))
 
     def shots(self, difficulty: int) -> Sequence[Question]:
         return SHOTS[difficulty]
 
     def databases(self, header: str, gold: str) -> list[Database]:
+        """Generate databases of the schema `header`, using the `gold` query's constants. The caller closes them."""
         return [Database.from_script(script) for script in scripts(parse_schema(header), gold)]
 
 
 @dataclass(frozen=True)
 class Text2SQL:
-    """The skill over one world."""
+    """A skill that answers questions with SQL queries, judged by running them on the databases of ``world``."""
 
     name: str
     world: World
@@ -178,6 +180,7 @@ class Text2SQL:
                 return 0.0
 
     def chat(self, task: Task) -> list[dict[str, str]]:
+        """Return one user message: an instruction, the schema and the question, without the few-shot examples."""
         instruction = (
             "Write one SQLite query that answers the question. Answer with the query and nothing else."
         )
