@@ -71,6 +71,7 @@ class Topology:
             return ()
 
         def parent(other: int) -> int:
+            """Return the lowest-numbered neighbour of `other` that is one hop closer to the origin."""
             return min(n for n in self.neighbours(other, round) if distance[n] == distance[other] - 1)
 
         farther = (n for n in self.neighbours(agent, round) if distance[n] == distance[agent] + 1)
@@ -148,6 +149,7 @@ class Topology:
         return bool(nx.is_connected(union))
 
     def _check_agent(self, agent: int) -> int:
+        """Return the index `agent`. Raises TopologyError unless it is in 0 .. N-1."""
         if not 0 <= agent < self.agents:
             raise TopologyError(f"agent={agent}: must be 0 .. {self.agents - 1}")
         return agent
@@ -177,6 +179,7 @@ def _build_torus(agents: int) -> nx.Graph:
 
 
 def _build_hypercube(agents: int) -> nx.Graph:
+    """Link agents whose indices differ in one bit. Raises TopologyError unless `agents` is a power of two."""
     if agents & (agents - 1):
         raise TopologyError(f"topology hypercube: agents={agents} must be a power of two (2, 4, 8, ...)")
     return nx.convert_node_labels_to_integers(nx.hypercube_graph(agents.bit_length() - 1), ordering="sorted")

@@ -23,6 +23,7 @@ class Float32:
         return 4 * count
 
     def encode(self, values: np.ndarray, rng: np.random.Generator | None = None) -> bytes:
+        """Encode finite float32 [k] exactly, with the bytes grouped by their position in the word. Ignores `rng`."""
         return _split_planes(finite(values).view(np.uint32).astype("<u4"))
 
     def decode(self, data: bytes, count: int) -> np.ndarray:
@@ -42,6 +43,10 @@ class BFloat16:
         return 2 * count
 
     def encode(self, values: np.ndarray, rng: np.random.Generator | None = None) -> bytes:
+        """Encode finite float32 [k], rounding stochastically with `rng`, or else to the nearest, ties to even.
+
+        Raises CodingError if a value rounds to infinity.
+        """
         bits = finite(values).view(np.uint32)
         if rng is None:
             rounded = bits + np.uint32(0x7FFF) + ((bits >> np.uint32(16)) & np.uint32(1))
@@ -71,6 +76,7 @@ class Float16:
         return 2 * count
 
     def encode(self, values: np.ndarray, rng: np.random.Generator | None = None) -> bytes:
+        """Encode finite float32 [k], rounding to the nearest and ignoring `rng`. Raises CodingError beyond 65504."""
         if np.any(np.abs(finite(values)) > 65504.0):
             raise CodingError("a value is beyond float16's range of 65504")
         return _split_planes(values.astype("<f2").view("<u2"))

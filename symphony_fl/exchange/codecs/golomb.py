@@ -31,6 +31,7 @@ class _Plan:
 
     @property
     def nbytes(self) -> int:
+        """The encoded size in bytes: one header byte, the parameter codes, and the padded bits."""
         return 1 + self.codes.size + (self.bits + 7) // 8
 
 

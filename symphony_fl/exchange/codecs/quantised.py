@@ -37,9 +37,11 @@ class _Scaled(ABC):
         return -(-count // self.block)
 
     def nbytes(self, count: int) -> int:
+        """Return the size in bytes of `count` encoded values: two per block for its scale, plus the packed codes."""
         return 2 * self.blocks(count) + (count * self.bits + 7) // 8
 
     def encode(self, values: np.ndarray, rng: np.random.Generator | None = None) -> bytes:
+        """Encode finite float32 [k] as all scales, then all codes. With `rng`, int8 and int4 round stochastically."""
         checked = finite(values)
         chunks = [
             self._encode_chunk(checked[start : start + self._chunk_size], rng)
@@ -188,6 +190,7 @@ class Int2(_Scaled):
     def _encode_chunk(
         self, values: np.ndarray, rng: np.random.Generator | None
     ) -> tuple[np.ndarray, np.ndarray]:
+        """Return the least-squares steps as bfloat16 bits, and the codes packed four per byte. Ignores `rng`."""
         _, final, codes = self._fit_steps(values)
         quads = np.zeros(4 * ((codes.size + 3) // 4), dtype=np.uint8)
         quads[: codes.size] = codes
@@ -230,6 +233,7 @@ class Sign(_Scaled):
     def _encode_chunk(
         self, values: np.ndarray, rng: np.random.Generator | None
     ) -> tuple[np.ndarray, np.ndarray]:
+        """Return the blocks' mean magnitudes as bfloat16 bits, and one bit per value, 1 if negative. Ignores `rng`."""
         return self._compute_scales(values)[1], np.packbits(values < 0)
 
     def _decode_levels(self, codes: np.ndarray, count: int) -> np.ndarray:

@@ -303,6 +303,7 @@ def decompress(data: memoryview, expected: int) -> bytes:
 
 
 def _zstd_parameters() -> zstandard.ZstdCompressionParameters:
+    """Return the compression settings of the wire format: content size included, no checksum or dictionary id."""
     return zstandard.ZstdCompressionParameters.from_level(
         _ZSTD_LEVEL, format=_FORMAT, write_content_size=True, write_checksum=False, write_dict_id=False
     )

@@ -179,6 +179,7 @@ def _parse_body(body: bytes, form: Form) -> tuple[bytes, bytes, Rollouts]:
 
 
 def _parse_array(data: bytes, kind: Any) -> np.ndarray:
+    """View `data` as a flat, read-only array of dtype `kind`. Raises Malformed if the last item is incomplete."""
     if len(data) % np.dtype(kind).itemsize:
         raise refusals.Malformed("rollouts: an array is truncated")
     return np.frombuffer(data, kind)

@@ -137,4 +137,5 @@ def _split_planes(total: np.ndarray) -> bytes:
 
 
 def _hash_state(head: bytes, total: bytes) -> bytes:
+    """Return a shared state's 32-byte digest, SHA-256(SHA-256(head) + total), from its two serialized parts."""
     return hashlib.sha256(hashlib.sha256(head).digest() + total).digest()

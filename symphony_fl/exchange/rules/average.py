@@ -57,6 +57,7 @@ class Average:
         self.state = checked_state(self.state, state)
 
     def start(self, theta: np.ndarray) -> np.ndarray:
+        """Return `theta` unchanged: this rule needs no preparation for a round."""
         return theta
 
     def offer(self, theta: np.ndarray) -> Offer:

@@ -56,6 +56,7 @@ class Choco:
         }
 
     def load_state(self, state: Mapping[str, np.ndarray]) -> None:
+        """Restore `state`, including any neighbours' copies. Raises MergeError for a wrong or missing key or shape."""
         for name, array in state.items():
             current = self.state.get(name)
             if current is None and not name.startswith(_NEIGHBOUR):
@@ -73,6 +74,7 @@ class Choco:
             self.state["begun"][0] = 1
 
     def start(self, theta: np.ndarray) -> np.ndarray:
+        """Return `theta` unchanged. The first call makes it the initial value of all public copies."""
         self._initialize(theta)
         return theta
 

@@ -53,7 +53,9 @@ class Combiner(Protocol):
     def state(self) -> dict[str, np.ndarray]:
         """Return the arrays to checkpoint: the fixed-point `total`, and any open rounds."""
 
-    def load_state(self, state: Mapping[str, np.ndarray]) -> None: ...
+    def load_state(self, state: Mapping[str, np.ndarray]) -> None:
+        """Restore copies of the arrays that `state` returned. The caller must validate them."""
+        ...
 
 
 class Quota:
@@ -80,17 +82,21 @@ class MeanOfAgents(Quota):
         self.total = np.zeros(size, dtype=np.int64)
 
     def add(self, round: int, update: Taken) -> None:
+        """Add an update to the total at once, rescaled if its round has another number of members than `agents`."""
         self.total[update.indices] += self.rescale(round, update.units)
 
     def replace(self, round: int, before: Sequence[Taken], after: Sequence[Taken]) -> None:
+        """Subtract a round's updates `before` from the total, and add the updates `after`."""
         for sign, updates in ((-1, before), (1, after)):
             for update in updates:
                 self.total[update.indices] += sign * self.rescale(round, update.units)
 
     def close(self, before: int) -> None:
+        """Do nothing, since this combiner keeps no open rounds."""
         return None
 
     def view(self) -> np.ndarray:
+        """Return the sum of all updates divided by `agents`, in units of 2^-40, float64 [P]."""
         return self.total.astype(np.float64) / self.agents
 
     def state(self) -> dict[str, np.ndarray]:
@@ -109,6 +115,7 @@ class _OpenRound:
     heard: int = 0
 
     def add(self, update: Taken) -> None:
+        """Add an update to the sums, and count its sender at each of its coordinates."""
         self.sums[update.indices] += update.units
         self.counts[update.indices] += 1
         self.heard += 1
@@ -124,12 +131,14 @@ class MeanOfSenders:
         self.open: dict[int, _OpenRound] = {}
 
     def add(self, round: int, update: Taken) -> None:
+        """Add an update to its open round. Once all N have arrived, close the round and add its mean to the total."""
         open_round = self.open.setdefault(round, self._accumulate([]))
         open_round.add(update)
         if open_round.heard == self.agents:
             self.total += _average_round(self.open.pop(round))
 
     def replace(self, round: int, before: Sequence[Taken], after: Sequence[Taken]) -> None:
+        """Recompute a round from the updates `after`. If it is closed, first remove the mean of `before`."""
         if round in self.open:
             self.open[round] = self._accumulate(after)
         else:
@@ -147,12 +156,14 @@ class MeanOfSenders:
             self.total += _average_round(self.open.pop(round))
 
     def view(self) -> np.ndarray:
+        """Return the sum of all rounds' means over senders, open rounds included, in units of 2^-40, float64 [P]."""
         total = self.total.copy()
         for open_round in self.open.values():
             total += _average_round(open_round)
         return total.astype(np.float64)
 
     def state(self) -> dict[str, np.ndarray]:
+        """Return `total`, and per open round its (round, updates received), its sums and its sender counts."""
         rounds = sorted(self.open)
         return {
             "total": self.total,
@@ -179,4 +190,5 @@ def _average_round(open_round: _OpenRound) -> np.ndarray:
 
 
 def _stack_rows(rows: list[np.ndarray], size: int, dtype: np.dtype) -> np.ndarray:
+    """Stack rows of length `size` into [n, size]; without rows, the shape is [0, size]."""
     return np.stack(rows).astype(dtype) if rows else np.zeros((0, size), dtype=dtype)

@@ -75,6 +75,7 @@ class Delta:
         self._smoothed, self._begun = loaded["momentum"], loaded["begun"]
 
     def start(self, theta: np.ndarray) -> np.ndarray:
+        """Store `theta` as the point from which the round's change is measured, and return it unchanged."""
         self._start = theta.copy()
         self._begun[0] = 1
         return theta

@@ -96,6 +96,7 @@ class Epidemic:
         return arrays | {_POOL + name: array for name, array in self._combiner.state().items()}
 
     def load_state(self, state: Mapping[str, np.ndarray]) -> None:
+        """Restore `state`, including the combiner's. Raises MergeError if the keys or the [P] arrays do not match."""
         current = self.state
         if sorted(current) != sorted(state):
             raise MergeError(f"state has {sorted(state)}, expected {sorted(current)}")
@@ -213,4 +214,5 @@ class Epidemic:
 
 
 def _convert_to_grid(updates: Sequence[Received]) -> list[Taken]:
+    """Convert updates to the combiners' form, with int64 fixed-point values and without rounds or weights."""
     return [Taken(update.sender, update.indices, to_grid(update.values)) for update in updates]

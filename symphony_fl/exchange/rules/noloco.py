@@ -31,8 +31,8 @@ class NoLoCo:
     ----------
     size : the number of parameters, P.
     momentum : a, in [0, 1).
-    step : b, above 0; 1 takes the whole progress of a round.
-    pull : g, above 0; how hard partners are pulled together.
+    step : b, in (0, 2]; 1 takes the whole progress of a round.
+    pull : g, in (0, 2]; how hard partners are pulled together.
 
     State:
         slow: float32 [P], phi. velocity: float32 [P], delta. change: float32 [P], the progress not yet applied. sent:

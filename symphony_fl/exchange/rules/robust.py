@@ -55,6 +55,7 @@ class _Wrapper:
         )
 
     def start(self, theta: np.ndarray) -> np.ndarray:
+        """Start the wrapped rule's round, and store and return its starting adapter."""
         begun = self.rule.start(theta)
         self._start = begun.copy()
         return begun
@@ -171,4 +172,5 @@ def _shrink_update(update: Received, reference: np.ndarray, share: float) -> Rec
 
 
 def _norm(values: np.ndarray) -> float:
+    """Return the L2 norm."""
     return float(np.linalg.norm(values))

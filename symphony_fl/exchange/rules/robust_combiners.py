@@ -49,6 +49,7 @@ class _Update:
 
     @cached_property
     def length(self) -> float:
+        """The L2 norm of the values in grid units, identical on every machine."""
         return _compute_norm(self.units)
 
 
@@ -85,6 +86,7 @@ class _OpenRounds(Quota, ABC):
         """Combine a round's updates into int64 [P], independently of their order."""
 
     def add(self, round: int, update: Taken) -> None:
+        """Buffer an update. Once its round is complete, add the round to the total and release its buffer."""
         open_round = self.open.setdefault(round, _Round())
         open_round.updates.append(_Update(*update))
         self.heard.setdefault(round, set()).add(update.sender)
@@ -93,6 +95,7 @@ class _OpenRounds(Quota, ABC):
             del self.open[round]
 
     def replace(self, round: int, before: Sequence[Taken], after: Sequence[Taken]) -> None:
+        """Recompute a round's contribution from `after`, a subset of its updates `before`; zero below the quorum."""
         open_round = self.open.get(round)
         if open_round is None:  # a closed round counts entirely or not at all
             open_round = _Round([_Update(*update) for update in before])
@@ -104,6 +107,7 @@ class _OpenRounds(Quota, ABC):
             self.open[round] = _Round(remaining, self._count_eligible(round, remaining))
 
     def close(self, before: int) -> None:
+        """Finalize the rounds before `before`, dropping those without a quorum, and release their buffers."""
         for round in [round for round in self.open if round < before]:
             self._update_total(round)
             del self.open[round]
@@ -119,6 +123,7 @@ class _OpenRounds(Quota, ABC):
         return min(recent, max(2, recent // 3 + 1))
 
     def view(self) -> np.ndarray:
+        """Update the total with the open rounds that have a quorum, and return it in units of 2^-40, float64 [P]."""
         for round in self.open:
             self._update_total(round)
         return self.total.astype(np.float64)
@@ -193,6 +198,7 @@ class Clip(_OpenRounds):
         self.agreement = agreement
 
     def view(self) -> np.ndarray:
+        """Return the total of the clipped updates divided by `agents`, in units of 2^-40, float64 [P]."""
         mean: np.ndarray = super().view() / self.agents
         return mean
 

@@ -29,6 +29,7 @@ class Density(Protocol):
 
 
 def _check_density(name: str, value: float) -> float:
+    """Return `value` as a float. Raises DensityError, naming the field `name`, unless it is in (0, 1]."""
     if not (isinstance(value, int | float) and 0.0 < value <= 1.0):
         raise DensityError(f"{name}={value}: must be above 0 and at most 1")
     return float(value)
@@ -64,6 +65,7 @@ class LinearDecay:
             raise DensityError(f"rounds={self.rounds}: must be at least 1")
 
     def at(self, round: int) -> float:
+        """Return the density of a round: `start` at round 0, and `end` from round `rounds` on."""
         done = min(1.0, round / self.rounds)
         return self.start + (self.end - self.start) * done
 
@@ -83,6 +85,7 @@ class ExponentialDecay:
         _check_density("floor", self.floor)
 
     def at(self, round: int) -> float:
+        """Return max(floor, start * factor ** round)."""
         return max(self.floor, self.start * self.factor**round)
 
 
@@ -117,6 +120,7 @@ class Adaptive:
         self.value = np.array([start], dtype=np.float64)
 
     def at(self, round: int) -> float:
+        """Return the current density, whatever the round. Only `observe` adapts it."""
         return float(self.value[0])
 
     def observe(self, drift: float) -> None:

@@ -71,6 +71,7 @@ class Dense:
         return self.size
 
     def indices(self, round: int, count: int) -> Indices:
+        """Return all indices, int64 [P]. Raises SelectionError unless `count` is P."""
         if count != self.size:
             raise SelectionError(f"dense: got {count} parameters, expected {self.size}")
         return np.arange(self.size, dtype=np.int64)
@@ -92,13 +93,16 @@ class Random:
         self.seed = seed
 
     def select(self, change: Vector, round: int) -> Indices:
+        """Return the round's shared random mask, int64 [k], ascending. Only the shape of `change` is checked."""
         _check_shape(change, self.size)
         return self.indices(round, count_of(self.density.at(round), self.size))
 
     def count(self, round: int) -> int | None:
+        """Return the number of selected parameters, or None if the density is adaptive."""
         return count_of(self.density.at(round), self.size) if self.density.scheduled else None
 
     def indices(self, round: int, count: int) -> Indices:
+        """Return `count` ascending indices that depend only on the seed and the round, int64 [count]."""
         key = permutation_key(self.seed, 1, round)
         return np.sort(permute(np.arange(count, dtype=np.int64), self.size, key))
 
@@ -121,6 +125,7 @@ class Cyclic:
         self._starts = [0]
 
     def select(self, change: Vector, round: int) -> Indices:
+        """Return the round's chunk of the permutation, int64 [k], ascending. Only the shape of `change` is checked."""
         _check_shape(change, self.size)
         return self.indices(round, self._count(round))
 
@@ -128,6 +133,7 @@ class Cyclic:
         return self._count(round)
 
     def indices(self, round: int, count: int) -> Indices:
+        """Return the round's chunk of the permutation, ascending. Raises SelectionError unless `count` is its size."""
         if count != self._count(round):
             raise SelectionError(
                 f"cyclic: got {count} parameters, but round {round} selects {self._count(round)}"
@@ -168,6 +174,7 @@ class TopK:
         self.parts = parts or (slice(0, size),)
 
     def select(self, change: Vector, round: int) -> Indices:
+        """Return the ascending indices of the largest magnitudes in `change`, at the round's density in each part."""
         _check_shape(change, self.size)
         density = self.density.at(round)
         indices = [
@@ -177,12 +184,14 @@ class TopK:
         return indices[0] if len(indices) == 1 else np.concatenate(indices)
 
     def count(self, round: int) -> int | None:
+        """Return the number of selected parameters over all parts, or None if the density is adaptive."""
         if not self.density.scheduled:
             return None
         density = self.density.at(round)
         return sum(count_of(density, part.stop - part.start) for part in self.parts)
 
     def indices(self, round: int, count: int) -> Indices:
+        """Raise SelectionError, since top-k has no shared mask."""
         raise SelectionError("topk: indices depend on the data and must be sent with the update")
 
 
@@ -207,6 +216,10 @@ class Threshold:
         self.parts = parts or (slice(0, size),)
 
     def select(self, change: Vector, round: int) -> Indices:
+        """Return the ascending indices where the magnitude of `change` reaches its part's threshold.
+
+        Each part gives at least its largest coordinate, and at most its largest ones up to the round's density.
+        """
         _check_shape(change, self.size)
         density = self.density.at(round)
         indices = []
@@ -221,9 +234,11 @@ class Threshold:
         return np.concatenate(indices)
 
     def count(self, round: int) -> int | None:
+        """Return None, since the count depends on the data."""
         return None
 
     def indices(self, round: int, count: int) -> Indices:
+        """Raise SelectionError, since a threshold has no shared mask."""
         raise SelectionError("threshold: indices depend on the data and must be sent with the update")
 
 
@@ -280,11 +295,13 @@ def build_selection(
 
 
 def _check_size(size: int) -> int:
+    """Return the number of parameters `size`. Raises SelectionError if it is below 1."""
     if size < 1:
         raise SelectionError(f"size={size}: an adapter must have at least one parameter")
     return size
 
 
 def _check_shape(change: Vector, size: int) -> None:
+    """Raise SelectionError unless `change` has the shape [size]."""
     if change.shape != (size,):
         raise SelectionError(f"change has shape {change.shape}, expected ({size},)")
