@@ -166,6 +166,7 @@ class Examples(Sequence[Example]):
         self.hashes, self.lengths = self.hashes[keep], self.lengths[keep]
 
     def _read_answers(self, index: int) -> tuple[str, ...]:
+        """Return the accepted answers of the example at `index`, without building its prompt."""
         return self._reader.read_answers(self._table[self._indices[index]], int(self._turns[index]))
 
 
@@ -237,6 +238,7 @@ def load_examples(
     known_labels = set(labels) if use_layout and deduplicate else set()
 
     def read(row: dict[str, Any], turn: int) -> tuple[str, tuple[str, ...]]:
+        """Return the prompt text and accepted answers of a row's turn. Raises RowError if they are unusable."""
         text, messages, _ = reader.read_prompt(row, turn)
         answers = reader.read_answers(row, turn)
         if require_answer and not answers:

@@ -208,6 +208,7 @@ class _ArrayReader:
         return bool(more)
 
     def _describe_error(self, problem: str, position: int) -> DataError:
+        """Return, without raising it, an error with the file's line and the text near `position` in the window."""
         line = self._line + self._text.count("\n", 0, position)
         near = self._text[max(0, position - 20) : position + 20]
         return DataError(
@@ -241,6 +242,7 @@ def _find_rows(document: Any, file: Path, split: str) -> Iterable[Any]:
 
 
 def _read_parquet(file: Path) -> Records:
+    """Yield a Parquet file's rows numbered from 1, with class labels as names. Raises DataError if it is too large."""
     from pyarrow import parquet
 
     with open_binary(file) as stream:

@@ -83,6 +83,7 @@ def detect_layout(names: Sequence[str], sample: Sequence[Row], *, has_replies: b
     """
 
     def find(wanted: Sequence[str], read: Callable[[Any], object]) -> str:
+        """Return the first column with a `wanted` name whose sampled values `read` accepts, or an empty string."""
         candidates = (name for key in wanted for name in select_names(names, key))
         return next((name for name in candidates if _is_readable(sample, name, read)), "")
 
@@ -131,5 +132,6 @@ def _is_readable(sample: Sequence[Row], name: str, read: Callable[[Any], object]
 
 
 def _require_text(value: Any) -> None:
+    """Raise RowError unless the value is a string."""
     if not isinstance(value, str):
         raise RowError("must be text")

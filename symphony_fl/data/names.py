@@ -47,6 +47,7 @@ def list_nested_names(rows: Iterable[Mapping[str, Any]]) -> list[str]:
     """Return the dotted names of the fields within the rows' objects, such as `reward_model.ground_truth`."""
 
     def walk(prefix: str, value: Any, depth: int) -> Iterator[str]:
+        """Yield the dotted names of a dict's fields under `prefix`, down to `depth` levels; none for other values."""
         for key, item in value.items() if isinstance(value, dict) and depth else ():
             yield f"{prefix}.{key}"
             yield from walk(f"{prefix}.{key}", item, depth - 1)

@@ -70,4 +70,5 @@ def _hash_fragments(text: str) -> Iterator[int]:
 
 
 def _fold_words(text: str) -> tuple[str, ...]:
+    """Return a text's words without punctuation, NFKC-normalized and case-folded."""
     return tuple(re.findall(r"\w+", unicodedata.normalize("NFKC", text).casefold()))

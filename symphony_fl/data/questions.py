@@ -35,6 +35,7 @@ def read_questions(
         )
 
     def convert_row(row: dict[str, Any]) -> dict[str, Any]:
+        """Rename the two columns in place, and reduce SQuAD's answers to texts. Raises RowError if a cell is empty."""
         for key, name in columns.items():
             row[key] = to_text(row.pop(name, None)).strip()
             if not row[key]:

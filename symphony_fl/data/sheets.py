@@ -54,6 +54,7 @@ def _score_delimiter(lines: list[str], delimiter: str) -> tuple[int, int]:
 
 
 def _count_known_names(cells: list[str]) -> int:
+    """Count the distinct cells that are usual names of prompt, answer or preference columns, in any spelling."""
     return len(KNOWN_NAMES.intersection(map(normalize_name, cells)))
 
 
@@ -62,6 +63,7 @@ def _split_lines(file: Path, encoding: str, delimiter: str, quoted: bool) -> Ite
     pending: list[str] = []  # lines of the current row
 
     def feed() -> Iterator[str]:
+        """Yield the file's lines, recording each in `pending` so that a malformed row can be parsed again."""
         for line in read_lines(file, encoding):
             pending.append(line)
             yield line
@@ -144,6 +146,7 @@ def _name_cells(rows: Iterable[_Cells], file: Path, notes: list[str], keep_empty
     empty: deque[int] = deque()  # yielded before the next filled row, so that trailing ones are dropped
 
     def read_filled() -> Iterator[tuple[int, _Cells]]:
+        """Yield the non-empty rows and errors, numbered from 1. With `keep_empty`, queue the others in `empty`."""
         for row_number, row in enumerate(stripped, 1):
             if isinstance(row, RowError) or any(row):
                 yield row_number, row

@@ -164,6 +164,7 @@ def _pack_other(value: Any) -> Any:
 
 
 def _unpack_integer(_code: int, digits: bytes) -> int:
+    """Decode an integer too large for msgpack, which was packed as an extension holding its decimal digits."""
     return int(digits)
 
 
@@ -211,6 +212,7 @@ def stream_table(
         raise DataError("no data source given; name a file, a folder or a hub dataset owner/name")
 
     def open_file(file: Path, sheet: str, relative: str = "") -> Part:
+        """Return a file's lazily read rows as a part. `relative` is its path within a folder source, if any."""
         records = read_records(file, notes, split=split, sheet=sheet, is_row=is_row, keep_empty=keep_empty)
         return Part(records, relative, detect_format(file) in ("CSV", "TSV", "XLSX"))
 
@@ -279,6 +281,7 @@ def _find_files(folder: Path, split: str, notes: list[str]) -> list[Path]:
     files = list_data_files(folder)
 
     def select(*words: str) -> list[Path]:
+        """Return the files whose path, without its suffix, contains one of `words` as a whole word in any case."""
         pattern = re.compile(rf"(?<![a-z])({'|'.join(map(re.escape, words))})(?![a-z])", re.IGNORECASE)
         return [file for file in files if pattern.search(str(file.with_suffix("")))]
 

@@ -74,6 +74,7 @@ def add_reasoning(answer: str, reasoning: str) -> str:
 
 
 def _is_reply(message: Mapping[str, Any]) -> bool:
+    """Return whether the model wrote a message: an assistant turn, or ShareGPT's `function_call`."""
     return get_role(message) == "assistant" or message.get("from") == "function_call"
 
 

@@ -90,6 +90,7 @@ def merge_types(types: dict[str, Any], rows: Sequence[Row]) -> None:
 
 
 def _write_delimited(delimiter: str, stream: IO[bytes], columns: ColumnTypes, rows: Iterable[Row]) -> None:
+    """Write a header and the rows as UTF-8 with a BOM, quoting all cells and escaping formulas."""
     text = io.TextIOWrapper(stream, "utf-8-sig", newline="")  # Excel needs the byte order mark
     # Every cell is quoted, because a spreadsheet may also split at another delimiter.
     writer = csv.writer(text, delimiter=delimiter, quoting=csv.QUOTE_ALL)
@@ -100,6 +101,7 @@ def _write_delimited(delimiter: str, stream: IO[bytes], columns: ColumnTypes, ro
 
 
 def _write_json(is_array: bool, stream: IO[bytes], columns: ColumnTypes, rows: Iterable[Row]) -> None:
+    """Write the rows as one JSON array if `is_array`, or else as JSONL. NaN and infinity become null."""
     stream.write(b"[" * is_array)
     for index, row in enumerate(rows):
         values = _replace_non_finite({name: row[name] for name in columns if name in row})
@@ -118,6 +120,7 @@ def _replace_non_finite(value: Any) -> Any:
 
 
 def _write_workbook(stream: IO[bytes], columns: ColumnTypes, rows: Iterable[Row]) -> None:
+    """Write a header and the rows as an XLSX file with one sheet. Raises DataError beyond Excel's limits."""
     from openpyxl import Workbook
     from openpyxl.cell import WriteOnlyCell
 
@@ -125,6 +128,7 @@ def _write_workbook(stream: IO[bytes], columns: ColumnTypes, rows: Iterable[Row]
     sheet = workbook.create_sheet("rows")
 
     def make_cell(value: Any) -> Any:
+        """Return None for an empty value, a number that Excel holds exactly, or else a text cell, never a formula."""
         if value is None or value == "":
             return None
         if type(value) in (int, float) and abs(value) < 1e15:  # larger ones would lose digits
@@ -145,6 +149,7 @@ def _write_workbook(stream: IO[bytes], columns: ColumnTypes, rows: Iterable[Row]
 
 
 def _write_parquet(stream: IO[bytes], columns: ColumnTypes, rows: Iterable[Row]) -> None:
+    """Write the rows in batches with the Arrow types of `columns`. A column whose type is None is written as text."""
     import pyarrow as pa
     from pyarrow import parquet
 
