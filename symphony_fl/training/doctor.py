@@ -116,6 +116,7 @@ def _describe_machine() -> list[tuple[str, str]]:
 
 
 def _read_version(library: str) -> str:
+    """Return a distribution's installed version without importing it, or "missing"."""
     try:
         return version(library)
     except PackageNotFoundError:

@@ -132,6 +132,7 @@ def describe_data(profile: DataProfile, rows: RowsOptions) -> list[str]:
 
 
 def _ends_with_reply(example: Example, column: str) -> bool:
+    """Return whether the example's `column` holds a conversation whose last message is the assistant's."""
     messages = get_cell(example.columns, column)
     return is_conversation(messages) and get_role(messages[-1]) == "assistant"
 

@@ -55,6 +55,7 @@ def choose_length(
     cap = minutes or (DEFAULT_MINUTES if is_default else 0.0)
 
     def estimate(count: int) -> float:
+        """Return the estimated seconds of a run of `count` rounds, including its validations."""
         return durations.estimate_total(count, _choose_interval(count, durations))
 
     fitting = bisect_right(range(1, wanted + 1), 60 * PLANNED_SHARE * (cap or math.inf), key=estimate)

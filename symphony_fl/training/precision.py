@@ -23,6 +23,7 @@ def choose_precision(
     ]
 
     def estimate(precision: dict[str, str]) -> int:
+        """Return the bytes that a device needs with these model options."""
         return estimate_needed_bytes(replace_model_options(recipe, precision), tokens)
 
     def fits(precision: dict[str, str]) -> bool:
@@ -46,6 +47,7 @@ def describe_device_memory(recipe: Recipe) -> str:
     tokens = measure_longest_sequence(recipe)
 
     def format_size(**changes: str) -> str:
+        """Return the estimated memory as text in GB, with these model options replaced."""
         return f"{estimate_needed_bytes(replace_model_options(recipe, changes), tokens) / 1e9:.1f} GB"
 
     line = f"each device needs an estimated {format_size()}"
