@@ -58,6 +58,7 @@ class SymbolicSkill:
 
     @property
     def computes_answer(self) -> bool:
+        """Always true: `solve` computes a proposal's answer from its question."""
         return True
 
     @property
@@ -152,6 +153,7 @@ def _draw_difference(rng: np.random.Generator, digits: int) -> str:
 
 
 def _duplicate_letters(text: str) -> str:
+    """Write each letter twice: ``abc`` -> ``aabbcc``."""
     return "".join(letter * 2 for letter in text)
 
 
@@ -166,28 +168,34 @@ def _swap_pairs(text: str) -> str:
 
 
 def _add(question: str) -> str:
+    """Solve a sum: ``17+2`` -> ``19``."""
     left, right = question.split("+")
     return str(int(left) + int(right))
 
 
 def _subtract(question: str) -> str:
+    """Solve a difference: ``42-3`` -> ``39``."""
     left, right = question.split("-")
     return str(int(left) - int(right))
 
 
 def _build_letters_pattern(length: int) -> str:
+    """Return a regular expression for exactly `length` of the toy model's `LETTERS`."""
     return f"[{LETTERS[0]}-{LETTERS[-1]}]{{{length}}}"
 
 
 def _build_digits_pattern(length: int) -> str:
+    """Return a regular expression for exactly `length` digits, leading zeros allowed."""
     return f"[0-9]{{{length}}}"
 
 
 def _build_number_pattern(digits: int) -> str:
+    """Return a regular expression for a number with this many digits and no leading zero; one digit may be 0."""
     return "[0-9]" if digits == 1 else f"[1-9][0-9]{{{digits - 1}}}"
 
 
 def _build_sum_pattern(digits: int) -> str:
+    """Return a regular expression for a question such as ``17+2``: a number of `digits` digits, plus 0 to `SMALL`."""
     return rf"{_build_number_pattern(digits)}\+[0-{SMALL}]"
 
 

@@ -63,6 +63,7 @@ class TasteRaters:
         return feedback("preference", count, seed, held_out=True)
 
     def score(self, prompt: str, completion: str) -> float:
+        """Return the fraction of positions, over the longer text, at which the completion copies the question."""
         return liking(prompt, completion)
 
 

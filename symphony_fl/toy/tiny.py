@@ -63,6 +63,7 @@ def build_tiny(
     start = WarmStart() if start is None else start
 
     def build(folder: Path) -> None:
+        """Train the toy model on one thread, and save it and its tokenizer in `folder`."""
         logger.warning(
             "building the bundled toy model in %s; this takes about a minute and happens once", folder.parent
         )
@@ -124,4 +125,5 @@ def initial_model(seed: int) -> LlamaForCausalLM:
 
 
 def _list_vocabulary() -> list[str]:
+    """Return the tokens in the order of their ids: padding, end of sequence, characters, then one per skill."""
     return [PAD, EOS, *_CHARACTERS, *(skill_token(skill.name) for skill in SYMBOLIC)]

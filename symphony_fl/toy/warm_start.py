@@ -127,6 +127,7 @@ def _iter_careless_batches(start: WarmStart) -> Iterator[list[tuple[str, str]]]:
     rng = np.random.default_rng([start.seed, 1])
 
     def teach(task: Task) -> str:
+        """Return the answer to train on: at random, the correct one or the skill's systematic error."""
         easy = 3 * task.difficulty <= hardest[task.skill]
         right = rng.random() < (start.right_when_easy if easy else start.right_when_hard)
         return task.answer if right else slip(task.skill, question_of(task), task.answer)
