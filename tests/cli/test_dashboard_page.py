@@ -2,21 +2,45 @@
 
 from __future__ import annotations
 
+import io
 import os
 import signal
 import socket
 import subprocess
 import sys
+import threading
 import time
 import urllib.request
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
+from types import SimpleNamespace
 
 import psutil
 import pytest
 
+from symphony_fl.cli import compare
 from symphony_fl.cli.main import main
 from symphony_fl.config.recipe import load_recipe
 from symphony_fl.tracking.tracker import Tracker
+
+
+def test_wait_pauses_after_each_unhealthy_response(monkeypatch: pytest.MonkeyPatch) -> None:
+    statuses, pauses = [503, 503, 200], []
+
+    class Health(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            self.send_response(statuses.pop(0))
+            self.end_headers()
+
+    monkeypatch.setattr(compare, "time", SimpleNamespace(monotonic=lambda: 0.0, sleep=pauses.append))
+    with HTTPServer(("127.0.0.1", 0), Health) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        running = SimpleNamespace(poll=lambda: None if statuses else 0)
+        try:
+            compare._wait_for(running, f"http://127.0.0.1:{server.server_port}", io.StringIO())
+        finally:
+            server.shutdown()
+    assert not statuses and len(pauses) >= 2
 
 
 @pytest.mark.slow

@@ -2,13 +2,16 @@
 
 import csv
 import json
+import shutil
 import tracemalloc
 
+import numpy as np
 import pandas as pd
 import pytest
 from datasets import Dataset
 from openpyxl import load_workbook
 from pyarrow import parquet
+from safetensors.numpy import load_file, save_file
 from trained_run import TEST, write_rows
 
 import symphony_fl as sf
@@ -16,7 +19,7 @@ from symphony_fl.cli.main import main
 from symphony_fl.data.errors import DataError
 from symphony_fl.learning.skills import SKILLS
 from symphony_fl.serving import predict_file as streaming
-from symphony_fl.serving.predictor import Prediction
+from symphony_fl.serving.predictor import Prediction, Predictor
 
 TEXTS = [text for text, _ in TEST]
 
@@ -86,6 +89,19 @@ def test_two_predictors_keep_their_adapters(trained_run):
     first, second = (sf.load(trained_run.folder, agent=agent) for agent in range(2))
     before = first(TEXTS[0])
     assert second(TEXTS[0]) != before == first(TEXTS[0])
+
+
+def test_problem_names_every_cause_of_a_missing_answer(trained_run, tmp_path):
+    model = sf.load(trained_run.folder)
+    adapter = shutil.copytree(model._adapter, tmp_path / "adapter")
+    file = adapter / "adapter_model.safetensors"
+    save_file({name: np.full_like(array, 1e30) for name, array in load_file(file).items()}, file)
+    overflowing, too_long = Predictor(model.recipe, adapter), "x" * 1100
+
+    assert model(too_long).problem.startswith("the prompt and its answer exceed")
+    assert overflowing(TEXTS[0]).problem == "the model's logits are not finite"
+    for prediction in overflowing.predict([TEXTS[0], too_long]):
+        assert prediction.problem.startswith("the model's logits are not finite, or the prompt and")
 
 
 def test_bad_rows_keep_their_place_and_text(predict, tmp_path, capsys):
