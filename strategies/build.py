@@ -64,6 +64,7 @@ def _build_gossip(recipe: Recipe, roster: Roster, recorder: Recorder, finished: 
 
 
 def _build_async_gossip(recipe: Recipe, roster: Roster, recorder: Recorder, finished: int) -> Loop:
+    """Build asynchronous gossip on the recipe's virtual or wall clock. It resumes from the history, not `finished`."""
     options, max_timeout = recipe.async_gossip, recipe.limits.round_timeout
     clock: Clock
     if isinstance(recipe.clock, VirtualClockOptions):
@@ -89,6 +90,7 @@ def _needs_full_roster(recipe: Recipe) -> bool:
 
 
 def _build_isolated(recipe: Recipe, roster: Roster, recorder: Recorder, finished: int) -> Loop:
+    """Build the baseline without any exchange, continuing after round `finished`."""
     return isolated(roster, recorder, finished=finished, silence=recipe.limits.round_timeout)
 
 
@@ -103,6 +105,7 @@ def _build_fedavg(recipe: Recipe, roster: Roster, recorder: Recorder, finished: 
 
 
 def _build_centralized(recipe: Recipe, roster: Roster, recorder: Recorder, finished: int) -> Loop:
+    """Build the baseline in which one agent trains on the others' rollouts, continuing after round `finished`."""
     options = recipe.centralized
     return Centralized(
         roster,

@@ -100,6 +100,7 @@ def _distribute_start(
 
 
 def _format_starts(members: Sequence[Member]) -> str:
+    """List each member's initial adapter digest for an error message."""
     return ", ".join(f"agent {member.agent}: {member.start}" for member in members)
 
 

@@ -97,6 +97,7 @@ class PoolWorker:
         self._connection = connection
 
     def ask(self, node: int, kind: str, content: bytes) -> tuple[bool, bytes]:
+        """Send a serialized message for `node` to the worker, and wait. Return (success, reply or error)."""
         from symphony_fl.edge.frames import OK, receive_frame, send_frame
 
         send_frame(self._connection, f"{node}/{kind}", content)

@@ -143,6 +143,7 @@ class LearningMonitor:
 
 
 def _log_completion(row: Completion) -> None:
+    """Log one line with a completion's reward, the end of its prompt and the start of its text."""
     prompt = row.prompt if len(row.prompt) <= 70 else f"...{row.prompt[-67:]}"
     reward = "none" if row.reward is None else f"{row.reward:.2f}"
     log(INFO, "symphony:   [%s] %s -> %s", reward, printable(prompt), printable(row.completion, 160))

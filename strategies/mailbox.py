@@ -63,6 +63,7 @@ class _Box:
         self.take(next(iter(self._queues[sender])))
 
     def _adjust_totals(self, sender: str, count: int, size: int) -> None:
+        """Add `count` envelopes and `size` bytes to the totals, and `size` to the sender's. Both may be negative."""
         self._number += count
         self._size += size
         self._sizes[sender] += size

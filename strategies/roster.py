@@ -207,6 +207,7 @@ class Roster:
         return {agent for agent in agents if agent is not None}
 
     def _build_handshake(self, node: int, nonce: bytes) -> Message:
+        """Build the first message to a Flower node: the run's settings and the `nonce` that it must sign."""
         config = ConfigRecord({**self._handshake, NONCE: nonce})
         return Message(RecordDict({CONFIG: config}), node, HELLO, ttl=GREETING_TIMEOUT)
 

@@ -70,6 +70,10 @@ class VirtualClock:
         self._uncharged_bytes: dict[int, int] = {}  # agent -> downloaded bytes not yet charged
 
     def begin(self, agent: int, round: int, at: float | None = None, received: int = 0) -> None:
+        """Schedule the end of an agent's round, which starts at `at` (default: now) with `received` bytes to download.
+
+        Round 0 ends at once, and its download is charged to the agent's next round.
+        """
         start = self.now if at is None else at
         download_bytes = self._uncharged_bytes.pop(agent, 0) + received
         if not round:
@@ -81,6 +85,7 @@ class VirtualClock:
         self._ends[agent] = self._compute_end(agent, 0)
 
     def weigh(self, agent: int, sent: int) -> None:
+        """Postpone the end of an agent's job by the upload of `sent` bytes."""
         if agent in self._ends and agent in self._jobs:
             self._ends[agent] = self._compute_end(agent, sent)
 
@@ -137,13 +142,17 @@ class WallClock:
         return self._time() - self._start
 
     def begin(self, agent: int, round: int, at: float | None = None, received: int = 0) -> None:
+        """Do nothing: in real time, a job ends when its reply arrives."""
         return None
 
     def weigh(self, agent: int, sent: int) -> None:
+        """Do nothing: a real reply already includes its upload time."""
         return None
 
     def set_aside(self, agent: int) -> None:
+        """Do nothing: this clock waits for no job."""
         return None
 
     def ready(self, answered: Collection[int]) -> list[int]:
+        """Return all agents that have replied, in order of arrival."""
         return list(answered)

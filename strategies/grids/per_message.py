@@ -48,6 +48,7 @@ class _Pull:
 
     @property
     def done(self) -> bool:
+        """Whether the pull has returned or failed."""
         return self.replies is not None or self.error is not None
 
 

@@ -68,6 +68,7 @@ class ProgressGrid(GridWrapper):
 
 
 def _read_round(message: Message) -> int | None:
+    """Return the round in a message's config, or None if it has none."""
     record = message.content.config_records.get(CONFIG)
     round = record.get(ROUND) if record is not None else None
     return round if isinstance(round, int) else None
