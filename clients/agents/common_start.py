@@ -78,4 +78,5 @@ def _build_signing_context(agent: Agent) -> bytes:
 
 
 def _distance(one: np.ndarray, other: np.ndarray) -> float:
+    """Return the Euclidean distance of two vectors, computed in float64."""
     return float(np.linalg.norm(one.astype(np.float64) - other))

@@ -151,4 +151,5 @@ def _retire_keys(state: State, agent_id: int, dids: Sequence[str], newest: int) 
 
 
 def _read_accepted_rotations(state: State) -> bytes:
+    """Return the serialized key rotations stored in `state`; empty if there are none."""
     return state.arrays[KEPT].tobytes() if KEPT in state.arrays else b""

@@ -68,12 +68,14 @@ class TaskLayer(Layer):
     exchange: Exchange
 
     def seal(self, outbox: Messages, work: RoundWork) -> Messages:
+        """Return `outbox` with signed messages of the round's proposals added. An empty outbox stays empty."""
         messages = self.sharing.seal(work.round, work.proposals) if outbox else {}
         if messages:
             self.agent.metrics["letter_bytes"] = float(sum(map(len, messages.values())))
         return {**outbox, **messages}
 
     def open(self, mail: Messages, newest: int) -> Messages:
+        """Queue the tasks that neighbours sent, and return the other messages. `newest` bounds the senders' rounds."""
         agent, (envelopes, task_messages) = self.agent, sort_mail(mail)
         if task_messages:
             with agent.timed("letters"):
@@ -89,23 +91,28 @@ class LedgerLayer(Layer):
     ledger: AgentLedger
 
     def seal(self, outbox: Messages, work: RoundWork) -> Messages:
+        """Store the round's contribution record in the state, and return `outbox` with the ledger's messages added."""
         with self.agent.timed("ledger"):
             messages, metrics = self.ledger.seal(self.agent.state, work.round, outbox, work.rewards)
         self.agent.count(metrics)
         return {**outbox, **messages}
 
     def open(self, mail: Messages, newest: int) -> Messages:
+        """Apply the ledger's messages, count those that it rejects, and return the other messages."""
         rest, rejections = self.ledger.open(self.agent.state, mail)
         self.agent.count(rejections)
         return rest
 
     def record_merge(self, sender: int, round: int) -> None:
+        """Note for the ledger that the update of `sender` for `round` was merged."""
         self.ledger.merged(self.agent.state, sender, round)
 
     def record_evaluation(self, metrics: Mapping[str, float], solved: str) -> None:
+        """Pass an evaluation's accuracies and per-task outcomes (1 or 0) to the ledger."""
         self.ledger.evaluated(self.agent.state, metrics, solved)
 
     def record_commit(self) -> None:
+        """Append the committed round's contribution record to the ledger."""
         self.ledger.settle(self.agent.state)
 
     def close(self) -> None:
@@ -119,12 +126,14 @@ class EncryptionLayer(Layer):
     encryption: EdgeEncryption
 
     def seal(self, outbox: Messages, work: RoundWork) -> Messages:
+        """Return the outgoing messages, each encrypted for its recipient."""
         with self.agent.timed("encrypt"):
             boxes, metrics = self.encryption.seal(self.agent.state, outbox, work.round)
         self.agent.count(metrics)
         return boxes
 
     def open(self, mail: Messages, newest: int) -> Messages:
+        """Return the decrypted messages, and count the rejected ones. `newest` bounds the senders' rounds."""
         with self.agent.timed("decrypt"):
             messages, rejections = self.encryption.open(self.agent.state, mail, newest)
         self.agent.count(rejections)

@@ -89,6 +89,7 @@ class Worker(RolloutAgent):
         raise AgentError("cannot evaluate a rollout worker; evaluate the trainer instead")
 
     def _commit_weights(self) -> None:
+        """Persist the agent's state, with the weights received from the trainer."""
         self.keep(BROADCAST, self.broadcast.arrays())
         self.commit()
 

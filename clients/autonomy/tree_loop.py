@@ -65,6 +65,7 @@ class TreeLoop(AgentLoop):
         return min(max(self._own_round, self._find_frontier(alive)) + 1, self.exchange.last_round)
 
     def _is_finishing(self, agent: int) -> bool:
+        """Return False: in a tree, the relays wait for late updates."""
         return False  # relays do the waiting
 
     def _reconcile(

@@ -272,6 +272,7 @@ class Forwarding:
         }
 
     def _decode_updates(self, round: int, held: Mapping[int, bytes]) -> list[Received]:
+        """Decode a round's stored envelopes, given by author, into updates of weight 0."""
         return [
             Received(author, 0.0, round, *read_again(data, self.session)) for author, data in held.items()
         ]
@@ -306,6 +307,7 @@ def _format_key(round: int, author: int) -> str:
 
 
 def _parse_round(name: str) -> int:
+    """Return the round of a "<round>/<author>" key."""
     return int(name.partition("/")[0])
 
 

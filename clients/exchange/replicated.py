@@ -51,6 +51,7 @@ class ReplicatedExchange(Exchange):
         return self.session.max_bytes
 
     def restore(self, arrays: Mapping[str, np.ndarray]) -> None:
+        """Restore the exchange, its checkpoint and the membership schedule from the result of `arrays`."""
         super().restore(arrays)
         data = arrays[CHECKPOINT_ARRAY].tobytes() if CHECKPOINT_ARRAY in arrays else b""
         self.checkpoint = Checkpoint.parse(data, self.layout.size) if data else Checkpoint()
@@ -59,6 +60,7 @@ class ReplicatedExchange(Exchange):
         self._weigh_rounds(self.rule)
 
     def arrays(self) -> dict[str, np.ndarray]:
+        """Return the state to persist, including the checkpoint and the membership schedule."""
         tenures = [(member, *tenure) for member, tenure in self.schedule.tenures.items()]
         return super().arrays() | {
             CHECKPOINT_ARRAY: np.frombuffer(self.checkpoint.data, np.uint8),

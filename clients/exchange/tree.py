@@ -47,6 +47,7 @@ class TreeExchange(Exchange):
         return Tree(self.recipe.agents, options.fan_in, round)
 
     def restore(self, arrays: Mapping[str, np.ndarray]) -> None:
+        """Restore the exchange and the agent's stored contributions from the result of `arrays`."""
         super().restore(arrays)
         self.contributions: dict[int, tuple[str, bytes]] = {}
         if CONTRIBUTIONS_ARRAY in arrays:
@@ -56,6 +57,7 @@ class TreeExchange(Exchange):
                 self.contributions[int(round)] = status, data
 
     def arrays(self) -> dict[str, np.ndarray]:
+        """Return the state to persist, including the agent's contribution to each recent round."""
         stored = {f"{round}/{status}": data for round, (status, data) in self.contributions.items()}
         return super().arrays() | {CONTRIBUTIONS_ARRAY: np.frombuffer(pack_bundle(stored), np.uint8)}
 

@@ -207,6 +207,7 @@ def unpack_address_book(content: RecordDict) -> dict[int, tuple[str, ...]]:
 
 
 def _get_config_text(content: RecordDict, key: str, default: str) -> str:
+    """Return a string from a message's config, or `default` if it is absent. Raises MessageError for another type."""
     record = content.config_records.get(CONFIG)
     return default if record is None or key not in record else str(config_value(content, key, str))
 

@@ -112,4 +112,5 @@ def _open_agent(service: Service, run: str, recipe_json: str) -> Agent:
 
 
 def _decode(data: bytes) -> np.ndarray:
+    """Return little-endian float32 bytes as a writable vector."""
     return np.frombuffer(data, "<f4").astype(np.float32)

@@ -360,10 +360,12 @@ class Scheduler:
             self._self_play = None
 
     def _log_failure(self, activity: str) -> None:
+        """Log the exception being handled as a failure of `activity`, and count it."""
         logger.exception("agent process: %s failed", activity)
         self.counts["errors"] += 1
 
     def _update_agent_status(self) -> None:
+        """Cache the open agent's run, round and skills for status queries. Without an agent, keep the last values."""
         agent = self.service.agent
         if agent is not None:
             self._agent_status = {

@@ -338,6 +338,7 @@ class Service:
     def _call_with_agent(
         self, answer: Callable[[Resident, RecordDict], RecordDict], content: RecordDict
     ) -> RecordDict:
+        """Return the result of the handler `answer` for a message's content and the agent of that message's run."""
         with self._use_agent(content) as agent:
             return answer(agent, content)
 

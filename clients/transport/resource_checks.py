@@ -33,6 +33,7 @@ class WeightBytes:
 
     @property
     def size(self) -> int:
+        """The total number of bytes."""
         return self._ends[-1]
 
     def read(self, start: int, length: int) -> bytes:

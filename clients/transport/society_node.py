@@ -128,6 +128,7 @@ class SocietyNode:
     # --- on the endpoint's thread
 
     def admits(self, did: str) -> bool:
+        """Return whether this did:key belongs to a known agent, which may therefore connect."""
         return did in self._known()
 
     def receive(self, did: str, kind: str, data: bytes) -> None:
