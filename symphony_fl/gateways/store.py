@@ -238,6 +238,7 @@ def _configure_sqlite(connection: Any, record: object) -> None:
 
 
 def _to_row(entry: Entry) -> dict[str, object]:
+    """Convert a request to column values, with its nested fields as JSON."""
     return {
         "id": entry.id,
         "author": entry.author,
@@ -250,6 +251,7 @@ def _to_row(entry: Entry) -> dict[str, object]:
 
 
 def _to_entry(row: Any) -> Entry:
+    """Parse a row of the request table."""
     request = json.loads(row.request)
     request["constraints"] = tuple(request["constraints"])
     request["chat"] = request.get("chat") and Chat.from_dict(request["chat"])

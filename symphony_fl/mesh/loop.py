@@ -166,7 +166,10 @@ class RoundLoop(ABC, Generic[R]):
 
     @abstractmethod
     def _change_members(self, schedule: Schedule, joiners: Mapping[int, str]) -> None:
-        """Accept the `joiners`' did:keys, recompute the state from the updates that `schedule` allows, and save it."""
+        """Accept the `joiners`' did:keys, and recompute the state from the updates that `schedule` allows.
+
+        The membership records are already on disk, and a restart applies them again.
+        """
 
     @abstractmethod
     def _fold(self, rounds: int) -> None:

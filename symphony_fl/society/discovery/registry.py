@@ -213,9 +213,11 @@ class Registry:
         return [Send(other, "leases", pack_message(*new)) for other in self._others if other != came_from]
 
     def _has_capacity_for(self, agent: str) -> bool:
+        """Return whether this did:key is registered already, or another agent still fits."""
         return agent in self._leases or len(self._leases) < MOST
 
     def _drop_lease(self, lease: Lease) -> None:
+        """Remove a stored lease and its entries in the skill index."""
         del self._leases[lease.agent]
         for skill in lease.skills:
             self._by_skill[skill].discard(lease.agent)
