@@ -130,9 +130,9 @@ class RequestService:
             write_json(self._settlements_path, self._settlements.state())
 
     def send_feedback(self, agent: str, award: bytes, records: str) -> bool:
-        """Send feedback on an answer to the did:key that gave it, and return whether it was stored there.
+        """Send feedback on the answer with id `award` to the did:key that gave it, and return whether it was stored.
 
-        See `DeviceService`.
+        `records` is a JSON array of feedback records. Raises RequestServiceError before the run has started.
         """
         return agent in self._known and self._require_node().send_feedback(agent, award, records)
 

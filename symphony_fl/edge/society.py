@@ -43,7 +43,7 @@ class DeviceService(Society, Protocol):
     """The agent process's side of `DeviceSociety`."""
 
     def send_feedback(self, agent: str, award: bytes, records: str) -> bool:
-        """Send JSON feedback records on the answer with id `award` to its agent, and return whether it stored them."""
+        """Send `records`, a JSON array, on the answer with id `award` to its agent. Return whether it stored them."""
 
     def list_agents(self) -> Roster:
         """Return (id, did:key, held-out score by skill) of each agent of the run."""

@@ -158,7 +158,7 @@ class PeerLoop(RoundLoop[int]):
         self._directory.write_updates(self.replica.stored)
 
     def _is_finishing(self, agent: int) -> bool:
-        """Return whether `agent` owes an update for this peer's last round, however far behind it is."""
+        """Return whether `agent` owes an update for this peer's most recent round, however far behind it is."""
         round = self._own_round
         return self._newest.get(agent, 0) < round and self.replica.schedule.counts(agent, round)
 

@@ -485,7 +485,7 @@ class RoundLoop(ABC, Generic[R]):
         return lead > 1 or (lead >= 0 and self.clock() - self._idle_since > self.options.peer_timeout)
 
     def _is_finishing(self, agent: int) -> bool:
-        """Return whether `agent` owes an update for this member's last round, and has delivered the one before."""
+        """Return whether `agent` owes an update for this member's most recent round, and delivered the one before."""
         return self._newest.get(agent, 0) == self._own_round - 1 and self.replicator.log.schedule.counts(
             agent, self._own_round
         )

@@ -180,7 +180,10 @@ def _describe_held_out(result: Mapping[str, Any]) -> list[tuple[str, str]]:
 
 
 def tracked_at(result: Mapping[str, Any]) -> tuple[str, str]:
-    """Return the tracking store's name, and the URL or command that shows the run."""
+    """Return the tracking store's name, and the URL or command that shows the run.
+
+    `result` is a run's result.json; its `mlflow_uri` names the store, also for TensorBoard and W&B.
+    """
     uri, link = str(result["mlflow_uri"]), result.get("mlflow_link", "")
     kind, _, folder = uri.partition(":")
     if kind == "tensorboard":

@@ -36,7 +36,7 @@ def liking(prompt: str, answer: str) -> float:
 def feedback(kind: str, count: int, seed: int, *, held_out: bool = False) -> Iterator[Content]:
     """Generate ``count`` records of one of `KINDS` on distinct questions, deterministically.
 
-    Held-out questions are the tenth for which `is_reserved` is true.
+    Held-out questions are the tenth for which `is_reserved` is true. `kind` is not validated.
     """
     rng = np.random.default_rng([seed, _TAG, held_out])
     asked: set[str] = set()

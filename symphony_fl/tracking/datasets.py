@@ -53,7 +53,10 @@ def hash_task(recipe: Recipe) -> str:
 
 
 def hash_source(source: str, split: str, config: str) -> str:
-    """Return the SHA-256 prefix of a file, of a folder's files or of a hub dataset's rows; empty if unreadable."""
+    """Return the SHA-256 prefix of a file, of a folder's files or of a hub dataset's rows; empty if unreadable.
+
+    A folder's path must be absolute, as in a loaded recipe, and its hidden files are ignored.
+    """
     path = Path(source).expanduser()
     try:
         if path.is_file():

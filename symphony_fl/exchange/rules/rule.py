@@ -91,7 +91,7 @@ class Rule(Protocol):
         ...
 
     def load_state(self, state: Mapping[str, np.ndarray]) -> None:
-        """Restore `state`. Raises MergeError if names, shapes or types differ."""
+        """Restore `state`. Raises MergeError if names or shapes differ; most rules also check the dtypes."""
         ...
 
 

@@ -133,9 +133,14 @@ def records_of(
     private_key: bytes = b"",
     layout: Layout | None = None,
 ) -> Iterator[Record]:
-    """Parse a file, folder or hub dataset into validated records, lazily; arguments are as in `import_file`.
+    """Parse a file, folder or hub dataset into validated records, lazily.
 
-    Update `counts` except for `read` and `new`. An invalid row raises `InvalidRowError`, unless `skip_bad` is set.
+    Parameters
+    ----------
+    provenance : applies to records that bring none.
+    skip_bad : count invalid rows instead of raising `InvalidRowError` at the first.
+    counts : is updated, except for `read` and `new`.
+    private_key : signs the records that name no author.
     """
     counts, layout = counts or Counts(), layout or Layout()
     for part, row_number, row in _stream_rows(path, layout, counts.notes):

@@ -137,7 +137,10 @@ def completion_logits(
     completion_ids: torch.Tensor,
     completion_mask: torch.Tensor,
 ) -> torch.Tensor:
-    """Return the logits of every completion token, float32 [B, T, V]. `score_tokens` needs less memory."""
+    """Return the logits of every completion token, float32 [B, T, V]. `score_tokens` needs less memory.
+
+    Prompts [B, P] are left-padded, and completions [B, T] right-padded.
+    """
     tokens = Tokens(prompt_ids, prompt_mask, completion_ids, completion_mask)
     rows_D, inverse_B = distinct_rows(*tokens)
     return _read_shared(forward_of(model), Tokens(*(column[rows_D] for column in tokens)), as_states=False)[

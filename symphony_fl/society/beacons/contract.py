@@ -153,7 +153,9 @@ def open_award(data: bytes) -> Award:
 
 
 def seal_answer(private_key: bytes, award: bytes, payload: bytes, adapter: bytes, *, done: bool) -> bytes:
-    """Sign the answer to the award with the given digest.
+    """Sign the answer `payload` to the award with the digest `award`, and return the message.
+
+    `adapter` is the digest of the adapter that answered, or empty. `done` is False if the agent abandoned the task.
 
     Raises
     ------
