@@ -43,7 +43,7 @@ class Calibration:
         return float(calibrated(np.array([score]), self._curve)[0])
 
     def learn(self, score: float, right: bool) -> None:
-        """Record an answer's outcome, and refit after every `REFIT` outcomes."""
+        """Record an answer's `score`, 0 to 1, and whether it was correct (`right`). Refit every `REFIT` outcomes."""
         self._outcomes.append((score, right))
         self._new += 1
         if self._new == REFIT:

@@ -102,7 +102,8 @@ class InMemoryNetwork:
     ) -> int:
         """Open a request from the agent `did`, due in `seconds`, and return its id for `result`.
 
-        The clock does not advance, so several requests may be open at once.
+        The clock does not advance, so several requests may be open at once. `payload` is the task itself; see
+        `interface.Society.ask` for it and the other arguments.
         """
         member = self.members[did]
         request = member.ask(requirements, payload, self.now + seconds, self.now, answers)

@@ -104,6 +104,7 @@ class Member:
     def receive(self, peer: str, kind: str, data: bytes, now: float) -> list[Action]:
         """Dispatch a message from the did:key `peer` by its `kind`, and return the resulting actions.
 
+        `kind` and `data` are those of the sender's `Send` action.
         Messages from non-members, beyond the rate limit or otherwise invalid are counted by name and return none.
         """
         try:
@@ -123,7 +124,10 @@ class Member:
     def ask(
         self, requirements: Requirements, payload: bytes, deadline: float, now: float, answers: int = 1
     ) -> int:
-        """Open a request and return its number. The next `wake` sends its messages. See `Requester.ask`."""
+        """Open a request to have the task `payload` solved by the Unix time `deadline`, and return its number.
+
+        The next `wake` sends its messages. See `Requester.ask`.
+        """
         if self._directory is None:
             return self._requester.ask(requirements, payload, deadline, now, answers)
         cached = self._directory.known(requirements.skills, now)
@@ -175,15 +179,25 @@ class Member:
     def answer(
         self, award: bytes, payload: bytes, adapter: bytes = b"", *, done: bool = True
     ) -> list[Action]:
-        """End an awarded task and return the action that sends its signed answer; see `Provider.answer`."""
+        """End an awarded task and return the action that sends its signed answer; see `Provider.answer`.
+
+        `award` is the task's `Award.digest`, `payload` the answer, and `adapter` the 16-byte digest of the adapter that
+        answered, or empty. `done=False` abandons the task.
+        """
         return self._provider.answer(award, payload, adapter, done=done)
 
     def report_progress(self, award: bytes, payload: bytes) -> list[Action]:
-        """Return the action that sends a partial answer to the requester, or none if the task has ended."""
+        """Return the action that sends a partial answer to the requester, or none if the task has ended.
+
+        `award` is the task's `Award.digest`. `payload` is the partial answer, or empty to only send a heartbeat.
+        """
         return self._provider.report_progress(award, payload)
 
     def reward(self, award: bytes, value: float) -> Bid:
-        """Report an answer's reward, 0 to 1, to the router, and return its bid; see `Requester.reward`."""
+        """Report an answer's reward, 0 to 1, to the router, and return its bid; see `Requester.reward`.
+
+        `award` is the digest that identifies the answer, `Result.award`.
+        """
         return self._requester.reward(award, value)
 
     # --- beacons, bids, awards and answers
@@ -191,6 +205,7 @@ class Member:
     def _handle_beacon(self, peer: str, data: bytes, now: float) -> list[Action]:
         """Validate a task announcement, and return this agent's bid, if any, and the forwards to neighbours.
 
+        `data` is the output of `pack_beacon`.
         Duplicates and the agent's own beacons are ignored. One that conflicts with an earlier beacon bans its author.
         """
         if len(data) > BEACON_LIMIT:
@@ -209,7 +224,10 @@ class Member:
         return [*self._provider.consider(beacon, now), *(Send(did, "beacon", onward) for did in recipients)]
 
     def _handle_proof(self, peer: str, data: bytes, now: float) -> list[Action]:
-        """Ban the author of two conflicting beacons, and forward the proof to the neighbours once."""
+        """Ban the author of two conflicting beacons, and forward the proof to the neighbours once.
+
+        `data` is the proof: the packed list [1, signed beacon, signed beacon].
+        """
         fields = unpack(data, "proof of equivocation", 1)
         if len(fields) != 3 or not all(isinstance(part, bytes) for part in fields[1:]):
             raise refusals.Malformed("proof of equivocation: must contain two statements")

@@ -121,7 +121,7 @@ def seal_beacon(
 
 
 def open_beacon(data: bytes) -> Beacon:
-    """Verify and parse a beacon. `BeaconLog` checks that it is new and current.
+    """Verify and parse a signed beacon without its hop prefix. `BeaconLog` checks that it is new and current.
 
     Raises
     ------
@@ -133,12 +133,12 @@ def open_beacon(data: bytes) -> Beacon:
 
 
 def pack_beacon(hop: Hop, data: bytes) -> bytes:
-    """Prefix a signed beacon with its hop, for sending."""
+    """Prefix a signed beacon (`Beacon.data`) with its hop, for sending."""
     return bytes([hop.count]) + hop.proof + data
 
 
 def unpack_beacon(wire: bytes) -> tuple[Hop, bytes]:
-    """Split a message into an unverified (hop, statement). Raises Truncated if it is too short."""
+    """Split the output of `pack_beacon` into an unverified (hop, signed beacon). Raises Truncated if too short."""
     if len(wire) <= _HEAD:
         raise refusals.Truncated(f"the beacon is too short ({len(wire)} bytes)")
     return Hop(wire[0], wire[1:_HEAD]), wire[_HEAD:]

@@ -52,6 +52,8 @@ class BeaconLog:
     def accept(self, hop: Hop, data: bytes, now: float) -> Beacon | None:
         """Validate and remember a beacon, and return it, or None for a duplicate. Cheap checks precede the signature's.
 
+        `hop` and the signed beacon `data` come from `unpack_beacon`. `now` is Unix time.
+
         Raises
         ------
         Refusal
@@ -92,6 +94,8 @@ class BeaconLog:
 
     def convict(self, first: bytes, second: bytes, now: float) -> bool:
         """Ban the author of two different signed beacons with one id for `BAN` seconds. Return False if already banned.
+
+        `first` and `second` are the signed beacons, without hop prefixes. `now` is Unix time.
 
         Raises
         ------

@@ -107,12 +107,12 @@ class Result:
 
 
 def digest_of(data: bytes) -> bytes:
-    """Return the 16-byte digest by which a later message refers to an earlier one."""
+    """Return the 16-byte digest by which later messages refer to the signed beacon or award `data`."""
     return hashlib.sha256(data).digest()[:DIGEST_BYTES]
 
 
 def seal_bid(private_key: bytes, beacon: bytes, terms: Terms) -> bytes:
-    """Sign a bid on the beacon with the given digest."""
+    """Sign a bid on a beacon. `beacon` is its digest, `digest_of(Beacon.data)`."""
     return seal_statement(_BID, private_key, [_VERSION, beacon, *vars(terms).values()])
 
 
@@ -181,12 +181,18 @@ def open_answer(data: bytes) -> Result:
 
 
 def pack_progress(award: bytes, payload: bytes) -> bytes:
-    """Encode a partial answer. An empty payload only shows that the provider still has the task."""
+    """Encode the partial answer `payload` to the award with the digest `award`.
+
+    An empty payload only shows that the provider still has the task.
+    """
     return pack([_VERSION, award, payload])
 
 
 def unpack_progress(data: bytes) -> tuple[bytes, bytes]:
-    """Return the award's digest and the partial answer. Raises Oversized, Malformed or WrongVersion."""
+    """Parse the output of `pack_progress` into (award's digest, partial answer).
+
+    Raises Oversized, Malformed or WrongVersion.
+    """
     if len(data) > PAYLOAD_LIMIT + _OVERHEAD:
         raise refusals.Oversized(f"the partial answer has {len(data)} bytes; the limit is {PAYLOAD_LIMIT}")
     fields = unpack(data, "progress", _VERSION)

@@ -70,7 +70,7 @@ class Provider:
         return [Send(beacon.author, "bid", seal_bid(self._key, digest, terms), beacon.addresses)]
 
     def awarded(self, data: bytes, now: float) -> list[Action]:
-        """Verify a signed award, close its bid, and return the `Work` action that starts the task.
+        """Verify an award from `seal_award`, close its bid, and return the `Work` action that starts the task.
 
         Raises
         ------
@@ -97,7 +97,8 @@ class Provider:
     ) -> list[Action]:
         """End the task with the digest `award`, and return the action that sends its signed answer to the requester.
 
-        `adapter` is the digest of the adapter that answered. `done=False` abandons the task.
+        `payload` is the answer, and `adapter` the 16-byte digest of the adapter that answered, or empty.
+        `done=False` abandons the task.
 
         Raises
         ------
@@ -111,7 +112,10 @@ class Provider:
         return [Send(beacon.author, "answer", sealed, beacon.addresses)]
 
     def report_progress(self, award: bytes, payload: bytes) -> list[Action]:
-        """Return the action that sends a partial answer to the requester, or none if the task has ended."""
+        """Return the action that sends a partial answer to the requester, or none if the task has ended.
+
+        `award` is the task's `Award.digest`. `payload` is the partial answer, or empty to only send a heartbeat.
+        """
         beacon = self._tasks.get(award)
         if beacon is None:
             return []

@@ -201,7 +201,7 @@ class Requester:
         return actions
 
     def bid(self, peer: str, data: bytes, now: float) -> list[Action]:
-        """Record a peer's signed bid, and return the award actions if enough bids have now arrived.
+        """Record a peer's bid from `seal_bid`, and return the award actions if enough bids have now arrived.
 
         Raises Refusal if it is malformed, repeated, another agent's, beyond `MOST_BIDS`, or for no open request.
         """
@@ -227,6 +227,7 @@ class Requester:
     def answered(self, data: bytes, now: float) -> list[Action]:
         """Record a signed answer, and return the actions that finish its request or replace a provider that gave up.
 
+        `data` is the output of `seal_answer`.
         Raises NotAsked unless the answer is expected from its author, or the errors of `open_answer`.
         """
         result = open_answer(data)
@@ -244,7 +245,8 @@ class Requester:
     def progressed(self, peer: str, data: bytes, now: float) -> list[Action]:
         """Extend a provider's timeout to at least `SILENCE` seconds from now, and return its partial answer, if any.
 
-        The request's deadline still applies. Raises Refusal if the message is invalid or not expected from `peer`.
+        `data` is the output of `pack_progress`. The request's deadline still applies.
+        Raises Refusal if the message is invalid or not expected from `peer`.
         """
         award, payload = unpack_progress(data)
         request = self._find_awaiting(award, peer)
@@ -262,6 +264,8 @@ class Requester:
 
     def reward(self, award: bytes, value: float) -> Bid:
         """Report an answer's reward, 0 to 1, to the router, and return the bid that won its task.
+
+        `award` is the digest that identifies the answer, `Result.award`.
 
         Raises
         ------

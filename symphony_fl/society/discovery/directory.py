@@ -117,7 +117,7 @@ class Directory:
     def taken(self, peer: str, data: bytes, now: float) -> None:
         """Mark this agent as registered on a registry's confirmation, and schedule the lease's renewal.
 
-        Raises Refusal if the message is malformed or `peer` is not a registry.
+        `data` is a "registered" message (see `wire.py`). Raises Refusal if it is malformed or `peer` is not a registry.
         """
         read_registered(data)
         self._check_registry(peer)
@@ -126,7 +126,7 @@ class Directory:
     def found(self, peer: str, data: bytes, now: float) -> tuple[int, list[Lease]]:
         """Close a lookup with a registry's reply, cache it, and return (the lookup's `about` tag, live leases).
 
-        Raises Refusal if the reply is unrequested, forged or not from a registry.
+        `data` is a "found" message (see `wire.py`). Raises Refusal if it is unrequested, forged or not from a registry.
         """
         lookup_id, leases = read_found(data)
         self._check_registry(peer)

@@ -69,7 +69,8 @@ class Registry:
     def receive(self, peer: str, kind: str, data: bytes, now: float) -> list[Send]:
         """Handle a registration, lookup or replication message from `peer`, and return the messages to send.
 
-        A rejection is counted by name and returns no messages.
+        `kind` is "register", with a lease from `seal_lease` as `data`, or "lookup", "leases" or "held", with that
+        message of `wire.py`. A rejection is counted by name and returns no messages.
         """
         try:
             self._check_access(peer, kind)
@@ -150,7 +151,7 @@ class Registry:
     def _handle_register(self, peer: str, data: bytes, now: float) -> list[Send]:
         """Store a peer's own lease if it is new, and return its confirmation and the forwards to other registries.
 
-        Raises NoRoom if the peer is new and the registry is full.
+        `data` is the output of `seal_lease`. Raises NoRoom if the peer is new and the registry is full.
         """
         lease = open_lease(data, now)
         if lease.agent != peer:
@@ -169,7 +170,8 @@ class Registry:
     def _handle_leases(self, peer: str, data: bytes, now: float) -> list[Send]:
         """Verify and store leases from another registry, and return forwards of the new ones to the remaining ones.
 
-        Raises Refusal, before storing any, if one is invalid or its agent may not register.
+        `data` is a "leases" message (see `wire.py`).
+        Raises Refusal, before storing any lease, if one is invalid or its agent may not register.
         """
         leases = [open_lease(one, now) for one in read_leases(data)]
         strangers = [lease.agent for lease in leases if not ROLES["register"] & set(self._roles(lease.agent))]
@@ -182,6 +184,7 @@ class Registry:
     def _handle_summary(self, peer: str, data: bytes, now: float) -> list[Send]:
         """Return messages with the leases that another registry's summary of one partition lacks.
 
+        `data` is that summary, a "held" message (see `wire.py`).
         The opposite direction is repaired when this registry sends its own summary.
         """
         page, peer_pairs = read_held(data)

@@ -85,18 +85,21 @@ class Cosignature:
 
 
 def checkpoint_text(log: str, size: int, root: bytes) -> str:
-    """Format the three lines of a checkpoint."""
+    """Format a checkpoint's three lines: the log's did:key, its number of records, and its Merkle root in base64."""
     return f"{log}\n{size}\n{base64.b64encode(root).decode()}\n"
 
 
 def sign_checkpoint(private_key: bytes, log: str, size: int, root: bytes) -> Checkpoint:
-    """Sign a checkpoint as the log's author, which must never sign two inconsistent ones."""
+    """Sign a checkpoint as the log's author, which must never sign two inconsistent ones.
+
+    `log` is the did:key that names the log, and `root` the 32-byte Merkle root of its first `size` records.
+    """
     signature = load_private_key(private_key).sign(checkpoint_text(log, size, root).encode())
     return Checkpoint(log, size, root, signature)
 
 
 def cosign(private_key: bytes, seen: Checkpoint, time: int) -> Cosignature:
-    """Sign, as a witness, the newest checkpoint up to which a log was verified."""
+    """Sign, as a witness at the Unix time `time`, the newest checkpoint up to which a log was verified."""
     signature = load_private_key(private_key).sign(_build_cosigned_text(seen.log, seen.size, seen.root, time))
     witness = did_from_public_key(public_key_of(private_key))
     return Cosignature(seen.log, seen.size, seen.root, witness, time, signature)
@@ -127,13 +130,19 @@ def signed_note(checkpoint: Checkpoint, signer: str, cosignatures: Iterable[Cosi
 
 
 def _format_signature_line(name: str, kind: bytes, signature: bytes) -> str:
-    """Return a C2SP signed-note line for the did:key `name`: its name, then its key id and signature in base64."""
+    """Return a C2SP signed-note line for the did:key `name`: its name, then its key id and signature in base64.
+
+    `kind` is the signature type byte: `_CHECKPOINT_KEY` or `_COSIGNATURE_KEY`.
+    """
     key_id = hashlib.sha256(name.encode() + b"\n" + kind + public_key_from_did(name)).digest()[:4]
     return f"— {name} {base64.b64encode(key_id + signature).decode()}\n"
 
 
 def _build_cosigned_text(log: str, size: int, root: bytes, time: int) -> bytes:
-    """Return the bytes that a witness signs: the C2SP cosignature header with `time`, then the checkpoint's text."""
+    """Return the bytes that a witness signs: the C2SP cosignature header with `time`, then the checkpoint's text.
+
+    `root` is the Merkle root of the log's first `size` records.
+    """
     return f"cosignature/v1\ntime {time}\n{checkpoint_text(log, size, root)}".encode()
 
 

@@ -138,7 +138,11 @@ def _read_database(file: Path) -> list[Copy]:
 
 
 def _read_log(database: sqlite3.Connection, source: str, log: str, own: int, fork: bytes | None) -> Copy:
-    """Read one log's records, checkpoints and cosignatures without verifying them, noting the first missing record."""
+    """Read one log's records, checkpoints and cosignatures without verifying them, noting the first missing record.
+
+    `source` is the database's path, and `log` the log's did:key. `own` is nonzero for the database owner's log.
+    `fork` is the log's fork proof from `pack_fork`, or None.
+    """
     public_key_from_did(log)
     records: list[bytes] = []
     missing = None

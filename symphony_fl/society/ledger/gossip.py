@@ -64,7 +64,8 @@ class LedgerGossip:
     def receive(self, peer: str, data: bytes) -> None:
         """Store a neighbour's reported log states, and its valid records, cosignatures and fork proofs, atomically.
 
-        `peer` is its did:key. An invalid message or item is skipped and counted by name, not raised.
+        `peer` is its did:key, and `data` the output of `wire.pack_message`.
+        An invalid message or item is skipped and counted by name, not raised.
         """
         try:
             message = unpack_message(data)

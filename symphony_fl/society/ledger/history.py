@@ -38,7 +38,10 @@ class History:
         return self.tree.size
 
     def append(self, data: bytes) -> None:
-        """Replay one more record. A key rotation takes effect if the current and the next key both signed it."""
+        """Replay one more record. A key rotation takes effect if the current and the next key both signed it.
+
+        `data` is the serialized record, from `records.encode`.
+        """
         self.tree.append(leaf_hash(data))
         if not is_rotation(data):
             return

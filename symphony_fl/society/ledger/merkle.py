@@ -38,7 +38,7 @@ class Tree:
         return tree
 
     def append(self, leaf: bytes) -> None:
-        """Add the hash of a record."""
+        """Append a record by its `leaf_hash`."""
         self._push(leaf, 0)
 
     def grow(self, nodes: Iterable[bytes], size: int) -> None:
