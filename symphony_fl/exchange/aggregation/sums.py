@@ -69,7 +69,7 @@ def average_rewards(reports: Iterable[RewardReport]) -> list[RewardReport]:
 
 
 def is_result(data: bytes) -> bool:
-    """Return whether an unverified message claims to be a round's final sum, rather than a partial one."""
+    """Return whether an unverified `SumFormat.seal` message claims to be a round's final sum, not a partial one."""
     return data.startswith(_RESULT_PREFIX)
 
 
@@ -112,7 +112,7 @@ class SumFormat:
     def open(
         self, data: bytes, authors: Mapping[str, int], max_round: int, replaced: Mapping[str, tuple[str, int]]
     ) -> Sum:
-        """Verify and decode a message by one of `authors`, which maps did:keys to agents. Raises Refusal.
+        """Verify and decode a `seal` message by one of `authors`, which maps did:keys to agents. Raises Refusal.
 
         `max_round` is the highest accepted round, and `replaced` lists rotated keys as in `Expectation`.
         """
@@ -136,7 +136,7 @@ class SumFormat:
         return read_again(envelope, self._choose_session(is_result, self._read_bitmap(bitmap)))
 
     def _choose_session(self, is_result: bool, contributors: Collection[int]) -> Session:
-        """Return the run's session for a final sum or a single update, and the one of at least 4 bits otherwise."""
+        """Return the run's session for a final sum (`is_result`) or a single update, else one of at least 4 bits."""
         return self._narrow if is_result or len(contributors) == 1 else self._wide
 
     def _split(self, data: bytes) -> tuple[bool, bytes, bytes]:
@@ -160,5 +160,8 @@ class SumFormat:
 
 
 def _digest_fields(is_result: bool, bitmap: bytes) -> bytes:
-    """Hash the fields outside the envelope. It carries the digest as `adapter`, so its signature covers them."""
+    """Hash the fields outside the envelope. It carries the digest as `adapter`, so its signature covers them.
+
+    `is_result` marks a round's final sum. `bitmap` has one bit per agent, little-endian, set for the contributors.
+    """
     return hashlib.sha256(pack([is_result, bitmap])).digest()[:DIGEST_BYTES]

@@ -59,6 +59,7 @@ def open_countersigned(data: bytes, run: bytes, senders: Collection[str]) -> Cou
 
     Parameters
     ----------
+    data : the output of `countersign`, or a plain envelope. The envelope's own signature is not verified.
     run : 16-byte digest of the run.
     senders : did:keys whose signatures are accepted.
 

@@ -94,6 +94,8 @@ def read_head(data: bytes, run: bytes, last_round: int) -> Head:
 def read_body(data: bytes) -> list[bytes]:
     """Return a body's unverified messages in the sender's order.
 
+    `data` is the output of `pack_direct_message` after its first `HEAD_BYTES` bytes.
+
     Raises
     ------
     Oversized, Truncated, Malformed

@@ -312,6 +312,7 @@ def _zstd_parameters() -> zstandard.ZstdCompressionParameters:
 def _signed(session: Session, body: bytes) -> bytes:
     """Return the bytes to sign, which include the run's full digest.
 
+    `body` is the envelope without its signature.
     The base model and layout are bound only through the header's hints, so a mismatch is reported as such rather than
     as a bad signature.
     """

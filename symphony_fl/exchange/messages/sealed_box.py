@@ -143,6 +143,7 @@ class SealedBoxes:
     def _derive_cipher(self, peer_key: bytes, *, sender: bytes, recipient: bytes) -> ChaCha20Poly1305:
         """Return the cipher for one direction between two public keys in this run. `peer_key` is the other agent's.
 
+        `sender` and `recipient` are this agent's public key and `peer_key`, in the message's direction.
         The shared secret is cached. Raises IdentityError if key agreement fails.
         """
         secret = self._secrets.get(peer_key)

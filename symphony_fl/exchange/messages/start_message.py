@@ -38,7 +38,7 @@ def seal_start(bound: bytes, private_key: bytes, start: np.ndarray) -> bytes:
 
 
 def open_start(data: bytes, bound: bytes, size: int, senders: Collection[str]) -> np.ndarray:
-    """Verify a message and return its adapter, float32 [P].
+    """Verify a `seal_start` message and return its adapter, float32 [P].
 
     Parameters
     ----------

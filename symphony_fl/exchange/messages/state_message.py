@@ -71,6 +71,7 @@ def read_digest(data: bytes, size: int) -> tuple[bytes, bytes, bytes]:
 
     Parameters
     ----------
+    data : the output of `SharedState.to_bytes`.
     size : the number of parameters, P.
 
     Raises
@@ -108,12 +109,17 @@ def read_state(head: bytes, total: bytes) -> SharedState:
 
 
 def seal_vouch(private_key: bytes, run: bytes, round: int, digest: bytes) -> bytes:
-    """Sign a confirmation that a run's shared state has `digest` after the completed `round`."""
+    """Sign a confirmation that a run's shared state has `digest` after the completed `round`.
+
+    `run` is the run's digest, and `digest` is `SharedState.digest`.
+    """
     return seal_statement(_DOMAIN, private_key, [_VERSION, run, round, digest])
 
 
 def open_vouch(data: bytes, run: bytes, round: int) -> tuple[str, bytes]:
-    """Verify a confirmation for this run and round, and return (author's did:key, state digest).
+    """Verify a `seal_vouch` confirmation for this run and round, and return (author's did:key, state digest).
+
+    `run` is the run's digest.
 
     Raises
     ------

@@ -115,7 +115,7 @@ def hash_inventory(blobs: Iterable[BlobId]) -> bytes:
 
 
 def seal_packet(key: bytes, run: bytes, packet: Packet) -> bytes:
-    """Serialize and sign a packet for a run.
+    """Serialize and sign a packet with the private `key`, for the run with digest `run`.
 
     Without membership records it has only the fields of release 0.2, whose devices reject others.
     """
@@ -123,7 +123,7 @@ def seal_packet(key: bytes, run: bytes, packet: Packet) -> bytes:
 
 
 def open_packet(data: bytes, run: bytes) -> tuple[str, Packet]:
-    """Verify a packet and return it with its signer's did:key."""
+    """Verify a `seal_packet` message for the run with digest `run`, and return (signer's did:key, packet)."""
     return open_signed("packet", data, run, MAX_PACKET_BYTES, _PACKET)
 
 
@@ -133,12 +133,12 @@ def seal_status(key: bytes, run: bytes, status: Status) -> bytes:
 
 
 def open_status(data: bytes, run: bytes) -> tuple[str, Status]:
-    """Verify a status and return it with its signer's did:key."""
+    """Verify a `seal_status` message for the run with digest `run`, and return (signer's did:key, status)."""
     return open_signed("status", data, run, MAX_STATUS_BYTES, _STATUS)
 
 
 def seal_stop(key: bytes, run: bytes) -> bytes:
-    """Sign the order to end a run, given its 16-byte digest."""
+    """Sign the order to end the run with the 16-byte digest `run`. `key` is the operator's private key."""
     return seal_signed("stop", key, run, ())
 
 
@@ -161,6 +161,7 @@ def seal_signed(kind: str, key: bytes, run: bytes, fields: Sequence[Any]) -> byt
 def open_signed(kind: str, data: bytes, run: bytes, limit: int, schema: TypeAdapter[T]) -> tuple[str, T]:
     """Verify a `seal_signed` message of at most `limit` bytes, and return (signer's did:key, fields as `schema`).
 
+    `kind` and the run's digest `run` must be those that it was signed with.
     Any key may have signed it, so the caller must check the signer. Raises Refusal.
     """
     did, fields = open_statement(_name_domain(kind), data, kind, VERSION, limit)

@@ -69,19 +69,24 @@ def seal_grant(operator_key: bytes, run: bytes, grant: Grant) -> bytes:
 def open_grant(data: bytes, run: bytes) -> tuple[str, Grant]:
     """Verify an invitation's signature and return (signer's did:key, grant). Raises Refusal.
 
+    `data` is the output of `seal_grant`, and `run` the run's digest.
     The caller must check the expiry, and that the signer is the operator.
     """
     return open_signed("invitation", data, run, MAX_RECORD_BYTES, _GRANT)
 
 
 def seal_claim(invitation_key: bytes, run: bytes, grant: bytes, did: str) -> bytes:
-    """Sign a request to admit `did` under the operator's signed `grant`, with the invitation's one-off private key."""
+    """Sign a request to admit `did` under the operator's signed `grant`, with the invitation's one-off private key.
+
+    `run` is the run's digest, and `grant` the output of `seal_grant`.
+    """
     return seal_signed("claim", invitation_key, run, (grant, did))
 
 
 def open_claim(data: bytes, run: bytes, operator: str) -> Claim:
     """Verify a join request: the operator must have signed its invitation, and the invitation's key the request.
 
+    `data` is the output of `seal_claim`, `run` the run's digest, and `operator` the operator's did:key.
     Return the joiner's member id, did:key and expiry, which is not checked here. Raises Refusal.
     """
     holder, (signed, did) = open_signed("claim", data, run, MAX_RECORD_BYTES, _CLAIM)
@@ -101,12 +106,15 @@ def derive_number(did: str) -> int:
 
 
 def seal_revocation(operator_key: bytes, run: bytes, number: int) -> bytes:
-    """Sign the order to remove a member."""
+    """Sign, with the operator's private key, the order to remove member `number` from the run with digest `run`."""
     return seal_signed("revocation", operator_key, run, (number,))
 
 
 def open_revocation(data: bytes, run: bytes, operator: str) -> int:
-    """Verify that `operator` signed a revocation for this run, and return the revoked member's id. Raises Refusal."""
+    """Verify that `operator` signed a revocation for this run, and return the revoked member's id. Raises Refusal.
+
+    `data` is the output of `seal_revocation`, `run` the run's digest, and `operator` a did:key.
+    """
     signer, (agent_id,) = open_signed("revocation", data, run, MAX_RECORD_BYTES, _REVOCATION)
     if signer != operator:
         raise BadSignature("the revocation was not signed by this run's operator")

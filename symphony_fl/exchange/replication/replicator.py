@@ -230,6 +230,7 @@ class Replicator:
     def receive(self, data: bytes, now: float) -> int | None:
         """Apply a signed packet's inventory, heartbeats, stop order, chunks and records, and queue the reply to it.
 
+        `data` is a packet from a peer's `poll`.
         Return the sender's id, or None if it has left the roster or the packet was rejected. Rejections are counted in
         `rejections`, not raised. Completed downloads appear in `received`.
         """

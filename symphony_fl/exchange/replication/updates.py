@@ -28,6 +28,7 @@ def parse_updates(stored: Mapping[str, bytes]) -> dict[BlobId, bytes]:
 def add_update(stored: MutableMapping[str, bytes], blob: BlobId, data: bytes) -> bool:
     """Store an update, and return False if `stored` holds a different one of the same author and round.
 
+    `data` is the verified, serialized update, and `blob` its identifier.
     Of such conflicting updates, only the two with the lowest digests are retained.
     """
     stored[format_key(blob)] = data
