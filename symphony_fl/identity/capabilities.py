@@ -99,6 +99,8 @@ def seal_capabilities(
 
     Parameters
     ----------
+    counter : must exceed that of the issuer's earlier statements.
+    issued, expires : Unix time in seconds, with a lifetime of at most `MAX_LIFETIME`.
     endorsements : endorsements of this issuer, from `endorsements.seal_endorsement`.
 
     Raises
@@ -151,7 +153,10 @@ def open_capabilities(data: bytes, now: float, known: Capabilities | None = None
 
 
 def _parse_statement(issuer: str, fields: list[Any], data: bytes) -> Capabilities:
-    """Validate a signed statement's fields and verify its endorsements, but not its expiry. Raises Refusal."""
+    """Validate a signed statement's fields and verify its endorsements, but not its expiry. Raises Refusal.
+
+    `data` is the signed statement, which is only stored in the result.
+    """
     try:
         _, counter, issued, expires, resources, skills, endorsements = fields
         check_number("counter", counter, 0, COUNTER_LIMIT)

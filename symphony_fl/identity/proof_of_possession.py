@@ -28,6 +28,8 @@ def new_nonce() -> bytes:
 def prove(private_key: bytes, run: str, nonce: bytes, agent: int) -> bytes:
     """Sign the server's handshake nonce as agent `agent` of `run`, and return the 64-byte Ed25519 signature.
 
+    `nonce` comes from the server's `new_nonce`. `run` is the run's name, not its digest.
+
     Raises
     ------
     ValueError

@@ -113,6 +113,8 @@ def open_statement(domain: bytes, data: bytes, what: str, version: int, most: in
 
     Parameters
     ----------
+    domain : the domain separator that was passed to `seal_statement`.
+    data : the output of `seal_statement`.
     what : the statement's name in errors.
     version : the expected format version.
     most : the maximum size in bytes.
