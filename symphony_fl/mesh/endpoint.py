@@ -128,7 +128,7 @@ class Endpoint:
         return list(dict.fromkeys(candidates))[:MAX_ADDRESSES]
 
     def find_port(self, *, ipv6: bool) -> int:
-        """Return the UDP port bound for an address family, or 0."""
+        """Return the UDP port bound for IPv6 if `ipv6`, else for IPv4, or 0 if there is none."""
         sockets = [text for text in self._endpoint.bound_sockets() if text.startswith("[") == ipv6]
         return int(sockets[0].rpartition(":")[2]) if sockets else 0
 
@@ -186,7 +186,10 @@ class Endpoint:
         )
 
     async def _connect(self, to: Destination, protocol: bytes) -> Any:
-        """Connect to a peer, or return None if it is blocked, the attempt fails or `CONNECT_SECONDS` pass."""
+        """Connect to a peer, or return None if it is blocked, the attempt fails or `CONNECT_SECONDS` pass.
+
+        `protocol` is the ALPN identifier, such as `ALPN` or `CHALLENGE`.
+        """
         if to.did in self.blocked:
             return None
         try:
@@ -202,6 +205,7 @@ class Endpoint:
     ) -> bytes | None:
         """Send a request on a new connection, and return the reply of at most `limit` bytes.
 
+        The request is `question.delivery`, and `protocol` the ALPN identifier: `CHALLENGE` or `JOIN`.
         Return empty bytes after `seconds`, or None if the connection fails.
         """
         connection = await self._connect(question, protocol)
@@ -390,9 +394,10 @@ class Endpoint:
     # --- the loop
 
     async def _bind(self, key: bytes, bind: str) -> Any:
-        """Bind and return the iroh endpoint. Raises EndpointError on failure.
+        """Bind and return the iroh endpoint under the private `key`, at the ip:port `bind`, or anywhere if it is empty.
 
         iroh opens all interfaces of an address family that has no address, so a loopback `bind` names both families.
+        Raises EndpointError on failure.
         """
         other = "[::1]:0" if bind.startswith("127.") else "127.0.0.1:0" if bind.startswith("[::1]") else ""
         try:
@@ -440,7 +445,8 @@ def open_device_endpoint(
 ) -> Endpoint:
     """Bind a device's endpoint. Without a given port it reuses its last one, so that peers find it after a restart.
 
-    That port is stored in the folder `device`, and replaced if it is taken. See `Endpoint` for the other arguments.
+    That port is stored in the folder `device`, and replaced if it is taken. `key` is the agent's private key.
+    See `Endpoint` for the other arguments.
     """
     host, _, port = (bind or "0.0.0.0:0").rpartition(":")
     if port != "0":

@@ -78,7 +78,7 @@ def seal_manifest(operator_key: bytes, run: bytes, manifest: Manifest) -> bytes:
 
 
 def open_manifest(data: bytes, run: bytes, operator: str) -> Manifest:
-    """Verify and parse the description of the run with digest `run`.
+    """Verify and parse a `seal_manifest` message, the description of the run with digest `run`.
 
     Raises BadSignature unless the did:key `operator` signed it, or the errors of `open_signed`.
     """
@@ -101,6 +101,7 @@ def issue_invitation(
 
     `name` and `run` are the run's name and digest. `sponsors` maps the did:keys of members that a joiner may contact to
     their addresses; the first `MAX_SPONSORS` are listed. `relay` is the URL of the run's iroh relay, if any.
+    `operator_key` is the operator's private key. With `ANY_NUMBER` as `number`, the invitation admits many members.
     """
     secret = generate_private_key()
     grant = Grant(number, did_from_public_key(public_key_of(secret)), int(time.time() + seconds))

@@ -106,7 +106,10 @@ def build_introduction(loop: RoundLoop[Any]) -> bytes | None:
 
 
 def merge_welcome(loop: RoundLoop[Any], sponsor: int, reply: bytes) -> None:
-    """Merge the records in a member's answer to `build_introduction`. Rejections and invalid answers are ignored."""
+    """Merge the records in a member's answer to `build_introduction`. Rejections and invalid answers are ignored.
+
+    `reply` is the output of `answer_joiner` at the member with the id `sponsor`.
+    """
     with suppress(ValueError), loop.lock:
         _, _, fields = unpack(reply, "join reply", _VERSION)
         loop.replicator.add_records(_WELCOME.validate_python(fields).records, sponsor, loop.clock())

@@ -362,8 +362,8 @@ class RoundLoop(ABC, Generic[R]):
     def revoke(self, order: bytes) -> tuple[int, int]:
         """Persist the operator's signed revocation, and return (member id, first round without it). Thread-safe.
 
-        It applies from the next round. Counts and raises the errors of `open_revocation`, Replayed for a repeat,
-        WrongPeer if it names this member, or TooMany if the log is full.
+        `order` is the output of `seal_revocation`. It applies from the next round. Counts and raises the errors of
+        `open_revocation`, Replayed for a repeat, WrongPeer if it names this member, or TooMany if the log is full.
         """
         with self.lock:
             log = self.replicator.log

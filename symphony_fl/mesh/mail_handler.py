@@ -18,10 +18,17 @@ class MailHandler(Protocol):
         """Validate the header of a delivery from `did`, and return the body's size in bytes. Raises Refusal."""
 
     def deliver(self, did: str, head: bytes, body: bytes) -> None:
-        """Persist a delivery from `did`, which is acknowledged once this returns. Raises Refusal to reject it."""
+        """Persist a delivery from `did`, which is acknowledged once this returns. Raises Refusal to reject it.
+
+        `head` and `body` are the two parts of the output of `pack_direct_message`. `announced` has validated `head`;
+        `body` is unverified.
+        """
 
     def answer(self, did: str, question: bytes) -> bytes:
-        """Return the answer to a resource challenge from the neighbour `did`. Runs on a worker thread."""
+        """Return the answer to a resource challenge from the neighbour `did`. Runs on a worker thread.
+
+        `question` is the challenge's unverified nonce.
+        """
 
     def refused(self, error: Refusal) -> None:
         """Record that the endpoint rejected a connection or a delivery with `error`."""
