@@ -139,6 +139,9 @@ class Agent(BaseAgent):
 
         Parameters
         ----------
+        mail : the received signed messages, by delivery label
+        roster : each agent's did:key, by agent id
+        rotations : concatenated key rotations from `seal_rotation`, which authorize changed did:keys
         keep : persist before returning; if False, `train` must follow in the same message and persists instead
         newest : the highest round that an agent can have finished by now; see `Exchange.merge`
         """

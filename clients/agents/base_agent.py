@@ -105,6 +105,7 @@ class BaseAgent:
     def admit(self, roster: Mapping[int, str], rotations: bytes, newest: int | None = None) -> None:
         """Accept the roster's new did:keys and key rotations as `KnownKeys.admit` does, and count rejections.
 
+        `rotations` concatenates outputs of `seal_rotation`.
         New keys are committed before any reply. Otherwise another key could be accepted for the same agent
         after a restart.
         """

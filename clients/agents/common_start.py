@@ -49,7 +49,8 @@ def show_start(agent: Agent) -> bytes:
 def take_start(agent: Agent, data: bytes, roster: dict[int, str]) -> np.ndarray:
     """Adopt and return the initial adapter (theta_0) in a neighbour's signed message, float32 [P].
 
-    It is persisted before this returns, and takes effect when the agent is reopened. `open_start` validates it.
+    `data` is the output of `seal_start`, which `open_start` validates. `roster` maps agent ids to did:keys.
+    The adapter is persisted before this returns, and takes effect when the agent is reopened.
 
     Raises
     ------

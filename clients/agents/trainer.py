@@ -68,6 +68,7 @@ class Trainer(RolloutAgent):
         """Receive the next step's rollouts. Rejections are counted by reason and do not stop the step.
 
         Nothing is persisted before the step, because unacknowledged rollouts are delivered again.
+        Each message is signed by a worker. `roster` and `rotations` are passed to `admit`. `keep` is ignored.
         """
         self.admit(roster, rotations)
         self.rollouts = {}

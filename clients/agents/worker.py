@@ -35,6 +35,7 @@ class Worker(RolloutAgent):
         """Receive chunks of weights. New ones are forwarded with the next step's rollouts.
 
         They are committed only with that step, because unacknowledged messages are delivered again.
+        Each message is signed by the trainer. `roster` and `rotations` are passed to `admit`. `keep` is ignored.
         """
         self.admit(roster, rotations)
         relaying = hands_on(self.number, self.recipe.agents, self.recipe.centralized.fanout)

@@ -164,7 +164,10 @@ class AutonomousRun:
         self._network.flush()
 
     def revoke(self, order: bytes) -> tuple[int, int]:
-        """Record and forward the operator's signed revocation, and return (agent id, first round without it)."""
+        """Record and forward the operator's signed revocation, and return (agent id, first round without it).
+
+        `order` is the output of `seal_revocation`.
+        """
         recorded = self.loop.revoke(order)
         self._network.flush()
         return recorded

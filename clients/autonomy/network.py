@@ -50,7 +50,10 @@ class PeerNetwork(DirectNetwork):
         return {label_for(index, [peer]): data for index, (peer, data) in enumerate(waiting)}
 
     def _open_box(self, data: bytes) -> None:
-        """Decrypt and process a packet that the server relayed. An invalid one is counted as a rejection."""
+        """Decrypt and process a packet that the server relayed. An invalid one is counted as a rejection.
+
+        `data` is the sender's agent id (big-endian), followed by the output of `SealedBoxes.seal`.
+        """
         try:
             did = self._replicator.roster.get(int.from_bytes(data[:_SENDER_BYTES], "big"))
             if did is None:

@@ -96,7 +96,11 @@ def main() -> int:
 
 
 def serve(address: str, secret: bytes, app: ClientApp, doorbell: Doorbell | None = None) -> None:
-    """Start a child for every task of the node at `address`, forever. Starts no threads, which forks would lose."""
+    """Start a child for every task of the node at `address`, forever. Starts no threads, which forks would lose.
+
+    `secret` is the content of the node's SuperExec secret file, which authenticates the polls for tasks.
+    With a `doorbell`, an idle executor polls less often until it rings.
+    """
     acquire = _build_task_source(address, secret)
     log(INFO, "executor: polling %s for messages", address)
     alert_until = time.monotonic() + ALERT_SECONDS
@@ -177,7 +181,10 @@ def _reap_children() -> None:
 
 
 def _build_task_source(address: str, secret: bytes) -> Callable[[], Any]:
-    """Return a function that polls the SuperNode once for a ClientApp task; its response may hold none."""
+    """Return a function that polls the SuperNode once for a ClientApp task; its response may hold none.
+
+    `secret` is the node's SuperExec secret, which authenticates each poll.
+    """
     auth = SuperExecAuthHttpInterceptor(
         master_secret=secret, protected_methods=frozenset({"/flwr.proto.Runtime/AcquireTask"})
     )

@@ -278,7 +278,10 @@ class Exchange:
         return min(newest, self.last_round)
 
     def _measure_update(self, indices: np.ndarray, data: bytes) -> dict[str, float]:
-        """Return an update's metrics: the number and the fraction of coordinates sent, and its size in bytes."""
+        """Return an update's metrics: the number and the fraction of coordinates sent, and its size in bytes.
+
+        `data` is the update's signed envelope.
+        """
         return {
             "entries": float(indices.size),
             "density": indices.size / self.layout.size,

@@ -98,6 +98,9 @@ class Hostile:
 def hostile_agent(
     recipe: Recipe, number: int, session: Session, key: bytes, bounds: Bounds
 ) -> Hostile | None:
-    """Return agent `number`'s Byzantine behaviour, or None if it is honest."""
+    """Return agent `number`'s Byzantine behaviour, or None if it is honest.
+
+    `key` is the agent's Ed25519 private key, 32 raw bytes. `bounds` holds the limits that receivers enforce.
+    """
     honest = number not in recipe.adversary.agents or isinstance(recipe.adversary.attack, NoAttackOptions)
     return None if honest else Hostile(recipe, number, session, key, bounds)

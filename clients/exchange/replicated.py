@@ -190,7 +190,7 @@ class ReplicatedExchange(Exchange):
             raise Revoked(f"agent {author} is not a member in round {round}")
 
     def _read_update(self, data: bytes) -> tuple[np.ndarray, np.ndarray]:
-        """Decode an already verified update to (coordinate indices, values)."""
+        """Decode an already verified update's envelope to (coordinate indices, values)."""
         return read_again(data, self.session)
 
 
@@ -200,5 +200,5 @@ def list_updates(state: State) -> dict[BlobId, bytes]:
 
 
 def store_update(state: State, blob: BlobId, data: bytes) -> bool:
-    """Store an update; return False if its author signed another for that round."""
+    """Store the signed update `data` under the id `blob`; return False if its author signed another for that round."""
     return add_update(state.held, blob, data)

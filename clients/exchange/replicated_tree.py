@@ -33,6 +33,7 @@ class ReplicatedTreeExchange(TreeExchange, ReplicatedExchange):
     def _merge_result(self, state: State, result: Sum, data: bytes) -> None:
         """Store and merge a root's sum, recomputing the adapter if its round has another or an agent is revoked.
 
+        `data` is the signed message that `result` was decoded from.
         Raises Refusal if it is a duplicate, is from a non-member, or its round is already in the checkpoint.
         """
         blob, stored = BlobId(result.update.round, result.author, hash_blob(data)), list_updates(state)

@@ -85,7 +85,10 @@ class TreeExchange(Exchange):
         return Outcome(adapter, metrics, {CONTRIBUTION: data})
 
     def open_input(self, state: State, data: bytes, max_round: int) -> Sum:
-        """Verify and decode an update or a partial sum. Raises Refusal, also if it exceeds its author's subtree."""
+        """Verify and decode an update or a partial sum. Raises Refusal, also if it exceeds its author's subtree.
+
+        `data` is the signed message, and `max_round` the highest round to accept.
+        """
         message = self._open(state, data, max_round)
         if message.is_result:
             raise Misdirected("a result cannot be summed again")
@@ -155,7 +158,10 @@ class TreeExchange(Exchange):
         return Outcome(state.adapter, dict(counts), rewards=rewards)
 
     def _merge_result(self, state: State, result: Sum, data: bytes) -> None:
-        """Merge a round's final sum into `state.adapter`. Raises Replayed if the round already has one."""
+        """Merge a round's final sum into `state.adapter`. Raises Replayed if the round already has one.
+
+        `data`, the signed message that `result` was decoded from, is for subclasses that store it.
+        """
         if not self.rule.seen.is_new(0, result.update.round):
             raise Replayed(f"round {result.update.round} already has a result")
         self._apply(state, result, sender=0)

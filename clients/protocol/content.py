@@ -13,7 +13,7 @@ def to_bytes(content: RecordDict) -> bytes:
 
 
 def from_bytes(data: bytes) -> RecordDict:
-    """Deserialize a message's content.
+    """Deserialize a message's content from the output of `to_bytes`.
 
     Raises
     ------

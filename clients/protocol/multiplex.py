@@ -80,7 +80,7 @@ def pack_content(content: RecordDict) -> bytes:
 
 
 def unpack_content(data: bytes) -> RecordDict:
-    """Deserialize one agent's content. Raises MessageError if it is malformed."""
+    """Deserialize one agent's content from a RecordDict protobuf. Raises MessageError if it is malformed."""
     try:
         return decode_content(data)
     except (DecodeError, ValueError, TypeError, KeyError) as error:

@@ -173,6 +173,7 @@ class AgentProcess:
         """Handle a serialized message, and return (OK, reply) or (error status, text safe to send off the device).
 
         Exceptions are logged and counted, not raised.
+        `body` is a RecordDict serialized by `to_bytes`, or JSON if `kind` is `FOUND`.
         """
         try:
             if kind == FOUND:
@@ -208,6 +209,7 @@ class AgentProcess:
         """Run a local user's request on another thread, and stream its progress events and reply to `connection`.
 
         A queue keeps a slow reader from blocking the endpoint.
+        `word` is the request's type and `body` its packed fields; see `answer_user`.
         """
         frames: queue.SimpleQueue[tuple[str, bytes]] = queue.SimpleQueue()
 
@@ -227,6 +229,7 @@ class AgentProcess:
         """Send the local user's request of type `word` to the other devices, and return (status, reply or error).
 
         `notify` receives progress events. Fails if the run serves no requests, or `ASKING` are in progress.
+        `body` holds the request's packed fields; see `answer_user`.
         """
         society = self._scheduler.society
         if society is None:

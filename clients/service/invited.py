@@ -72,6 +72,7 @@ def join_run(service: Service, invitation: Invitation) -> None:
 def found_run(service: Service, body: bytes) -> bytes:
     """Answer the owner's `symphony start`: open a run, and launch it if the request has its signed manifest.
 
+    `body` is a JSON object with `run` and `recipe`, and to launch also `manifest` (hex), `operator` and `deadline`.
     Return the agent's identity and addresses as JSON. Raises RecipeError if the device still trains in a run, or lacks
     the adapter that the recipe starts from.
     """

@@ -222,7 +222,10 @@ class Service:
             self.data.select(run)
 
     def open_endpoint(self, key: bytes, relay: str) -> Endpoint:
-        """Return the device's QUIC endpoint, opening it on first use and again whenever the relay changes."""
+        """Return the device's QUIC endpoint, opening it on first use and again whenever the relay changes.
+
+        `key` is the agent's Ed25519 private key, 32 raw bytes. `relay` is an iroh relay's URL, or empty for none.
+        """
         assert self._endpoint_of is not None
         if self._endpoint is not None and self._endpoint.relay != relay:
             self._endpoint.close()
@@ -306,7 +309,10 @@ class Service:
             return self._build_handshake_reply(greeting, content)
 
     def _check_data(self, recipe: Recipe, allowed: Allowed, *, resuming: bool) -> None:
-        """Check the device's data and memory. The report may quote rows, so it goes only to the device's log."""
+        """Check the device's data and memory. The report may quote rows, so it goes only to the device's log.
+
+        When `resuming` a stored run, a data error is only a warning.
+        """
         report = partial(log, INFO, "agent %d: %s", self.number)
         for name in sorted(allowed.bindings.names - {rows.name for rows in recipe.tasks.rows}):
             report(f"warning: this run has no skill {name!r}; the files bound to it are not used")

@@ -73,7 +73,10 @@ def call_agent(path: Path, kind: str, content: RecordDict, patience: float = PAT
 
 
 def _send_request(path: Path, kind: str, data: bytes) -> tuple[str, bytes]:
-    """Send one request, without a timeout: the watchdog kills a hung process, which ends the connection."""
+    """Send one request, without a timeout: the watchdog kills a hung process, which ends the connection.
+
+    `kind` and `data` are the frame's type and body. Return the reply's (status, body).
+    """
     with connect(path, timeout=None) as connection:
         send_frame(connection, kind, data)
         return receive_frame(connection)

@@ -112,7 +112,10 @@ class FeedbackLink:
         self._storing: set[asyncio.Task[None]] = set()
 
     async def deliver(self, agent: str, award: bytes, records: str) -> bool:
-        """Send JSON feedback on a task to the did:key `agent`, and return whether it confirmed storing it in time."""
+        """Send JSON feedback on a task to the did:key `agent`, and return whether it confirmed storing it in time.
+
+        `award` identifies the task by its `Award.digest`.
+        """
         nonce = secrets.token_bytes(16)
         confirmed: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
         self._awaited[agent, nonce] = confirmed
@@ -127,6 +130,7 @@ class FeedbackLink:
     def receive(self, sender: str, kind: str, data: bytes) -> None:
         """Store feedback in the background, or pass a confirmation to the waiting `deliver`.
 
+        `data` is a packed message of `kind` `FEEDBACK` or `STORED` from the did:key `sender`.
         Feedback beyond `MAX_PENDING` messages is dropped. Raises Oversized, Malformed or WrongVersion.
         """
         if len(data) > 2 * PAYLOAD_LIMIT:
@@ -144,6 +148,9 @@ class FeedbackLink:
             task.add_done_callback(self._storing.discard)
 
     async def _store(self, sender: str, nonce: bytes, award: bytes, records: str) -> None:
-        """Store feedback on another thread, then send its sender the outcome."""
+        """Store feedback on another thread, then send its sender the outcome.
+
+        `award` is the task's `Award.digest`. The reply repeats `nonce`, so that the sender can match it.
+        """
         stored = await asyncio.to_thread(self._inbox.store, sender, award, records)
         self._send(Send(sender, STORED, pack([_VERSION, nonce[:16], stored])))

@@ -257,7 +257,10 @@ class PeerToPeer(MailboxOnly):
         return False
 
     def _read_header(self, did: str, data: bytes) -> tuple[int, Head]:
-        """Return a delivery's (sender, header). Raises Refusal if it is invalid, over quota or not a neighbour's."""
+        """Return a delivery's (sender, header). Raises Refusal if it is invalid, over quota or not a neighbour's.
+
+        `data` is the serialized header, in the format of `read_head`, that the peer `did` sent.
+        """
         sender = self._peers.get(did)
         if sender is None:  # the neighbours changed after the connection was admitted
             raise UnknownSender(f"{did} is not a neighbour of this agent")

@@ -151,6 +151,7 @@ class RequestService:
     ) -> tuple[Result, ...]:
         """Send a request and wait for its answers; see `interface.Society`.
 
+        `payload` is the serialized task, such as `Question.to_bytes()`, and `seconds` the timeout.
         Raises RequestServiceError before the agent knows its peers.
         """
         return self._require_node().ask(requirements, payload, seconds, answers, watch)

@@ -66,6 +66,7 @@ class ResourceChecks:
     def answer(self, did: str, question: bytes) -> bytes:
         """Return the proof for a neighbour's nonce, computed from the base model's weights on the endpoint's thread.
 
+        `question` is the nonce, `NONCE_BYTES` long.
         Raises Crowded for its second challenge in a round, and Malformed for a wrong length.
         """
         if did in self._answered:

@@ -72,7 +72,10 @@ class SocietyNode:
         answers: int = 1,
         watch: Watch | None = None,
     ) -> tuple[Result, ...]:
-        """Send a request and wait for its answers; see `interface.Society`."""
+        """Send a request and wait for its answers; see `interface.Society`.
+
+        `payload` is the serialized task, such as `Question.to_bytes()`, and `seconds` the timeout.
+        """
         asked = self._ask(requirements, payload, seconds, answers, watch)
         return self._endpoint.loop.wait(asked, seconds + GRACE)
 
@@ -89,7 +92,7 @@ class SocietyNode:
         )
 
     def report_progress(self, work: Work, payload: bytes) -> None:
-        """Send a partial answer without waiting, unless the last one was too recent."""
+        """Send `payload`, a serialized partial answer to `work`, without waiting, unless the last was too recent."""
         digest, now = work.award.digest, time.monotonic()
         if now >= self._reported.get(digest, 0.0) + len(self._reported) / PROGRESS_RATE:
             self._reported[digest] = now
@@ -98,7 +101,10 @@ class SocietyNode:
             )
 
     def send_feedback(self, agent: str, award: bytes, records: str) -> bool:
-        """Send feedback records and return whether the agent confirmed them; see `FeedbackLink.deliver`."""
+        """Send feedback records and return whether the agent confirmed them; see `FeedbackLink.deliver`.
+
+        `agent` is a did:key, `award` the task's `Award.digest`, and `records` JSON.
+        """
         assert self._feedback is not None
         return self._endpoint.loop.wait(
             self._feedback.deliver(agent, award, records), CONFIRM_SECONDS + GRACE
@@ -144,7 +150,10 @@ class SocietyNode:
     async def _ask(
         self, requirements: Requirements, payload: bytes, seconds: float, answers: int, watch: Watch | None
     ) -> tuple[Result, ...]:
-        """Start a request with a deadline in `seconds`, and await its results. `watch` receives its progress."""
+        """Start a request with a deadline in `seconds`, and await its results. `watch` receives its progress.
+
+        `payload` is the serialized task, and `answers` the number of agents that should answer it.
+        """
         now = time.time()
         request_id = self._member.ask(requirements, payload, now + seconds, now, answers)
         if watch is not None:
