@@ -97,7 +97,10 @@ class PoolWorker:
         self._connection = connection
 
     def ask(self, node: int, kind: str, content: bytes) -> tuple[bool, bytes]:
-        """Send a serialized message for `node` to the worker, and wait. Return (success, reply or error)."""
+        """Send a serialized message for `node` to the worker, and wait. Return (success, reply or error).
+
+        `kind` is the message type, and `content` the message's RecordDict as protobuf.
+        """
         from symphony_fl.edge.frames import OK, receive_frame, send_frame
 
         send_frame(self._connection, f"{node}/{kind}", content)

@@ -34,6 +34,7 @@ def resolve_recipe(config: Mapping[str, object], grid: Grid, *, on_devices: bool
     """Return the checked recipe of a run.
 
     A bundled recipe shrinks to the SuperNodes available. A count from the run config or a recipe file never changes.
+    `on_devices` is True for a deployment on real devices, and False for a simulation.
 
     Raises
     ------
@@ -100,7 +101,10 @@ def _find_override(overrides: list[str], option: str) -> str | None:
 
 
 def _count_agents(grid: Grid, recipe: Recipe, wanted: int, on_devices: bool) -> int:
-    """Wait for the SuperNodes, and return how many of `wanted` agents they can host."""
+    """Wait for the SuperNodes, and return how many of `wanted` agents they can host.
+
+    With `on_devices`, use the `num-partitions` of deployed nodes; otherwise `agents_per_node` per simulated node.
+    """
     timeout, per_node = recipe.limits.wait_for_nodes, recipe.agents_per_node
     if on_devices:
         return count_deployed_nodes(grid, wanted, timeout)
@@ -123,7 +127,10 @@ def _check_data_settings(data: str, name: str, overrides: list[str]) -> None:
 
 
 def _plan_from_data(data: str, agents: int, overrides: list[str], on_devices: bool) -> Recipe:
-    """Infer a recipe from a data set as `symphony train` does, and run its preflight checks."""
+    """Infer a recipe from a data set as `symphony train` does, and run its preflight checks.
+
+    With `on_devices`, the run is a deployment, so preflight does not check the rows and memory on this machine.
+    """
     from symphony_fl.training.plan import TrainRequest, plan_training
 
     model = _find_override(overrides, "model.name") or ""

@@ -43,7 +43,7 @@ class ResultRouter(MailRouter):
             self.updates.setdefault(number, {})[agent] = outbox[CONTRIBUTION]
 
     def post_result(self, root: int, number: int, data: bytes) -> None:
-        """Queue the final sum of round `number`, signed by agent `root`, for every agent."""
+        """Queue `data`, the message with the final sum of round `number`, signed by agent `root`, for every agent."""
         self.mailbox.post(root, number, range(self.roster.agents), {label_for(0): data})
 
 

@@ -137,7 +137,10 @@ class Dispatcher:
         return self._collect_replies() or has_handshakes
 
     def _advance_job(self, job: Job, member: Member, present: bool, now: float) -> None:
-        """Send an unanswered job if it is due or its agent has a new node; count a timeout or absence as a failure."""
+        """Send an unanswered job if it is due or its agent has a new node; count a timeout or absence as a failure.
+
+        `present` is whether the agent is connected.
+        """
         moved = job.node not in (0, member.node)
         if job.sent is not None and moved:
             log(INFO, "agent %d reconnected with a new node ID", member.agent)

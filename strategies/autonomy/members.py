@@ -68,7 +68,10 @@ class Members:
         return orders
 
     def merge(self, sender: int, data: bytes) -> None:
-        """Verify and add the packed join and revocation records that agent `sender` reported. Raises Refusal."""
+        """Verify and add the packed join and revocation records that agent `sender` reported. Raises Refusal.
+
+        `data` is the output of `pack_records`.
+        """
         for record in unpack_records(data):
             self.log.add(record, sender)
 

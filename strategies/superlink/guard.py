@@ -151,6 +151,8 @@ def known() -> Flower:
 def guarded(flower: Flower, config: Any, operator: bytes, fleet: bytes | None) -> Guard:
     """Create Flower's application and wrap it in a guard.
 
+    `operator` is the operators' bearer token. `fleet` is the proxy's credential, or None if no nodes are served.
+
     Raises
     ------
     UnknownFlower
@@ -213,7 +215,7 @@ def main() -> int:
 
 
 def _get_unique_header(headers: list[tuple[bytes, bytes]], wanted: bytes) -> bytes | None:
-    """Return a header's value if it occurs exactly once."""
+    """Return the value of the header named `wanted` (case-sensitive) if it occurs exactly once."""
     values = [value for name, value in headers if name == wanted]
     return values[0] if len(values) == 1 else None
 
