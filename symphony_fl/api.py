@@ -157,6 +157,8 @@ def resume(
     ----------
     overrides : new values for `rounds`, `limits.*` or `tracking.plots`; see `load_recipe`
     rounds : the new total number of rounds
+    in_process : skip Flower's and Ray's processes, which starts faster and gives the same adapters
+    progress : called with each progress line; None disables the output
 
     Raises
     ------
@@ -212,6 +214,7 @@ def _check_launch(
     """Raise unless the tracking store, this machine and the data can run the recipe; send warnings to `progress`.
 
     `resumed` is the directory of a run that is being resumed, whose data problems are only warnings.
+    `in_process` means that it runs without Flower's and Ray's processes.
     """
     check_tracking(recipe, resumed)
     check_feasible(recipe, in_process)
