@@ -58,7 +58,7 @@ def storm(beacons: int = 10_000, seed: int = 0) -> dict[str, Any]:
 
 
 def _inject_beacon(society: Society, hop: Hop, data: bytes) -> None:
-    """Send a beacon to the attacker's next neighbour, in rotation."""
+    """Send the signed beacon `data`, prefixed with `hop`, to the attacker's next neighbour, in rotation."""
     author = society.world.dids[HOSTILE]
     neighbours = list(society.network.members[author].neighbours)
     to = neighbours[society.network.sent["beacon"] % len(neighbours)]
