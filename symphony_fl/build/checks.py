@@ -144,7 +144,8 @@ def check_recipe(recipe: Recipe, *, local: bool = True) -> Recipe:
 def run_preflight(recipe: Recipe, report: Callable[[str], None], *, local: bool, resuming: bool) -> None:
     """Run the data and memory checks of `preflight`, and keep the details of a data error off the network.
 
-    When `resuming`, such an error goes to `report` as a warning instead. InsufficientMemoryError is always raised.
+    The rows and memory are checked only if `local`, that is, if the agents run on this machine.
+    When `resuming`, a data error goes to `report` as a warning instead. InsufficientMemoryError is always raised.
     """
     try:
         preflight(recipe, report, local=local)
