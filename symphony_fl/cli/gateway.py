@@ -127,6 +127,8 @@ def select_folder(
 ) -> Path:
     """Return the directory of `device` if one is named, and otherwise that of `run`, as `run_of` does.
 
+    `under_way` also accepts a `run` that is still running, if its agents were evaluated. `quote_documents` is the
+    command's --quote-documents flag, which is only validated here.
     Raises BadParameter if `device` is not a device directory, or is combined with `run` or `quote_documents`.
     """
     from symphony_fl.identity.key_file import KEY_FILE
@@ -170,7 +172,10 @@ def run_of(folder: Path | None, *, under_way: bool = False) -> Path:
 
 
 def announce_run(folder: Path, *, is_default: bool = False) -> None:
-    """Print the run that a command uses to standard error."""
+    """Print the run that a command uses to standard error.
+
+    `is_default` means that the user named no run; it adds a hint about --run, and notes a newer unfinished run.
+    """
     from symphony_fl.serving.run_list import describe_choice
 
     for line in describe_choice(folder, is_default=is_default):

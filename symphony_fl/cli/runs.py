@@ -201,7 +201,10 @@ def experiment(
 def _run_one(
     recipe: Recipe, folder: Path, network: str | None, in_process: bool, json_file: str | None
 ) -> int:
-    """Run a checked recipe here or on a `network`; write its result to `json_file`, print a summary and return 0."""
+    """Run a checked recipe here or on a `network`; write its result to `json_file`, print a summary and return 0.
+
+    `in_process` skips Flower's and Ray's processes in a local run.
+    """
     from symphony_fl.cli.watched import run_one, runtime_of
     from symphony_fl.reports.tables import summary_table
 
@@ -253,7 +256,7 @@ def _load_checked(
     """Load and validate a recipe. Cheap checks run first, before heavy imports.
 
     `alone` means that it runs on this machine, not on a network's devices. `common` holds the overrides of
-    all compared recipes.
+    all compared recipes. `in_process` means that it runs without Flower's and Ray's processes.
     """
     from symphony_fl.config.recipe import load_recipe
 
@@ -261,7 +264,10 @@ def _load_checked(
 
 
 def _validate_recipe(recipe: Recipe, alone: bool, in_process: bool) -> Recipe:
-    """Return the recipe after `check_recipe`, and after `check_simulated` if it runs on this machine `alone`."""
+    """Return the recipe after `check_recipe`, and after `check_simulated` if it runs on this machine `alone`.
+
+    `in_process` means that it runs without Flower's and Ray's processes.
+    """
     from symphony_fl.launch.feasible import check_simulated
 
     if alone:
