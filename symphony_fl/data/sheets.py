@@ -27,7 +27,10 @@ _DELIMITER_LINE = re.compile(r'"?sep=(.)"?\s*', re.IGNORECASE)
 
 
 def read_delimited(file: Path, delimiter: str, notes: list[str], keep_empty: bool = False) -> Records:
-    """Read a CSV or TSV file. `delimiter` applies unless another one fits the file better."""
+    """Read a CSV or TSV file. `delimiter` applies unless another one fits the file better.
+
+    `keep_empty` also yields rows of empty cells, except trailing ones. Guesses about the file are appended to `notes`.
+    """
     csv.field_size_limit(max(csv.field_size_limit(), MAX_LINE))
     encoding = detect_encoding(file, notes)
     with closing(read_lines(file, encoding)) as lines:
@@ -59,7 +62,10 @@ def _count_known_names(cells: list[str]) -> int:
 
 
 def _split_lines(file: Path, encoding: str, delimiter: str, quoted: bool) -> Iterator[_Cells]:
-    """Yield each row's cells, or a `RowError` for an unbalanced quote. Raises `DataError` if that spans lines."""
+    """Yield each row's cells, or a `RowError` for an unbalanced quote. Raises `DataError` if that spans lines.
+
+    Unless `quoted`, quotation marks are ordinary text.
+    """
     pending: list[str] = []  # lines of the current row
 
     def feed() -> Iterator[str]:
@@ -91,7 +97,10 @@ def _split_lines(file: Path, encoding: str, delimiter: str, quoted: bool) -> Ite
 
 
 def read_workbook(file: Path, sheet: str, split: str, notes: list[str], keep_empty: bool = False) -> Records:
-    """Read the named sheet of a workbook, or else the one named like the split, or the only one with data."""
+    """Read the named sheet of a workbook, or else the one named like the split, or the only one with data.
+
+    `keep_empty` also yields rows of empty cells, except trailing ones. Guesses about the file are appended to `notes`.
+    """
     import openpyxl
 
     with open_binary(file) as stream:
