@@ -68,7 +68,18 @@ def update_control(
 ) -> Control:
     """Change the settings that are not None in a device's `control.json`, atomically, and return all settings.
 
-    Raises EdgeError if `cpu_share` is out of range, or the file is invalid or locked by another command.
+    Parameters
+    ----------
+    device : the device's directory
+    paused : suspend training
+    cpu_share : the fraction of time that the agent's threads may work, from `MIN_CPU_SHARE` to 1
+    self_play : allow self-play between runs
+    quote_documents : allow answers to quote the device's documents
+
+    Raises
+    ------
+    EdgeError
+        `cpu_share` is out of range, or the file is invalid or locked by another command.
     """
     if cpu_share is not None and not MIN_CPU_SHARE <= cpu_share <= 1:
         raise EdgeError(f"--cpu-share {cpu_share:g}: must be from {MIN_CPU_SHARE} to 1, such as 0.5 for half")

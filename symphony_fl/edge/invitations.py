@@ -139,6 +139,8 @@ class Invitations:
     def accept(self, body: bytes) -> None:
         """Admit the public key in a JSON join request, and use up its token. A repeat with the same key has no effect.
 
+        `body` is a JSON object with the invitation's `token` and the node's OpenSSH ECDSA public `key`.
+
         Raises
         ------
         NotInvited

@@ -99,7 +99,8 @@ class DeviceSociety:
     def _call(self, word: str, message: bytes, seconds: float, watch: Watch | None = None) -> bytes:
         """Send the command `word` to the agent process, pass its events to `watch`, and return the reply's body.
 
-        Raises EdgeError if it reports an error, or is silent for `seconds + SLACK`.
+        `message` holds the command's packed fields; see `answer_user`.
+        Raises EdgeError if the process reports an error, or is silent for `seconds + SLACK`.
         """
         try:
             with connect(self._socket, seconds + SLACK) as connection:
