@@ -210,7 +210,10 @@ def accuracy_by_seed(rows: Rows) -> Figure:
 
 
 def _plot_curves(axes: Axes, rows: Rows, curve: str, markers: bool = True) -> None:
-    """Plot the named curve of every paradigm as its mean over seeds with a 95 % confidence band."""
+    """Plot the named curve of every paradigm as its mean over seeds with a 95 % confidence band.
+
+    Without `markers`, only curves of up to `FEW` points get point markers.
+    """
     for name in rows.paradigms:
         points = _compute_bands(row["curves"][curve] for row in rows.of(name))
         if points:

@@ -145,6 +145,9 @@ def usual(model: str) -> list[str]:
 def plan(names: Sequence[str], seeds: Sequence[int], model: str, quick: bool) -> list[Planned]:
     """Plan the runs of all paradigms and seeds, one seed at a time.
 
+    `model` is "tiny" or the recipe that provides the model. `quick` cuts each run to about `QUICK_STEPS` steps and at
+    most 20 held-out tasks.
+
     Raises
     ------
     RecipeError
