@@ -134,7 +134,7 @@ class ModelFormat:
         return model
 
     def read_buffers(self, data: bytes) -> dict[str, np.ndarray]:
-        """Split buffer bytes into flat array views by name. Raises GossipError for NaN or infinity."""
+        """Split the bytes of `Model.buffers` into flat array views by name. Raises GossipError for NaN or infinity."""
         arrays, offset = {}, 0
         for spec, dtype in self._buffers:
             array = arrays[spec.name] = np.frombuffer(data, dtype, math.prod(spec.shape), offset)

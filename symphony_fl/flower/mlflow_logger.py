@@ -133,7 +133,7 @@ class MlflowLogger:
             self._delivery.ask()
 
     def finish(self, failed: bool) -> None:
-        """Log the summary, end the run and wait for the last delivery."""
+        """Log the summary, end the run as FAILED if `failed` or else as FINISHED, and wait for the last delivery."""
         with self._report_failure(), self._resources:
             curve, counts = self._log_accuracy(failed), self._count_bytes()
             result = {

@@ -249,7 +249,10 @@ class GossipClient:
         metric: float | None,
         rng: np.random.Generator | None = None,
     ) -> tuple[Packet, np.ndarray]:
-        """Return a signed packet, and its values as receivers decode them."""
+        """Return a signed packet, and its values as receivers decode them.
+
+        `buffers` is the uncompressed `Model.buffers`, and `metric` the value of `shared_metric`, or None to send none.
+        """
         buffers = compress(buffers) if buffers else b""
         sealed = seal(
             session,

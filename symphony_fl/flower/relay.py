@@ -293,7 +293,10 @@ class Relay:
         return False
 
     def _exchange(self, contents: Mapping[int, RecordDict], action: str, *, retry: bool) -> dict[int, Answer]:
-        """Send each node its records with a request for ``action``, wait, and return the successful replies."""
+        """Send each node its records with a request for ``action``, wait, and return the successful replies.
+
+        With ``retry``, a client that lost its state gets the model and repeats its task.
+        """
         replies = self._grid.send_and_receive(self.address(contents, action), timeout=self._timeout)
         return self.collect(replies, retry=retry)
 

@@ -172,7 +172,10 @@ class Replica:
         return self.format.average_buffers(buffers, [packet.examples for _, packet in newest])
 
     def _decode(self, data: bytes) -> Signed:
-        """Parse a stored update without verifying its signature. Raises Malformed unless it is in canonical form."""
+        """Parse a stored update without verifying its signature. Raises Malformed unless it is in canonical form.
+
+        `data` is the output of `encode_value((round, packet))`.
+        """
         try:
             round, packet = decode_value(data, tuple[int, Packet], self.max_update_bytes)
         except GossipError as error:

@@ -207,7 +207,10 @@ class Peer:
     def _enter_run(
         self, directory: PeerDirectory, key: bytes, endpoint: Endpoint, invitation: Invitation
     ) -> Assignment:
-        """Download the manifest and initial model from a member, join, and save and return the membership state."""
+        """Download the manifest and initial model from a member, join, and save and return the membership state.
+
+        `key` is this peer's raw Ed25519 private key.
+        """
         joiner = Joiner(endpoint, invitation, _derive_did(key))
         manifest = joiner.fetch_manifest()
         size = ModelFormat(RunTerms.decode(manifest.settings).arrays).nbytes
@@ -338,7 +341,10 @@ class Peer:
 def _found_run(
     directory: PeerDirectory, key: bytes, operator_key: bytes, name: str, terms: RunTerms, arrays: ArrayRecord
 ) -> Assignment:
-    """Create a run with this peer as member 0: save its initial model, id and signed manifest in the directory."""
+    """Create a run with this peer as member 0: save its initial model, id and signed manifest in the directory.
+
+    `key` is this peer's raw Ed25519 private key, and `operator_key` the operator's, which signs the manifest.
+    """
     model = ModelFormat(terms.arrays).read_record(arrays)
     initial, run = model.weights.astype("<f4").tobytes() + model.buffers, hash_run(name, terms.encode())
     directory.write("initial", initial)
