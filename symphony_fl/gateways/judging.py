@@ -146,6 +146,7 @@ class Judging:
     ) -> None:
         """Store a rater's reward (0 to 1), with optional errors and a correction, as the answering agent's feedback.
 
+        `errors` lists the mistakes, one phrase each, and `hallucination` marks a false claim in the answer.
         `judge` is the rater's did:key. The router also gets the reward, unless a verifier has scored the answer.
         Fail with 404 if the request has no such answer, and with 409 if this rater has already scored it.
         """

@@ -43,7 +43,7 @@ class LedgerRoles:
             return frozenset(self._roles.get(did, ()))
 
     def grant(self, did: str, role: str, granted: bool) -> None:
-        """Record a grant or a revocation in the ledger.
+        """Record in the ledger that `did` is granted `role`, or that the role is revoked if `granted` is False.
 
         Raises
         ------

@@ -118,6 +118,7 @@ async def stream_completion(
     """Yield a chat completion as server-sent events: the growth of the partial texts, then the rest of the answer.
 
     `first` is the partial text already taken from `drafts`, and `head` holds the fields that every chunk repeats.
+    `n` is the number of choices. `include_usage` adds a last chunk with the token counts and no choices.
     The stream ends with an error event if the request fails, or its signed answer does not continue the sent text.
     """
 
