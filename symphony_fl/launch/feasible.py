@@ -24,6 +24,8 @@ to 10 s."""
 def check_feasible(recipe: Recipe, in_process: bool) -> None:
     """Reject a recipe that needs real devices, an unavailable model, or more memory than this machine has.
 
+    `in_process` means that it runs without Flower's and Ray's processes; see `check_simulated` and `plan_resources`.
+
     Raises
     ------
     RecipeError
@@ -41,6 +43,7 @@ def check_simulated(recipe: Recipe, in_process: bool) -> None:
     """Reject settings that a simulation cannot honour, such as device-only features or too many SuperNodes.
 
     Also checks the tracking URI, the feedback file and any configured Ray cluster. No model is loaded.
+    An `in_process` run, without Flower's and Ray's processes, has no SuperNode limit but cannot use a Ray cluster.
 
     Raises
     ------

@@ -50,6 +50,7 @@ def allocate_resources(recipe: Recipe, folder: Path, progress: Progress, *, in_p
     """Plan and report the agents' threads, memory and devices, write them to `resources.json`, and return them.
 
     A resumed run keeps its values if the machine can still provide them.
+    `folder` is the run directory. `in_process` means a run without Flower's and Ray's processes; see `plan_resources`.
     """
     stored = read_resources(folder)
     resources = plan_resources(recipe, in_process=in_process, stored=stored)
@@ -85,7 +86,7 @@ def plan_resources(recipe: Recipe, *, in_process: bool, stored: Resources | None
     """Return each simulated agent's threads, memory budget and devices, and the number that work at once.
 
     Unless `limits.at_once` is set, fewer work at once if memory is short. A resumed run's `stored` values are reused
-    where they fit.
+    where they fit. `in_process` means a run without Flower's and Ray's processes, whose CPU workers may share weights.
 
     Raises
     ------
@@ -131,6 +132,7 @@ def _divide_memory(recipe: Recipe, tokens: int, most: int, stored: int, in_proce
     """Return the most concurrent agents, from 1 to `most`, whose memory needs fit, and each one's budget in bytes.
 
     `tokens` is the longest sequence, and `stored` a resumed run's budget. With `limits.at_once`, the count is `most`.
+    With `in_process`, workers that can be forked share an unquantized model's weights.
     """
     free, shape = _memory_per_run or read_free_memory(), read_model_shape(recipe)
     minimum, wanted = estimate_needed_bytes(recipe, tokens), parse_memory(recipe.limits.memory)
