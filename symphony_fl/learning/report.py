@@ -180,7 +180,10 @@ class Meter:
     def attempted(
         self, tasks: Sequence[Task], texts: Sequence[str], rewards_NG: torch.Tensor, policy: bytes
     ) -> None:
-        """Record the completions of N tasks, grouped by task, with the digest of the adapter that sampled them."""
+        """Record the completions of N tasks, grouped by task.
+
+        `policy` is the digest of the adapter that sampled them.
+        """
         repeated = [task for task in tasks for _ in range(rewards_NG.shape[1])]
         for task, text, reward in zip(repeated, texts, rewards_NG.flatten().tolist(), strict=True):
             self.attempts.append(Attempt(task, text, reward, policy.hex()))

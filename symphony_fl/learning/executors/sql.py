@@ -77,7 +77,10 @@ class Database:
         return self._query(sql, limits, backwards=True)
 
     def _query(self, sql: str, limits: SqlLimits, backwards: bool) -> list[Row]:
-        """Send a query to the SQL worker and return its rows. Raises SqlError first for overlong or invalid text."""
+        """Send a query to the SQL worker and return its rows. Raises SqlError first for overlong or invalid text.
+
+        ``backwards`` reverses the scan order of unordered rows.
+        """
         if len(sql) > limits.query_chars:
             raise SqlError("too_long", f"{len(sql)} characters exceed the limit of {limits.query_chars}")
         if "\0" in sql or half_pair(sql):

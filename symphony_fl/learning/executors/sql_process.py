@@ -175,6 +175,7 @@ class SqlProcess:
         """Return a query's message, with the script if the worker lacks it and the keys of databases to drop.
 
         Updates the record of the worker's databases, evicting the least recently used beyond `_SCRIPTS`.
+        The arguments are those of `query`; ``backwards`` reverses the scan order of unordered rows.
         """
         is_loaded = isinstance(source, File) or script in self._scripts
         if not isinstance(source, File):
@@ -220,6 +221,8 @@ class SqlProcess:
 
 def _read_answer(body: bytes, limits: SqlLimits) -> list[Row]:
     """Parse and validate a reply's rows, which are untrusted because the worker may be compromised.
+
+    `body` is the worker's JSON object, with `rows` or with `error` and `detail`.
 
     Raises
     ------

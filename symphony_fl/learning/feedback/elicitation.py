@@ -58,7 +58,10 @@ class PairSelector:
         return pair
 
     def observe_label(self, pair: tuple[int, int, int], first_wins: bool) -> None:
-        """Update the belief with the label of a selected pair."""
+        """Update the belief with the label of a selected pair.
+
+        `pair` is (prompt, first answer, second answer) from `select_pair`. `first_wins` means the first was preferred.
+        """
         likelihood_H = self._answers_QHY[self._pairs.index(pair), :, int(not first_wins)]
         self._belief_H = posterior(self._belief_H, likelihood_H)
 

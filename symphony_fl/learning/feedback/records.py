@@ -104,7 +104,10 @@ class Record:
 def signed(
     content: Content, private_key: bytes, *, role: str, time: int, domain: str = "", consent: bool = False
 ) -> Record:
-    """Create a record signed with a private key (32 raw bytes)."""
+    """Create a record signed with a private key (32 raw bytes).
+
+    `consent` allows the record to leave the device. See `Provenance` for `role`, `time` (Unix seconds) and `domain`.
+    """
     giver = did_from_public_key(public_key_of(private_key))
     provenance = Provenance(giver, role, time, domain, consent)
     signature = load_private_key(private_key).sign(_build_signed_message(content, provenance))

@@ -142,7 +142,10 @@ class FeedbackStore:
     def draw(
         self, kinds: Sequence[str], count: int, rng: np.random.Generator, *, held_out: bool = False
     ) -> list[Record]:
-        """Sample up to ``count`` distinct records in random order, in proportion to each kind's size."""
+        """Sample up to ``count`` distinct records in random order, in proportion to each kind's size.
+
+        With ``held_out``, sample only the held-out records instead of the training ones.
+        """
         sizes = [self.count(kind, held_out=held_out) for kind in kinds]
         total = sum(sizes)
         if not total:
@@ -229,7 +232,10 @@ class FeedbackStore:
             yield _to_record(row)
 
     def _read_from_digest(self, kind: str, held_out: bool, start: bytes, count: int) -> Iterator[Record]:
-        """Read ``count`` records in digest order from ``start``, wrapping around."""
+        """Read ``count`` records in digest order from ``start``, wrapping around.
+
+        ``start`` is a digest. ``held_out`` selects the held-out records instead of the training ones.
+        """
         query = f"SELECT {_COLUMNS} FROM record WHERE kind = ? AND held_out = ? AND digest"
         above = self._database.execute(
             f"{query} >= ? ORDER BY digest LIMIT ?", (kind, held_out, start, count)

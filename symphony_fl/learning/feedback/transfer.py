@@ -210,6 +210,7 @@ def _sign_and_validate(record: Record, private_key: bytes) -> Record:
 
     Guides and records that name an author must be signed. Otherwise anyone could override an expert's guides
     with newer revisions, or impersonate others.
+    `private_key` is 32 raw bytes, or empty to sign nothing.
     """
     provenance = record.provenance
     if private_key and not provenance.giver:

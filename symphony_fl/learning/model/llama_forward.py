@@ -178,7 +178,10 @@ def llama_states(
     *,
     checkpointed: bool = False,
 ) -> torch.Tensor:
-    """Return the final normalized states [B, n, hidden], 0 on padding. See `llama_logits` for the arguments."""
+    """Return the final normalized states [B, n, hidden], 0 on padding. See `llama_logits` for the arguments.
+
+    ``checkpointed`` saves only each layer's input, and recomputes the layer in the backward pass.
+    """
     tokens, x = _run_layers(llama, ids, mask, positions, cache, checkpointed)
     return tokens.padded(_apply_rms_norm(x, llama.norm, llama.eps))
 
@@ -215,7 +218,10 @@ def _run_layers(
     cache: KeyValues | None,
     checkpointed: bool = False,
 ) -> tuple[Packing, torch.Tensor]:
-    """Run the decoder layers, and return the token packing and the last states [R, hidden]."""
+    """Run the decoder layers, and return the token packing and the last states [R, hidden].
+
+    ``checkpointed`` saves only each layer's input, and recomputes the layer in the backward pass.
+    """
     bias = _build_attention_bias(mask, ids.shape[1])
     rotation = _compute_rotary(llama, positions)
     tokens = Packing(mask[:, -ids.shape[1] :], drop=llama.packs and llama.is_wide)

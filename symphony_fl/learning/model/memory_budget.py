@@ -72,7 +72,11 @@ class ModelShape:
         fused_attention: bool = True,
         adapter_dropout: bool = False,
     ) -> ModelShape:
-        """Derive the shape from the contents of a Transformers ``config.json``."""
+        """Derive the shape from the contents of a Transformers ``config.json``.
+
+        ``parameters`` and ``adapter_parameters`` are counts. ``fused_attention`` means that the attention kernel does
+        not store each head's scores, and ``adapter_dropout`` that LoRA dropout is on, which saves more activations.
+        """
         config = {**config, **(config.get("text_config") or {})}
 
         def read(*names: str, default: int = 0) -> int:

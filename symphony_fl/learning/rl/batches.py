@@ -122,7 +122,10 @@ class TextRows:
         return Tokens(self.prompt_ids, self.prompt_mask, self.completion_ids, self.completion_mask)
 
     def split(self, forward: Forward, mode: Mode, *, shares: bool = True) -> Iterator[TextRows]:
-        """Yield micro-batches that fit the memory budget; see `split_rows`."""
+        """Yield micro-batches that fit the memory budget; see `split_rows`.
+
+        With ``shares``, equal prompts and equal rows count once against the budget.
+        """
         return (self[rows] for rows in split_rows(forward, self.tokens, mode, shares=shares))
 
     def logprobs(self, forward: Forward) -> torch.Tensor:

@@ -124,6 +124,7 @@ def map_micro_batches(
 
     Several micro-batches are recomputed one at a time in the backward pass, which bounds the memory of any loss. A loss
     that is a sum over rows avoids this second forward pass by calling `split_rows` itself.
+    With ``shares``, equal prompts and equal rows count once against the memory budget.
     """
     is_training = torch.is_grad_enabled()
     slices = list(split_rows(forward, tokens, "train" if is_training else "score", shares=shares))

@@ -43,7 +43,10 @@ _IS_QUERY = re.compile(r"\s*(SELECT\s.+\bFROM\s|WITH\s.+\bSELECT\s)", re.IGNOREC
 
 
 def build_row_set(rows: Table, template: str, *, deduplicate: bool) -> RowSet:
-    """Return rows with the columns `tables`, `question`, `sql`, `result` and `database` as examples."""
+    """Return rows with the columns `tables`, `question`, `sql`, `result` and `database` as examples.
+
+    `deduplicate` keeps only the first row with each prompt.
+    """
     examples = load_examples(
         rows,
         answer="sql",

@@ -39,7 +39,7 @@ _STREAM = 0x53514C  # separates this random stream from others of the same seed
 
 
 def choose_template(*, chat: bool) -> str:
-    """Return the default prompt template."""
+    """Return the default prompt template. Unless prompts use the model's `chat` template, it ends with "SQL:"."""
     return TEMPLATE if chat else f"{TEMPLATE}\nSQL:"
 
 
@@ -206,7 +206,10 @@ class DatabaseSkill(PromptAnswer):
         return super()._make_task(example, level)
 
     def _load(self, path: str, split: str, progress: Progress | None, *, deduplicate: bool) -> RowSet:
-        """Read a table of questions about this skill's databases, ignoring `progress`. Raises SkillError."""
+        """Read a table of questions about this skill's databases, ignoring `progress`. Raises SkillError.
+
+        `deduplicate` keeps only the first row with each prompt.
+        """
         mapping = self.prompt, self.answer, self.template
         source = RowSource(path, split, self.config, *mapping, self.metric, deduplicate)
         with self._naming_errors():

@@ -385,7 +385,10 @@ class PromptAnswer:
         return Task(self.name, example.prompt, next(iter(example.answers), ""), level, example=example)
 
     def _load(self, path: str, split: str, progress: Progress | None, *, deduplicate: bool) -> RowSet:
-        """Read a file, folder or hub split with this skill's column options. Raises SkillError."""
+        """Read a file, folder or hub split with this skill's column options. Raises SkillError.
+
+        `deduplicate` keeps only the first row with each prompt.
+        """
         with self._naming_errors():
             return self._read(self._describe_source(path, split, deduplicate), progress)
 

@@ -40,7 +40,10 @@ def load_unlabelled(source: RowSource, *, only_blank: bool) -> Unlabelled:
 
 @lru_cache(maxsize=32)
 def _read_unlabelled(source: RowSource, _: Stamp, only_blank: bool) -> Unlabelled:
-    """Load the rows for `load_unlabelled`. The unused stamp only keys the cache."""
+    """Load the rows for `load_unlabelled`: all, or with `only_blank` those without an answer.
+
+    The unused stamp only keys the cache.
+    """
     table = _read_inputs(source)
     has_answers = only_blank or select_names(table.column_names, normalize_name(source.answer))
     examples = load_examples(

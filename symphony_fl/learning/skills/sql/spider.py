@@ -184,6 +184,8 @@ def judged_level(file: Path, query: str) -> int:
 def with_folder(skill: Text2SQL, folder: Path, split: str, prepared: bool = False) -> Text2SQL:
     """Return a copy of the skill that loads ``folder/split.json`` and the folder's databases.
 
+    ``prepared`` means that `symphony data` has already run the gold queries, so its stored difficulties are reused.
+
     Raises
     ------
     SkillError
