@@ -83,7 +83,7 @@ class Reply:
 
 
 def read_question(data: bytes) -> Question:
-    """Decode and validate a question.
+    """Decode and validate the output of `Question.to_bytes`.
 
     Raises
     ------
@@ -130,7 +130,7 @@ def read_reply(data: bytes) -> Reply:
 
 
 def read_answer(data: bytes) -> tuple[str, float]:
-    """Decode a reply as (first completion's text, confidence in [0, 1]).
+    """Decode the output of `Reply.to_bytes` as (first completion's text, confidence in [0, 1]).
 
     Raises WrongVersion, or Malformed if the reply is invalid or has no completion.
     """
