@@ -145,7 +145,10 @@ def _set_base(folder: Path, base: str) -> None:
 
 
 def _build_card(recipe: Recipe, title: str, origin: str, base: str, *, merged: bool) -> str:
-    """Build a hub model card with the adapter's origin, scores and loading code."""
+    """Build a hub model card with the adapter's origin, scores and loading code.
+
+    `merged` describes a full model with the adapter merged into its weights, instead of a PEFT adapter.
+    """
     code = build_card_code(recipe, base, "" if base == BASE else recipe.model.revision, merged=merged)
     templates = "".join(
         f"\nThe template of `{rows.name}` is `{rows.template!r}`: fill in the text from its first field to its last.\n"

@@ -126,7 +126,10 @@ class RowRenderer:
 
 
 def _find_substitute(names: Sequence[str], missing: Sequence[str], *, is_only_input: bool) -> str:
-    """Return the one column with a usual name for prompts. Raises DataError if it cannot replace `missing`."""
+    """Return the one column with a usual name for prompts. Raises DataError if it cannot replace `missing`.
+
+    `is_only_input` means that the run has a single input column; otherwise no substitute is accepted.
+    """
     candidates = select_names(names, *PROMPT_NAMES)
     if is_only_input and len(candidates) == 1:
         return candidates[0]

@@ -63,7 +63,10 @@ def build_modelfile(recipe: Recipe, skill_name: str, report: Callable[[str], Non
 def _build_chat_template(
     model: TextModel, form: TaskForm, system: str, before: str, after: str, skips_reasoning: bool
 ) -> tuple[str, str]:
-    """Return the Go template, and the tag that ends a reply. `before` and `after` surround a user's text."""
+    """Return the Go template, and the tag that ends a reply. `before` and `after` surround a user's text.
+
+    `skips_reasoning` closes a reasoning block that the chat template opens, so that the model answers at once.
+    """
 
     def split(*roles: str) -> list[str]:
         """Render one message per role, and return the chat template's text before, between and after their contents.

@@ -86,6 +86,9 @@ def predict_file(
 ) -> Outcome:
     """Write the rows of `source` to `output`, each with its prediction and confidence.
 
+    `constrain` replaces an answer that is not one of the predictor's labels by the most probable label. `column` names
+    the input column if it is not the run's. `split` and `config` select a part of the source, as in `read_table`.
+
     Raises
     ------
     DataError

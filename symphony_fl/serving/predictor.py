@@ -142,6 +142,7 @@ class Predictor:
         """Load the adapter, convert each item to a prompt with `render`, and return one greedy prediction per item.
 
         A RowError, as an item or raised by `render`, becomes that prediction's `problem`. `predict` has the options.
+        `constrain` replaces an answer that is not one of `labels` by the most probable label.
         """
         install_sources(self.recipe)  # another run may have used this process since the last call
         policy = load_policy(self.recipe, self._adapter, self._placement)
