@@ -132,7 +132,7 @@ def adapt_defaults(
     """Set in `values` the defaults that depend on the user's choices, and drop those that the choices rule out.
 
     `draft` is the recipe so far, and `keys` are the names of the user's overrides. `votes`: the data has enough rows
-    without answers to gain from pseudo-labelling them.
+    without answers to gain from pseudo-labelling them. `on_devices`: the run is a deployment, not a simulation.
     """
     rows = values["tasks"]["rows"][0]
     if not rows.get("test"):

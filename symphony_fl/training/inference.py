@@ -146,7 +146,10 @@ def _count_set_labels(profile: DataProfile) -> LabelCounts:
 def infer_row_options(
     profile: DataProfile, given: dict[str, Any], tokenizer: Tokenizer, *, chat: bool
 ) -> dict[str, Any]:
-    """Return the options of `tasks.rows` for this data. `given` holds the user's choices, which take precedence."""
+    """Return the options of `tasks.rows` for this data. `given` holds the user's choices, which take precedence.
+
+    `chat` is whether prompts use the model's chat template.
+    """
     first, answered = profile.first, [example for example in profile.sample if example.answers]
     answers = [example.answers[0].strip() for example in answered]
     metric = given.get("metric") or _choose_metric(first, answered)
@@ -180,7 +183,10 @@ def infer_row_options(
 
 
 def infer_document_options(given: dict[str, Any], *, chat: bool) -> dict[str, Any]:
-    """Return the options of `tasks.rows` for documents. None depends on their text, since devices receive them."""
+    """Return the options of `tasks.rows` for documents. None depends on their text, since devices receive them.
+
+    `given` holds the user's choices, which take precedence. `chat` is whether prompts use the model's chat template.
+    """
     template = TEMPLATE if chat else f"{TEMPLATE}\nAnswer:"
     return {"metric": "f1", "max_new_tokens": SPAN_TOKENS, "template": template} | given
 
@@ -202,7 +208,10 @@ def _choose_labels(profile: DataProfile, metric: str, *, is_given: bool) -> list
 
 
 def _build_template(profile: DataProfile, metric: str, labels: Sequence[str], chat: bool) -> str:
-    """Return a template that asks for the answer, or an empty string if the prompts need none."""
+    """Return a template that asks for the answer, or an empty string if the prompts need none.
+
+    Unless prompts use the model's `chat` template, it ends with a cue such as "Answer:".
+    """
     examples, layout = profile.first, profile.first.columns.layout
     if examples.template or profile.is_rendered:
         return ""
