@@ -64,7 +64,7 @@ class ResourceChecks:
         self._answered: set[str] = set()  # since this agent's last round
 
     def answer(self, did: str, question: bytes) -> bytes:
-        """Return the proof for a neighbour's nonce, computed from the base model's weights on the endpoint's thread.
+        """Return the proof for a neighbour's nonce, computed from the base model's weights on a worker thread.
 
         `question` is the nonce, `NONCE_BYTES` long.
         Raises Crowded for its second challenge in a round, and Malformed for a wrong length.
