@@ -29,6 +29,7 @@ from symphony_fl.launch.runtime import InProcess
 from symphony_fl.metrics.history import History
 
 Run = Callable[..., dict[str, Any]]
+NO_PLOTS = "tracking.plots=false"  # plots take seconds per run
 SMALL = """
     learner.steps=1 learner.prompts=4 learner.samples=4 tasks.held_out=2 rounds=2 limits.wait_for_nodes=900
 """.split()
@@ -65,7 +66,7 @@ def test_killed_while_agents_learn_and_resumed(
 ) -> None:
     """kill -9 of the process that runs the strategy: its workers end with it, and at most the round is lost. Then of
     one worker, in a resumed run: nothing is lost."""
-    overrides = ("rounds=5", "tasks.evaluate_every=5", "limits.at_once=2", *taught)
+    overrides = ("rounds=5", "tasks.evaluate_every=5", "limits.at_once=2", NO_PLOTS, *taught)
     calm = run_in_process("smoke", *overrides, folder="calm")
     folder, log = tmp_path / "killed", tmp_path / "killed.log"
     process = start("run", "smoke", *overrides, "--in-process", "--run-dir", str(folder), log=log)
@@ -107,6 +108,7 @@ def test_other_architectures_run_and_resume(run_in_process: Run, tmp_path: Path,
         "learner.prompts=8",
         "learner.samples=32",
         "limits.at_once=1",
+        NO_PLOTS,
     )
     calm = run_in_process("smoke", *overrides, folder="calm")
     learnt = load_file(tmp_path / "calm" / "agents" / "0000" / "adapter" / "adapter_model.safetensors")
@@ -184,7 +186,8 @@ OUT_OF_STEP = ("clock.speeds=[rtx4090,rtx3060,m2]", "clock.jitter=0.1")
 def test_the_adapters_are_those_of_a_run_through_flower(
     run: Run, run_in_process: Run, recipe: str, overrides: tuple[str, ...]
 ) -> None:
-    through, here = (run_it(recipe, *SMALL, *overrides) for run_it in (run, run_in_process))
+    through = run(recipe, *SMALL, NO_PLOTS, *overrides)
+    here = run_in_process(recipe, *SMALL, *overrides)  # with plots, so that every recipe is plotted once
     assert through["runtime"] == "flower" and here["runtime"] == "in-process"
     assert len(through["adapter_digests"]) >= 1
     for name in ("adapter_digests", "accuracy_after", "rounds", "bytes_sent_per_agent", "refused"):
@@ -194,7 +197,7 @@ def test_the_adapters_are_those_of_a_run_through_flower(
 @pytest.mark.slow
 @pytest.mark.parametrize("first", ["flower", "in-process"])
 def test_begun_in_one_way_and_resumed_in_the_other(run_in_process: Run, tmp_path: Path, first: str) -> None:
-    overrides = ("rounds=12", "tasks.evaluate_every=12")
+    overrides = ("rounds=12", "tasks.evaluate_every=12", NO_PLOTS)
     calm = run_in_process("smoke", *overrides, folder="calm")
     folder, log, result = tmp_path / "killed", tmp_path / "killed.log", tmp_path / "result.json"
     ways = {"flower": (), "in-process": ("--in-process",)}
