@@ -26,7 +26,7 @@ test: $(READY)  ## run the fast tests
 
 test-integration: $(READY)  ## run the slow tests that CI requires; a skipped test fails
 	bash scripts/install_chromium.sh
-	$(BIN)/python -m pytest -m integration -n 2 --dist loadfile --fail-on-skip --durations 20
+	$(BIN)/python -m pytest -m integration -n 3 --dist loadfile --no-loadscope-reorder --fail-on-skip --durations 20
 
 test-slow: $(READY)  ## run the remaining slow tests, as the weekly workflow does
 	$(BIN)/python -m pytest -m "slow and not integration" -n 2 --dist loadfile --durations 20

@@ -26,7 +26,7 @@ import examples  # noqa: F401  loads the profile before any test is read
 LONG = """
     test_simulation test_centralized test_async_gossip test_async_same_bits test_trl_grpo test_equivocation
     test_agent_process test_selfplay test_credit test_report test_agent_learning test_console test_gossip_loop
-    test_adapters
+    test_adapters test_in_process test_resume test_experiment test_stock_flower test_autonomous test_ray_late
 """.split()
 
 ALWAYS_IN_CI = ("security", "end_to_end")  # folders whose slow tests are integration tests
