@@ -366,11 +366,13 @@ class Endpoint:
         connection.close(0, b"done")
 
     async def _read_header(self, connection: Any) -> tuple[Any, bytes]:
-        """Accept a delivery's stream and read its header. Raises Truncated if the stream ends early."""
+        """Accept a delivery's stream and read its header. Raises Truncated if it ends early on an open connection."""
         stream = await connection.accept_bi()
         try:
             return stream, await stream.recv().read_exact(HEAD_BYTES)
         except self._iroh.IrohError as error:
+            if connection.close_reason() is not None:
+                raise
             raise refusals.Truncated(f"cannot read the header: {_summarize_error(error)}") from None
 
     async def _read_body(self, stream: Any, size: int) -> bytes:

@@ -118,7 +118,8 @@ class Links:
     async def _serve(self, connection: Any, did: str) -> None:
         """Register a connection for sending, and pass its messages to the handler until it ends.
 
-        Without a handler, the connection is closed but not rejected: members start and finish at different times.
+        Members start and finish at different times, so neither a missing handler nor a connection that ends in the
+        middle of a message is a rejection.
 
         Raises
         ------
@@ -140,7 +141,12 @@ class Links:
                     stream = await connection.accept_uni()
                 except self._failure:  # the other side has closed, or is gone
                     return
-                message = await self._read_message(stream)
+                try:
+                    message = await self._read_message(stream)
+                except refusals.Truncated:
+                    if connection.close_reason() is None:
+                        raise
+                    return
                 if (handler := self._get_handler(did)) is None:
                     connection.close(0, NOT_SERVING)
                     return

@@ -212,6 +212,45 @@ def test_silent_and_stalled_peers_time_out(
     assert endpoints["ann"].hand_over(letter(endpoints, whole)) == {1: ""}
 
 
+@pytest.mark.parametrize(
+    ("protocol", "ending", "rejections"),
+    [
+        (ALPN, "disconnect", []),
+        (ALPN, "reset", ["truncated"]),
+        (links.REPLICATION, "disconnect", []),
+        (links.REPLICATION, "reset", ["truncated"]),
+    ],
+)
+def test_a_partial_message_is_rejected_unless_its_sender_disconnects(
+    endpoints, handler, monkeypatch, protocol, ending, rejections
+):
+    bob, reading = endpoints["bob"], threading.Event()
+    method = "read_exact" if protocol == ALPN else "read_to_end"
+    read = getattr(iroh.RecvStream, method)
+
+    async def announce_read(stream, size):
+        reading.set()
+        return await read(stream, size)
+
+    async def send_part(connection):
+        stream = (await connection.open_bi()).send() if protocol == ALPN else await connection.open_uni()
+        await stream.write_all(b"SF")
+        await asyncio.to_thread(reading.wait, 60)
+        if ending == "reset":
+            await stream.reset(0)
+            await connection.closed()
+        connection.close(0, b"done")
+
+    async def finish_serving():
+        await asyncio.gather(*bob._tasks)
+
+    monkeypatch.setattr(iroh.RecvStream, method, announce_read)
+    monkeypatch.setattr(bob.replication, "handler", handler)
+    _as("ann", bob, send_part, protocol)
+    bob.loop.wait(finish_serving(), 60)
+    assert reading.is_set() and handler.counts == rejections and handler.kept == []
+
+
 def test_a_neighbour_has_one_connection_at_a_time(
     endpoints: dict[str, Endpoint], handler: MailHandler
 ) -> None:
