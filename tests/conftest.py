@@ -23,10 +23,14 @@ from plugin_isolation import isolate_plugins  # noqa: F401
 
 import examples  # noqa: F401  loads the profile before any test is read
 
+# Files that start first, by their paths below `tests`: those with long integration tests, then those of the fast tier.
 LONG = """
-    test_simulation test_centralized test_async_gossip test_async_same_bits test_trl_grpo test_equivocation
-    test_agent_process test_selfplay test_credit test_report test_agent_learning test_console test_gossip_loop
-    test_adapters test_in_process test_resume test_experiment test_stock_flower test_autonomous test_ray_late
+    end_to_end/test_in_process end_to_end/test_resume end_to_end/test_experiment end_to_end/test_stock_flower
+    security/test_simulation edge/test_autonomous end_to_end/test_ray_late
+    clients/test_centralized build/test_centralized strategies/test_async_gossip strategies/test_async_same_bits
+    learning/rl/test_trl_grpo clients/exchange/test_equivocation clients/service/test_agent_process
+    learning/selfplay/test_selfplay security/test_credit experiment/test_report clients/test_agent_learning
+    gateways/test_console examples/test_gossip_loop serving/test_adapters
 """.split()
 
 ALWAYS_IN_CI = ("security", "end_to_end")  # folders whose slow tests are integration tests
@@ -97,5 +101,5 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.integration)
         elif item.get_closest_marker("integration"):
             item.add_marker(pytest.mark.slow)
-    positions = {name: index for index, name in enumerate(LONG)}
-    items.sort(key=lambda item: positions.get(item.path.stem, len(LONG)))
+    positions = {Path(__file__).parent / f"{name}.py": index for index, name in enumerate(LONG)}
+    items.sort(key=lambda item: positions.get(item.path, len(LONG)))
