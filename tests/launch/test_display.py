@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import io
 import queue
+import runpy
 import subprocess
 import sys
 import time
 from pathlib import Path
+from types import SimpleNamespace
 
 from rich.console import Console
 
@@ -67,13 +69,17 @@ def test_a_bar_shows_the_round_and_leaves_the_lines() -> None:
     assert "reward 0.250, accuracy 0.500, 10.0 kB sent" in text
 
 
-def test_the_longest_silence_is_measured() -> None:
-    command = [sys.executable, "-c", "import time; print(1, flush=True); time.sleep(1.0); print(2)"]
+def test_the_longest_silence_is_measured(capfd) -> None:
+    command = [sys.executable, "-c", "import os; os.write(1, b'1')"]
+    longest_silence = runpy.run_path(str(SCRIPT))["longest_silence"]
+    start_output_and_end = iter([10.0, 12.0, 19.0])
+    longest_silence.__globals__["time"] = SimpleNamespace(monotonic=start_output_and_end.__next__)
+    assert longest_silence(command) == (7.0, "1 (2 s after the start)", 0)
+    assert capfd.readouterr().out == "1"
+
     measure = [sys.executable, str(SCRIPT)]
-    done = subprocess.run([*measure, *command], capture_output=True, text=True)
-    assert (done.returncode, done.stdout) == (0, "1\n2\n")
-    assert 1.0 <= float(done.stderr.split()[2]) < 5.0 and "after: 1" in done.stderr
-    assert subprocess.run([*measure, "--most", "0.5", *command], capture_output=True).returncode == 1
+    done = subprocess.run([*measure, "--most", "0", *command], capture_output=True, text=True)
+    assert (done.returncode, done.stdout) == (1, "1") and done.stderr.startswith("longest silence: ")
     shown = [sys.executable, "-c", "import sys; print(sys.stdout.isatty()); sys.exit(3)"]
     done = subprocess.run([*measure, "--terminal", *shown], capture_output=True, text=True)
     assert (done.returncode, done.stdout.strip()) == (3, "True")
