@@ -78,8 +78,11 @@ def test_the_longest_silence_is_measured(capfd) -> None:
     assert capfd.readouterr().out == "1"
 
     measure = [sys.executable, str(SCRIPT)]
-    done = subprocess.run([*measure, "--most", "0", *command], capture_output=True, text=True)
-    assert (done.returncode, done.stdout) == (1, "1") and done.stderr.startswith("longest silence: ")
+    two_lines = [sys.executable, "-c", "print(1, flush=True); print(2)"]
+    done = subprocess.run([*measure, *two_lines], capture_output=True, text=True)
+    assert (done.returncode, done.stdout) == (0, "1\n2\n")
+    assert done.stderr.startswith("longest silence: ") and " s, after: " in done.stderr
+    assert subprocess.run([*measure, "--most", "0", *command], capture_output=True).returncode == 1
     shown = [sys.executable, "-c", "import sys; print(sys.stdout.isatty()); sys.exit(3)"]
     done = subprocess.run([*measure, "--terminal", *shown], capture_output=True, text=True)
     assert (done.returncode, done.stdout.strip()) == (3, "True")
