@@ -6,11 +6,13 @@ import io
 import os
 import signal
 import socket
+import sqlite3
 import subprocess
 import sys
 import threading
 import time
 import urllib.request
+from contextlib import closing
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from types import SimpleNamespace
@@ -69,6 +71,15 @@ def test_the_ui_is_up_when_its_address_is_printed_and_ends_with_the_command(
     assert gone and not left
 
 
+def _has_parameters(database: Path) -> bool:
+    """Read the file directly, because an MLflow client would create the tables itself."""
+    try:
+        with closing(sqlite3.connect(f"{database.as_uri()}?mode=ro", uri=True)) as connection:
+            return connection.execute("SELECT 1 FROM params").fetchone() is not None
+    except sqlite3.OperationalError:
+        return False
+
+
 @pytest.mark.slow
 def test_a_run_that_is_stopped_is_killed_in_mlflow(tmp_path: Path) -> None:
     environment = os.environ | {"SYMPHONY_HOME": str(tmp_path)}
@@ -77,9 +88,9 @@ def test_a_run_that_is_stopped_is_killed_in_mlflow(tmp_path: Path) -> None:
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment) as run:
         assert run.stdout is not None
         assert any("round 2/" in line for line in run.stdout)
-        while not (tmp_path / "mlflow.db").exists():  # MLflow makes its tables while the agents learn
+        while not _has_parameters(tmp_path / "mlflow.db"):  # MLflow makes its tables while the agents learn
+            assert run.poll() is None
             time.sleep(0.2)
-        time.sleep(2)
         run.terminate()
         run.stdout.read()
     from symphony_fl.tracking.mlflow_runs import find_runs

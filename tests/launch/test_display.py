@@ -7,7 +7,6 @@ import queue
 import runpy
 import subprocess
 import sys
-import time
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -62,7 +61,6 @@ def test_a_bar_shows_the_round_and_leaves_the_lines() -> None:
             Step("figures", round=3, rounds=15, figures={"accuracy": 0.5, "reward": 0.25, "sent": 1e4})
         )
         shown.line("round 3/15, [red]reward[/red] 0.250")
-        time.sleep(0.5)
     text = output.getvalue()
     assert "  round 3/15, [red]reward[/red] 0.250\n" in text.replace("\r", "")
     assert "round 3/15: 1 of 4 agents have trained" in text and "3/15" in text

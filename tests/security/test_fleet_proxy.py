@@ -177,7 +177,8 @@ def test_a_body_over_the_limit_is_refused_at_once_or_cut(
             except httpx.TransportError:
                 pass  # cut while it was still sending
         assert sent < 20 << 20, "it was not read to its end, which never comes"
-        await asyncio.sleep(0.1)
+        while len(made.behind.reached) < 2 or made.proxy.tally.counts.total() < 2:
+            await asyncio.sleep(0.01)
         assert not made.behind.reached[1].whole, "the SuperLink never sees it whole"
         assert made.behind.reached[1].size <= 1 << 20 and made.proxy.tally.counts == {"body_too_large": 2}
 
@@ -216,7 +217,7 @@ def test_who_is_slow_is_dropped_and_holds_nothing(
                 except OSError:
                     break
             try:
-                return await asyncio.wait_for(answer, 5)
+                return await answer
             except OSError:
                 return b""
             finally:
@@ -226,7 +227,7 @@ def test_who_is_slow_is_dropped_and_holds_nothing(
             """No handshake at all."""
             reader, writer = await asyncio.open_connection("127.0.0.1", made.port)
             try:
-                return await asyncio.wait_for(reader.read(12), 5)
+                return await reader.read(12)
             except OSError:
                 return b""
             finally:
@@ -239,7 +240,7 @@ def test_who_is_slow_is_dropped_and_holds_nothing(
                 writer.write(b"x")
                 await asyncio.sleep(0.2)
             try:
-                return await asyncio.wait_for(reader.read(12), 5)
+                return await reader.read(12)
             finally:
                 writer.transport.abort()
 
@@ -252,8 +253,8 @@ def test_who_is_slow_is_dropped_and_holds_nothing(
         monkeypatch.setattr(fleet_proxy, "FIRST_SECONDS", 20.0)  # heads in time on a busy machine, too
         assert await asyncio.gather(body(1), body(10)) == [b"HTTP/1.1 408"] * 2
         assert made.proxy.tally.counts == {"head_too_slow": 15, "body_stalled": 1, "body_too_slow": 1}
-        await asyncio.sleep(0.3)
-        assert psutil.Process().num_fds() <= before + 4 and made.proxy.crowd.empty
+        while psutil.Process().num_fds() > before + 4 or not made.proxy.crowd.empty:
+            await asyncio.sleep(0.01)  # `play` fails the test if the connections are never released
         async with made.client() as client:
             assert (await client.post(PULL, headers=signed(key))).status_code == 200
 
@@ -282,9 +283,13 @@ def test_strangers_are_few_and_take_no_devices_place(
             "it has its place already"
         )
 
+        rejected_before = made.proxy.tally.counts.total()
+
         async def slowly() -> AsyncGenerator[bytes, None]:
+            """Keep the request open until one of the two has been rejected."""
             yield b"x"
-            await asyncio.sleep(0.5)
+            while made.proxy.tally.counts.total() == rejected_before:
+                await asyncio.sleep(0.01)
 
         both = await asyncio.gather(
             *(client.post(PUSH, headers=signed(key), content=slowly()) for client in clients[:2])
@@ -336,7 +341,8 @@ def test_while_the_superlink_is_away_devices_are_told_to_come_again(play: Callab
         async with made.client() as client:
             assert (await client.post(PULL, headers=signed(key))).status_code == 200
             made.server.should_exit = made.server.force_exit = True
-            await asyncio.sleep(0.5)
+            while any(listener.is_serving() for listener in made.server.servers):
+                await asyncio.sleep(0.01)
             assert (await client.post(PULL, headers=signed(key))).status_code in (502, 503)
             assert (await client.post(PULL, headers=signed(key))).status_code == 503
 

@@ -57,7 +57,7 @@ def test_larger_contributors_go_first_and_abandoned_waits_hold_no_turn() -> None
             await asyncio.sleep(0)
             tasks["leaver"].cancel()
         await asyncio.gather(*tasks.values(), return_exceptions=True)
-        async with asyncio.timeout(1), turns.turn("first"):
+        async with asyncio.timeout(60), turns.turn("first"):
             return order
 
     assert asyncio.run(crowd()) == ["giver", "taker"]

@@ -173,7 +173,7 @@ def _as(name: str, to: Endpoint, act: Callable[[Any], Awaitable[None]], alpn: by
         mine = await iroh.Endpoint.bind(options)
         there = iroh.EndpointId.from_bytes(public_key_of(KEYS["bob"]))
         try:
-            async with asyncio.timeout(5):
+            async with asyncio.timeout(60):
                 await act(await mine.connect(iroh.EndpointAddr(there, None, to.addresses()), alpn))
         finally:
             await mine.close()

@@ -119,7 +119,7 @@ def _registered(devices: list[Device]) -> bool:
 
 
 def until(holds: Callable[[], bool]) -> None:
-    end = time.monotonic() + 20
+    end = time.monotonic() + 60
     while not holds():
         assert time.monotonic() < end, "it did not come about"
         time.sleep(0.02)

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import itertools
 import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
+from types import SimpleNamespace
 
 import pytest
 from flwr.app import ConfigRecord, Message, RecordDict
 from flwr.common.constant import ErrorCode
 
 from clients.protocol.content import from_bytes, to_bytes
+from strategies.grids import in_memory
 from strategies.grids.in_memory import ATTEMPTS, FIRST_NODE, InMemoryGrid
 
 
@@ -152,20 +155,27 @@ def test_an_expired_message_gets_an_error_and_is_not_started(grids: list[InMemor
     assert reply.has_content() and seen == [1, 3]
 
 
-def test_missing_replies_are_not_waited_for_beyond_the_timeout(grids: list[InMemoryGrid]) -> None:
-    free = threading.Event()
+def test_missing_replies_are_not_waited_for_beyond_the_timeout(
+    grids: list[InMemoryGrid], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    blocked, free = threading.Event(), threading.Event()
+    ticks = itertools.count()
+    # The clock stands still until the only worker has answered the first message and blocks on the second.
+    clock = SimpleNamespace(time=time.time, monotonic=lambda: next(ticks) if blocked.is_set() else -1)
+    monkeypatch.setattr(in_memory, "time", clock)
 
     def wait(node: int, kind: str, content: RecordDict) -> RecordDict:
         if node == 0:
-            free.wait(10)
+            blocked.set()
+            free.wait(60)
         return RecordDict()
 
-    grids.append(InMemoryGrid(2, 2, Workers(wait)))
+    grids.append(InMemoryGrid(2, 1, Workers(wait)))
     slow = message(0)
-    (reply,) = grids[0].send_and_receive([slow, message(1)], timeout=0.5)
+    (reply,) = grids[0].send_and_receive([message(1), slow], timeout=0.1)
     assert reply.metadata.src_node_id == FIRST_NODE + 1
     free.set()
-    deadline = time.monotonic() + 10
+    deadline = time.monotonic() + 60
     while not (late := list(grids[0].pull_messages([slow.metadata.message_id]))):
         assert time.monotonic() < deadline
         time.sleep(0.01)
