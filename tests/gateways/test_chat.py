@@ -3,7 +3,9 @@
 import json
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from decimal import Decimal
 
+import httpx
 import openai
 import pytest
 from answering_run import answering_run
@@ -145,6 +147,16 @@ def test_nulls_are_accepted_and_unsupported_options_are_named(ask):
     (warning,) = ask(frequency_penalty=1).model_extra["warnings"]
     assert "frequency_penalty" in warning
     assert "'gpt' not found" in ask(model="gpt").model_extra["warnings"][0]
+
+
+@pytest.mark.parametrize(("bound", "step"), [("minimum", -1), ("maximum", 1)])
+def test_seed_limits_match_the_openapi_description(ask, served, bound, step):
+    description = httpx.get(f"{served}/openapi.json", trust_env=False).json(parse_float=Decimal)
+    limit = int(description["components"]["schemas"]["ChatRequest"]["properties"]["seed"]["anyOf"][0][bound])
+    assert abs(limit) >= 1 << 62, "released programs may send seeds up to this size"
+    assert len(ask(temperature=1, seed=limit).choices) == 1
+    with pytest.raises(openai.UnprocessableEntityError, match="seed"):
+        ask(temperature=1, seed=limit + step)
 
 
 @pytest.mark.parametrize("stream", [False, True])

@@ -12,6 +12,7 @@ from symphony_fl.requests.request import MAX_COMPLETIONS, MAX_STOP, MAX_STOPS, C
 
 MODEL = "symphony"
 MAX_WARNINGS = 8
+MAX_SEED = 9 * 10**18  # fits int64, and stays exact when FastAPI publishes it as a float
 _NO_EFFECT = {"user", "metadata", "safety_identifier", "prompt_cache_key"}  # they only label a request
 
 StopText = Annotated[str, Field(min_length=1, max_length=MAX_STOP)]
@@ -62,7 +63,7 @@ class ChatRequest(BaseModel):
     top_p: Annotated[float, Field(ge=0, le=1)] | None = None
     stop: StopText | Annotated[list[StopText], Field(max_length=MAX_STOPS)] | None = None
     n: Annotated[int, Field(ge=1, le=MAX_COMPLETIONS)] | None = None
-    seed: Annotated[int, Field(ge=-(1 << 62), le=1 << 62)] | None = None
+    seed: Annotated[int, Field(ge=-MAX_SEED, le=MAX_SEED)] | None = None
 
     def build_chat(self, history: Sequence[ChatMessage]) -> Chat:
         """Return the decoding options and earlier messages for the agents, with a random seed if none was given.
