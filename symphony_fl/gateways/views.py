@@ -22,6 +22,8 @@ from symphony_fl.requests.request import (
 )
 
 Text = Annotated[str, Field(pattern=r"\S", max_length=MAX_TEXT)]
+# `Request` rejects text that `str.strip` empties, which removes more control characters than `\s` matches.
+_NOT_BLANK = r"[^\s\x1c-\x1f\x85]"
 
 
 class Asked(BaseModel):
@@ -30,7 +32,9 @@ class Asked(BaseModel):
     model_config = ConfigDict(extra="forbid")
 
     text: Text = Field(
-        description="The request, in natural language.", examples=["sort dbca, then reverse it"]
+        description="The request, in natural language.",
+        examples=["sort dbca, then reverse it"],
+        json_schema_extra={"pattern": _NOT_BLANK},
     )
     document: str = Field("", max_length=MAX_DOCUMENT, description="A document that the request refers to.")
     constraints: list[Text] = Field(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from pathlib import Path
 from typing import Any
 
@@ -11,8 +12,17 @@ from answering_run import answering_run
 from hypothesis import HealthCheck, given, settings
 
 from symphony_fl.gateways.app import create_app, parts_of
+from symphony_fl.gateways.views import Asked
 
 EXAMPLES = int(os.environ.get("SYMPHONY_API_EXAMPLES", "25"))
+
+
+def test_the_described_text_pattern_excludes_blank_text() -> None:
+    pattern = Asked.model_json_schema()["properties"]["text"]["pattern"]
+    ascii_and_latin = [chr(code) for code in range(0xA0)]
+    # With re.ASCII, `\s` is as narrow as in any client's regular expressions.
+    allowed = [text for text in ascii_and_latin if re.search(pattern, text, re.ASCII)]
+    assert allowed == [text for text in ascii_and_latin if text.strip()]
 
 
 @pytest.mark.slow
