@@ -224,7 +224,7 @@ def test_the_worker_dies_with_its_parent_even_while_it_hangs() -> None:
     parent.send_signal(signal.SIGKILL)
     parent.wait()
     parent.stdout.close()
-    assert not psutil.wait_procs([child], timeout=60)[1]
+    assert not psutil.wait_procs([child], timeout=5)[1]
 
 
 @pytest.mark.parametrize("hang", [False, True])
