@@ -35,6 +35,12 @@ def play(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[Scenario]
     return run
 
 
+async def wait_until(condition: Callable[[], bool]) -> None:
+    """Poll ``condition`` until it holds. The timeout of ``play`` fails the test if it never does."""
+    while not condition():
+        await asyncio.sleep(0.01)
+
+
 def test_the_list_is_what_a_node_with_a_key_asks_of_flowers_fleet() -> None:
     """Registering is for nodes without a key; a device never fetches a bundle."""
     flowers = {route.path for route in router.routes}  # type: ignore[attr-defined]
@@ -72,8 +78,7 @@ def test_a_devices_request_gets_through_as_a_stream_and_with_the_proxys_credenti
         }
         async with made.client() as client:
             asked = asyncio.ensure_future(client.post(PUSH, headers=headers, content=body()))
-            while not made.behind.reached:
-                await asyncio.sleep(0.01)
+            await wait_until(lambda: bool(made.behind.reached))
             (seen,) = made.behind.reached
             await seen.begun.wait()
             assert not seen.whole, "the first bytes are there before the last have left"
@@ -177,8 +182,7 @@ def test_a_body_over_the_limit_is_refused_at_once_or_cut(
             except httpx.TransportError:
                 pass  # cut while it was still sending
         assert sent < 20 << 20, "it was not read to its end, which never comes"
-        while len(made.behind.reached) < 2 or made.proxy.tally.counts.total() < 2:
-            await asyncio.sleep(0.01)
+        await wait_until(lambda: len(made.behind.reached) >= 2 and made.proxy.tally.counts.total() >= 2)
         assert not made.behind.reached[1].whole, "the SuperLink never sees it whole"
         assert made.behind.reached[1].size <= 1 << 20 and made.proxy.tally.counts == {"body_too_large": 2}
 
@@ -253,8 +257,7 @@ def test_who_is_slow_is_dropped_and_holds_nothing(
         monkeypatch.setattr(fleet_proxy, "FIRST_SECONDS", 20.0)  # heads in time on a busy machine, too
         assert await asyncio.gather(body(1), body(10)) == [b"HTTP/1.1 408"] * 2
         assert made.proxy.tally.counts == {"head_too_slow": 15, "body_stalled": 1, "body_too_slow": 1}
-        while psutil.Process().num_fds() > before + 4 or not made.proxy.crowd.empty:
-            await asyncio.sleep(0.01)  # `play` fails the test if the connections are never released
+        await wait_until(lambda: psutil.Process().num_fds() <= before + 4 and made.proxy.crowd.empty)
         async with made.client() as client:
             assert (await client.post(PULL, headers=signed(key))).status_code == 200
 
@@ -288,8 +291,7 @@ def test_strangers_are_few_and_take_no_devices_place(
         async def slowly() -> AsyncGenerator[bytes, None]:
             """Keep the request open until one of the two has been rejected."""
             yield b"x"
-            while made.proxy.tally.counts.total() == rejected_before:
-                await asyncio.sleep(0.01)
+            await wait_until(lambda: made.proxy.tally.counts.total() != rejected_before)
 
         both = await asyncio.gather(
             *(client.post(PUSH, headers=signed(key), content=slowly()) for client in clients[:2])
@@ -341,8 +343,7 @@ def test_while_the_superlink_is_away_devices_are_told_to_come_again(play: Callab
         async with made.client() as client:
             assert (await client.post(PULL, headers=signed(key))).status_code == 200
             made.server.should_exit = made.server.force_exit = True
-            while any(listener.is_serving() for listener in made.server.servers):
-                await asyncio.sleep(0.01)
+            await wait_until(lambda: not any(listener.is_serving() for listener in made.server.servers))
             assert (await client.post(PULL, headers=signed(key))).status_code in (502, 503)
             assert (await client.post(PULL, headers=signed(key))).status_code == 503
 
