@@ -9,6 +9,7 @@ import pytest
 
 from symphony_fl.society.actions import Work
 from symphony_fl.society.beacons.contract import Bid, Terms
+from symphony_fl.society.beacons.requester import SILENCE
 from symphony_fl.society.in_memory import InMemoryNetwork, Solved
 from symphony_fl.society.interface import Society
 from symphony_fl.society.matching import Profile
@@ -38,6 +39,7 @@ class Line:
         self.network = InMemoryNetwork(lambda sender, to: 0.01, self.solve, now=1e9)
         self.router = MostConfident()
         self.silent: set[str] = set()
+        self.seconds: dict[str, float] = {}  # time to answer, if it differs from the bid's 0.5 s
         self.members = []
         for number, known in enumerate(skills):
 
@@ -53,7 +55,8 @@ class Line:
             there.neighbours[here.did] = profiles[one]
 
     def solve(self, did: str, work: Work) -> Solved:
-        return Solved(0.5, did.encode() + work.award.payload, bytes(16), None if did in self.silent else True)
+        done = None if did in self.silent else True
+        return Solved(self.seconds.get(did, 0.5), did.encode() + work.award.payload, bytes(16), done)
 
     def ask(self, skill: str, answers: int = 1) -> list[str]:
         """Return the agents that answer agent 0's request."""
@@ -78,6 +81,45 @@ def test_a_silent_provider_is_replaced_and_reported_to_the_router() -> None:
     line.silent.add(best)
     assert line.ask("add", answers=2) == ["2", "3"]
     assert line.router.learnt == [(best, None)]
+
+
+@pytest.mark.parametrize("providers", [1, 2])
+def test_late_providers_without_a_replacement_still_answer(providers):
+    line = Line({}, *[{"add": 0.9}] * providers)
+    line.seconds = {member.did: 4.0 for member in line.members}
+    assert sorted(line.ask("add", answers=providers)) == ["1", "2"][:providers]
+    assert line.router.learnt == []
+
+
+def test_one_spare_bid_replaces_only_one_of_two_late_providers():
+    line = Line({}, {"add": 0.9}, {"add": 0.6}, {"add": 0.3})
+    line.seconds = {member.did: 4.0 for member in line.members[1:3]}
+    assert line.ask("add", answers=2) == ["3", "2"]
+    assert line.router.learnt == [(line.members[1].did, None)]
+
+
+def test_a_silent_provider_without_a_replacement_ends_the_request_before_its_deadline():
+    line = Line({}, {"add": 0.9})
+    line.silent.add(line.members[1].did)
+    began = line.network.now
+    assert line.ask("add") == []
+    assert SILENCE < line.network.now - began < 2 * SILENCE  # virtual time
+    assert line.router.learnt == [(line.members[1].did, None)]
+
+
+def test_progress_keeps_a_late_provider_from_being_replaced():
+    line, works = Line({}, {"add": 0.9}, {}, {}, {}, {}, {"add": 0.6}), []
+    network, asker, provider = line.network, line.members[0].did, line.members[1]
+    network._solve = lambda did, work: works.append(work) or Solved(4.0, b"")
+    request = network.start(asker, Requirements(("add",)), b"?", 30.0)
+    while not works:
+        network.step()
+    beacons = network.sent["beacon"]
+    while network.sent["beacon"] == beacons:  # until the search for a replacement begins
+        network.step()
+    network.inject(provider.did, *provider.report_progress(works[0].award.digest, b""))
+    assert [result.provider for result in network.result(asker, request)] == [provider.did]
+    assert len(works) == 1 and line.router.learnt == []
 
 
 def test_an_answer_is_rewarded_once() -> None:

@@ -4,7 +4,7 @@ Iterative scope exploration (ISEP, section 5.4.2) is the expanding ring search o
 in unstructured peer-to-peer networks" (ICS 2002): a small TTL first, and a larger one if too few agents match. The
 requester proceeds as soon as it has enough bids or answers, and its timeouts follow the observed round-trip times. A
 provider that does not answer within twice its estimated time is replaced by the next best, unless it reports
-progress.
+progress. Until a replacement is found, its answer is accepted for `SILENCE` more seconds.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ MOST_BIDS = 64  # per request
 MOST_OPEN = 1024  # maximum open requests
 REMEMBERED = 4096  # choices that can still be rewarded
 LATE = 3.0  # seconds to await a first bid when the search is exhausted; a connection may need setting up
-SILENCE = 5.0  # seconds for which a provider is awaited after it reported progress
+SILENCE = 5.0  # seconds for which a provider is awaited after it reported progress or became overdue
 SEARCH = 0.5  # share of the time to the deadline that the search for bids may take
 
 
@@ -65,12 +65,18 @@ class _Request:
     previous_bidders: int = 0  # number of bidders before the last beacon
     bids: dict[str, Bid] = field(default_factory=dict)  # bids that have not been awarded
     waiting: dict[bytes, tuple[float, Choice]] = field(default_factory=dict)  # award -> (timeout, choice)
+    overdue: list[bytes] = field(default_factory=list)  # awards in `waiting` to replace, oldest first
     results: list[Result] = field(default_factory=list)
 
     @property
     def awards_needed(self) -> int:
-        """The number of awards still to be made."""
-        return self.answers - len(self.results) - len(self.waiting)
+        """The number of awards still to be made, including replacements for overdue ones."""
+        return self.answers - len(self.results) - len(self.waiting) + len(self.overdue)
+
+    def clear_overdue(self, award: bytes) -> None:
+        """Stop seeking a replacement for the award with this digest, if it is overdue."""
+        if award in self.overdue:
+            self.overdue.remove(award)
 
     @property
     def bids_wanted(self) -> int:
@@ -185,13 +191,17 @@ class Requester:
     def wake(self, now: float, neighbours: Mapping[str, Profile]) -> list[Action]:
         """Handle due timeouts, and return the resulting actions.
 
-        Drops overdue providers, ends requests at their deadline, sends further beacons through `neighbours`, and awards
-        tasks.
+        Marks late providers as overdue and drops them at their next timeout, ends requests at their deadline, sends
+        further beacons through `neighbours`, and awards tasks.
         """
         actions: list[Action] = []
         for request in [request for request in self._requests.values() if _find_next_timeout(request) <= now]:
             for award in [award for award, (until, _) in request.waiting.items() if until <= now]:
-                self._record_miss(request, award)
+                if award in request.overdue:
+                    self._record_miss(request, award)
+                else:
+                    request.overdue.append(award)
+                    request.waiting[award] = now + SILENCE, request.waiting[award][1]
             if request.deadline <= now:
                 actions += self._finish(request)
                 continue
@@ -234,6 +244,7 @@ class Requester:
         request = self._find_awaiting(result.award, result.provider)
         if result.done:
             del self._awards[result.award]
+            request.clear_overdue(result.award)
             self._answered[result.award] = request.waiting.pop(result.award)[1]
             if len(self._answered) > REMEMBERED:
                 self._answered.popitem(last=False)
@@ -252,6 +263,7 @@ class Requester:
         request = self._find_awaiting(award, peer)
         until, choice = request.waiting[award]
         request.waiting[award] = max(until, now + SILENCE), choice
+        request.clear_overdue(award)
         return [Progress(request.number, payload)] if payload else []
 
     def _find_awaiting(self, award: bytes, provider: str) -> _Request:
@@ -329,6 +341,10 @@ class Requester:
             return []
         if not request.bids:
             return [] if request.waiting else self._finish(request)
+        unassigned = request.awards_needed - len(request.overdue)
+        spare_bids = max(0, len(request.bids) - unassigned)
+        for award in request.overdue[:spare_bids]:  # each is replaced below
+            self._record_miss(request, award)
         ranked = self._router.rank(request.requirements, list(request.bids.values()), request.deadline - now)
         awarded = Awarded(request.number, tuple(choice.bid for choice in ranked), request.awards_needed)
         return [
@@ -352,6 +368,7 @@ class Requester:
     def _record_miss(self, request: _Request, award: bytes) -> None:
         """Stop awaiting an award whose provider gave up or timed out, and report it to the router as unanswered."""
         del self._awards[award]
+        request.clear_overdue(award)
         self._router.learn(request.waiting.pop(award)[1], None)
 
     def _finish(self, request: _Request) -> list[Action]:
