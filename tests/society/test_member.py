@@ -98,6 +98,18 @@ def test_one_spare_bid_replaces_only_one_of_two_late_providers():
     assert line.router.learnt == [(line.members[1].did, None)]
 
 
+def test_each_provider_answers_or_is_replaced_once_whatever_its_delay():
+    for delay in np.arange(0.5, 8.0, 0.1):
+        line = Line({}, {"add": 0.9}, {"add": 0.8}, {}, {}, {}, {"add": 0.6}, {}, {"add": 0.5})
+        late, silent = line.members[1].did, line.members[2].did
+        line.seconds[late] = delay
+        line.silent.add(silent)
+        answered = line.ask("add", answers=2)
+        assert sorted(answered) in (["1", "6"], ["6", "8"])
+        missed = [silent] if "1" in answered else [late, silent]
+        assert sorted(line.router.learnt) == sorted((did, None) for did in missed)
+
+
 def test_a_silent_provider_without_a_replacement_ends_the_request_before_its_deadline():
     line = Line({}, {"add": 0.9})
     line.silent.add(line.members[1].did)
