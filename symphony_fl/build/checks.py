@@ -20,7 +20,7 @@ from symphony_fl.build.components import (
 )
 from symphony_fl.build.feedback_checks import check_feedback
 from symphony_fl.build.generalization import check_generalization
-from symphony_fl.build.learning_checks import check_memory, check_reward, check_selfplay
+from symphony_fl.build.learning_checks import check_grpo_options, check_memory, check_reward, check_selfplay
 from symphony_fl.build.local_data import localize_recipe
 from symphony_fl.build.preflight import preflight
 from symphony_fl.build.resources import InsufficientMemoryError
@@ -270,6 +270,7 @@ def _check_learner(recipe: Recipe) -> None:
             raise RecipeError(
                 f"learner.ratio_cap = {learner.ratio_cap}: has no effect unless learner.ratio is 'truncated'"
             )
+    check_grpo_options(recipe)
 
 
 def _check_adapter(recipe: Recipe, local: bool) -> None:

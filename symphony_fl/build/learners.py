@@ -200,7 +200,7 @@ def recipe_learner(
     memory : the agent's episodes, read here as of the round's beginning
     shared : the network's mean reward of each skill that has one
     received : self-play tasks from the neighbours
-    start : the initial adapter, the reference of the proposer's KL penalty
+    start : the initial adapter, the reference of `selfplay.kl` and of `learner.kl_reference=start`
     share : a factor in (0, 1] on the number of self-play tasks per step, for `tasks.rows`
     """
     install_sources(recipe, agent)  # an agent's messages may each come to a fresh process
@@ -231,6 +231,7 @@ def recipe_learner(
         _build_supervision(recipe, agent, seed + 1, shared),
         build_proposer(recipe, agent, memory, seed + 2, shared, start, places),
         places,
+        start if recipe.learner.kl_reference == "start" else None,
     )
 
 
@@ -343,6 +344,7 @@ def grpo_settings(recipe: Recipe) -> GRPOSettings:
     from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 
     options = recipe.learner
+    own = options if isinstance(options, GRPOOptions) else GRPOOptions()  # of the built-in loop only
     return GRPOSettings(
         prompts=options.prompts,
         samples=options.samples,
@@ -358,10 +360,11 @@ def grpo_settings(recipe: Recipe) -> GRPOSettings:
         max_grad_norm=options.max_grad_norm,
         temperature=options.temperature,
         inner_epochs=options.inner_epochs,
-        ratio=options.ratio if isinstance(options, GRPOOptions) else "clipped",
-        ratio_cap=options.ratio_cap if isinstance(options, GRPOOptions) else 2.0,
+        ratio=own.ratio,
+        ratio_cap=own.ratio_cap,
         form=task_form(recipe),
-        decay_rounds=recipe.rounds
-        if isinstance(options, GRPOOptions) and options.schedule == "linear"
-        else 0,
+        decay_rounds=recipe.rounds if own.schedule == "linear" else 0,
+        warmup=own.warmup,
+        kl_correction=own.kl_correction,
+        truncation_penalty=own.truncation_penalty,
     )

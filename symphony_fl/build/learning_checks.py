@@ -24,6 +24,26 @@ from symphony_fl.learning.skills.base import ProposingSkill, TeachableSkill, nee
 from symphony_fl.learning.tasks.task_sharing import can_be_shared
 
 
+def check_grpo_options(recipe: Recipe) -> None:
+    """Raise RecipeError for an option of the built-in learner that this run would ignore."""
+    if not isinstance(learner := recipe.learner, GRPOOptions):
+        return
+    changed = learner.model_dump(exclude_defaults=True)
+    proposes = isinstance(recipe.selfplay, SelfPlayOptions) and not recipe.tasks.rows
+    for is_ignored, names, condition in (
+        (not learner.kl, ("kl_correction", "kl_reference"), "unless learner.kl is above 0"),
+        (proposes, ("kl_reference", "truncation_penalty"), "on self-play without tasks.rows"),
+        (
+            recipe.strategy.name == "centralized",
+            ("warmup", "kl_reference", "truncation_penalty"),
+            "under strategy 'centralized'",
+        ),
+    ):
+        for name in names:
+            if is_ignored and name in changed:
+                raise RecipeError(f"learner.{name} = {changed[name]!r}: has no effect {condition}")
+
+
 def check_memory(recipe: Recipe) -> None:
     """Check that components that need a memory have one, and that its options have an effect."""
     if isinstance(recipe.memory, EpisodicOptions):

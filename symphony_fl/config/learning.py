@@ -66,7 +66,12 @@ class LearnerOptions(ComponentOptions):
     beta2: float = option(0.95, "AdamW's second-moment decay", low=0, high=0.99999)
     weight_decay: float = option(0.0, "AdamW's decoupled weight decay", low=0, high=1)
     clip_low: float = option(0.2, "the ratio is clipped to at least 1 - clip_low", above=0, high=1)
-    clip_high: float = option(0.28, "the ratio is clipped to at most 1 + clip_high", above=0, high=10)
+    clip_high: float = option(
+        0.28,
+        "the ratio is clipped to at most 1 + clip_high; under TRL's cispo loss to clip_high, by default 5",
+        above=0,
+        high=10,
+    )
     kl: float = option(0.0, "weight of the KL divergence to the base model", low=0, high=10)
     normalization: Literal["dr_grpo", "token", "sequence"] = option(
         "dr_grpo", "how token losses are averaged"
@@ -98,6 +103,16 @@ class GRPOOptions(LearnerOptions):
     )
     schedule: Literal["constant", "linear"] = option(
         "constant", "learning rate schedule; linear decays towards 0 over the rounds"
+    )
+    warmup: int = option(0, "steps over which the learning rate rises linearly", low=0)
+    kl_correction: bool = option(
+        False, "weight the KL term by the importance ratio, as TRL's use_bias_correction_kl does"
+    )
+    kl_reference: Literal["base", "start"] = option(
+        "base", "reference of the KL term: the base model, or the run's initial adapter"
+    )
+    truncation_penalty: float = option(
+        0.0, "subtracted in training from the reward of a completion that max_new_tokens cuts off", low=0
     )
 
 

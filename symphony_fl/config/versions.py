@@ -37,7 +37,16 @@ VERSION = VERSIONS["recipe.json"]
 # Append only: stored digests depend on these values.
 ADDED: dict[type[Options], dict[str, Any]] = {
     ModelOptions: {"revision": ""},
-    GRPOOptions: {"supervised": 0, "supervised_weight": 1.0, "adjust_logits": False, "schedule": "constant"},
+    GRPOOptions: {
+        "supervised": 0,
+        "supervised_weight": 1.0,
+        "adjust_logits": False,
+        "schedule": "constant",
+        "warmup": 0,
+        "kl_correction": False,
+        "kl_reference": "base",
+        "truncation_penalty": 0.0,
+    },
     TRLOptions: {
         "config": {
             "loss_type": "auto",

@@ -10,8 +10,9 @@ Departures from the paper, all but the last two by settings:
   R1-Zero-Like Training" (Dr. GRPO), arXiv 2503.20783. The paper's own are "group" and "sequence".
 - The upper clip is wider than the lower one ("clip-higher"): a symmetric one holds down rare right answers. Yu et
   al., "DAPO", arXiv 2503.14476, section 3.1; ``normalization="token"`` is its section 3.3.
-- No KL term unless ``kl`` > 0; then k3 against the base model, which is the adapter switched off (the paper renews
-  its reference between iterations).
+- No KL term unless ``kl`` > 0; then k3 against the base model or a fixed adapter (the paper renews its reference
+  between iterations).
+- A completion that the token limit cuts off loses ``truncation_penalty`` of its reward. Metrics keep the raw reward.
 - The old policy of the ratio is the one that sampled, by the log-probabilities it sampled with.
 - Groups whose samples all have the same reward have no advantage and, without a KL term, no gradient: they are left out
   of the forward pass but count in every denominator, so the gradient is that of the whole batch.
@@ -31,8 +32,8 @@ import numpy as np
 import torch
 
 from symphony_fl.learning.model.adapters import Policy
-from symphony_fl.learning.report import LearnReport, Meter
-from symphony_fl.learning.rl.batches import Scored
+from symphony_fl.learning.report import LearnReport, Meter, find_truncated
+from symphony_fl.learning.rl.batches import Anchor, Scored
 from symphony_fl.learning.rl.grpo_loss import group_advantages, mixed_advantages
 from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
@@ -70,7 +71,10 @@ class TaskProposer(Protocol):
 
 
 class GRPO:
-    """A GRPO learner that trains the adapter of ``policy`` in place. `state` returns its optimizer's state."""
+    """A GRPO learner that trains the adapter of ``policy`` in place. `state` returns its optimizer's state.
+
+    ``reference`` is the adapter, float32 [size], that the KL term refers to; by default the base model.
+    """
 
     def __init__(
         self,
@@ -83,7 +87,9 @@ class GRPO:
         supervision: Supervision | None = None,
         proposer: TaskProposer | None = None,
         places: Places | None = None,
+        reference: np.ndarray | None = None,
     ) -> None:
+        self.anchor = Anchor(settings.kl, reference) if settings.kl else None
         self.places = places or Places(settings.prompts // 2)
         self.supervision = supervision
         self.proposer = proposer
@@ -102,13 +108,13 @@ class GRPO:
         """
         meter = Meter()
         probed = None if self.probes is None else self.probes.probe(self.gradient, round, meter)
-        self.gradient.optimizer.rate = self.settings.compute_rate(round)
         proposals: list[Task] = []
         drafts: list[Scored] = []
         if self.proposer is not None and steps:
             with meter.skipping():
                 proposals, drafts = self.proposer.propose(self.gradient, round, meter)
         for step in range(steps):
+            self.gradient.optimizer.rate = self.settings.compute_rate(round, step, steps)
             tasks, targets = self.compose_step(proposals[step::steps], round, step)
             with meter.skipping():
                 self._step(tasks, targets, drafts if step == 0 else [], round, step, steps, meter)
@@ -153,22 +159,22 @@ class GRPO:
         if not tasks:
             return
         seeds = np.random.SeedSequence([self.seed, _STREAM, round, step]).generate_state(2)
-        policy = self.gradient.digest()
+        policy, base = self.gradient.digest(), self.gradient.policy.base
+        limit, end_ids = self.settings.max_new_tokens, (base.tokenizer.eos_token_id, *base.end_ids)
         with meter.clock("generate"):
             rollout = self.gradient.answers(tasks, self.settings.samples, int(seeds[0]))
         with meter.clock("score"):
             global_step = (round - 1) * steps + step
             ids = rollout.list_completion_ids()
             rewards_NG, scores_NG = score_groups(tasks, rollout.texts, ids, global_step)
-            advantages_NG = advantages(tasks, rewards_NG, self.settings.scale_rewards, self.baseline)
+            truncated_NG = torch.tensor(find_truncated(ids, limit, end_ids)).view_as(rewards_NG)
+            penalized_NG = rewards_NG - self.settings.truncation_penalty * truncated_NG
+            advantages_NG = advantages(tasks, penalized_NG, self.settings.scale_rewards, self.baseline)
         tokens = int(rollout.completion_mask.sum())
         meter.sampled([task.skill for task in tasks], rewards_NG, advantages_NG, tokens)
-        base = self.gradient.policy.base
-        meter.measure_lengths(
-            tasks, ids, self.settings.max_new_tokens, (base.tokenizer.eos_token_id, *base.end_ids)
-        )
+        meter.measure_lengths(tasks, ids, limit, end_ids)
         meter.attempted(tasks, rollout.texts, scores_NG, policy)
-        scored = Scored(rollout, policy, advantages_NG.reshape(-1), self.settings.samples)
+        scored = Scored(rollout, policy, advantages_NG.reshape(-1), self.settings.samples, anchor=self.anchor)
         losses = None
         if self.supervision is not None and (targets := self.gradient.readable(targets, meter)):
             losses = partial(self.supervision.compute_losses, self.gradient, targets, meter)

@@ -91,6 +91,7 @@ def grpo_loss(
     max_tokens: int,
     ratio: str = "clipped",
     ratio_cap: float = 2.0,
+    kl_correction: bool = False,
 ) -> torch.Tensor:
     """Return the negated objective of DeepSeekMath eq. 3, a scalar that is differentiable in ``logprobs``.
 
@@ -107,6 +108,8 @@ def grpo_loss(
         which no gradient flows, times the log-probability: truncated importance sampling (Espeholt et al.,
         "IMPALA", arXiv 1802.01561), every token keeps a bounded one; "none": A times the log-probability, as if the
         policy in training had sampled it. All three have the same gradient where r = 1.
+    kl_correction : multiply k3 by r, as TRL does. The gradient is then that of KL(policy || reference); k3's own is
+        that of KL(reference || policy), which barely resists a token that the reference finds unlikely.
 
     Raises
     ------
@@ -127,7 +130,8 @@ def grpo_loss(
     if kl > 0:
         if ref_logprobs is None:
             raise ValueError("a KL term needs ref_logprobs")
-        terms = terms + kl * k3(logprobs.masked_fill(~keep, 0.0), ref_logprobs.masked_fill(~keep, 0.0))
+        divergence = k3(logprobs.masked_fill(~keep, 0.0), ref_logprobs.masked_fill(~keep, 0.0))
+        terms = terms + kl * (divergence * ratios if kl_correction else divergence)
     terms = terms.masked_fill(~keep, 0.0)
     lengths = keep.sum(dim=1)
     if normalization == "dr_grpo":

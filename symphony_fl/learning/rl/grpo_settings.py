@@ -42,15 +42,20 @@ class GRPOSettings:
     ratio_cap: float = 2.0
     form: TaskForm = FEW_SHOT
     decay_rounds: int = 0
+    warmup: int = 0
+    kl_correction: bool = False
+    truncation_penalty: float = 0.0
 
-    def compute_rate(self, round: int) -> float:
-        """Return the learning rate of a round, counted from 1.
+    def compute_rate(self, round: int, step: int = 0, steps: int = 1) -> float:
+        """Return the learning rate at `step` (from 0) of the `steps` of a round (from 1).
 
         It is constant, or falls linearly to ``learning_rate / decay_rounds`` at round ``decay_rounds`` and stays there.
+        The run's first ``warmup`` steps take a linearly rising share of that.
         """
+        rate = self.learning_rate * min(1.0, (max(0, round - 1) * steps + step + 1) / (self.warmup + 1))
         if not self.decay_rounds:
-            return self.learning_rate
-        return self.learning_rate * max(1, self.decay_rounds - round + 1) / self.decay_rounds
+            return rate
+        return rate * max(1, self.decay_rounds - round + 1) / self.decay_rounds
 
     def __post_init__(self) -> None:
         for name in ("prompts", "max_new_tokens", "inner_epochs", "rows_per_pass"):

@@ -244,6 +244,7 @@ class PolicyGradient:
                 max_tokens=self.settings.max_new_tokens,
                 ratio=self.settings.ratio,
                 ratio_cap=self.settings.ratio_cap,
+                kl_correction=self.settings.kl_correction,
             )
         )
         mask = part.completion_mask

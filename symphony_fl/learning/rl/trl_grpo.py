@@ -53,6 +53,7 @@ from symphony_fl.learning.tasks.task_sampler import Sampler
 
 LOSS_TYPES = {"dr_grpo": "dr_grpo", "token": "dapo", "sequence": "grpo"}
 """Our names of the loss's normalization -> TRL's."""
+CISPO_CAP = 5.0  # TRL's default; under CISPO, epsilon_high bounds the ratio itself, not its distance from 1
 
 # Renamed in transformers 5.23.
 CHECKPOINTING_ARGUMENT = (
@@ -223,6 +224,8 @@ class TRLGRPO:
             "seed": self.seed,
             "use_cpu": parameters[0].device.type == "cpu",
         }
+        if self._config.get("loss_type") == "cispo" and settings.clip_high == GRPOSettings.clip_high:
+            arguments["epsilon_high"] = CISPO_CAP
         with _seeded_global_rngs(self.seed), _preserve_tensors(parameters):
             trainer = _Trainer(
                 model=share_weights(self.policy.model),

@@ -161,10 +161,10 @@ class SelfPlay:
         meter, stats = Meter(), ProposalStats(len(self.skills))
         probed = None if self.probes is None else self.probes.probe(self.gradient, round, meter)
         self.received = self.gradient.readable(self.received, meter)
-        self.gradient.optimizer.rate = self.settings.compute_rate(round)
         played: list[Proposal] = []
         proposer = self._build_proposer()
         for step in range(steps):
+            self.gradient.optimizer.rate = self.settings.compute_rate(round, step, steps)
             due = -(-len(self.received) // (steps - step))  # rounded up, so that none is left at the end
             with meter.skipping():
                 played += self._step(proposer, round, step, self.received[:due], meter, stats)

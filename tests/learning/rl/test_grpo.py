@@ -269,3 +269,28 @@ def test_kl_holds_the_policy_back(base: Base) -> None:
 def test_invalid_settings_are_rejected(base: Base, options: dict, message: str) -> None:
     with pytest.raises(ValueError, match=message):
         _learner(_policy(base), **options)
+
+
+def test_the_rate_warms_up_across_rounds(base: Base) -> None:
+    learner = _learner(_policy(base), warmup=3, decay_rounds=4)
+    rates = [learner.settings.compute_rate(round, step, 2) for round in (1, 2, 3) for step in (0, 1)]
+    assert rates == pytest.approx([0.0025, 0.005, 0.005625, 0.0075, 0.005, 0.005])
+    start = learner.gradient.policy.get()
+    learner.improve(1, 1)  # Adam's first step has the length of the rate
+    assert np.abs(learner.gradient.policy.get() - start).max() == pytest.approx(0.0025, rel=1e-2)
+
+
+def test_the_truncation_penalty_teaches_to_finish_and_is_not_reported(base: Base) -> None:
+    learner = _learner(_policy(base), skill="never", prompts=8, truncation_penalty=0.5)
+    reports = [learner.improve(round, 4) for round in range(1, 6)]
+    assert reports[-1].tokens < 0.8 * reports[0].tokens
+    assert {report.reward for report in reports} == {0}
+
+
+def test_the_kl_correction_reaches_the_gradient(base: Base) -> None:
+    moments = []
+    for corrected in (False, True):
+        learner = _learner(_policy(base), kl=1.0, kl_correction=corrected)
+        learner.improve(1, 2)
+        moments.append(learner.state()["exp_avg"])
+    assert np.linalg.norm(moments[0] - moments[1]) > 1e-3 * np.linalg.norm(moments[0])

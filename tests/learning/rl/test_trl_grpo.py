@@ -54,12 +54,14 @@ def _gradient(policy: Policy) -> np.ndarray:
     return found
 
 
-@pytest.mark.parametrize("kl", [0.0, 0.1])
+@pytest.mark.parametrize(("kl", "corrected"), [(0.0, False), (0.1, False), (0.1, True)])
 @pytest.mark.parametrize("normalization", NORMALIZATIONS)
-def test_our_loss_and_gradient_are_trls(base: Base, normalization: str, kl: float) -> None:
+def test_our_loss_and_gradient_are_trls(base: Base, normalization: str, kl: float, corrected: bool) -> None:
     """On one batch, off policy so that the clipping bites, with completions of different lengths."""
     policy = _policy(base, shift=0.05)
-    learner = _learner(policy, normalization=normalization, kl=kl)
+    learner = _learner(
+        policy, config={"use_bias_correction_kl": corrected}, normalization=normalization, kl=kl
+    )
     tasks = TaskSampler(SKILLS, 1).sample(4, 0, 0)
     prompts = [task.prompt for task in tasks for _ in range(4)]
     rollout = sampling.generate(
@@ -89,6 +91,7 @@ def test_our_loss_and_gradient_are_trls(base: Base, normalization: str, kl: floa
             advantages,
             rows[3],
             kl=kl,
+            kl_correction=corrected,
             ref_logprobs=reference,
             normalization=normalization,
             max_tokens=10,

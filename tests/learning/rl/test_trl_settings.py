@@ -151,3 +151,13 @@ def test_base_model_dropout_is_off(
         )
         gradients.append(_compute_gradient(learner))
     _assert_close(*gradients)
+
+
+def test_cispo_does_not_clip_samples_of_the_current_policy() -> None:
+    default, capped = (_build_learner(*cap, loss_type="cispo") for cap in ([], ["learner.clip_high=2"]))
+    assert (default.trainer.epsilon_high, capped.trainer.epsilon_high) == (5, 2)
+    gradients = [
+        _compute_gradient(_build_learner("learner.max_grad_norm=1e6", loss_type=loss))
+        for loss in ("cispo", "dapo")
+    ]
+    _assert_close(*gradients)
