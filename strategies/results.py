@@ -23,6 +23,7 @@ from symphony_fl.learning.skills import SkillError
 from symphony_fl.learning.skills.datasets.sources import list_sample_skills
 from symphony_fl.metrics.capabilities import by_did, capability_vectors, network_figures, skill_scores
 from symphony_fl.metrics.history import History
+from symphony_fl.metrics.regressions import describe_regressions
 from symphony_fl.metrics.validation import read_validation
 from symphony_fl.storage.completions import Completion, read_completions
 from symphony_fl.storage.folders import home_folder, write_json
@@ -82,6 +83,8 @@ def publish(
         result["sample_skills"] = samples
     if error is not None:
         result["error"] = str(error)
+    if warnings := describe_regressions(result):
+        result["warnings"] = warnings
     tracker.result(result)
     tracker.artifact(write_json(folder / "result.json", add_version(result, "result.json")))
     tracker.artifact(folder / "recipe.json")
@@ -111,7 +114,7 @@ def _count_samples(recipe: Recipe, history: History) -> int:
 
 
 def _summarize_learning(recipe: Recipe, history: History) -> dict[str, Any]:
-    """Return the result's items about validation, early stopping, fields and completions, where they apply."""
+    """Return the result's items about validation, early stopping, forgetting, KL, fields and completions."""
     summary: dict[str, Any] = {} if recipe.has_answers else {"has_answers": False}
     trained = max(history.rounds("train"), default=0)
     if (stop := history.get("stop", trained, 0)) is not None and trained < recipe.rounds:
@@ -125,6 +128,13 @@ def _summarize_learning(recipe: Recipe, history: History) -> dict[str, Any]:
         summary["best_rounds"] = sorted(best)
     if losses := [metrics["loss/held_out"] for metrics in final if "loss/held_out" in metrics]:
         summary["loss_after"] = fmean(losses)
+    if earlier := history.mean("evaluate", "earlier/score"):
+        last = max(history.rounds("evaluate"))
+        summary |= {"earlier_before": earlier.get(0), "earlier_after": earlier.get(last)}
+    if history.mean("evaluate", "earlier/unavailable"):
+        summary["earlier_unavailable"] = True
+    if recipe.learner.kl and (kl := history.mean("train", "kl")):
+        summary["kl"] = kl[max(kl)]
     if best and (validation := read_validation(history, max(best))):
         summary["validation"] = {
             name: validation[name] for name in ("score", "reward", "loss") if name in validation

@@ -225,6 +225,8 @@ def _run(recipe: Recipe, folder: Path, in_process: bool, progress: Progress | No
     """Run a checked recipe to completion in the run directory `folder`, under Flower or in-process."""
     with runner(IN_PROCESS if in_process else FLOWER) as run_it:
         result = run_it(recipe, folder, progress or _silent)
+    for line in result.get("warnings", ()):
+        (progress or _log_preflight)(f"warning: {line}")
     return Result(recipe, folder, result)
 
 

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import numpy as np
 
+from clients.agents.earlier_task import evaluate_earlier_task
 from clients.agents.greedy_answers import BATCH as BATCH
 from clients.agents.greedy_answers import Answers, answer_tasks
 from clients.agents.shared_work import open_shared_folder
@@ -55,6 +56,9 @@ def evaluation(
     may_stop_early = recipe.tasks.patience or recipe.limits.minutes or recipe.limits.divergence == "stop"
     if round in (0, recipe.rounds) or may_stop_early:
         metrics |= generalisation(policy, recipe)
+        # A device must not load the data or the code that another recipe names.
+        if recipe.adapter.start and shared is not None:
+            metrics |= evaluate_earlier_task(policy, recipe, round, shared)
     _export_adapter(policy, folder / "adapter")
     return metrics, solved
 

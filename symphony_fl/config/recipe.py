@@ -108,6 +108,12 @@ def escape_references(value: Any) -> Any:
     return re.sub(r"(\\*)\$\{", r"\1\1\\${", value) if isinstance(value, str) else value
 
 
+def load_run_of_adapter(folder: Path) -> Recipe | None:
+    """Return the recipe of a run directory, or of the run that holds this adapter folder; None for other folders."""
+    file = (folder.parents[2] if folder.match("agents/*/*") else folder) / "recipe.json"
+    return load_recipe(str(file)) if file.is_file() else None
+
+
 def dump_yaml(values: Mapping[str, Any]) -> str:
     """Return YAML from which `load_recipe` reads exactly `values`."""
     return OmegaConf.to_yaml(escape_references(dict(values)))

@@ -80,7 +80,7 @@ def run_figures(history: History, recipe: Recipe) -> Mapping[str, Callable[[], F
 
 
 def plot_learning_curves(history: History, recipe: Recipe) -> Figure:
-    """Plot the score or reward by round, and beside it the loss if the run had supervised targets."""
+    """Plot the score or reward by round, with the supervised loss and the KL divergence if the run had them."""
     curve = read_validation_curve(history)
     name = "score" if recipe.has_answers else "reward"
 
@@ -101,6 +101,7 @@ def plot_learning_curves(history: History, recipe: Recipe) -> Figure:
             "validation": read_curve("loss"),
             "held-out": history.mean("evaluate", "loss/held_out"),
         },
+        "KL divergence per token": {"training": history.mean("train", "kl") if recipe.learner.kl else {}},
     }
     panels = {title: lines for title, lines in panels.items() if title == name or lines["training"]}
     figure = new_figure(9.5, 3.9)
@@ -108,11 +109,11 @@ def plot_learning_curves(history: History, recipe: Recipe) -> Figure:
         figure.subplots(1, len(panels), squeeze=False)[0], panels.items(), strict=True
     ):
         for (label, points), style, color in zip(
-            lines.items(), ("-", ".-", "o"), ("C0", "C1", INK), strict=True
+            lines.items(), ("-", ".-", "o"), ("C0", "C1", INK), strict=False
         ):
             if points:
                 axes.plot(list(points), list(points.values()), style, color=color, label=label)
-        axes.set_title(title.capitalize())
+        axes.set_title(title[0].upper() + title[1:])
         whole_rounds(axes)
     legend(figure, 3)
     return figure

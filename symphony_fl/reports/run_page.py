@@ -14,6 +14,7 @@ from matplotlib.figure import Figure
 
 from symphony_fl.config.options import Recipe
 from symphony_fl.metrics.history import History
+from symphony_fl.metrics.regressions import describe_regressions
 from symphony_fl.reports.drawing import styled, to_svg
 from symphony_fl.reports.pages import render
 from symphony_fl.reports.plots import plot_learning_curves, run_figures, skills_by_round
@@ -75,6 +76,7 @@ def write_run_page(
         "recipe": recipe,
         "name": folder.name,
         "summary": summary(result),
+        "warnings": describe_regressions(result),
         "headline": _describe_change(result) if recipe.tasks.rows else None,
         "curves": recipe.tasks.rows
         and to_svg(

@@ -10,6 +10,7 @@ from statistics import mean
 from typing import Any
 
 from symphony_fl.errors import printable
+from symphony_fl.metrics.regressions import describe_regressions
 from symphony_fl.metrics.statistics import estimate, worded
 from symphony_fl.reports.fairness import describe_unequal_work, format_busiest
 from symphony_fl.reports.pages import render
@@ -95,8 +96,9 @@ def summary_table(result: Mapping[str, Any]) -> str:
 
 
 def summary(result: Mapping[str, Any]) -> list[tuple[str, str]]:
-    """Return a run's result.json as (label, formatted value) lines: status, accuracy, traffic and locations."""
+    """Return a run's result.json as (label, value) lines: warnings, status, accuracy, traffic and locations."""
     return [
+        *(("warning", line) for line in describe_regressions(result)),
         ("status", result["status"]),
         *_describe_accuracy(result),
         *_describe_held_out(result),
@@ -166,9 +168,12 @@ def _describe_held_out(result: Mapping[str, Any]) -> list[tuple[str, str]]:
     lines = []
     if samples := result.get("sample_skills"):
         lines.append(("evaluated on", f"model-written samples, not the published data: {', '.join(samples)}"))
-    if "reward_after" in result:
-        before, after = (_format_number(result[key], ".3f") for key in ("reward_before", "reward_after"))
-        lines.append(("held-out reward", f"{before} before, {after} after"))
+    for key, name in (("reward", "held-out reward"), ("earlier", "earlier task")):
+        if f"{key}_after" in result:
+            before, after = (_format_number(result[f"{key}_{time}"], ".3f") for time in ("before", "after"))
+            lines.append((name, f"{before} before, {after} after"))
+    if "kl" in result:
+        lines.append(("KL divergence", f"{result['kl']:.3f} nats per sampled token  (last round)"))
     if "reward_after" in result and {"length", "distinct"} <= set(result.get("completions", ())):
         lines.append(
             ("completions", "{length:.1f} tokens, {distinct:.0%} distinct".format(**result["completions"]))

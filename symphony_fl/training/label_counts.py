@@ -51,6 +51,11 @@ class LabelCounts:
         return lines
 
 
+def can_be_label(answer: str) -> bool:
+    """Return whether an answer is one short, printable line."""
+    return len(answer) <= MAX_LABEL_LENGTH and answer.replace("\xa0", " ").isprintable()
+
+
 def count_labels(answers: Iterable[str]) -> LabelCounts:
     """Count the answers as class labels, merging spelling variants and setting probable typos aside.
 
@@ -59,11 +64,7 @@ def count_labels(answers: Iterable[str]) -> LabelCounts:
     groups: dict[str, Counter[str]] = defaultdict(Counter)
     for answer, count in Counter(answers).items():
         groups[fold_label(answer)][answer] = count
-        if (
-            len(groups) > 2 * MAX_LABELS
-            or len(answer) > MAX_LABEL_LENGTH
-            or not answer.replace("\xa0", " ").isprintable()
-        ):
+        if len(groups) > 2 * MAX_LABELS or not can_be_label(answer):
             return LabelCounts()
     variants = {group.most_common(1)[0][0]: group for group in groups.values()}
     rows = dict(Counter({label: group.total() for label, group in variants.items()}).most_common())

@@ -25,12 +25,19 @@ from symphony_fl.data.documents import has_prose_files, holds_documents
 from symphony_fl.data.tables import DataError
 from symphony_fl.launch.feasible import check_needs_no_devices
 from symphony_fl.launch.ray_cluster import read_cluster_address
+from symphony_fl.learning.model.checkpoint_options import infer_model_overrides
 from symphony_fl.learning.model.hardware import expire_probe
 from symphony_fl.learning.skills import SKILLS
 from symphony_fl.learning.skills.databases.files import is_database
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.storage.folders import closed_run_folder, quote_path, write_atomically
-from symphony_fl.training.continuation import inherit_columns, inherit_labels, inherit_template, read_start
+from symphony_fl.training.continuation import (
+    describe_inheritance,
+    inherit_columns,
+    inherit_labels,
+    inherit_template,
+    read_start,
+)
 from symphony_fl.training.defaults import (
     PATIENCE,
     adapt_defaults,
@@ -134,6 +141,12 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
     if start is not None and profile is not None:
         profile = inherit_labels(start, profile)
     report(f"loading {draft.model.name} ...")
+    quantization = draft.model.quantization if "model.quantization" in _list_keys(overrides) else None
+    # Device owners choose the revision that they allow, and their caches may hold different commits.
+    overrides += infer_model_overrides(
+        draft.model.name, draft.model.revision, quantization, pin=not request.on_devices
+    )
+    draft = _load(values, overrides)
     model = load_text_model(draft.model.name, draft.model.revision)
     keys = _list_keys(overrides)
     chat = (
@@ -174,6 +187,9 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
     example = build_row_skill(recipe, recipe.tasks.rows[0]).get_task(0)
     for line in describe_plan(recipe, profile, model, example, [*length, *notes]):
         report(line)
+    if start is not None:
+        for line in describe_inheritance(start, recipe.tasks.rows[0], profile, on_devices=request.on_devices):
+            report(line)
     if request.on_devices:
         report(describe_device_memory(recipe))
         report(

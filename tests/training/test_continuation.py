@@ -81,6 +81,24 @@ def test_new_labels_join_the_earlier_ones(earlier, dry_run, tmp_path):
     assert "account, broken, late, money" in rows.template
 
 
+@pytest.mark.parametrize(("header", "new"), [("text,label", ["jobs"]), ("body,topic", ["jobs", "press"])])
+def test_rows_of_only_new_labels_keep_the_earlier_ones(earlier, dry_run, tmp_path, capsys, header, new):
+    (rows,) = dry_run(write_new(tmp_path, header, new), "--from", earlier[0]).tasks.rows
+    assert (
+        rows.labels == sorted(["account", "late", "money", *new]) and ", ".join(rows.labels) in rows.template
+    )
+    assert f"warning: no rows for 3 of the {3 + len(new)} labels" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    ("header", "words"), [("text,label", []), ("body,topic", ["tasks.rows.labels=[bad,good]"])]
+)
+def test_another_task_drops_the_labels_with_a_warning(earlier, dry_run, tmp_path, capsys, header, words):
+    (rows,) = dry_run(write_new(tmp_path, header, ["good", "bad"]), "--from", earlier[0], *words).tasks.rows
+    assert rows.labels == ["bad", "good"] and "late" not in rows.template
+    assert "'money' are dropped" in capsys.readouterr().out
+
+
 def test_export_continues_with_its_own_base(earlier, dry_run, tmp_path):
     assert main(["export", "--run", str(earlier[0]), "--to", str(tmp_path / "out")]) == 0
     recipe = dry_run(write_new(tmp_path, "text,label", ["a", "b"]), "--from", tmp_path / "out")

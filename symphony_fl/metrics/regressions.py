@@ -1,0 +1,37 @@
+"""Warnings about a finished run that ended below its start, or did not learn."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+SIGNIFICANCE = 0.05  # of one agent's loss, which the mean over the agents can hide
+
+
+def describe_regressions(result: Mapping[str, Any]) -> list[str]:
+    """Return the warnings that precede a run's summary, from its result.json."""
+    measures = {
+        "accuracy": "held-out accuracy",
+        "reward": "held-out reward",
+        "earlier": "the earlier task's score",
+    }
+    if not result.get("has_answers", True):  # its accuracy is the rescaled reward
+        del measures["accuracy"]
+    lines = []
+    for key, name in measures.items():
+        before, after = result.get(f"{key}_before"), result.get(f"{key}_after")
+        if before is not None and after is not None and round(after, 3) < round(before, 3):
+            fix = "; train on its rows and the new ones together" if key == "earlier" else ""
+            lines.append(f"worse than at the start: {name} fell from {before:.3f} to {after:.3f}{fix}")
+    paired = {} if lines else result.get("paired", {})
+    if worse := [
+        n for n, rows in paired.items() if rows["lost"] > rows["gained"] and rows["p_value"] < SIGNIFICANCE
+    ]:
+        lines.append(f"worse than at the start: agent {', '.join(worse)} solves fewer held-out tasks")
+    if result.get("best_rounds") == [0]:
+        lines.append("training made validation worse, so the result is the initial adapter")
+    if result.get("stopped_by") == "divergence":
+        lines.append("training diverged; lower learner.learning_rate")
+    if result.get("earlier_unavailable"):
+        lines.append("forgetting was not checked: the earlier run's data or reward could not be loaded")
+    return lines
