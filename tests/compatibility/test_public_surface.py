@@ -1,6 +1,6 @@
 """Programs written against a release keep their imports and calls. See `tests/support/public_surface.py`.
 
-The snapshots of 0.2 and b85a6fcd cover their API reference. 0.1 had none: its snapshot covers every module with an
+The snapshots from 0.2 on cover their API reference. 0.1 had none: its snapshot covers every module with an
 `__all__`, and the other library modules whose interface survived.
 """
 
@@ -24,6 +24,7 @@ KNOWN_BREAKS = {
     },
     "0.2.0": set(),
     "b85a6fcd": set(),
+    "0.3.0": set(),
 }
 
 

@@ -15,18 +15,18 @@ from symphony_fl.launch.autonomous_state import read_autonomous_state
 from symphony_fl.launch.run_directory import load_resumed_recipe
 from symphony_fl.storage.versions import read_result
 
-pytestmark = pytest.mark.quic
+pytestmark = [pytest.mark.quic, pytest.mark.parametrize("release", ["b85a6fcd", "0.3"])]
 
 
-def test_a_backlog_keeps_its_reports(unpack):
-    backlog = Backlog(unpack("b85a6fcd", "backlog.sqlite"), capacity=2)
+def test_a_backlog_keeps_its_reports(unpack, release):
+    backlog = Backlog(unpack(release, "backlog.sqlite"), capacity=2)
     assert backlog.count() == (2, 1)
     assert [json.loads(text)["metrics"]["reward/local"] for text in backlog.collect(0)] == [0.5, 0.75]
     assert not backlog.is_new("train", 3)
 
 
-def test_a_device_keeps_its_assignment_and_checkpoint(unpack):
-    root = unpack("b85a6fcd", "autonomous")
+def test_a_device_keeps_its_assignment_and_checkpoint(unpack, release):
+    root = unpack(release, "autonomous")
     home = Homes(root / "dev0").home_of(read_active_run(root / "dev0"))
     state = home.load()
     assert state.round == 8 and read_assignment(home.folder).operator.startswith("did:key:")
@@ -35,9 +35,9 @@ def test_a_device_keeps_its_assignment_and_checkpoint(unpack):
 
 
 @pytest.mark.integration
-def test_an_autonomous_run_extends_on_its_devices(unpack, tmp_path_factory):
+def test_an_autonomous_run_extends_on_its_devices(unpack, release, tmp_path_factory):
     short = tmp_path_factory.mktemp("a") / "n"  # a socket's path is limited to 100 bytes
-    run = unpack("b85a6fcd", "autonomous").rename(short) / "run"
+    run = unpack(release, "autonomous").rename(short) / "run"
     (run / "tracking.json").write_text('{"delivered": 0, "state": {}}')
     agents, recipe = (run / "agents.json").read_text(), load_resumed_recipe(run, ["rounds=10"])
     devices = Devices(run.parent, recipe.agents)

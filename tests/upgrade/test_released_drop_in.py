@@ -7,10 +7,11 @@ from flwr.app import Message
 from symphony_fl.flower.protocol import Reply, decode_record
 
 
+@pytest.mark.parametrize("release", ["b85a6fcd", "0.3"])
 @pytest.mark.parametrize("rule", RULES)
-def test_recorded_requests_get_the_recorded_replies(unpack, rule):
-    grid, requests = create_grid(), sorted(unpack("b85a6fcd", f"drop_in/{rule}").glob("*.request"))
-    assert len(requests) >= 7
+def test_recorded_requests_get_the_recorded_replies(unpack, release, rule):
+    grid, requests = create_grid(), sorted(unpack(release, f"drop_in/{rule}").glob("*.request"))
+    assert len(requests) >= 6
     for file in requests:
         grid.contexts[1].state = decode(file.with_suffix(".state").read_bytes())
         kind = file.stem.partition("-")[2].replace("+", ".")

@@ -9,6 +9,7 @@ import sys
 import numpy as np
 import pytest
 from in_this_process import run_here
+from released_jobs import INPUTS, record_answers
 from safetensors.numpy import load_file
 
 from clients.home.founding import HomeError
@@ -19,11 +20,12 @@ from symphony_fl.cli.main import main
 from symphony_fl.config.recipe import load_recipe
 from symphony_fl.identity.key_file import KeyFileError, open_key_file
 from symphony_fl.metrics.history import History
+from symphony_fl.storage.best_adapter import read_best_adapter
 from symphony_fl.storage.verdicts import read_verdicts
 from symphony_fl.storage.versions import STATE_VERSION, VERSIONS, FormatError, read_result, read_state_version
 from symphony_fl.tracking.spool import Spool
 
-RELEASES = ["0.1", "0.2", "b85a6fcd"]
+RELEASES = ["0.1", "0.2", "b85a6fcd", "0.3"]
 INTEGRATION = pytest.mark.integration
 # Converts a home as an agent's first commit does, and is killed before the nth rename.
 KILLED_MIGRATION = """
@@ -79,6 +81,7 @@ def check_resumed(run, finished):
         ("0.2", "default"),
         ("b85a6fcd", "default"),
         ("b85a6fcd", "tree"),
+        ("0.3", "default"),
         ("0.1", "selfplay"),
         *(pytest.param("0.1", name, marks=INTEGRATION) for name in ("clip", "choco", "async", "centralized")),
     ],
@@ -90,9 +93,10 @@ def test_an_interrupted_run_resumes(unpack, release, name):
 
 
 @pytest.mark.integration
-def test_a_train_run_resumes_evaluates_and_exports(unpack, monkeypatch, tmp_path):
-    monkeypatch.setenv("HOME", str(unpack("b85a6fcd", "inputs").parent))
-    run, finished = unpack("b85a6fcd", "interrupted/rows"), unpack("b85a6fcd", "finished/rows")
+@pytest.mark.parametrize(("release", "name"), [("b85a6fcd", "rows"), *(("0.3", name) for name in INPUTS)])
+def test_a_train_run_resumes_evaluates_and_exports(unpack, monkeypatch, tmp_path, release, name):
+    monkeypatch.setenv("HOME", str(unpack(release, "inputs").parent))
+    run, finished = unpack(release, f"interrupted/{name}"), unpack(release, f"finished/{name}")
     assert load_recipe(str(run / "recipe.yaml")).digest == read_result(finished)["recipe_digest"]
     run_here(str(run / "recipe.json"), [], run)
     check_resumed(run, finished)
@@ -101,7 +105,24 @@ def test_a_train_run_resumes_evaluates_and_exports(unpack, monkeypatch, tmp_path
         json.loads((tmp_path / "eval.json").read_text())["score"] == read_result(finished)["accuracy_after"]
     )
     assert main(["export", "--run", str(finished), "--to", str(tmp_path / "export")]) == 0
-    assert read_verdicts(finished / "agents/0000")
+    if release == "b85a6fcd":
+        assert read_verdicts(finished / "agents/0000")
+
+
+@pytest.mark.parametrize("name", INPUTS)
+def test_a_train_run_keeps_its_prompts_and_answers(unpack, monkeypatch, name):
+    inputs, run = unpack("0.3", "inputs"), unpack("0.3", f"finished/{name}")
+    monkeypatch.setenv("HOME", str(inputs.parent))
+    recorded = json.loads((inputs / f"{name}-answers.json").read_text())
+    assert list(recorded["prompts"]) == INPUTS[name] and all(recorded["answers"])
+    assert record_answers(run) == recorded
+
+
+@pytest.mark.parametrize("name", ["rows", "reward"])
+def test_a_validated_run_keeps_its_best_adapter(unpack, name):
+    run = unpack("0.3", f"finished/{name}")
+    best = read_best_adapter(run / "agents/0000")
+    np.testing.assert_array_equal(np.sort(best.adapter), np.sort(read_adapter(run / "agents/0000/adapter")))
 
 
 @pytest.mark.integration

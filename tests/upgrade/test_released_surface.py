@@ -4,6 +4,7 @@ import json
 from pathlib import Path
 
 import pytest
+from released_jobs import list_options
 from released_surface import list_commands, list_routes
 
 
@@ -11,7 +12,7 @@ def read_snapshot(release):
     return json.loads((Path(__file__).parent / f"stored/surface-{release}.json").read_text())
 
 
-@pytest.mark.parametrize("release", ["0.1", "0.2", "b85a6fcd"])
+@pytest.mark.parametrize("release", ["0.1", "0.2", "b85a6fcd", "0.3"])
 def test_commands_and_flags_still_exist(release):
     current = list_commands()
     missing = [
@@ -22,8 +23,14 @@ def test_commands_and_flags_still_exist(release):
     assert not missing
 
 
-@pytest.mark.parametrize("release", ["0.2", "b85a6fcd"])
+@pytest.mark.parametrize("release", ["0.2", "b85a6fcd", "0.3"])
 def test_routes_still_exist(unpack, release):
     released = read_snapshot(release)["routes"]
     assert "POST /v1/chat/completions" in released
     assert set(released) <= set(list_routes(unpack(release, "finished/default")))
+
+
+def test_recipe_keys_still_exist():
+    current = list_options()
+    for section, keys in read_snapshot("0.3")["options"].items():
+        assert set(keys.split()) <= set(current[section].split()), section

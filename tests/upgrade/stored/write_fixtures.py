@@ -3,21 +3,26 @@
     git archive f7268cb | tar x -C OLD && cd OLD && python PATH/write_fixtures.py 0.1
 
 Release 0.1 is f7268cb and 0.2 is 126de19. The release after them also calls itself 0.2.0, and is named by its commit,
-b85a6fcd. Put OLD on PYTHONPATH, and run the current release once before, so that the toy model is cached.
+b85a6fcd. Release 0.3 is 6b0867c7. Put OLD on PYTHONPATH, and run the current release once before, so that the toy
+model is cached.
 
 surface-RELEASE.json   commands and flags, recipe keys and HTTP routes
 data-RELEASE.tar.xz    bundled recipes, runs and a gateway database; the keys in it protect nothing
                        from b85a6fcd also: a run on model-written rows, devices, and messages of the drop-in
+                       from 0.3 also: a database run, a reward run, their answers, peers and invitations
 """
 
 import dataclasses
 import io
 import json
 import os
+import queue
 import shutil
 import sys
 import tarfile
 import tempfile
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from unittest import mock
 
@@ -42,7 +47,14 @@ RUNS = {
         "default": "default agents=3 selfplay.bootstrap=0 ledger=true",
         "tree": "scalable agents=3 selfplay.bootstrap=0",
     },
+    "0.3": {"default": "default agents=3 selfplay.bootstrap=0 ledger=true"},
 }[RELEASE]
+HAS_PEERS = RELEASE not in ("0.1", "0.2", "b85a6fcd")
+CENTURY_HOURS = 876_000
+REWARD = """
+def variety(completions, scale, **kwargs):
+    return [len(set(text)) / int(divisor) for text, divisor in zip(completions, scale)]
+"""
 AUTONOMOUS = "agents=3 rounds=8 strategy.window=2 selfplay.bootstrap=0 tracking.plots=false"
 
 
@@ -70,13 +82,13 @@ def write_run(root, name, recipe):
         )
     Recorder.log_figures = log_figures
     shutil.rmtree(folder / "plots")
-    if name not in ("default", "rows"):  # only the final adapters are compared
+    if name not in ("default", "rows", "database", "reward"):  # only the final adapters are compared
         for file in [*folder.glob("agents/*/*.*"), *folder.glob("tracking*")]:
             file.unlink()
 
 
-def write_row_run(root):
-    """Write a run as `symphony train` plans it, with its data and a small random chat model.
+def write_train_runs(root):
+    """Write runs as `symphony train` plans them, with their data and a small random chat model.
 
     Paths identify a run, so they are relative to the home directory, which a test can move.
     """
@@ -85,20 +97,42 @@ def write_row_run(root):
     from symphony_fl.training.plan import TrainRequest, plan_training, save_recipe
 
     model, data = root / "inputs/model", root / "inputs/tickets.csv"
-    random_model("llama", max_position_embeddings=512, initializer_range=0.2).save_pretrained(model)
+    random_model("llama", max_position_embeddings=1024, initializer_range=0.2).save_pretrained(model)
     tokenizer = character_tokenizer()
     tokenizer.chat_template = "{% for m in messages %}{{ m.role[0] }}:{{ m.content }}\n{% endfor %}a:"
     tokenizer.save_pretrained(model)
     kinds = ["parcel,late", "refund,money", "login,account"]
     data.write_text("text,label,system\n" + "".join(f"{n} {kinds[n % 3]},be brief\n" for n in range(120)))
     overrides = "rounds=3 adapter.rank=1 adapter.targets=[v_proj] learner.steps=1 tracking.agents=false"
-    request = TrainRequest(
-        ["~/inputs/tickets.csv"], str(model), 2, overrides=[*overrides.split(), "model.name=~/inputs/model"]
+    jobs = {"rows": ("tickets.csv", {}, "")} | (write_job_inputs(root / "inputs") if HAS_PEERS else {})
+    for name, (file, rows, more) in jobs.items():
+        settings = f"{overrides} {more} model.name=~/inputs/model".split()
+        request = TrainRequest([f"~/inputs/{file}"], str(model), 2, rows=rows, overrides=settings)
+        with mock.patch.dict(os.environ, HOME=str(root)):
+            recipe, run = plan_training(request, print), root / "finished" / name
+            save_recipe(recipe, run)
+            write_run(root, name, recipe)
+            if HAS_PEERS:
+                from released_jobs import record_answers
+
+                (root / f"inputs/{name}-answers.json").write_text(json.dumps(record_answers(run)))
+
+
+def write_job_inputs(folder):
+    """Write a database, prompts and a reward function. Return each job's file, row options and overrides."""
+    from shop_database import write_shop
+
+    write_shop(folder / "shop.sqlite")
+    (folder / "prompts.csv").write_text(
+        "prompt,scale\n" + "".join(f"Name thing {n}.,12\n" for n in range(120))
     )
-    with mock.patch.dict(os.environ, HOME=str(root)):
-        recipe = plan_training(request, print)
-        save_recipe(recipe, root / "finished/rows")
-        write_run(root, "rows", recipe)
+    (folder / "rewards.py").write_text(REWARD)
+    reward = {"rewards": ["~/inputs/rewards.py:variety"], "max_new_tokens": 12}
+    small = "tasks.held_out=4 tasks.validation=4"
+    return {
+        "reward": ("prompts.csv", reward, small),
+        "database": ("shop.sqlite", {}, f"{small} learner.supervised=2 learner.prompts=1"),
+    }
 
 
 def write_devices(root):
@@ -124,6 +158,49 @@ def write_devices(root):
         backlog.add("train", round, {"metrics": {"reward/local": round / 4}})
 
 
+def write_invitation(root):
+    """Write an unused invitation to a network and to the autonomous run, as `symphony invite` prints it."""
+    from symphony_fl.edge.invitations import Invitations, invite
+    from symphony_fl.edge.membership import OperatedRun
+
+    network = root / "autonomous/network"
+    Invitations(network, b"a certificate")
+    to_run = OperatedRun(root / "autonomous/run").invite(3, CENTURY_HOURS)
+    (network / "printed").write_text(f"{invite(network, '127.0.0.1:9092', 3, CENTURY_HOURS)}/{to_run}")
+
+
+def write_peers(folder):
+    """Write two peers that fail before the last two rounds, the messages of the join, and their weights once resumed."""
+    import numpy as np
+    import peer_app
+    from released_jobs import PEER_ROUNDS, build_peer, resume_peers
+
+    from symphony_fl.mesh.endpoint import Endpoint
+
+    invitations, failing, call, messages = queue.Queue(), threading.Barrier(2), Endpoint.call, {}
+
+    def app(message, context):
+        if message.content["config"]["server-round"] == PEER_ROUNDS - 1:
+            failing.wait()
+            raise InterruptedError
+        return peer_app.client(message, context)
+
+    def record(endpoint, destination):
+        reply = call(endpoint, destination)
+        messages[destination.delivery.hex()] = reply.hex()
+        return reply
+
+    with ThreadPoolExecutor(2) as pool, mock.patch.object(Endpoint, "call", record):
+        founder = build_peer(folder, 0, app, invitations.put)
+        first = pool.submit(founder.start, peer_app.build_arrays(), PEER_ROUNDS, hours=0.01)
+        invitation = invitations.get(timeout=60)
+        second = pool.submit(build_peer(folder, 1, app).join, invitation)
+        assert all(isinstance(peer.exception(), InterruptedError) for peer in (second, first))
+    (folder / "join.json").write_text(json.dumps({"invitation": invitation, "replies": messages}))
+    results = resume_peers(shutil.copytree(folder, folder.with_name(".resumed")))
+    np.save(folder / "weights.npy", [result.arrays["weight"].numpy() for result in results])
+
+
 def write_database(root):
     from symphony_fl.gateways.store import Entry, RequestStore
     from symphony_fl.requests.request import Request
@@ -146,6 +223,8 @@ def write_archive(root):
             data = file.read_bytes()
             if file.suffix in (".json", ".jsonl", ".yaml"):
                 data = data.replace(bytes(root), b"@ROOT@").replace(cache.encode(), b"@CACHE@")
+            for path in (root, Path.cwd(), Path.home(), HERE.parents[2], sys.prefix):
+                assert f"{path}/".encode() not in data, f"{name} contains {path}"
             entry = tarfile.TarInfo(name)
             entry.size, entry.mode = len(data), 0o600
             archive.addfile(entry, io.BytesIO(data))
@@ -187,9 +266,14 @@ if __name__ == "__main__":
             write_run(root, name, load_recipe(base, [*SMALL.split(), *overrides]))
         if RELEASE not in ("0.1", "0.2"):
             from drop_in_transcript import RULES, record_transcript
+            from namespaces import loopback_only
 
-            write_row_run(root)
-            write_devices(root)
+            write_train_runs(root)
+            with loopback_only():
+                write_devices(root)
+                if HAS_PEERS:
+                    write_invitation(root)
+                    write_peers(root / "peers")
             for rule in RULES:
                 record_transcript(rule, root / "drop_in")
         if RELEASE != "0.1":
@@ -201,4 +285,8 @@ if __name__ == "__main__":
             from released_surface import list_commands, list_routes
 
             surface = {"commands": list_commands(), "routes": list_routes(root / "finished/default")}
+        if HAS_PEERS:
+            from released_jobs import list_options
+
+            surface["options"] = list_options()
     (HERE / f"surface-{RELEASE}.json").write_text(json.dumps(surface, indent=1) + "\n")

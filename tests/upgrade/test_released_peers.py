@@ -1,0 +1,56 @@
+"""Peer directories, terms, invitations and join messages of earlier releases stay valid."""
+
+import json
+from types import SimpleNamespace
+
+import numpy as np
+import pytest
+from released_jobs import PEER_ROUNDS, resume_peers
+
+from symphony_fl.edge.invitations import Invitations, split_invitation
+from symphony_fl.edge.keys import node_key
+from symphony_fl.edge.membership import OperatedRun
+from symphony_fl.exchange.replication.packets import hash_blob
+from symphony_fl.exchange.replication.records import open_claim
+from symphony_fl.flower.peer_directory import PeerDirectory
+from symphony_fl.flower.terms import RunTerms
+from symphony_fl.identity.did_key import did_from_public_key, public_key_of
+from symphony_fl.mesh.invitations import parse_invitation
+from symphony_fl.mesh.joining import Joiner
+
+
+@pytest.mark.quic
+@pytest.mark.integration
+def test_interrupted_peers_resume_to_the_same_weights(unpack):
+    folder = unpack("0.3", "peers")
+    directory = PeerDirectory(folder / "1")
+    assert directory.read("checkpoint") and directory.read_progress().round == PEER_ROUNDS - 2
+    for result, weight in zip(resume_peers(folder), np.load(folder / "weights.npy"), strict=True):
+        np.testing.assert_allclose(result.arrays["weight"].numpy(), weight, atol=1e-6)
+        assert list(result.train_metrics_clientapp) == list(range(1, PEER_ROUNDS + 1))
+
+
+def test_a_joiner_sends_the_recorded_requests_and_reads_their_replies(unpack):
+    folder = unpack("0.3", "peers")
+    recorded, directory = json.loads((folder / "join.json").read_text()), PeerDirectory(folder / "1")
+    sponsor = SimpleNamespace(call=lambda request: bytes.fromhex(recorded["replies"][request.delivery.hex()]))
+    did = did_from_public_key(public_key_of((folder / "1/key").read_bytes()))
+    joiner = Joiner(sponsor, parse_invitation(recorded["invitation"]), did)
+    manifest, initial = joiner.fetch_manifest(), directory.read("initial")
+    terms = RunTerms.decode(manifest.settings)
+    assert (terms.num_rounds, terms.run_config) == (PEER_ROUNDS, {"step.size": 0.1})
+    assert terms.encode() == manifest.settings, "a founder that restarts compares them"
+    assert joiner.fetch_start(len(initial), lambda data: hash_blob(data) == manifest.start) == initial
+    assert joiner.join(0.0)[0].records == directory.read_assignment().records
+
+
+def test_an_unused_invitation_admits_a_device(unpack, tmp_path):
+    root = unpack("0.3", "autonomous")
+    to_network, to_run = split_invitation((root / "network/printed").read_text())
+    (root / "network/nodes").mkdir()
+    request = {"token": to_network.token, "key": node_key(tmp_path)[1].read_text()}
+    Invitations(root / "network", b"a certificate").accept(json.dumps(request).encode())
+    assert [file.read_text() for file in root.glob("network/nodes/*.3.pub")] == [request["key"]]
+    current, did = OperatedRun(root / "run").invite(3, 1), did_from_public_key(public_key_of(bytes(32)))
+    assert open_claim(to_run.claim(did), current.run, current.operator).number == 3
+    assert to_run.sponsors == current.sponsors
