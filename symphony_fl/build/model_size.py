@@ -23,6 +23,7 @@ def build_model_shape(metadata: ModelMetadata, recipe: Recipe) -> ModelShape:
     return ModelShape.from_config(
         metadata.config,
         parameters=metadata.parameters,
+        unquantized_parameters=metadata.unquantized_parameters,
         dtype=model.dtype,
         quantization=model.quantization,
         adapter_parameters=metadata.estimate_adapter_parameters(

@@ -44,5 +44,9 @@ def _estimate_smallest_size(name: str, revision: str) -> int:
     if metadata is None:
         return 0
     return ModelShape.from_config(
-        metadata.config, parameters=metadata.parameters, dtype="bfloat16", quantization="nf4"
+        metadata.config,
+        parameters=metadata.parameters,
+        unquantized_parameters=metadata.unquantized_parameters,
+        dtype="bfloat16",
+        quantization="nf4",
     ).resident_bytes

@@ -10,8 +10,9 @@ from jinja2 import Environment, TemplateError
 
 from symphony_fl.config.options import Recipe
 from symphony_fl.data.turns import THINK_START
+from symphony_fl.learning.model.model_metadata import is_stored_in_4bit
 from symphony_fl.learning.model.text_model import load_text_model
-from symphony_fl.learning.prompts.markers import find_special_markers
+from symphony_fl.learning.prompts.markers import find_special_markers, list_reasoning_tags
 from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.learning.skills.base import After, ChatSkill, ComputingSkill
 from symphony_fl.learning.skills.databases.skill import DatabaseSkill
@@ -38,6 +39,14 @@ tokenizer = AutoTokenizer.from_pretrained(base{{ revision }})
 model = AutoModelForCausalLM.from_pretrained(
     base{{ revision }}, dtype="{{ dtype }}"{{ ", quantization_config=nf4" if quantized }}
 )
+{% if is_4bit %}
+for layer in model.modules():  # a 4-bit checkpoint ignores the dtype above
+    if hasattr(layer, "compute_dtype"):
+        layer.compute_dtype = layer.weight.quant_state.dtype = torch.{{ dtype }}
+    else:
+        for weight in layer.parameters(recurse=False):
+            weight.data = weight.data.to(torch.{{ dtype }})
+{% endif %}
 
 # Greedy decoding, without the base model's sampling settings and penalties.
 ends = model.generation_config.eos_token_id
@@ -85,6 +94,9 @@ def answer(text, skill={{ tasks.skills[0] | repr }}):
 {% if markers %}
     special = {index for index, token in tokenizer.added_tokens_decoder.items() if token.special} - {{ markers }}
     reply = tokenizer.decode([index for index in output[0, ids.shape[1] :].tolist() if index not in special])
+{% for own, common in reasoning_tags.items() %}
+    reply = reply.replace({{ own | repr }}, {{ common | repr }})
+{% endfor %}
 {% else %}
     reply = tokenizer.decode(output[0, ids.shape[1] :], skip_special_tokens=True)
 {% endif %}
@@ -104,7 +116,8 @@ def build_card_code(recipe: Recipe, base: str, revision: str = "", *, merged: bo
     """
     chat = recipe.tasks.prompt == "chat"
     skills = {name: describe_skill(recipe, name) for name in recipe.tasks.skills}
-    tokenizer = load_text_model(recipe.model.name, recipe.model.revision).tokenizer if chat else None
+    tokenizer = load_text_model(recipe.model.name, recipe.model.revision).tokenizer
+    is_4bit = is_stored_in_4bit(recipe.model.name, recipe.model.revision)
     environment = Environment(trim_blocks=True)
     environment.filters["repr"] = repr
     return environment.from_string(_CODE).render(
@@ -112,14 +125,16 @@ def build_card_code(recipe: Recipe, base: str, revision: str = "", *, merged: bo
         merged=merged,
         revision=f", revision={revision!r}" if revision and not merged else "",
         dtype=recipe.model.dtype,
-        quantized=recipe.model.quantization != "none" and not merged,
+        quantized=recipe.model.quantization != "none" and not merged and not is_4bit,
+        is_4bit=is_4bit and not merged,
         limit=recipe.learner.max_new_tokens,
         tasks=recipe.tasks,
         skills=pformat(skills, width=110, sort_dicts=False).replace("\n", "\n" + " " * len("SKILLS = ")),
         has_marks=any("stop_after" in form for form in skills.values()),
         chat=chat,
         skips_reasoning=any("skips_reasoning" in form for form in skills.values()),
-        markers=tokenizer and set(find_special_markers(tokenizer)),
+        markers=set(find_special_markers(tokenizer)),
+        reasoning_tags=list_reasoning_tags(tokenizer),
         system_role=chat and _has_system_role(recipe),
     )
 

@@ -24,6 +24,7 @@ from symphony_fl.serving.device_run import DeviceRun
 from symphony_fl.serving.finished_run import ADAPTER, FinishedRun, RunAgent
 from symphony_fl.serving.merge import save_merged
 from symphony_fl.serving.modelfile import build_modelfile
+from symphony_fl.serving.ollama_route import describe_route, write_modelfiles
 from symphony_fl.storage.best_adapter import LAST_ADAPTER, read_best_adapter
 from symphony_fl.storage.checkpoints import read_committed_adapter
 from symphony_fl.storage.folders import home_folder
@@ -131,10 +132,12 @@ def _write_export(
         card = _build_card(recipe, title, origin, BASE if Path(base).is_dir() else base, merged=form.merge)
         (staging / "README.md").write_text(card, encoding="utf-8")
         if modelfile:
-            (staging / "Modelfile").write_text(modelfile, encoding="utf-8")
+            write_modelfiles(staging, modelfile)
         staging.rename(folder)
     finally:
         shutil.rmtree(staging, ignore_errors=True)
+    for line in describe_route(folder) if modelfile else ():
+        form.report(line)
     return folder
 
 

@@ -9,40 +9,40 @@ import torch
 
 from symphony_fl.config.options import Recipe
 from symphony_fl.errors import get_first_line
-from symphony_fl.learning.model.base_model import _source
+from symphony_fl.learning.model.base_model import _load_on_device, _source
 from symphony_fl.learning.model.model_check import ModelError
+from symphony_fl.learning.model.modules.quantization import dequantize
+from symphony_fl.learning.model.text_model import load_text_model
+from symphony_fl.serving.portable import add_legacy_config, save_tokenizer
 
 
 def save_merged(recipe: Recipe, adapter: Path, folder: Path, report: Callable[[str], None]) -> None:
     """Merge an adapter into its base model, and save it with the tokenizer and greedy generation settings.
 
     The weights get the run's dtype, because rounding them to the base model's 16 bits loses part of the adapter.
+    A 4-bit model is dequantized, because the adapter was trained on its rounded weights.
     Raises ModelError if the model cannot be loaded or merged.
     """
     from peft import PeftModel
-    from transformers import AutoModelForCausalLM, AutoTokenizer, GenerationConfig
+    from transformers import GenerationConfig
 
     options = recipe.model
     report(f"merging into {options.name} as {options.dtype} ...")
-    source, revision = _source(options.name), options.revision or "main"
+    tokenizer, dtype = (
+        load_text_model(options.name, options.revision).tokenizer,
+        getattr(torch, options.dtype),
+    )
     try:
-        tokenizer = AutoTokenizer.from_pretrained(source, revision=revision, trust_remote_code=False)
-        base = AutoModelForCausalLM.from_pretrained(
-            source,
-            revision=revision,
-            dtype=getattr(torch, options.dtype),
-            trust_remote_code=False,
-            use_safetensors=True,
+        base = _load_on_device(
+            _source(options.name), options.quantization, dtype, torch.device("cpu"), options.revision
         )
+        if options.quantization != "none":
+            dequantize(base, dtype)
         model = PeftModel.from_pretrained(base, adapter).merge_and_unload(safe_merge=True)
     except (OSError, ValueError, RuntimeError) as error:
         raise ModelError(
             f"model.name = {options.name!r}: cannot be merged: {get_first_line(error)}"
         ) from error
-    if options.quantization != "none":
-        report(
-            f"note: the run used {options.quantization} weights, so the merged model's answers may differ slightly"
-        )
     ends = model.generation_config.eos_token_id
     ends = [tokenizer.eos_token_id, *(ends if isinstance(ends, list) else [ends])]
     ends = [end for end in dict.fromkeys(ends) if end is not None]
@@ -53,4 +53,5 @@ def save_merged(recipe: Recipe, adapter: Path, folder: Path, report: Callable[[s
         pad_token_id=ends[0] if tokenizer.pad_token_id is None else tokenizer.pad_token_id,
     )
     model.save_pretrained(folder)
-    tokenizer.save_pretrained(folder, save_jinja_files=False)  # converters read the template from its JSON
+    add_legacy_config(recipe, folder)
+    save_tokenizer(recipe, folder)

@@ -13,11 +13,11 @@ from collections.abc import Callable
 from symphony_fl.build.learners import task_form
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
-from symphony_fl.learning.model.text_model import TextModel, load_text_model
+from symphony_fl.learning.model.text_model import load_text_model
 from symphony_fl.learning.prompts.targets import close_reasoning
-from symphony_fl.learning.prompts.task_form import TaskForm
 from symphony_fl.serving.card_code import describe_skill
 from symphony_fl.serving.input_rows import list_input_columns
+from symphony_fl.serving.portable import adds_bos
 from symphony_fl.serving.replies import select_skill
 
 _SLOT = "\ue000"  # a private-use character that stands for a message
@@ -34,13 +34,10 @@ def build_modelfile(recipe: Recipe, skill_name: str, report: Callable[[str], Non
     form = describe_skill(recipe, skill_name or (skill.name if skill else recipe.tasks.skills[0]))
     if skill is None:
         form |= {"before": "", "after": ""}
-    model = load_text_model(recipe.model.name, recipe.model.revision)
     before, after, system = _quote(form["before"]), _quote(form["after"]), form.get("system", "")
     stops = list(form["stop"])
     if recipe.tasks.prompt == "chat":
-        template, end = _build_chat_template(
-            model, task_form(recipe), system, before, after, "skips_reasoning" in form
-        )
+        template, end = _build_chat_template(recipe, system, before, after, "skips_reasoning" in form)
         stops += [end] if end else []
     else:
         template = f"{before}{{{{ .Prompt }}}}{after}"
@@ -61,12 +58,14 @@ def build_modelfile(recipe: Recipe, skill_name: str, report: Callable[[str], Non
 
 
 def _build_chat_template(
-    model: TextModel, form: TaskForm, system: str, before: str, after: str, skips_reasoning: bool
+    recipe: Recipe, system: str, before: str, after: str, skips_reasoning: bool
 ) -> tuple[str, str]:
     """Return the Go template, and the tag that ends a reply. `before` and `after` surround a user's text.
 
     `skips_reasoning` closes a reasoning block that the chat template opens, so that the model answers at once.
     """
+    model, form = load_text_model(recipe.model.name, recipe.model.revision), task_form(recipe)
+    start = model.tokenizer.bos_token if adds_bos(recipe) else ""  # Ollama's tokenizer adds it
 
     def split(*roles: str) -> list[str]:
         """Render one message per role, and return the chat template's text before, between and after their contents.
@@ -74,10 +73,7 @@ def _build_chat_template(
         Raises RecipeError if the template drops or repeats a content.
         """
         text = form.render_messages(model, [{"role": role, "content": _SLOT} for role in roles]).text
-        start = model.tokenizer.bos_token
-        if start and model.tokenizer("")["input_ids"][:1] == [model.tokenizer.bos_token_id]:
-            text = text.removeprefix(start)  # Ollama's tokenizer adds it
-        parts = text.split(_SLOT)
+        parts = text.removeprefix(start).split(_SLOT)
         if len(parts) != len(roles) + 1:
             raise RecipeError(
                 f"--ollama: the chat template of {model.name} cannot be translated; use --merge"

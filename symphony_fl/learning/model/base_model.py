@@ -29,6 +29,8 @@ from symphony_fl.learning.model.model_check import (
     get_plugin_folder,
     is_hub_model,
 )
+from symphony_fl.learning.model.model_metadata import explain_quantization, is_stored_in_4bit
+from symphony_fl.learning.model.modules import quantization as fourbit
 from symphony_fl.learning.model.modules.hub import (
     check_hub_model,
     explain_hub_error,
@@ -182,6 +184,9 @@ def _load(name: str, quantization: str, dtype: torch.dtype, device: torch.device
         weights = read_llama(folder) if plain else None
         model = weights or _load_on_device(source, quantization, dtype, device, revision)
         state = model.tensors if isinstance(model, LlamaWeights) else model.state_dict()
+        if quantization == "nf4" and is_stored_in_4bit(source, revision):
+            assert not isinstance(model, LlamaWeights)
+            fourbit.set_dtype(model, dtype)  # the digest covers the stored weights
         _check_weights(state)
         check_tokens(tokenizer, len(_get_embeddings(model)))
     except ModelError:
@@ -246,7 +251,6 @@ def _load_on_device(
         ):  # most checkpoints have 16 bits, and would stay mapped next to their float32 copies
             placement = {"streamed": dtype == torch.float32}
         return frozen(load_modules(source, revision=revision or "main", dtype=dtype, **placement))
-    from symphony_fl.learning.model.modules import quantization as fourbit
     from symphony_fl.learning.model.modules.quantized_cache import load_cached, name_cache_entry
 
     fourbit.probe(device)
@@ -256,8 +260,11 @@ def _load_on_device(
         with one_thread():  # the mean of the scales, and so the digest, depends on the thread count
             return load(source, revision=revision or "main", quantization_config=fourbit.nf4_config(dtype))
 
-    entry = name_cache_entry(source, revision, dtype) if device.type == "cpu" else None
-    model = quantize() if entry is None else load_cached(entry, quantize, load)
+    if is_stored_in_4bit(source, revision):
+        model = load(source, revision=revision or "main")
+    else:
+        entry = name_cache_entry(source, revision, dtype) if device.type == "cpu" else None
+        model = quantize() if entry is None else load_cached(entry, quantize, load)
     model.name_or_path = model.config.name_or_path = source  # saved adapters must not name the cache
     fourbit.make_trainable(model)
     if device.type == "cpu":
@@ -299,7 +306,7 @@ def load_modules(
     if loading_info["missing_keys"]:
         raise ValueError(f"its files lack the weights {', '.join(sorted(loading_info['missing_keys'])[:3])}")
     if not (quantized or quantizing) and getattr(model.config, "quantization_config", None):
-        raise ValueError("its weights are quantized; use the original model with model.quantization=nf4")
+        raise ValueError(explain_quantization(model.config.to_dict()))
     return model
 
 

@@ -71,11 +71,13 @@ class ModelShape:
         device: str = "cpu",
         fused_attention: bool = True,
         adapter_dropout: bool = False,
+        unquantized_parameters: int | None = None,
     ) -> ModelShape:
         """Derive the shape from the contents of a Transformers ``config.json``.
 
         ``parameters`` and ``adapter_parameters`` are counts. ``fused_attention`` means that the attention kernel does
         not store each head's scores, and ``adapter_dropout`` that LoRA dropout is on, which saves more activations.
+        ``unquantized_parameters`` keep ``dtype`` under nf4; by default, the input and output embeddings.
         """
         config = {**config, **(config.get("text_config") or {})}
 
@@ -96,9 +98,10 @@ class ModelShape:
         ) + read("mamba_expand", "expand") * hidden * read("mamba_d_state", "state_size")
         vocabulary, item_size = read("vocab_size", default=1), 4 if dtype == "float32" else 2
         weights = parameters * item_size
-        if quantization == "nf4":  # embeddings are not quantized, and a layer is dequantized for each product
+        if quantization == "nf4":  # a layer is dequantized for each product
             tables = vocabulary * hidden * (1 if config.get("tie_word_embeddings", True) else 2)
-            weights = int(tables * item_size + max(0, parameters - tables) * 0.53) + 8 * hidden * dense
+            full = tables if unquantized_parameters is None else unquantized_parameters
+            weights = int(full * item_size + max(0, parameters - full) * 0.53) + 8 * hidden * dense
         is_packable = (dtype, quantization, device) == ("float32", "none", "cpu")
         dropped = 12 * hidden + 2 * inner if adapter_dropout else 0
         return cls(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import logging
 import math
+import re
 import tempfile
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -33,6 +34,11 @@ PROJECTIONS = (
 )
 """The linear layers of a decoder layer: those that `all-linear` adapts."""
 
+# bitsandbytes replaces only linear layers, except the output layer. Transformers fuses experts into 3-D parameters.
+_NEVER_QUANTIZED = re.compile(
+    r"(^|\.)(experts\.|(\w*embed\w*|wte|wpe|lm_head|gate|router)\.weight$)|(?<!\.weight)$"
+)
+
 
 @dataclass(frozen=True)
 class ModelMetadata:
@@ -43,13 +49,19 @@ class ModelMetadata:
 
     @classmethod
     def assume_llama(cls, config: dict[str, Any]) -> ModelMetadata:
-        """Derive the shapes from a configuration, as if the model were a Llama."""
+        """Derive the shapes from a configuration, as if the model were a Llama, possibly with experts as its MLPs."""
         try:
             heads = config["num_attention_heads"]
             defaults = {"head_dim": config["hidden_size"] // heads, "num_key_value_heads": heads}
             shapes = list_llama_shapes(defaults | {key: value for key, value in config.items() if value})
         except KeyError:
             return cls(config, {})
+        if experts := config.get("num_experts") or config.get("num_local_experts"):
+            inner = config.get("moe_intermediate_size") or config["intermediate_size"]
+            for name in [name for name in shapes if ".mlp." in name]:
+                del shapes[name]
+                for index in range(experts):
+                    shapes[name.replace(".mlp.", f".mlp.experts.{index}.")] = (inner, config["hidden_size"])
         if config.get("tie_word_embeddings"):
             del shapes["lm_head.weight"]
         return cls(config, shapes)
@@ -57,17 +69,51 @@ class ModelMetadata:
     @property
     def parameters(self) -> int:
         """Number of stored weights."""
-        return sum(map(math.prod, self.shapes.values()))
+        return sum(map(math.prod, self._unpack_shapes().values()))
+
+    @property
+    def is_4bit(self) -> bool:
+        """Whether bitsandbytes stored the checkpoint in 4 bit."""
+        settings = self.config.get("quantization_config")
+        return isinstance(settings, dict) and bool(settings.get("load_in_4bit"))
+
+    @property
+    def unquantized_parameters(self) -> int:
+        """Number of weights that keep the model's dtype under nf4, such as embeddings and experts."""
+        shapes = self._unpack_shapes()
+        quantized = {name for name in shapes if f"{name}.absmax" in self.shapes} or {
+            name for name, shape in shapes.items() if len(shape) == 2 and not _NEVER_QUANTIZED.search(name)
+        }
+        return sum(math.prod(shape) for name, shape in shapes.items() if name not in quantized)
+
+    def _unpack_shapes(self) -> dict[str, Sequence[int]]:
+        """Return the shapes before quantization. A 4-bit matrix is a column of bytes, stored next to its scales.
+
+        The headers lack its shape, so one side is taken to be the hidden size.
+        """
+        hidden = (self.config.get("text_config") or self.config).get("hidden_size") or 1024
+        return {
+            name: (2 * math.prod(shape) // hidden, hidden) if f"{name}.absmax" in self.shapes else shape
+            for name, shape in self.shapes.items()
+            if ".weight." not in name
+        }
 
     def estimate_adapter_parameters(self, rank: int, targets: Sequence[str]) -> int:
         """Estimate the parameter count of LoRA's A and B over the targeted matrices of all decoder layers."""
         return rank * sum(
             sum(shape)
-            for name, shape in self.shapes.items()
+            for name, shape in self._unpack_shapes().items()
             if len(shape) == 2
             and any(part.isdecimal() for part in name.split("."))
             and any(target == ALL_LINEAR or name.endswith(f"{target}.weight") for target in targets)
         )
+
+
+def explain_quantization(config: Mapping[str, Any]) -> str:
+    """Return the error text for a quantized checkpoint that is loaded with `model.quantization=none`."""
+    if ModelMetadata(dict(config), {}).is_4bit:
+        return "its weights are quantized to 4 bit; set model.quantization=nf4"
+    return "its weights are quantized; use the original model with model.quantization=nf4"
 
 
 def read_context_length(config: Any) -> int | None:
@@ -107,6 +153,12 @@ def read_model_metadata(name: str, revision: str = "") -> ModelMetadata | None:
     except Exception as error:  # the hub's HTTP client differs between versions of the library
         logger.debug("no metadata for %s: %s", name, error)
         return None
+
+
+def is_stored_in_4bit(name: str, revision: str) -> bool:
+    """Return whether a model is a bitsandbytes 4-bit checkpoint."""
+    metadata = read_model_metadata(name, revision)
+    return metadata is not None and metadata.is_4bit
 
 
 @lru_cache(maxsize=8)

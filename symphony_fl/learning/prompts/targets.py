@@ -6,6 +6,7 @@ import re
 
 from symphony_fl.data.turns import THINK_END, THINK_START
 from symphony_fl.learning.model.tokenizer import Tokenizer
+from symphony_fl.learning.prompts.markers import REASONING_ENDS
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.prompts.stop_strings import ending
 
@@ -40,7 +41,7 @@ def fit_reasoning(prompt: Prompt, reply: str) -> str:
         if is_opened:
             return reply.removeprefix(THINK_START).lstrip("\n" if prompt.text.endswith("\n") else "")
         return reply if is_closed else f"\n{THINK_END}\n\n{reply}"
-    if tail.endswith(THINK_END) or prompt.prefill:
+    if tail.endswith(REASONING_ENDS) or prompt.prefill:
         return reply.rpartition(THINK_END)[2].lstrip() if is_closed else reply
     if is_closed and THINK_START not in reply:
         return f"{THINK_START}\n{reply}"

@@ -14,12 +14,12 @@ from weakref import WeakKeyDictionary
 
 from jinja2 import TemplateError
 
-from symphony_fl.data.turns import THINK_END
+from symphony_fl.data.turns import THINK_END, THINK_START
 from symphony_fl.learning.model.base_model import Base
 from symphony_fl.learning.model.model_check import ModelError
 from symphony_fl.learning.model.text_model import TextModel
 from symphony_fl.learning.model.tokenizer import with_plain_text
-from symphony_fl.learning.prompts.markers import MARKERS
+from symphony_fl.learning.prompts.markers import MARKERS, to_model_tags, to_think_tags
 from symphony_fl.learning.prompts.prompt import Prompt, as_prompt, task_prompt
 from symphony_fl.learning.prompts.targets import append_prefill, close_reasoning
 from symphony_fl.learning.skills import Task, get_skill
@@ -81,7 +81,11 @@ class TaskForm:
             prefill = with_plain_text(
                 prefill, (token for token in _list_special(base) if token not in MARKERS)
             )
-            text = append_prefill(text, prefill)
+            if (
+                own := to_model_tags(base.tokenizer, prefill)
+            ) != prefill:  # replaces the template's empty block
+                text = text.removesuffix(to_model_tags(base.tokenizer, f"{THINK_START}\n{THINK_END}"))
+            text = append_prefill(text, own)
         elif skill.skips_reasoning:
             text = close_reasoning(text)
         return replace(prompt, text=text, stop=skill.chat_stop, prefill=prefill)
@@ -137,8 +141,7 @@ class TaskForm:
             text = self._rendered(base, messages)
         except TemplateError as error:
             raise ConversationError(f"the chat template rejects the roles {roles}: {error}") from None
-        thinks = self.thinking and THINK_END in str(base.transformers_tokenizer().chat_template)
-        return Prompt(text, whole=True, thinks=thinks)
+        return Prompt(text, whole=True, thinks=self.thinking and can_think(base))
 
     def _supports_system(self, base: Base | TextModel, messages: Messages) -> bool:
         """Return whether the template renders the system prompt.
@@ -165,6 +168,12 @@ class TaskForm:
 
 FEW_SHOT = TaskForm()
 _TURN_ENDS: WeakKeyDictionary[Base, tuple[int, ...]] = WeakKeyDictionary()
+
+
+def can_think(base: Base | TextModel) -> bool:
+    """Return whether the model's chat template has reasoning blocks."""
+    tokenizer = base.transformers_tokenizer()
+    return THINK_END in to_think_tags(tokenizer, str(tokenizer.chat_template))
 
 
 def find_reply_end(base: Base, form: TaskForm) -> tuple[int, ...]:

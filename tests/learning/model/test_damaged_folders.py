@@ -67,7 +67,7 @@ DAMAGE: dict[str, tuple[Callable[[Path], object], str]] = {
     "a damaged configuration": (lambda f: (f / "config.json").write_text("{"), "not a valid JSON file"),
     "an unknown model": (lambda f: (f / "config.json").write_text('{"model_type": "abacus"}'), "`abacus`"),
     "no causal LM": (lambda f: (f / "config.json").write_text('{"model_type": "t5"}'), "cannot be loaded: "),
-    "quantized weights": (_quantize, "its weights are quantized; use the original model"),
+    "quantized weights": (_quantize, "its weights are quantized to 4 bit; set model.quantization=nf4"),
 }
 
 

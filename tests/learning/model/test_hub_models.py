@@ -158,6 +158,42 @@ def test_the_launcher_downloads_a_model_only_if_it_fits(run_python, tmp_path: Pa
     assert outputs[3].endswith("status 0 ")
 
 
+PIN = """
+import sys
+from huggingface_hub import constants
+from symphony_fl.config.allowed import Allowed
+from symphony_fl.config.recipe import RecipeError, load_recipe
+from symphony_fl.learning.model.base_model import load_base
+from symphony_fl.learning.model.checkpoint_options import add_cached_commits
+from symphony_fl.training.plan import TrainRequest, plan_training
+
+def plan(model, *overrides, **options):
+    request = TrainRequest([sys.argv[1]], model, 2, None, {"template": "{text}="}, overrides, **options)
+    return plan_training(request, lambda line: None).model.revision
+
+commit = plan("owner/model", "model.revision=v1")
+digest = load_base("owner/model", revision=commit).digest
+constants.HF_HUB_OFFLINE = True
+assert plan("owner/model", "model.revision=v1") == commit
+assert plan("owner/model", "model.revision=v1", on_devices=True) == "v1"
+assert plan("tiny") == plan(load_base("tiny").source) == ""
+allowed = Allowed(add_cached_commits(["owner/model@v1", "tiny", "no name"]))
+for revision in (commit, "b" * 40, "refs/pr/1"):
+    try:
+        allowed.check(load_recipe("smoke", ["model.name=owner/model", f"model.revision={revision}"]))
+        print(revision, digest.hex())
+    except RecipeError:
+        print("rejected")
+"""
+
+
+@pytest.mark.integration
+def test_a_new_run_pins_the_commit_and_devices_accept_only_that_one(run_python, tmp_path: Path) -> None:
+    (tmp_path / "rows.csv").write_text("text,answer\n" + "".join(f"{n},{n + 1}\n" for n in range(60)))
+    accepted, *others = run_python(PIN, tmp_path / "rows.csv")
+    assert accepted == f"{COMMIT} {load_base('tiny').digest.hex()}" and others == ["rejected"] * 2
+
+
 RELOAD = """
 import pathlib, sys, torch
 from symphony_fl.learning.model import base_model

@@ -55,9 +55,11 @@ class ModuleForward(BudgetedForward):
     def compute_shape(self) -> ModelShape:
         inner = _unwrap_peft(self._model)
         adapter = sum(one.numel() for name, one in inner.named_parameters() if ".lora_" in name)
+        unquantized = sum(one.numel() for one in inner.parameters() if not hasattr(one, "quant_state"))
         return ModelShape.from_config(
             inner.config.to_dict(),
             parameters=inner.num_parameters() - adapter,
+            unquantized_parameters=unquantized - adapter,
             dtype=str(inner.dtype).removeprefix("torch."),
             quantization="nf4" if getattr(inner, "is_loaded_in_4bit", False) else "none",
             adapter_parameters=adapter,

@@ -9,6 +9,8 @@ adapters of all earlier layers would then receive zero gradients, without any er
 
 from __future__ import annotations
 
+from typing import Any
+
 import torch
 
 from symphony_fl.learning.model.model_check import ModelError
@@ -34,6 +36,35 @@ def make_trainable(model: torch.nn.Module) -> int:
     for layer in layers:
         layer.support_avx512bf16_for_cpu = False
     return len(layers)
+
+
+def set_dtype(model: torch.nn.Module, dtype: torch.dtype) -> None:
+    """Make a 4-bit checkpoint compute in `dtype`. Transformers ignores that argument and keeps the stored one."""
+    from bitsandbytes.nn import Linear4bit
+
+    for module in model.modules():
+        if isinstance(module, Linear4bit):
+            module.compute_dtype = module.weight.quant_state.dtype = dtype
+    for parameter in model.parameters():
+        if parameter.is_floating_point() and not hasattr(parameter, "quant_state"):
+            parameter.data = parameter.data.to(dtype)
+
+
+def dequantize(model: Any, dtype: torch.dtype) -> None:
+    """Replace the 4-bit layers of a transformers model by ordinary ones with the same weights, in place."""
+    from transformers.pytorch_utils import Conv1D
+
+    transposed = [
+        name for name, layer in model.named_modules() if getattr(layer, "source_cls", None) is Conv1D
+    ]
+    set_dtype(model, dtype)
+    model.dequantize(dtype)
+    model.is_loaded_in_4bit = False
+    for name in transposed:  # GPT-2 stores weights as [in, out]
+        linear = model.get_submodule(name)
+        layer = Conv1D(linear.out_features, linear.in_features)
+        layer.weight.data, layer.bias = linear.weight.data.T.contiguous(), linear.bias
+        model.set_submodule(name, layer)
 
 
 def enable_tiling(model: torch.nn.Module) -> None:
