@@ -6,6 +6,7 @@
 
 from __future__ import annotations
 
+import ast
 import json
 import re
 from collections.abc import Sequence
@@ -28,6 +29,7 @@ from symphony_fl.learning.skills.databases.scoring import list_tables, matches_w
 from symphony_fl.learning.skills.datasets.row_sets import RowSet, RowSource, Stamp, read_stamp
 
 MAX_QUESTION_CHARS = 2000
+MAX_PYTHON_CHARS = 100_000
 _NAMES = {
     "question": ("question", "prompt", "text", "input", "instruction", "utterance"),
     "sql": ("sql", "query", "sql_query", "gold_sql"),
@@ -39,6 +41,9 @@ _LOCAL_DATE = re.compile(r"\d{1,4}([./])\d\d?\1\d{1,4}|\d\d?[ -][A-Z][a-z]{2}[ -
 _QUOTED_OR_BLANK = re.compile(
     r"""('[^']*'|"[^"]*"|`[^`]*`|\[[^]]*\])|(?:\s|--[^\n]*|/\*.*?\*/)+""", re.DOTALL
 )
+_PYTHON_ROWS = re.compile(
+    r"\s*(\[\s*(\(|[\[{]?')|\('|\([^(),]*,\)\s*$)"
+)  # as `fetchall` or `fetchone` prints
 _IS_QUERY = re.compile(r"\s*(SELECT\s.+\bFROM\s|WITH\s.+\bSELECT\s)", re.IGNORECASE | re.DOTALL)
 
 
@@ -168,13 +173,23 @@ def _read_tables(value: Any, schemas: Sequence[Schema]) -> list[str]:
 
 
 def _read_result(value: Any) -> list[list[Any]]:
-    """Return the rows of a list of rows, a list of cells or one cell; each may be written as JSON.
+    """Return the rows of a list of rows, a list of cells or one cell; each may be written as JSON or Python.
 
     Raises RowError if the value is empty or nested more deeply.
     """
     if isinstance(value, str) and value.lstrip().startswith("["):
         with suppress(ValueError, RecursionError):
             value = json.loads(value)
+    if isinstance(value, str) and _PYTHON_ROWS.match(value):
+        if len(value) > MAX_PYTHON_CHARS:
+            raise RowError(f"write a result of over {MAX_PYTHON_CHARS:,} characters as JSON")
+        try:
+            value = json.loads(json.dumps(ast.literal_eval(value.strip())))
+        except (ValueError, TypeError, SyntaxError, RecursionError, MemoryError):
+            if value.rstrip().endswith(")]"):  # anything else may be a cell's text
+                raise RowError(
+                    'the result is not a list of plain values; write it as JSON, such as [["Ada", 3]]'
+                ) from None
     if value in (None, "", []):
         raise RowError(
             "no SQL and no result; for an empty result give the SQL, since many queries return no rows"

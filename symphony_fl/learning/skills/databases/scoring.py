@@ -10,6 +10,7 @@ constants, and use the question's values:
 from __future__ import annotations
 
 import logging
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import lru_cache
@@ -24,6 +25,12 @@ from symphony_fl.learning.skills.databases.schema import Schema, Table
 from symphony_fl.learning.skills.sql.text2sql import GOLD_LIMITS
 
 LIMITS = GOLD_LIMITS  # also of completions, which read the same large tables
+_UNITS = "$€£¥₹% \u00a0\u202f"
+_SEPARATOR = re.compile(r", |;|\n")
+_TYPED_NUMBERS = {  # by decimal mark
+    mark: re.compile(rf"([-+]?)[{_UNITS}]*(\d+|[1-9]\d{{0,2}}(?:[{other}'\s]\d{{3}})+)(?:[{mark}](\d+))?")
+    for mark, other in (".,", ",.")
+}
 
 logger = logging.getLogger(__name__)
 
@@ -70,8 +77,28 @@ def has_expected_result(expected: Expected, query: str) -> bool:
 def matches_written_result(written: Sequence[Row], rows: Sequence[Row]) -> bool:
     """Return whether rows equal a result from a questions file, allowing for the ways in which it may be written.
 
-    Order is ignored, one row may be a flat list, and numbers may be text or rounded.
+    Order is ignored, one row may be a flat list, and one text may list the values. Numbers may be text, rounded, or
+    formatted with either decimal mark, so that `3,569` is both 3569 and 3.569.
     """
+    layouts = [written]
+    if len(written) == 1 == len(written[0]) and isinstance(text := written[0][0], str):
+        layouts.append([(part.strip(),) for part in _SEPARATOR.split(text)])
+    readings = dict.fromkeys(
+        tuple(tuple(_read_typed_number(cell, mark) if mark else cell for cell in row) for row in layout)
+        for layout in layouts
+        for mark in ("", *_TYPED_NUMBERS)
+    )
+    return any(_matches_reading(reading, rows) for reading in readings)
+
+
+def _read_typed_number(cell: Cell, mark: str) -> Cell:
+    """Return a text such as `$2,267.00` with the decimal mark `mark` as a float, and any other cell unchanged."""
+    match = _TYPED_NUMBERS[mark].fullmatch(cell.strip(_UNITS)) if isinstance(cell, str) else None
+    return cell if match is None else float(match[1] + re.sub(r"\D", "", match[2]) + f".{match[3] or 0}")
+
+
+def _matches_reading(written: Sequence[Row], rows: Sequence[Row]) -> bool:
+    """Return whether rows equal a written result in any order, after rounding to its decimals."""
     expected = [tuple(map(_read_number, row)) for row in written]
     decimals = [
         len(spell_cell(cell).partition(".")[2]) for row in expected for cell in row if isinstance(cell, float)

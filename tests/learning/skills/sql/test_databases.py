@@ -167,6 +167,31 @@ def test_a_result_may_be_rows_cells_or_json(shop, tmp_path, result):
     assert score(shop, tmp_path, row, "SELECT name, age FROM customers WHERE age = 23") == 1
 
 
+@pytest.mark.parametrize(
+    ("typed", "right", "wrong"),
+    [
+        ("64,5", [64.5], [645]),
+        ("3,569", [3569], [3, 569]),
+        ("$2,267.00", [2267], [2.267]),
+        ("-1.200,50 €", [-1200.5], [1200.5]),
+        ("0,125", [0.125], [125]),
+        ("1.500", [1.5], [15]),
+        ("12%", [12], [13]),
+        ("3,569", ["3,569"], ["3,56"]),
+        ("[(114.5,)]", [114.5], [114]),
+        ("['Ada', 'Ben']", ["Ben", "Ada"], ["Ada"]),
+        ("Ada, Ben", ["Ben", "Ada"], ["Ada"]),
+    ],
+)
+def test_a_result_is_read_as_people_type_it(tmp_path, typed, right, wrong):
+    script = "".join(
+        f"CREATE TABLE {name} (cell); INSERT INTO {name} VALUES {', '.join(f'({cell!r})' for cell in cells)};"
+        for name, cells in (("good", right), ("bad", wrong))
+    )
+    skill, row = build_skill(run_script(tmp_path / "t.db", script)), {"question": "Which?", "result": typed}
+    assert [score(skill, tmp_path, row, f"SELECT cell FROM {name}") for name in ("good", "bad")] == [1, 0]
+
+
 def test_unusable_questions_are_reported_by_row(shop, tmp_path):
     rows = [
         ONE | {"note": "x"},
@@ -378,3 +403,9 @@ def test_only_generated_questions_see_the_leading_rows_of_a_large_table(flights,
 )
 def test_other_ways_to_write_a_result_or_a_query(shop, tmp_path, row, completion, expected):
     assert score(shop, tmp_path, row, completion) == expected
+
+
+def test_printed_objects_in_a_result_are_reported_by_row(shop, tmp_path):
+    test = write_questions(tmp_path / "test.jsonl", [ONE, {"question": "a?", "result": "[(Decimal('1'),)]"}])
+    ((number, reason),) = replace(shop, test=test).load_test().examples.skipped
+    assert number == 2 and "write it as JSON" in reason
