@@ -22,6 +22,7 @@ from symphony_fl.learning.skills.text import answer_line
 
 MAX_TOKENS = 48
 TEMPERATURE = 0.7
+ENDPOINT_SECONDS = 120.0  # per question; enough for reasoning, and for a rate limit's minute
 BACKWARD_PAIRS = 8  # per round
 _INSTRUCTION = (
     "Rewrite the draft as a person would ask it. Keep its meaning and all its values. Reply with one line."
@@ -106,7 +107,7 @@ class EndpointWriter:
         try:
             for index, draft in enumerate(drafts):
                 texts[index] = answer_line(
-                    endpoint.complete({"messages": _build_messages(draft), **settings})
+                    endpoint.complete({"messages": _build_messages(draft), **settings}, ENDPOINT_SECONDS)
                 )
         except EndpointError as error:
             logger.warning("tasks.rows.writer: %s; using templates in this round", error)
