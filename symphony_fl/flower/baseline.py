@@ -28,6 +28,20 @@ class CountingGrid:
 
     def send_and_receive(self, messages: Iterable[Message], *, timeout: float | None = None) -> list[Message]:
         """Forward the messages, and add the bytes of their arrays and those of the replies to `traffic`."""
+        return self._count_replies(
+            self._grid.send_and_receive(self._count_requests(messages), timeout=timeout)
+        )
+
+    def push_messages(self, messages: Iterable[Message]) -> Iterable[str]:
+        """Count and forward the messages, and return their ids."""
+        return self._grid.push_messages(self._count_requests(messages))
+
+    def pull_messages(self, message_ids: Iterable[str]) -> list[Message]:
+        """Count and return the replies that have arrived."""
+        return self._count_replies(self._grid.pull_messages(message_ids))
+
+    def _count_requests(self, messages: Iterable[Message]) -> list[Message]:
+        """Add the messages' bytes to `traffic`, and return them."""
         messages = list(messages)
         for message in messages:
             size, node = _count_bytes(message), message.metadata.dst_node_id
@@ -36,7 +50,11 @@ class CountingGrid:
             elif size:
                 self.traffic.bootstrap += size
                 self._addressed.add(node)
-        replies = list(self._grid.send_and_receive(messages, timeout=timeout))
+        return messages
+
+    def _count_replies(self, replies: Iterable[Message]) -> list[Message]:
+        """Add the replies' bytes and nodes to `traffic`, and return them."""
+        replies = list(replies)
         self._replied.update(reply.metadata.src_node_id for reply in replies if not reply.has_error())
         self.traffic.sent += sum(map(_count_bytes, replies))
         self.traffic.nodes = len(self._replied)

@@ -6,6 +6,7 @@ A strategy's hooks therefore see the same records as under ``FedAvg``, and may f
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from copy import copy
 from logging import getLogger
 from typing import Any, NamedTuple
 
@@ -14,7 +15,7 @@ from flwr.serverapp import Grid
 
 from symphony_fl.flower.errors import GossipError
 from symphony_fl.flower.protocol import Packet
-from symphony_fl.flower.relay import Relay
+from symphony_fl.flower.relay import Relay, Sent
 from symphony_fl.flower.settings import GossipSettings
 
 logger = getLogger("flwr")
@@ -30,6 +31,13 @@ class _Update(NamedTuple):
     examples: object
 
 
+class _Task(NamedTuple):
+    """A message as it travels, and the relay's record of it; None once its round has ended."""
+
+    message: Message
+    sent: Sent | None
+
+
 class GossipGrid:
     """Wraps ``grid`` for one run. With ``shows_models``, each train reply holds the model that its update leads to."""
 
@@ -39,7 +47,9 @@ class GossipGrid:
         self.relay = relay
         self._grid, self._settings, self._shows_models = grid, settings, shows_models
         self._known = _list_contents(initial)  # the last model that the strategy and the relay agreed on
-        self._updates: dict[int, _Update] | None = None  # of a round that has not been posted
+        self._updates: dict[int, _Update] = {}  # of the round that has not been posted
+        self._training: set[int] = set()  # the nodes of that round
+        self._pushed: dict[str, _Task] = {}  # by message id
         self._has_warned = self.is_stale = False
 
     def __getattr__(self, name: str) -> Any:
@@ -47,18 +57,47 @@ class GossipGrid:
 
     def send_and_receive(self, messages: Iterable[Message], *, timeout: float | None = None) -> list[Message]:
         """Send train and evaluate messages with a model through the relay, and any others as they are."""
-        groups: dict[str, list[Message]] = {}
-        for message in messages:
-            groups.setdefault(message.metadata.message_type if self._holds_model(message) else "", []).append(
-                message
-            )
         replies: list[Message] = []
-        for kind, group in groups.items():
-            replies += (
-                self._relay_all(group, timeout)
-                if kind
-                else self._grid.send_and_receive(group, timeout=timeout)
+        for kind, group in self._group_by_type(messages).items():
+            if kind:
+                tasks = self._address(group)
+                received = self._grid.send_and_receive([task.message for task in tasks], timeout=timeout)
+                replies += self._convert_replies(tasks, received)
+            else:
+                replies += self._grid.send_and_receive(group, timeout=timeout)
+        return replies
+
+    def push_messages(self, messages: Iterable[Message]) -> list[str]:
+        """Send messages as `send_and_receive` does, and return their ids for `pull_messages`."""
+        messages, tasks = list(messages), {}
+        for kind, group in self._group_by_type(messages).items():
+            if kind:
+                tasks.update(zip(map(id, group), self._address(group), strict=True))
+        ids = list(
+            self._grid.push_messages(
+                [tasks[id(one)].message if id(one) in tasks else one for one in messages]
             )
+        )
+        for message in messages:
+            if (task := tasks.get(id(message))) is not None:
+                self._pushed[task.message.metadata.message_id] = task
+                vars(message.metadata)["_message_id"] = (
+                    task.message.metadata.message_id
+                )  # as Flower's grids do
+        return ids
+
+    def pull_messages(self, message_ids: Iterable[str]) -> list[Message]:
+        """Return the replies that have arrived. One that is pulled after its round has ended becomes an error."""
+        replies = []
+        for reply in self._grid.pull_messages(message_ids):
+            task = self._pushed.pop(reply.metadata.reply_to_message_id, None)
+            if task is None:
+                replies.append(reply)
+            elif task.sent is None:
+                logger.warning("Node %d replied after its round had ended", task.message.metadata.dst_node_id)
+                replies.append(Message(Error(0, "the reply came after its round"), reply_to=task.message))
+            else:
+                replies += self._convert_replies([task], [reply])
         return replies
 
     def post(self, replies: Sequence[Message]) -> bool:
@@ -67,7 +106,8 @@ class GossipGrid:
         If the strategy changed a reply's arrays or example count, queue none and return False, so that it aggregates
         the models itself. Without ``shows_models``, that raises GossipError.
         """
-        updates, self._updates = self._updates or {}, None
+        updates, self._updates, self._training = self._updates, {}, set()
+        self._expire_pushed()
         packets = {}
         for reply in replies:
             update = updates.get(node := reply.metadata.src_node_id)
@@ -77,7 +117,7 @@ class GossipGrid:
         if not is_unchanged and not self._shows_models:
             raise GossipError(
                 "aggregate_train got replies that did not pass through the grid of start(); "
-                "send the train messages with that grid's send_and_receive"
+                "send the train messages with that grid"
             )
         self.relay.post(self.relay.round + 1, packets if is_unchanged else {})
         self.is_stale = is_unchanged and (self.is_stale or bool(packets))
@@ -95,42 +135,68 @@ class GossipGrid:
         is_task = category in (MessageType.TRAIN, MessageType.EVALUATE) and message.has_content()
         return is_task and self._settings.arrayrecord_key in message.content.array_records
 
-    def _relay_all(self, messages: Sequence[Message], timeout: float | None) -> list[Message]:
-        """Send messages of one type with pending updates instead of the model, and return FedAvg-style replies.
+    def _group_by_type(self, messages: Iterable[Message]) -> dict[str, list[Message]]:
+        """Group the messages that hold a model by their type, and the others under an empty name."""
+        groups: dict[str, list[Message]] = {}
+        for message in messages:
+            kind = message.metadata.message_type if self._holds_model(message) else ""
+            groups.setdefault(kind, []).append(message)
+        return groups
 
-        Train updates are held until `post`, and an unusable reply becomes an error reply. Raises GossipError if a node
-        is addressed twice.
+    def _address(self, messages: Sequence[Message]) -> list[_Task]:
+        """Replace the model by pending updates in messages of one type. Raises GossipError if a node has several.
+
+        Train messages with the same model for further nodes belong to the open round.
         """
-        if self._updates is not None:  # the strategy aggregated the last replies by itself
-            self.post([])
-        self._adopt_model(messages)
-        kind, relay = messages[0].metadata.message_type, self.relay
-        action = kind.partition(".")[0]
-        requests = {message.metadata.dst_node_id: message for message in messages}
-        if len(requests) < len(messages):
+        action = messages[0].metadata.message_type.partition(".")[0]
+        contents = {message.metadata.dst_node_id: message.content for message in messages}
+        if len(contents) < len(messages):
             raise GossipError(f"a node was sent several {action} messages at once; send it one")
-        relay.templates[action] = messages[0].metadata
-        sent = relay.address({node: message.content for node, message in requests.items()}, action)
-        received = {
-            one.metadata.src_node_id: one for one in self._grid.send_and_receive(sent, timeout=timeout)
-        }
-        replies, updates = [], {}
-        for node, (status, content) in relay.collect(received.values()).items():
+        model = _list_contents(messages[0].content.array_records[self._settings.arrayrecord_key])
+        if self._training and (
+            action != MessageType.TRAIN or self._training & contents.keys() or model != self._known
+        ):
+            self.post([])  # the strategy aggregated the last replies by itself
+        self._adopt_model(messages)
+        if action == MessageType.TRAIN:
+            self._training.update(contents)
+        self.relay.templates[action] = messages[0].metadata
+        addressed, sent = self.relay.address(contents, action), self.relay.take_sent()
+        return [_Task(message, sent[message.metadata.dst_node_id]) for message in addressed]
+
+    def _convert_replies(self, tasks: Sequence[_Task], messages: Iterable[Message]) -> list[Message]:
+        """Return FedAvg-style replies, and hold their updates until `post`. An unusable one becomes an error reply."""
+        requests = {task.message.metadata.dst_node_id: task for task in tasks}
+        received = {message.metadata.src_node_id: message for message in messages}
+        answers = self.relay.collect(
+            received.values(),
+            sent={node: task.sent for node, task in requests.items() if task.sent is not None},
+            is_partial=bool(self._updates) or any(task.sent for task in self._pushed.values()),
+        )
+        replies = []
+        for node, (status, content) in answers.items():
             if status.packet is not None:
-                model = relay.preview_update(status.packet) if self._shows_models else ArrayRecord()
+                model = self.relay.preview_update(status.packet) if self._shows_models else ArrayRecord()
                 if model is None:
                     continue
                 content = RecordDict({self._settings.arrayrecord_key: model, **content})
-                updates[node] = self._describe_update(status.packet, content)
+                if node in self._training:
+                    self._updates[node] = self._describe_update(status.packet, content)
             replies.append(received.pop(node))
             replies[-1].content = content
-        self._updates = updates if action == MessageType.TRAIN else None
-        for node in received.keys() & requests.keys():
-            error = Error(0, "the gossip reply was unusable; see the warning above")
-            replies.append(
-                received[node] if received[node].has_error() else Message(error, reply_to=requests[node])
-            )
+        for node, reply in received.items():
+            if reply.has_error():  # for a node that is gone, it comes from the SuperLink
+                replies.append(reply)
+            elif node in requests:
+                error = Error(0, "the gossip reply was unusable; see the warning above")
+                replies.append(Message(error, reply_to=requests[node].message))
         return replies
+
+    def _expire_pushed(self) -> None:
+        """Give up the pushed messages without a reply, whose model is no longer current, and free their arrays."""
+        for key, task in self._pushed.items():
+            self._pushed[key] = _Task(copy(task.message), None)
+            self._pushed[key].message.content = RecordDict()
 
     def _adopt_model(self, messages: Sequence[Message]) -> None:
         """Make the messages' model the clients' next one, if the strategy has changed it.
@@ -147,6 +213,7 @@ class GossipGrid:
                     "The strategy changed the model or the replies, so clients download whole models; "
                     "only their uploads are compressed"
                 )
+            self._expire_pushed()
             self.relay.replace_model(records[0])
             self._known, self._has_warned, self.is_stale = contents, True, False
 

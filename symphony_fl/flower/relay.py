@@ -50,7 +50,9 @@ class Answer(NamedTuple):
     content: RecordDict
 
 
-class _Sent(NamedTuple):
+class Sent(NamedTuple):
+    """A request that awaits its reply: the app's records, the action and the node's mailbox."""
+
     content: RecordDict
     action: Any
     mailbox: Mailbox
@@ -97,7 +99,7 @@ class Relay:
         self._superseded: set[int] = set()  # nodes that get a model although they have not lost theirs
         self._mailboxes: dict[int, Mailbox] = {}
         self._partitions: dict[int, int] = {}
-        self._sent: dict[int, _Sent] = {}
+        self._sent: dict[int, Sent] = {}
         self._inputs: dict[int, Inputs] = {}  # of the relays that are being asked
         self._round = 0
 
@@ -118,13 +120,26 @@ class Relay:
         self._sent = {}
         return [self._build_message(node, content, action) for node, content in contents.items()]
 
-    def collect(self, replies: Iterable[Message], *, retry: bool = True) -> dict[int, Answer]:
+    def take_sent(self) -> dict[int, Sent]:
+        """Return and forget the requests of the last `address` by node, for a later `collect`."""
+        sent, self._sent = self._sent, {}
+        return sent
+
+    def collect(
+        self,
+        replies: Iterable[Message],
+        *,
+        retry: bool = True,
+        sent: Mapping[int, Sent] | None = None,
+        is_partial: bool = False,
+    ) -> dict[int, Answer]:
         """Return the successful replies to the last `address` by node, in partition order, and clear merged updates.
 
         With ``retry``, a client that lost its state gets the model and repeats its task. Failures are logged; if no
-        reply is usable before the run's first update, an invalid one raises GossipError.
+        reply is usable before the run's first update, an invalid one raises GossipError, unless ``is_partial`` says
+        that there are other replies. ``sent`` names other requests than the last, from `take_sent`.
         """
-        sent, self._sent = self._sent, {}
+        sent = self.take_sent() if sent is None else dict(sent)
         answers, lost, errors, action = {}, {}, [], ""
         for message in replies:
             node = message.metadata.src_node_id
@@ -152,7 +167,7 @@ class Relay:
         self.traffic.nodes = len(self._partitions)
         if lost and retry:
             answers |= self._exchange(lost, action, retry=False)
-        if errors and not answers and not self.has_updates:
+        if errors and not (answers or self.has_updates or is_partial):
             raise GossipError(errors[0])
         return {node: answers[node] for node in self._sort(answers)}
 
@@ -323,7 +338,7 @@ class Relay:
         if setup is not None:
             records.array_records[KEY].update(encode_reports(self._snapshot.peer.state.reports))
         self.traffic.received += records[KEY].count_bytes()
-        self._sent[node] = _Sent(content, action, mailbox)
+        self._sent[node] = Sent(content, action, mailbox)
         # Flower calls mods only for registered handlers, and every app that has a model to fetch trains.
         category = MessageType.EVALUATE if action == "evaluate" else MessageType.TRAIN
         if (template := self.templates.get(category)) is None:
