@@ -7,6 +7,6 @@ WORKDIR /app/symphony-fl
 COPY --chown=symphony . .
 RUN pip install --no-cache-dir "$TORCH" && pip install --no-cache-dir -e .
 USER symphony
-ENV SYMPHONY_CACHE=/device/cache
+ENV SYMPHONY_CACHE=/device/cache HF_HOME=/device/huggingface
 VOLUME /device
 ENTRYPOINT ["symphony", "up", "--device", "/device", "--accelerator", "cuda"]

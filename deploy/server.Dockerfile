@@ -8,7 +8,7 @@ WORKDIR /app/symphony-fl
 COPY --chown=symphony . .
 RUN pip install --no-cache-dir $TORCH && pip install --no-cache-dir -e .
 USER symphony
-ENV SYMPHONY_HOME=/network/symphony
+ENV SYMPHONY_HOME=/network/symphony HF_HOME=/network/huggingface
 VOLUME /network
 EXPOSE 9092
 ENTRYPOINT ["symphony", "network", "/network", "--host", "0.0.0.0"]

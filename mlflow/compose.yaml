@@ -23,7 +23,7 @@ services:
       - -c
       - >-
         exec mlflow server --host 0.0.0.0 --port 5000
-        --backend-store-uri postgresql://mlflow:$${MLFLOW_DATABASE_PASSWORD}@database/mlflow
+        --backend-store-uri postgresql+psycopg2://mlflow:$${MLFLOW_DATABASE_PASSWORD}@database/mlflow
         --artifacts-destination /artifacts --serve-artifacts
     environment:
       MLFLOW_DATABASE_PASSWORD: ${MLFLOW_DATABASE_PASSWORD:?set MLFLOW_DATABASE_PASSWORD}

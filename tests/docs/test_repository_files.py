@@ -6,7 +6,9 @@ import re
 import tomllib
 from pathlib import Path
 
+import pytest
 import yaml
+from sqlalchemy import make_url
 
 ROOT = Path(__file__).resolve().parents[2]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
@@ -33,3 +35,21 @@ def test_the_image_makes_what_the_makefile_makes() -> None:
     assert re.search(r"^install: ", makefile, re.M) and 'make TORCH="$TORCH" install' in image
     assert 'CMD ["make", "run"]' in image and re.search(r"^run: ", makefile, re.M)
     assert {".venv", ".git"} <= set((ROOT / ".dockerignore").read_text().splitlines())
+
+
+def test_the_tracking_server_installs_the_driver_that_its_uri_selects() -> None:
+    server = yaml.safe_load((ROOT / "mlflow/compose.yaml").read_text())["services"]["server"]
+    url = make_url(re.search(r"--backend-store-uri (\S+)", server["command"][-1])[1])
+    assert "+" in url.drivername, "the default driver depends on SQLAlchemy's version"
+    assert f"{url.get_dialect().driver}-binary" in server["build"]["dockerfile_inline"].split()
+
+
+@pytest.mark.parametrize("file", sorted(ROOT.glob("deploy/*.Dockerfile")), ids=lambda file: file.stem)
+def test_an_image_downloads_models_into_its_volume(file: Path) -> None:
+    volume = re.search(r"^VOLUME (\S+)", file.read_text(), re.M)[1]
+    assert re.search(rf"^ENV .*HF_HOME={volume}/", file.read_text(), re.M)
+
+
+def test_the_service_downloads_models_where_it_may_write() -> None:
+    unit = (ROOT / "deploy/symphony-agent.service").read_text()
+    assert f"HF_HOME=/var/lib/{re.search(r'StateDirectory=(.+)', unit)[1]}/" in unit
