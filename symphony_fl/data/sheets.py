@@ -16,13 +16,14 @@ from symphony_fl.data.columns import KNOWN_NAMES, PROMPT_NAMES
 from symphony_fl.data.errors import DataError, RowError
 from symphony_fl.data.names import list_names, normalize_name
 from symphony_fl.data.text_files import MAX_LINE, check_size, detect_encoding, open_binary, read_lines
-from symphony_fl.data.values import to_text
+from symphony_fl.data.workbook_cells import TypedCell, read_cells
 
 Records = Iterator[tuple[int, Any]]
 """Pairs of a row number and the row, or the `RowError` that stands in for it."""
 
 _Cells = list[str] | RowError
 _SAMPLE = 200  # rows that decide the delimiter and the header
+_PREAMBLE = ("#", "```", "sep=")  # starts of a line above the header
 _DELIMITER_LINE = re.compile(r'"?sep=(.)"?\s*', re.IGNORECASE)
 
 
@@ -31,14 +32,8 @@ def read_delimited(file: Path, delimiter: str, notes: list[str], keep_empty: boo
 
     `keep_empty` also yields rows of empty cells, except trailing ones. Guesses about the file are appended to `notes`.
     """
-    csv.field_size_limit(max(csv.field_size_limit(), MAX_LINE))
     encoding = detect_encoding(file, notes)
-    with closing(read_lines(file, encoding)) as lines:
-        sample = list(islice(lines, _SAMPLE))
-    if sample and (declared := _DELIMITER_LINE.fullmatch(sample[0])):
-        delimiter = declared[1]
-    elif sample and normalize_name(sample[0].replace('"', "")) not in PROMPT_NAMES:  # else a single column
-        delimiter = max(delimiter + "\t;,|", key=lambda candidate: _score_delimiter(sample, candidate))
+    delimiter = detect_delimiter(file, encoding, delimiter)
     quoted = True
     if delimiter == "\t":  # spreadsheets quote TSV cells; most published corpora do not
         try:
@@ -46,7 +41,21 @@ def read_delimited(file: Path, delimiter: str, notes: list[str], keep_empty: boo
         except csv.Error:
             quoted = False
             notes.append(f"{file.name}: quotation marks do not enclose whole cells and were read as text")
-    yield from _name_cells(_split_lines(file, encoding, delimiter, quoted), file, notes, keep_empty)
+    yield from _name_cells(
+        _split_lines(file, encoding, delimiter, quoted), file, notes, keep_empty, delimiter
+    )
+
+
+def detect_delimiter(file: Path, encoding: str, delimiter: str) -> str:
+    """Return the delimiter that a file declares or that fits it best; `delimiter` wins a tie."""
+    csv.field_size_limit(max(csv.field_size_limit(), MAX_LINE))
+    with closing(read_lines(file, encoding)) as lines:
+        sample = list(islice(lines, _SAMPLE))
+    if sample and (declared := _DELIMITER_LINE.fullmatch(sample[0])):
+        delimiter = declared[1]
+    elif sample and normalize_name(sample[0].replace('"', "")) not in PROMPT_NAMES:  # else a single column
+        delimiter = max(delimiter + "\t;,|", key=lambda candidate: _score_delimiter(sample, candidate))
+    return delimiter
 
 
 def _score_delimiter(lines: list[str], delimiter: str) -> tuple[int, int]:
@@ -99,7 +108,8 @@ def _split_lines(file: Path, encoding: str, delimiter: str, quoted: bool) -> Ite
 def read_workbook(file: Path, sheet: str, split: str, notes: list[str], keep_empty: bool = False) -> Records:
     """Read the named sheet of a workbook, or else the one named like the split, or the only one with data.
 
-    `keep_empty` also yields rows of empty cells, except trailing ones. Guesses about the file are appended to `notes`.
+    `keep_empty` is for copying: it also yields rows of empty cells, except trailing ones, and keeps each `TypedCell`.
+    Guesses about the file are appended to `notes`.
     """
     import openpyxl
 
@@ -121,32 +131,20 @@ def read_workbook(file: Path, sheet: str, split: str, notes: list[str], keep_emp
                 )
             if len(workbook.worksheets) > 1 and not sheet:
                 notes.append(f"{file.name}: read sheet {chosen[0].title!r}; `config` selects another")
-            yield from _name_cells(
-                ([_format_cell(cell) for cell in row] for row in chosen[0].rows), file, notes, keep_empty
-            )
-
-
-def _format_cell(cell: Any) -> str:
-    """Return a workbook cell as text, with percentages and leading zeros as Excel shows them; errors are empty."""
-    value = cell.value
-    if cell.data_type == "e":  # #N/A, #DIV/0!
-        return ""
-    if type(value) in (int, float):
-        if "%" in cell.number_format:
-            return f"{value * 100:.15g}%"
-        if isinstance(value, float):
-            value = float(f"{value:.15g}")  # the precision that Excel shows
-        elif re.fullmatch("0+", cell.number_format):
-            return str(value).zfill(len(cell.number_format))
-    return to_text(value).replace("_x000D_", "").replace("\r\n", "\n")
+            rows = (row if keep_empty else list(map(str, row)) for row in read_cells(file, chosen[0], notes))
+            yield from _name_cells(rows, file, notes, keep_empty)
 
 
 def _clean_cell(cell: str) -> str:
     """Strip padding and NULs from a cell, and replace no-break spaces by spaces."""
+    if isinstance(cell, TypedCell):
+        return cell
     return cell.replace("\xa0", " ").replace("\0", "").strip()
 
 
-def _name_cells(rows: Iterable[_Cells], file: Path, notes: list[str], keep_empty: bool) -> Records:
+def _name_cells(
+    rows: Iterable[_Cells], file: Path, notes: list[str], keep_empty: bool, delimiter: str = ","
+) -> Records:
     """Find the header, and yield each row below it with its number, as a dict by column name or a `RowError`.
 
     `keep_empty` also yields empty rows, except trailing ones. Raises `DataError` if the header repeats a name.
@@ -183,13 +181,13 @@ def _name_cells(rows: Iterable[_Cells], file: Path, notes: list[str], keep_empty
         if isinstance(cells, RowError):
             yield row_number, cells
         elif cells == header:
-            yield row_number, RowError("repeats the header", ",".join(cells))
+            yield row_number, RowError("repeats the header", delimiter.join(cells))
         elif any(cells[width:]):
             yield (
                 row_number,
                 RowError(
                     f"more cells than the header's {width}; quote text that holds the delimiter",
-                    ",".join(cells),
+                    delimiter.join(cells),
                 ),
             )
         else:
@@ -206,6 +204,14 @@ def _find_header(rows: list[tuple[int, list[str]]]) -> tuple[int, list[str]]:
     usual = max(Counter(counts).items(), key=lambda item: item[::-1])[0]
     for (row_number, cells), count in zip(rows[:20], counts, strict=False):
         if _count_known_names(cells) >= (1 if count >= max(usual, 2) and row_number == rows[0][0] else 2):
+            return row_number, cells
+    for index, (row_number, cells) in enumerate(rows[1:20], 1):  # titles may be as wide as most rows
+        above, title = rows[index - 1]
+        if any(normalize_name(cell) in PROMPT_NAMES for cell in title):
+            break
+        is_set_off = above + 1 < row_number or title[0].startswith(_PREAMBLE)
+        is_widest = max(counts[:index]) < max(counts[index], 2)
+        if is_set_off and is_widest and any(normalize_name(cell) in PROMPT_NAMES for cell in cells):
             return row_number, cells
     return next(
         (row_number, cells)

@@ -58,6 +58,7 @@ class Part(NamedTuple):
     records: Records
     name: str = ""
     is_sheet: bool = False
+    file: Path | None = None
 
 
 class Table:
@@ -214,7 +215,7 @@ def stream_table(
     def open_file(file: Path, sheet: str, relative: str = "") -> Part:
         """Return a file's lazily read rows as a part. `relative` is its path within a folder source, if any."""
         records = read_records(file, notes, split=split, sheet=sheet, is_row=is_row, keep_empty=keep_empty)
-        return Part(records, relative, detect_format(file) in ("CSV", "TSV", "XLSX"))
+        return Part(records, relative, detect_format(file) in ("CSV", "TSV", "XLSX"), file)
 
     path = Path(os.path.expanduser(name))
     if os.path.isfile(path):

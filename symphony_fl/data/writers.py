@@ -8,7 +8,7 @@ import json
 import math
 import os
 import re
-import secrets
+import unicodedata
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from itertools import islice
@@ -18,6 +18,7 @@ from typing import IO, Any
 from symphony_fl.data.errors import DataError
 from symphony_fl.data.formats import BATCH_ROWS
 from symphony_fl.data.values import to_text
+from symphony_fl.data.workbook_cells import TypedCell
 
 Row = Mapping[str, Any]
 ColumnTypes = Mapping[str, Any]
@@ -26,7 +27,8 @@ ColumnTypes = Mapping[str, Any]
 MAX_SHEET_ROWS, MAX_SHEET_CELL = 1_048_575, 32_767  # Excel's limits, without the header
 
 _FORMULA = re.compile(r"[\t\r]|\s*[=+\-@＝＋－＠]")
-_NUMBER = re.compile(r"-(\d+\.?\d*|\.\d+)([eE][-+]?\d+)?")
+# A signed amount in any locale, or a lone sign. Neither holds an operator, a function or a cell reference.
+_NUMBER = re.compile(r"[-+](?:[$€£¥₹]?[.,]?\d++(?:[.,'’]\d++| \d{3})*+\.?(?:[eE][-+]?\d+)?(?: ?[%$€£¥₹])?)?")
 _NOT_XML = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]")
 
 
@@ -45,18 +47,30 @@ def check_sheet_row(row: Row, count: int) -> None:
             raise DataError(f"{name!r} exceeds a sheet's {MAX_SHEET_CELL:,} characters; write .csv or .jsonl")
 
 
-def write_table(file: Path, columns: ColumnTypes, rows: Iterable[Row]) -> None:
-    """Write rows in the format of the file's suffix. The file appears only when it is complete."""
+def write_table(file: Path, columns: ColumnTypes, rows: Iterable[Row], *, delimiter: str = ",") -> None:
+    """Write rows in the format of the file's suffix. The file appears only when it is complete.
+
+    `delimiter` applies to CSV. Only one process may write a file, since a killed one's temporary file is replaced.
+    """
     check_output(file)
-    staging = file.with_name(f".{secrets.token_hex(4)}.partial")
+    writers = _WRITERS | {".csv": partial(_write_delimited, delimiter)}
+    staging = file.with_name(f".{file.name}.partial")
+    staging.unlink(missing_ok=True)
     try:
         with staging.open("xb") as stream:
-            _WRITERS[file.suffix.lower()](stream, columns, rows)
+            writers[file.suffix.lower()](stream, columns, map(_restore_errors, rows))
             stream.flush()
             os.fsync(stream.fileno())
         staging.replace(file)
     finally:
         staging.unlink(missing_ok=True)
+
+
+def _restore_errors(row: Row) -> Row:
+    """Return a row with the text of a workbook's errors and uncalculated formulas, which were read as empty."""
+    return {
+        name: cell.value if isinstance(cell, TypedCell) and not cell else cell for name, cell in row.items()
+    }
 
 
 def format_cell(value: Any) -> str:
@@ -69,8 +83,9 @@ def format_cell(value: Any) -> str:
 
 
 def escape_formula(text: str) -> str:
-    """Put an apostrophe before a text that a spreadsheet would evaluate. Negative numbers stay as they are."""
-    return f"'{text}" if _FORMULA.match(text) and not _NUMBER.fullmatch(text) else text
+    """Put an apostrophe before a text that a spreadsheet would evaluate. Signed numbers stay as they are."""
+    is_formula = _FORMULA.match(text) and not _NUMBER.fullmatch(unicodedata.normalize("NFKC", text))
+    return f"'{text}" if is_formula else text
 
 
 def merge_types(types: dict[str, Any], rows: Sequence[Row]) -> None:
@@ -128,9 +143,13 @@ def _write_workbook(stream: IO[bytes], columns: ColumnTypes, rows: Iterable[Row]
     sheet = workbook.create_sheet("rows")
 
     def make_cell(value: Any) -> Any:
-        """Return None for an empty value, a number that Excel holds exactly, or else a text cell, never a formula."""
+        """Return None for an empty value, a workbook's own value, an exact number, or else text, never a formula."""
         if value is None or value == "":
             return None
+        if isinstance(value, TypedCell) and not (type(value.value) is int and abs(value.value) >= 1e15):
+            cell = WriteOnlyCell(sheet, value.value)
+            cell.number_format = value.number_format
+            return cell
         if type(value) in (int, float) and abs(value) < 1e15:  # larger ones would lose digits
             return value
         cell = WriteOnlyCell(sheet, _NOT_XML.sub("\ufffd", format_cell(value)))

@@ -158,6 +158,12 @@ def test_an_array_is_read_in_bounded_memory(tmp_path: Path) -> None:
         tracemalloc.stop()
 
 
+@pytest.mark.parametrize("title", ["Inbox\nMarch\n\n", "# Exported: today\n", "sep=;\n", "```csv\n", ""])
+def test_a_title_above_a_single_column_is_skipped(tmp_path: Path, title: str) -> None:
+    (file := tmp_path / "a.csv").write_text(f"{title}text\nlate\n\nquestion\n")
+    assert list(read_table(file)) == [{"text": "late"}, {"text": "question"}]
+
+
 def test_workbook(tmp_path: Path) -> None:
     import openpyxl
 
