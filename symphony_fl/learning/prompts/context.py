@@ -7,12 +7,15 @@ produces meaningless logits.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import accumulate
 
 from symphony_fl.learning.model.base_model import Base
 from symphony_fl.learning.model.tokenizer import Tokenizer
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.prompts.task_form import TaskForm
 from symphony_fl.learning.skills import Task
+
+_CHUNK = 2**14  # characters
 
 
 def prompt_tokens(tokenizer: Tokenizer, texts: Sequence[tuple[str, bool]]) -> list[list[int]]:
@@ -35,8 +38,17 @@ def readable(
     """Return the indices of the prompts that fit the context with ``max_new_tokens``; all if it is unlimited."""
     if context is None:
         return list(range(len(prompts)))
-    rows = prompt_tokens(tokenizer, [(prompt.text, prompt.whole) for prompt in prompts])
-    return [index for index, row in enumerate(rows) if len(row) + max_new_tokens <= context]
+    indices = [index for index, prompt in enumerate(prompts) if not _is_huge(prompt, tokenizer, context)]
+    rows = prompt_tokens(tokenizer, [(prompts[index].text, prompts[index].whole) for index in indices])
+    return [index for index, row in zip(indices, rows, strict=True) if len(row) + max_new_tokens <= context]
+
+
+def _is_huge(prompt: Prompt, tokenizer: Tokenizer, context: int) -> bool:
+    """Return whether a prompt's leading chunks fill the context twice. Tokenizing takes 200 bytes per character."""
+    ends = range(_CHUNK, len(prompt.text), _CHUNK)
+    chunks = ((prompt.text[end - _CHUNK : end], prompt.whole) for end in ends)
+    totals = accumulate(len(prompt_tokens(tokenizer, [chunk])[0]) for chunk in chunks)
+    return any(total > 2 * context for total in totals)
 
 
 def readable_tasks(tasks: Sequence[Task], base: Base, form: TaskForm, max_new_tokens: int) -> list[Task]:
