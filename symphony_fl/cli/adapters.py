@@ -6,7 +6,7 @@ import json
 import math
 import sys
 import time
-from dataclasses import asdict, replace
+from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
@@ -38,27 +38,34 @@ SplitName = Annotated[
 SheetOrConfig = Annotated[
     str, typer.Option(metavar="NAME", help="Hub dataset configuration, or workbook sheet.")
 ]
+Constrain = Annotated[
+    bool,
+    typer.Option(help="Give a classifier's label or a reward run's result, or else the whole completion."),
+]
 MaxNewTokens = Annotated[
     int | None, typer.Option(min=1, max=32768, metavar="N", help="Token limit of a completion.")
 ]
 
 
 def chat(
-    run: RunFolder = None, agent: AgentNumber = 0, device: DeviceFolder = None, skill: SkillName = ""
+    run: RunFolder = None,
+    agent: AgentNumber = 0,
+    device: DeviceFolder = None,
+    skill: SkillName = "",
+    constrain: Constrain = True,
 ) -> int:
     r"""Send lines to one agent's model, with the run's prompts (\n: a new line). An empty line ends it."""
     loaded_run, chosen = load_agent(run, agent, device)
-    from symphony_fl.learning.policy_generation import PolicyGeneration
     from symphony_fl.learning.skills.databases.skill import DatabaseSkill
     from symphony_fl.learning.skipped import Unusable
     from symphony_fl.learning.tasks.task_sampler import held_out
+    from symphony_fl.serving.predictor import Predictor
     from symphony_fl.serving.query_results import describe_result
-    from symphony_fl.serving.replies import render_input, select_skill
+    from symphony_fl.serving.replies import render_input
 
     recipe = loaded_run.recipe
-    selected = select_skill(recipe, skill)
-    if isinstance(selected, DatabaseSkill):
-        selected = replace(selected, agent=agent)
+    predictor = Predictor.from_run(loaded_run, chosen, skill)
+    selected = predictor.skill
     policy = loaded_run.policy(chosen)
     if selected is not None or recipe.tasks.rows:
         example = render_input(policy, recipe, selected, "YOUR LINE").text
@@ -67,14 +74,20 @@ def chat(
     print(f"{'this device' if device else f'agent {agent}'}; example prompt: {example!r}")
     while text := _read_line():
         try:
-            prompt = render_input(policy, recipe, selected, text)
-            (answer,) = PolicyGeneration(policy).complete([prompt], recipe.learner.max_new_tokens)
+            (reply,) = predictor.answer_all(
+                [text], predictor.render_text, constrain=constrain, max_new_tokens=None
+            )
         except (ValueError, Unusable) as error:
             print(f"not answered: {error}")
             continue
-        print(f"{answer.text}  ({100 * answer.confidence:.0f} % sure)")
+        if reply.confidence is None:
+            print(f"not answered: {reply.problem}")
+            continue
+        origin = f"; {'replaced' if reply.replaced else 'read in'} {reply.completion!r}"
+        is_verbatim = reply.answer == reply.completion.strip()
+        print(f"{reply.answer}  ({100 * reply.confidence:.0f} % sure{'' if is_verbatim else origin})")
         if isinstance(selected, DatabaseSkill):
-            print(describe_result(selected.schema, answer.text))
+            print(describe_result(selected.schema, reply.answer))
     return 0
 
 
@@ -173,11 +186,17 @@ def eval_(
         max_new_tokens=max_new_tokens,
         report=print_note,
         progress=ProgressLines().update,
+        predict=True,
     )
     result = summarize_rows(rows)
     is_reward = metric == "reward" if metric else not loaded_run.recipe.has_answers
     _print_errors(rows, errors, is_reward=is_reward)
     _print_parts(result)
+    if result["replaced"]:
+        print(
+            f"{result['replaced']:,} of {len(rows):,} completions give no label and are scored as written; predict "
+            f"replaces each by the most probable label, which is right for {result['replaced_right']:,}"
+        )
     subject = "this device" if device else f"agent {agent}"
     if is_reward and result["reward"] is not None:
         if bounds := result["reward_interval"]:
@@ -302,7 +321,7 @@ def export(
     if skill and not ollama:
         raise typer.BadParameter("needs --ollama", param_hint="--skill")
     from symphony_fl.serving.run_folder import check_begun, is_completed
-    from symphony_fl.storage.folders import named_run, quote_path
+    from symphony_fl.storage.folders import named_run
 
     source = None if device else check_begun(named_run(run or run_of(None)))
     if source and run:
@@ -330,8 +349,6 @@ def export(
         round = exporter.export_checkpoint(source, agent, folder, last=last, form=form)
         print_note(f"the run has not completed; exported its checkpoint after round {round}")
     print(folder)
-    if ollama:
-        print_note(f"import it with: ollama create NAME -f {quote_path(folder / 'Modelfile')}")
     if hub is not None:
         from symphony_fl.serving.hub import push
 

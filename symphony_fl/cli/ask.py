@@ -141,6 +141,8 @@ def _show(response: Response) -> None:
                 f"  {step_number}. {outcome.step.skill} {outcome.question!r} -> {shown!r}  "
                 f"({outcome.elected.agent[-8:]}{verdict})"
             )
+            if outcome.elected.replaced:
+                print("     replaced by the most probable label, because the model wrote no label")
             if outcome.elected.source:
                 print(f"     source: {outcome.elected.source!r}")
     print(response.text)
@@ -158,6 +160,7 @@ def _summarize_response(response: Response, seconds: float) -> dict[str, object]
             "agent": outcome.elected.agent,
             "adapter": outcome.elected.adapter.hex(),
             "source": outcome.elected.source,
+            "replaced": outcome.elected.replaced,
             "share_of_votes": outcome.share,
             "reward": response.rewards.get(outcome.elected.award),
         }

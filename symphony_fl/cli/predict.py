@@ -9,6 +9,7 @@ import typer
 
 from symphony_fl.cli.adapters import (
     AgentNumber,
+    Constrain,
     DeviceFolder,
     MaxNewTokens,
     ProgressLines,
@@ -34,18 +35,20 @@ def predict(
     run: RunFolder = None,
     agent: AgentNumber = 0,
     prompt: Annotated[str, typer.Option(metavar="COLUMN", help="Input column. Default: the run's.")] = "",
-    constrain: Annotated[
-        bool,
-        typer.Option(help="Keep a classifier's answers within its labels, or write its raw completions."),
-    ] = True,
+    constrain: Constrain = True,
     max_new_tokens: MaxNewTokens = None,
     split: SplitName = "",
     config: SheetOrConfig = "",
     skill: SkillName = "",
     device: DeviceFolder = None,
-    overwrite: Annotated[bool, typer.Option("--overwrite", help="Replace an existing output file.")] = False,
+    overwrite: Annotated[
+        bool, typer.Option("--overwrite", help="Replace the output file, or another job's saved rows.")
+    ] = False,
 ) -> int:
-    """Add one agent's answer and its confidence to every row of a table."""
+    """Add one agent's answer and its confidence to every row of a table.
+
+    Repeat an interrupted command to continue it.
+    """
     from symphony_fl.data.writers import check_output
 
     source, output = resolve_source(data), to.expanduser().resolve()
@@ -74,6 +77,7 @@ def predict(
         max_new_tokens=max_new_tokens,
         report=print_note,
         progress=ProgressLines("predicting", "rows").update,
+        overwrite=overwrite,
     )
     for line in outcome.describe_problems():
         print_note(line)

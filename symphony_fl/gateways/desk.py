@@ -17,7 +17,7 @@ from http import HTTPStatus
 from typing import TypeVar
 
 from fastapi.concurrency import run_in_threadpool
-from prometheus_client import CollectorRegistry, Gauge, Histogram
+from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 from sqlalchemy.exc import OperationalError
 
 from symphony_fl.errors import new_reference
@@ -34,7 +34,7 @@ from symphony_fl.gateways.store import (
     State,
 )
 from symphony_fl.gateways.trail import Trail
-from symphony_fl.gateways.views import answered_outcome, asked_for, question_outcome
+from symphony_fl.gateways.views import answered_outcome, asked_for, question_outcome, view_of
 from symphony_fl.requests.clarification import ClarifyingQuestion
 from symphony_fl.requests.execution import Event, Follow
 from symphony_fl.requests.orchestrator import Orchestrator
@@ -87,6 +87,9 @@ class Desk:
         self.metrics = CollectorRegistry()
         self._seconds = Histogram(
             "symphony_answer_seconds", "Request duration, in seconds", ["state"], registry=self.metrics
+        )
+        self._replaced = Counter(
+            "symphony_replaced_answers", "Answers replaced by the most probable label", registry=self.metrics
         )
         open_requests = Gauge("symphony_open_requests", "Requests in progress", registry=self.metrics)
         open_requests.set_function(lambda: len(self._answering))
@@ -273,6 +276,7 @@ class Desk:
                     self._judging.add(judging)
                     judging.add_done_callback(self._judging.discard)
                 self._seconds.labels(ended.state).observe(time.perf_counter() - began)
+                self._replaced.inc(sum(one.replaced for step in view_of(ended).steps for one in step.answers))
                 return ended
         finally:
             del self._open[entry.id]

@@ -77,7 +77,8 @@ class AnswerView(BaseModel):
     """One agent's answer.
 
     Use `id` to send feedback. `adapter` is the digest of the agent's weights. `reward` ranges from 0 to 1.
-    `source` names the document that the agent quoted. Only chat requests have `completions` and `prompt_tokens`.
+    `source` names the document that the agent quoted. Chat requests have `completions` and `prompt_tokens`.
+    `replaced` counts the completions of a classifier that gave no label, and were replaced by the most probable one.
     """
 
     id: str
@@ -89,6 +90,7 @@ class AnswerView(BaseModel):
     source: str = ""
     completions: list[Completion] = []
     prompt_tokens: int = 0
+    replaced: int = 0
 
 
 class BidView(BaseModel):
@@ -168,6 +170,7 @@ def solved_fields(solved: Solved, rewards: Mapping[bytes, float]) -> dict[str, A
             source=answer.source,
             completions=list(answer.completions) if answer.prompt_tokens else [],
             prompt_tokens=answer.prompt_tokens,
+            replaced=answer.replaced,
         )
         for answer in solved.answers
     ]

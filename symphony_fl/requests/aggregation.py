@@ -17,11 +17,15 @@ LEAST, MOST = 0.25, 0.75
 
 @dataclass(frozen=True)
 class Completion:
-    """A generated text and its length in tokens. `truncated`: the token limit ended it."""
+    """A generated text and its length in tokens. `truncated`: the token limit ended it.
+
+    `replaced`: a classifier wrote no label, so the text is the most probable one and has no generated tokens.
+    """
 
     text: str
     tokens: int = 0
     truncated: bool = False
+    replaced: bool = False
 
 
 @dataclass(frozen=True)
@@ -44,6 +48,16 @@ class Answer:
     completions: tuple[Completion, ...] = ()
     prompt_tokens: int = 0
     source: str = ""
+
+    @property
+    def replaced(self) -> int:
+        """The number of completions that were replaced by a label."""
+        return sum(completion.replaced for completion in self.completions)
+
+
+def describe_replaced(count: int, total: int) -> str:
+    """Return the report on `count` of `total` answers that were replaced by a label."""
+    return f"replaced {count:,} of {total:,} answers by the most probable label, because the model wrote no label"
 
 
 def elected(answers: Sequence[Answer]) -> tuple[Answer, float]:

@@ -4,8 +4,9 @@
     answer   = [1, text, confidence]
     reply    = [1, [[text, tokens, truncated], ...], confidence, prompt tokens, source]
 
-An agent sends the longer `reply` only to a chat request or with a source, so agents of release 0.2 can read
-the rest. The encoding is canonical msgpack, inside the signed award and answer of
+An agent sends the longer `reply` only to a chat request, with a source or with a replaced answer, so agents of
+release 0.2 can read the rest. A text without tokens, after a prompt with tokens, is a replaced answer.
+The encoding is canonical msgpack, inside the signed award and answer of
 `society/beacons/contract.py`. No prompt is sent: the answering agent builds it with its own code, so
 untrusted text appears only in the question's slot.
 """
@@ -15,7 +16,7 @@ from __future__ import annotations
 import json
 import logging
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, astuple, dataclass
+from dataclasses import asdict, dataclass
 
 from symphony_fl import refusals
 from symphony_fl.identity.canonical import pack, unpack
@@ -74,11 +75,16 @@ class Reply:
     def to_bytes(self, question: Question) -> bytes:
         """Serialize the reply for `read_reply`.
 
-        Without chat options in `question` or a source, only the first text and the confidence are encoded.
+        Without chat options in `question`, a source or a replacement, only the first text and confidence are encoded.
         """
-        if question.chat is None and not self.source and self.completions:
+        if (
+            question.chat is None
+            and not self.source
+            and self.completions
+            and not self.completions[0].replaced
+        ):
             return pack([_VERSION, self.completions[0].text, self.confidence])
-        completions = [list(astuple(completion)) for completion in self.completions]
+        completions = [[one.text, one.tokens, one.truncated] for one in self.completions]
         return pack([_VERSION, completions, self.confidence, self.prompt_tokens, self.source[:MAX_SOURCE]])
 
 
@@ -126,7 +132,10 @@ def read_reply(data: bytes) -> Reply:
         or not all(0 <= count < 1 << 31 for count in (prompt_tokens, *(row[1] for row in rows)))
     ):
         raise refusals.Malformed("answer: a completion, token count or source is out of range")
-    return Reply(tuple(Completion(*row) for row in rows), confidence, prompt_tokens, source)
+    completions = (
+        Completion(text, tokens, cut, prompt_tokens > 0 and not tokens) for text, tokens, cut in rows
+    )
+    return Reply(tuple(completions), confidence, prompt_tokens, source)
 
 
 def read_answer(data: bytes) -> tuple[str, float]:

@@ -35,6 +35,7 @@ class Chat:
     stop : strings that end a completion, besides the skill's own.
     n : the number of completions.
     stream : whether the agent reports its text while it generates.
+    constrain : whether the agent returns the answer in a completion, as `symphony predict` does, or the completion.
 
     Raises
     ------
@@ -50,6 +51,7 @@ class Chat:
     n: int = 1
     seed: int = 0
     stream: bool = False
+    constrain: bool = True
 
     def __post_init__(self) -> None:
         bounds = {
@@ -59,6 +61,7 @@ class Chat:
             "n": (int, 1, MAX_COMPLETIONS),
             "seed": (int, -(1 << 63), (1 << 63) - 1),
             "stream": (bool, False, True),
+            "constrain": (bool, False, True),
         }
         for name, (kind, low, high) in bounds.items():
             value = getattr(self, name)
@@ -80,6 +83,7 @@ class Chat:
     def from_dict(cls, values: Any) -> Chat:
         """Rebuild the options from untrusted JSON or MessagePack values. Raises RequestError."""
         try:
+            values = {"constrain": True, **values}  # release 0.3.0 does not send it
             history = tuple((role, text) for role, text in values["history"])
             options = {field.name: values[field.name] for field in fields(cls)}
             options |= {"history": history, "stop": tuple(values["stop"])}

@@ -7,9 +7,13 @@ local_network.py  bidding and solving on one shared model, with a persisted rout
 evaluation.py     one agent's model on tasks of a file; samples.py: on held-out tasks, against its base model
 scores.py         intervals, and scores by label and field
 predictor.py      `load`: answers for a program; input_rows.py: prompts for rows; predict_file.py: for whole tables
+predict_journal.py  the finished rows of an interrupted job
+answer_reader.py  the answer in a completion, for all of these
 pyfunc.py         the predictor as an MLflow model
 run_list.py       summaries of all runs
 export.py         an agent's adapter as a folder for others; merge.py: within its model; modelfile.py: for Ollama
+portable.py       configuration and tokenizer files that Transformers 4 and converters also read
+ollama_route.py   the way into Ollama: directly, or through GGUF
 panel.py          agents compare answers that no program can check
 lessons.py        feedback records from others' answers to its own requests
 card_code.py      the model card's code, which reproduces the run's answers

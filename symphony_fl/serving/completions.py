@@ -22,6 +22,7 @@ from symphony_fl.learning.skipped import Unusable
 from symphony_fl.requests.aggregation import Completion
 from symphony_fl.requests.payload import Reply
 from symphony_fl.requests.request import MAX_TOKENS, Chat
+from symphony_fl.serving.answer_reader import AnswerReader
 
 logger = logging.getLogger(__name__)
 
@@ -35,6 +36,7 @@ class Job:
     limit : tokens per completion, unless `chat` sets them. The model's context and `MAX_TOKENS` lower either.
     deadline : Unix time at which generation is abandoned.
     report : receives the completions so far, if `chat.stream` is set. Each text extends the previous one.
+    reader : converts completions to answers. These do not extend a partial text, so nothing is reported.
     """
 
     prompt: Prompt
@@ -42,6 +44,7 @@ class Job:
     chat: Chat = field(default_factory=Chat)
     deadline: float = math.inf
     report: Callable[[Reply], None] = lambda reply: None
+    reader: AnswerReader | None = None
 
 
 def complete_jobs(policy: Policy, jobs: Sequence[Job]) -> list[Reply | None]:
@@ -93,7 +96,7 @@ def _complete_batch(policy: Policy, jobs: Sequence[Job], limit: int) -> list[Rep
         index, choice = rows[row]
         job = jobs[index]
         # A reasoning tag that the prompt opened may still be prepended to the text.
-        if job.chat.stream and not reopen_thoughts(job.prompt.text, ""):
+        if job.chat.stream and job.reader is None and not reopen_thoughts(job.prompt.text, ""):
             text = trim_unsettled(decode(ids), job.prompt.stop)
             if len(text) > len(drafts[index][choice]):
                 drafts[index][choice] = text
@@ -115,10 +118,18 @@ def _complete_batch(policy: Policy, jobs: Sequence[Job], limit: int) -> list[Rep
     )
     ends = {tokenizer.eos_token_id, *policy.base.end_ids}
     completions: list[list[Completion]] = [[] for _ in jobs]
-    for (index, _), text, ids in zip(rows, rollout.texts, rollout.list_completion_ids(), strict=True):
-        has_ended = ids[-1] in ends or is_stopped(decode(ids), jobs[index].prompt.stop)
-        completions[index].append(Completion(text, len(ids), not has_ended))
     confidences, lengths = rollout.confidences(), rollout.prompt_mask.sum(dim=1).tolist()
+    for row, ((index, _), ids) in enumerate(zip(rows, rollout.list_completion_ids(), strict=True)):
+        job, text, replaced = jobs[index], rollout.texts[row], False
+        truncated = not (ids[-1] in ends or is_stopped(decode(ids), job.prompt.stop))
+        if job.reader is not None and index not in late:
+            prediction = job.reader.read(policy, job.prompt, text, confidences[row])
+            text, replaced, confidences[row] = (
+                prediction.answer,
+                prediction.replaced,
+                prediction.confidence or 0.0,
+            )
+        completions[index].append(Completion(text, 0 if replaced else len(ids), truncated, replaced))
     return [
         None if index in late else Reply(tuple(completions[index]), confidences[row], lengths[row])
         for row, (index, choice) in enumerate(rows)

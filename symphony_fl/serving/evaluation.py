@@ -12,7 +12,6 @@ from typing import Any
 from symphony_fl.build.components import build_role_check, install_sources
 from symphony_fl.build.learners import task_form
 from symphony_fl.config.options import Recipe
-from symphony_fl.data.labels import fold_label
 from symphony_fl.data.tables import DataError, read_table
 from symphony_fl.data.templates import escape, parse_template
 from symphony_fl.learning.model.adapters import Policy
@@ -26,6 +25,7 @@ from symphony_fl.learning.skills.questions import QuestionSkill
 from symphony_fl.learning.skills.reward_functions import RewardFunctions
 from symphony_fl.learning.skills.text import find_marked_answer, without_thoughts
 from symphony_fl.learning.tasks.task_sampler import held_out
+from symphony_fl.serving.answer_reader import AnswerReader
 from symphony_fl.serving.replies import TextSkill, render_input, select_skill
 
 
@@ -39,6 +39,8 @@ class Answered:
     row, location : the row's number, and its name for a message; None and empty for a generated task.
     input : the prompt without the template's fixed text.
     label : a classifier's predicted label, empty for any other text; None if the task has no labels.
+    prediction, replaced : the answer that `predict` gives, and whether it replaces a completion without a label. The
+        score is always the completion's. Both need `predict=True`.
     """
 
     prompt: str
@@ -52,6 +54,8 @@ class Answered:
     location: str = ""
     input: str = ""
     label: str | None = None
+    prediction: str = ""
+    replaced: bool = False
 
 
 def evaluate_adapter(
@@ -65,6 +69,7 @@ def evaluate_adapter(
     max_new_tokens: int | None = None,
     report: Progress = lambda line: None,
     progress: Callable[[int, int], None] = lambda done, total: None,
+    predict: bool = False,
 ) -> list[Answered]:
     """Answer tasks greedily and return them in their order. Tasks that the model cannot answer score 0.
 
@@ -74,12 +79,16 @@ def evaluate_adapter(
     changes : options of `tasks.rows` that replace the run's.
     limit : the number of leading tasks to evaluate; None for all.
     report : receives lines about the data, such as skipped rows.
+    predict : also read the answer in each completion, which costs further forward passes where it is replaced.
 
     Raises
     ------
     SkillError
         The data, the options or a reward function cannot be used.
     """
+    readers = {
+        name: AnswerReader(recipe, get_skill(name)) for name in recipe.tasks.skills
+    }  # before `changes`
     try:
         if source:
             skill = select_skill(recipe, skill_name)
@@ -105,8 +114,12 @@ def evaluate_adapter(
         for done, (index, answer) in enumerate(answers, 1):
             reward = answer.reward if math.isfinite(answer.reward) else None
             rows[index] = replace(rows[index], completion=answer.text, reward=reward, score=answer.score)
+            if predict:
+                reader = readers.get(tasks[index].skill) or AnswerReader(recipe, None)
+                read = reader.read(policy, prompts[index], answer.text, answer.confidence)
+                rows[index] = replace(rows[index], prediction=read.answer, replaced=read.replaced)
             progress(done + skips.total(), len(tasks))
-        rows = list(map(_describe_row, tasks, rows))
+        rows = [_describe_row(recipe, task, row) for task, row in zip(tasks, rows, strict=True)]
     finally:
         install_sources(recipe)  # restores the run's own skills
     for reason, count in (+skips).items():
@@ -124,7 +137,7 @@ def evaluated(policy: Policy, file: Path, metric: str, most: int, recipe: Recipe
     return evaluate_adapter(policy, recipe, str(file), {"metric": metric}, limit=most)
 
 
-def _describe_row(task: Task, row: Answered) -> Answered:
+def _describe_row(recipe: Recipe, task: Task, row: Answered) -> Answered:
     """Return a dataset task's result with its per-field scores, input text, source row and predicted label added.
 
     The results of other tasks are returned as they are.
@@ -139,9 +152,10 @@ def _describe_row(task: Task, row: Answered) -> Answered:
         row = replace(row, row=task.example.number, location=location)
     if not skill.labels or not row.answer:
         return row
-    gold, text = (without_thoughts(text).strip() for text in (row.answer, row.completion))
-    others = (label for label in skill.labels if label != gold and fold_label(label) == fold_label(text))
-    return replace(row, label=gold if row.score == 1 else next(others, ""))
+    if row.score == 1:
+        return replace(row, label=without_thoughts(row.answer).strip())
+    prefill = task.example.prefill if task.example else ""
+    return replace(row, label=AnswerReader(recipe, skill).find_label(row.completion, prefill))
 
 
 def _draw_held_out(recipe: Recipe, skill_name: str, changes: Mapping[str, Any]) -> list[Task]:

@@ -156,7 +156,7 @@ def load_policy(recipe: Recipe, adapter: Path, placement: Resources) -> Policy:
     `placement` sets the device and resource limits. Every kind of adapter is saved as an ordinary LoRA adapter.
     """
     model = recipe.model
-    rank, alpha, targets = saved_settings(adapter)
+    rank, alpha, _ = saved_settings(adapter)
     apply_resources(recipe, placement)
     policy = get_policy(
         model.name,
@@ -166,7 +166,7 @@ def load_policy(recipe: Recipe, adapter: Path, placement: Resources) -> Policy:
         "lora",
         rank,
         alpha,
-        targets,
+        recipe.adapter.targets,  # PEFT rewrites the saved ones for experts and multimodal models
         revision=model.revision,
     )
     policy.set(load_adapter(adapter, policy.layout))

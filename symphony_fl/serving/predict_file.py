@@ -2,23 +2,28 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import islice
+from itertools import islice, zip_longest
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from symphony_fl import __version__
 from symphony_fl.data.columns import PROMPT_NAMES
 from symphony_fl.data.errors import DataError, RowError
-from symphony_fl.data.formats import BATCH_ROWS, detect_format
+from symphony_fl.data.formats import detect_format
 from symphony_fl.data.names import normalize_name
+from symphony_fl.data.sheets import detect_delimiter
 from symphony_fl.data.tables import MAX_COLUMNS, MAX_ROWS, stream_table
 from symphony_fl.data.text_files import detect_encoding, read_lines
 from symphony_fl.data.writers import check_sheet_row, format_cell, merge_types, write_table
+from symphony_fl.requests.aggregation import describe_replaced
 from symphony_fl.serving.input_rows import RowRenderer, list_input_columns
+from symphony_fl.serving.predict_journal import Journal, name_journal, open_journal
 from symphony_fl.serving.predictor import SAMPLE_ROWS, Prediction, Predictor
 
 CHUNK_ROWS = 128
@@ -35,27 +40,36 @@ class SourceRow(NamedTuple):
 
 @dataclass
 class Survey:
-    """The result of the first pass. `types` is filled only for Parquet output."""
+    """The result of the first pass. `types` is filled only for Parquet output; `digests` has one per chunk."""
 
     names: list[str] = field(default_factory=list)
     types: dict[str, Any] = field(default_factory=dict)
     sample: list[dict[str, Any]] = field(default_factory=list)
     rows: int = 0
     unreadable: int = 0
+    digests: list[str] = field(default_factory=list)
 
 
 @dataclass
 class Outcome:
-    """Counts of a written file. `problems` holds the first locations of the rows without an answer, by reason."""
+    """Counts of a written file. `problems` holds the first locations of the rows without an answer, by reason.
+
+    `first_replaced` holds those of the `replaced` answers.
+    """
 
     rows: int = 0
     labels: Counter[str] = field(default_factory=Counter)
     unanswered: Counter[str] = field(default_factory=Counter)
     problems: dict[str, list[str]] = field(default_factory=dict)
+    replaced: int = 0
+    first_replaced: list[str] = field(default_factory=list)
 
     def add(self, location: str, prediction: Prediction, *, is_label: bool) -> None:
         """Count a row, with its problem and `location` if it has no answer, or else with its label if `is_label`."""
         self.rows += 1
+        if prediction.replaced:
+            self.replaced += 1
+            self.first_replaced = [*self.first_replaced, location][:LISTED]
         if problem := prediction.problem:
             if problem not in self.problems and len(self.problems) >= LISTED:
                 problem = "other reasons"
@@ -65,10 +79,19 @@ class Outcome:
             self.labels[prediction.answer] += 1
 
     def describe_problems(self) -> Iterator[str]:
-        """Yield one warning per reason."""
+        """Yield one warning per reason, and one about replaced answers."""
         for problem, locations in self.problems.items():
-            more = self.unanswered[problem] - len(locations)
-            yield f"warning: no prediction for {', '.join(locations)}{f' and {more:,} more' * bool(more)}: {problem}"
+            yield f"warning: no prediction for {_list_rows(locations, self.unanswered[problem])}: {problem}"
+        if self.replaced:
+            yield (
+                f"warning: {describe_replaced(self.replaced, self.rows - self.unanswered.total())}: "
+                f"{_list_rows(self.first_replaced, self.replaced)}; --no-constrain writes the completions"
+            )
+
+
+def _list_rows(locations: Sequence[str], total: int) -> str:
+    """Name the first rows of `total`, and count the others."""
+    return ", ".join(locations) + f" and {total - len(locations):,} more" * (total > len(locations))
 
 
 def predict_file(
@@ -83,16 +106,19 @@ def predict_file(
     max_new_tokens: int | None = None,
     report: Callable[[str], None] = lambda line: None,
     progress: Callable[[int, int], None] = lambda done, total: None,
+    overwrite: bool = False,
 ) -> Outcome:
     """Write the rows of `source` to `output`, each with its prediction and confidence.
 
-    `constrain` replaces an answer that is not one of the predictor's labels by the most probable label. `column` names
-    the input column if it is not the run's. `split` and `config` select a part of the source, as in `read_table`.
+    `Predictor.predict` describes `column`, `constrain` and `max_new_tokens`, and `read_table` describes `split` and
+    `config`. An interrupted job continues if its rows, model and options are the same; otherwise `overwrite` is needed
+    to discard it.
 
     Raises
     ------
     DataError
-        The source is unreadable or lacks the input columns, or the output's format cannot hold it.
+        The source is unreadable or lacks the input columns, the output's format cannot hold it, or the output
+        belongs to another job.
     """
     expected = [column] if column else list_input_columns(predictor.skill)
     read = partial(_read_rows, source, split, config, expected)
@@ -107,24 +133,26 @@ def predict_file(
     )
     for line in (*notes, f"{renderer.describe()}; adding {answer!r} and {confidence!r}"):
         report(line)
-    outcome = Outcome()
+    outcome, predictor = Outcome(), predictor.freeze()
 
-    def answer_rows() -> Iterator[dict[str, Any]]:
+    def answer_rows(journal: Journal) -> Iterator[dict[str, Any]]:
         """Yield each row with its prediction and confidence, or None for both, updating `outcome` and `progress`.
 
         An unreadable row is yielded as its raw text alone.
         """
-        rows = read([])
-        progress(0, survey.rows)
-        while chunk := list(islice(rows, CHUNK_ROWS)):
-            predictions = predictor.answer_all(
-                [row.cells for row in chunk],
-                renderer.render,
-                constrain=constrain,
-                max_new_tokens=max_new_tokens,
-            )
+        progress(journal.rows, survey.rows)
+        for chunk, digest in zip_longest(_split_chunks(read([])), survey.digests):
+            if _digest(chunk) != digest:
+                raise DataError(f"{source}: changed during the job; add --overwrite to start again")
+            predictions = list(islice(journal.read(), len(chunk)))
+            if pending := [row.cells for row in chunk[len(predictions) :]]:
+                new = predictor.answer_all(
+                    pending, renderer.render, constrain=constrain, max_new_tokens=max_new_tokens
+                )
+                journal.append(new)
+                predictions += new
             for (location, cells), prediction in zip(chunk, predictions, strict=True):
-                outcome.add(location, prediction, is_label=constrain and bool(predictor.labels))
+                outcome.add(location, prediction, is_label=constrain and predictor.reader.is_classifier)
                 if isinstance(cells, RowError):
                     yield {raw: cells.text}
                 elif prediction.confidence is None:
@@ -134,13 +162,51 @@ def predict_file(
                         answer: prediction.answer,
                         confidence: float(f"{prediction.confidence:.4g}"),
                     }
-            progress(outcome.rows, survey.rows)
+            progress(journal.rows, survey.rows)
 
     if output.suffix.lower() == ".parquet":
         merge_types(survey.types, [{confidence: 1.0}])
     names = [*survey.names, *[raw] * bool(survey.unreadable), answer, confidence]
-    write_table(output, {name: survey.types.get(name) for name in names}, answer_rows())
+    columns = {name: survey.types.get(name) for name in names}
+    fingerprint = {
+        "input": _digest(survey.digests),
+        "model": _digest(predictor.compute_fingerprint()),
+        "options": {"prompt": column, "constrain": constrain, "max_new_tokens": max_new_tokens},
+        "version": __version__,
+    }
+    with open_journal(output, fingerprint, overwrite=overwrite) as journal:
+        if journal.rows:
+            report(f"continuing after {journal.rows:,} of {survey.rows:,} rows")
+        try:
+            write_table(
+                output, columns, answer_rows(journal), delimiter=_find_delimiter(source, split, config)
+            )
+        except BaseException as error:
+            if journal.rows and not isinstance(error, DataError):
+                report(
+                    f"{journal.rows:,} rows are saved in {name_journal(output)}; repeat the command to continue"
+                )
+            raise
     return outcome
+
+
+def _split_chunks(rows: Iterator[SourceRow]) -> Iterator[list[SourceRow]]:
+    """Yield lists of `CHUNK_ROWS` rows, which are answered and persisted together."""
+    while chunk := list(islice(rows, CHUNK_ROWS)):
+        yield chunk
+
+
+def _digest(value: object) -> str:
+    """Hash nested plain values."""
+    return hashlib.sha256(repr(value).encode()).hexdigest()
+
+
+def _find_delimiter(source: str, split: str, config: str) -> str:
+    """Return the delimiter of the source's first file if that is CSV, or else a comma."""
+    file = next(stream_table(source, [], split=split, config=config)).file if Path(source).exists() else None
+    if file is None or detect_format(file) != "CSV":
+        return ","
+    return detect_delimiter(file, detect_encoding(file, []), ",")
 
 
 def _read_rows(
@@ -185,7 +251,8 @@ def _survey_rows(rows: Iterator[SourceRow], source: str, suffix: str) -> Survey:
     `suffix` is the output file's. Raises DataError if no row is usable, or they exceed a limit or do not fit a sheet.
     """
     survey, seen_names = Survey(), set[str]()
-    while chunk := list(islice(rows, BATCH_ROWS)):
+    for chunk in _split_chunks(rows):
+        survey.digests.append(_digest(chunk))
         for location, cells in chunk:
             survey.rows += 1
             if isinstance(cells, RowError):

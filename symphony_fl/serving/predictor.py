@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
+import copy
+import hashlib
+import logging
 import math
 import os
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
-from functools import partial
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Protocol
 
 import numpy as np
-import torch
 
 from symphony_fl.build.components import install_sources
 from symphony_fl.build.learners import task_form
@@ -21,41 +22,26 @@ from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.config.resources import Resources
 from symphony_fl.data.errors import DataError, RowError
-from symphony_fl.data.labels import fold_label
 from symphony_fl.data.values import is_conversation
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.prompts.prompt import Prompt
-from symphony_fl.learning.prompts.targets import format_target
-from symphony_fl.learning.prompts.task_form import find_reply_end
-from symphony_fl.learning.rl.batches import encoded
 from symphony_fl.learning.rl.sampling import complete_greedily
 from symphony_fl.learning.skills.databases.skill import DatabaseSkill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
-from symphony_fl.learning.skills.text import without_thoughts
 from symphony_fl.learning.skipped import LogitsNotFinite
+from symphony_fl.requests.aggregation import describe_replaced
+from symphony_fl.serving.answer_reader import AnswerReader, Prediction
 from symphony_fl.serving.finished_run import ADAPTER, FinishedRun, RunAgent, load_policy
 from symphony_fl.serving.input_rows import RowRenderer
 from symphony_fl.serving.replies import TextSkill, render_input, select_skill
 from symphony_fl.serving.run_folder import latest_run
 from symphony_fl.storage.folders import named_run, symphony_folder
 
+__all__ = ["SAMPLE_ROWS", "HasFolder", "Prediction", "Predictor", "load"]
+
 SAMPLE_ROWS = 200  # that decide how columns are read
 
-
-@dataclass(frozen=True)
-class Prediction:
-    """The model's answer to one input.
-
-    Attributes
-    ----------
-    answer : the label or completion; empty if there is a `problem`.
-    confidence : the model's probability of a label, or else the geometric mean probability of the tokens.
-    problem : the reason why the input has no answer, such as an empty cell; otherwise empty.
-    """
-
-    answer: str
-    confidence: float | None
-    problem: str = ""
+logger = logging.getLogger(__name__)
 
 
 class Predictor:
@@ -66,7 +52,7 @@ class Predictor:
     Attributes
     ----------
     recipe : the run's recipe.
-    labels : the labels that the run was trained on; empty unless it is a single-label classifier.
+    labels : the labels that the run was trained on; empty unless its answers recur.
     """
 
     def __init__(
@@ -85,10 +71,9 @@ class Predictor:
             replace(selected, agent=agent) if isinstance(selected, DatabaseSkill) else selected
         )
         self.labels: tuple[str, ...] = selected.labels if isinstance(selected, PromptAnswer) else ()
-        self._spellings = {fold_label(label): label for label in self.labels} | {
-            label: label for label in self.labels
-        }
+        self.reader = AnswerReader(recipe, selected)
         self._placement = plan_serving(recipe, resources or Resources(at_once=1))
+        self._frozen: tuple[Policy, np.ndarray] | None = None
 
     @classmethod
     def from_run(cls, run: FinishedRun, agent: RunAgent, skill: str = "") -> Predictor:
@@ -113,7 +98,8 @@ class Predictor:
         ----------
         inputs : texts, lists of messages or rows as dicts; or a `pandas.DataFrame` or `datasets.Dataset`.
         column : the rows' input column, if it is not the one that the run was trained on.
-        constrain : replace an answer that is not one of `labels` by the most probable label.
+        constrain : read the answer in each completion; see `Prediction`. Replaced answers are counted in a logged
+            warning. With False, every answer is the whole completion.
         max_new_tokens : the limit of a completion; by default the run's.
 
         Raises
@@ -123,13 +109,46 @@ class Predictor:
         """
         items = _list_inputs(inputs)
         rows = [item for item in items if isinstance(item, Mapping)]
-        render: Callable[[Policy, Any], Prompt] = self._render_text
+        render: Callable[[Policy, Any], Prompt] = self.render_text
         if rows:
             if len(rows) < len(items):
                 raise DataError("inputs must be all texts, all lists of messages or all rows")
             names = list(dict.fromkeys(str(name) for row in rows for name in row))
             render = RowRenderer(self.recipe, self.skill, names, rows[:SAMPLE_ROWS], column).render
-        return self.answer_all(items, render, constrain=constrain, max_new_tokens=max_new_tokens)
+        predictions = self.answer_all(items, render, constrain=constrain, max_new_tokens=max_new_tokens)
+        if count := sum(prediction.replaced for prediction in predictions):
+            logger.warning(describe_replaced(count, len(predictions)))
+        return predictions
+
+    def freeze(self) -> Predictor:
+        """Return a copy that keeps the current adapter, even if a running device replaces its file."""
+        frozen, policy = copy.copy(self), self._load_policy()
+        frozen._frozen = policy, policy.get().copy()  # noqa: SLF001
+        return frozen
+
+    def _load_policy(self) -> Policy:
+        """Install the run's skills and adapter, since another run may have used this process since the last call."""
+        install_sources(self.recipe)
+        if self._frozen is None:
+            return load_policy(self.recipe, self._adapter, self._placement)
+        policy, vector = self._frozen
+        policy.set(vector)
+        return policy
+
+    def compute_fingerprint(self) -> list[str]:
+        """Return texts that change with the weights, the recipe, the skill, the chat template or a database."""
+        policy = self._load_policy()
+        parts = [
+            policy.base.digest.hex(),
+            hashlib.sha256(policy.get().tobytes()).hexdigest(),
+            self.recipe.to_json(),
+        ]
+        if task_form(self.recipe).chat:
+            parts.append(str(policy.base.transformers_tokenizer().chat_template))
+        if isinstance(self.skill, DatabaseSkill):
+            status = Path(self.skill.path).expanduser().stat()
+            parts.append(f"{self.skill.path} {status.st_size} {status.st_mtime_ns}")
+        return [*parts, self.skill.name if self.skill else ""]
 
     def answer_all(
         self,
@@ -142,10 +161,8 @@ class Predictor:
         """Load the adapter, convert each item to a prompt with `render`, and return one greedy prediction per item.
 
         A RowError, as an item or raised by `render`, becomes that prediction's `problem`. `predict` has the options.
-        `constrain` replaces an answer that is not one of `labels` by the most probable label.
         """
-        install_sources(self.recipe)  # another run may have used this process since the last call
-        policy = load_policy(self.recipe, self._adapter, self._placement)
+        policy = self._load_policy()
         predictions: dict[int, Prediction] = {}
         prompts: dict[int, Prompt] = {}
         for index, item in enumerate(items):
@@ -161,7 +178,7 @@ class Predictor:
         )
         return [predictions[index] for index in range(len(items))]
 
-    def _render_text(self, policy: Policy, text: str | None) -> Prompt:
+    def render_text(self, policy: Policy, text: str | None) -> Prompt:
         """Return the run's prompt for a text. Raises RowError if the text is missing or blank."""
         if not text or not text.strip():
             raise RowError("the input is empty")
@@ -170,11 +187,12 @@ class Predictor:
     def _complete(
         self, policy: Policy, prompts: list[Prompt], limit: int, constrain: bool
     ) -> list[Prediction]:
-        """Complete prompts greedily with up to `limit` tokens; with `constrain`, map a classifier's answers to labels.
+        """Complete prompts greedily with up to `limit` tokens; with `constrain`, read the answer in each completion.
 
         A prompt that exceeds the context or gives non-finite logits gets a prediction with a `problem`.
         """
         skips: Counter[str] = Counter()
+        reader = self.reader if constrain else AnswerReader(self.recipe, None)
         predictions: dict[int, Prediction] = {}
         for batch, rollout in complete_greedily(
             policy.forward(train=False),
@@ -185,37 +203,15 @@ class Predictor:
             skips=skips,
             end_ids=policy.base.end_ids,
         ):
-            is_label = self.labels and not self.recipe.tasks.thinking
+            is_label = self.reader.is_classifier and not self.recipe.tasks.thinking
             confidences = rollout.logprobs.sum(1).exp().tolist() if is_label else rollout.confidences()
             for index, text, confidence in zip(batch, rollout.texts, confidences, strict=True):
-                prediction = Prediction(text.strip(), confidence)
-                if constrain and self.labels:
-                    prediction = self._constrain(policy, prompts[index], prediction)
-                predictions[index] = prediction
+                predictions[index] = reader.read(policy, prompts[index], text, confidence)
         problem = f"the prompt and its answer exceed the model's context of {policy.base.context} tokens"
         if skips[LogitsNotFinite.name]:
             cause = "the model's logits are not finite"
             problem = cause if skips.total() == skips[LogitsNotFinite.name] else f"{cause}, or {problem}"
         return [predictions.get(index, Prediction("", None, problem)) for index in range(len(prompts))]
-
-    def _constrain(self, policy: Policy, prompt: Prompt, greedy: Prediction) -> Prediction:
-        """Return the label that the greedy answer spells, or else the label with the highest probability."""
-        text = without_thoughts(greedy.answer).strip()
-        if label := self._spellings.get(text) or self._spellings.get(fold_label(text)):
-            return replace(greedy, answer=label)
-        base, forward = policy.base, policy.forward(train=False)
-        target = partial(format_target, base.tokenizer, prompt)
-        pairs = [(prompt, target(label)) for label in self.labels]
-        rows = encoded(
-            base.tokenizer, pairs, base.device, end_ids=find_reply_end(base, task_form(self.recipe))
-        )
-        if base.context:  # the prompt fits with `max_new_tokens`, which a label may exceed
-            ids, mask = rows.completion_ids, rows.completion_mask
-            room = base.context - rows.prompt_ids.shape[1]
-            rows = replace(rows, completion_ids=ids[:, :room], completion_mask=mask[:, :room])
-        with torch.no_grad():
-            totals = torch.cat([part.logprobs(forward).sum(1) for part in rows.split(forward, "score")])
-        return Prediction(self.labels[int(totals.argmax())], math.exp(float(totals.max())))
 
 
 class HasFolder(Protocol):

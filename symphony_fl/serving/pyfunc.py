@@ -16,18 +16,22 @@ from symphony_fl.serving.predictor import Predictor
 
 
 class CompletionModel:
-    """Returns the greedy completion of each input, as `symphony eval` computes it."""
+    """Returns the answer to each input, as `symphony predict` computes it."""
 
     def __init__(self, predictor: Predictor) -> None:
         self.predictor = predictor
 
     def get_raw_model(self) -> Predictor:
-        """Return the predictor, which also gives confidences and constrained labels."""
+        """Return the predictor, which also gives confidences and tells which answers were replaced."""
         return self.predictor
 
-    def predict(self, model_input: Any) -> list[str]:
-        """Complete a text, a conversation, a list of either, or a table. Raises DataError for an unusable input."""
-        predictions = self.predictor.predict(_convert_input(model_input), constrain=False)
+    def predict(self, model_input: Any, params: Mapping[str, Any] | None = None) -> list[str]:
+        """Answer a text, a conversation, a list of either, or a table. Raises DataError for an unusable input.
+
+        `params` may set `constrain`, as in `Predictor.predict`.
+        """
+        constrain = bool((params or {}).get("constrain", True))
+        predictions = self.predictor.predict(_convert_input(model_input), constrain=constrain)
         for index, prediction in enumerate(predictions):
             if prediction.problem:
                 raise DataError(f"input {index}: {prediction.problem}")

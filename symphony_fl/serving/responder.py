@@ -21,6 +21,7 @@ from symphony_fl.learning.skills.databases.skill import DatabaseSkill
 from symphony_fl.learning.skills.datasets.documents import DocumentSkill
 from symphony_fl.requests.payload import Question, Reply, prepare_task
 from symphony_fl.requests.request import Chat
+from symphony_fl.serving.answer_reader import AnswerReader
 from symphony_fl.serving.completions import Job, complete_jobs
 from symphony_fl.serving.query_results import describe_result
 from symphony_fl.serving.retrieval import retrieve_passage
@@ -78,6 +79,7 @@ class Responder:
             except ConversationError as error:
                 logger.warning("declined a request: %s", error)
                 continue
+            reader = AnswerReader(self.recipe, get_skill(task.skill))
             jobs.append(
                 Job(
                     replace(prompt, stop=(*prompt.stop, *chat.stop)),
@@ -85,6 +87,7 @@ class Responder:
                     chat,
                     order.deadline,
                     lambda reply, order=order: order.report(reply.to_bytes(order.question)),  # type: ignore[misc]
+                    reader if chat.constrain and not reader.is_verbatim else None,
                 )
             )
             details.append((index, source, guides))

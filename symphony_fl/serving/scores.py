@@ -34,6 +34,10 @@ def summarize_rows(rows: Sequence[Answered]) -> dict[str, Any]:
         "skills": {name: fmean(values) for name, values in scores.items()},
         "fields": {name: fmean(fields[name]) for name in sorted(fields, key=lambda name: -len(fields[name]))},
         "labels": score_labels(rows),
+        "replaced": sum(row.replaced for row in rows),
+        "replaced_right": sum(
+            row.replaced and row.prediction == without_thoughts(row.answer).strip() for row in rows
+        ),
         "reward": fmean(rewards) if rewards else None,
         "reward_interval": _estimate_bounds(rewards),
     }

@@ -3,6 +3,8 @@
 import hashlib
 import json
 import shutil
+import subprocess
+import sys
 from contextlib import chdir
 
 import mlflow
@@ -80,7 +82,7 @@ def test_logged_model_loads_registers_and_has_metrics(trained_run, store):
     ] == trained_run.accuracy
     version = mlflow.register_model(f"models:/{logged.model_id}", "intents").version
     model = mlflow.pyfunc.load_model(f"models:/intents/{version}")
-    expected = [text.strip() for text in trained_run.list_completions()]
+    expected = [task["prediction"] for task in trained_run.call("eval")["tasks"]]
     for inputs in (
         TEXTS,
         np.array(TEXTS),
@@ -92,6 +94,40 @@ def test_logged_model_loads_registers_and_has_metrics(trained_run, store):
     assert model.predict(TEXTS[0]) == model.predict({"text": TEXTS[0]}) == expected[:1]
     with pytest.raises(DataError, match="input 1: the input is empty"):
         model.predict(["a", ""])
+
+
+def test_logged_signature_suits_unity_catalog_and_the_scoring_server(store, tmp_path):
+    from mlflow.pyfunc.scoring_server import invocations
+    from mlflow.store._unity_catalog.registry.rest_store import UcModelRegistryStore
+
+    uri = f"models:/{store[1].outputs.model_outputs[0].model_id}"
+    folder = mlflow.artifacts.download_artifacts(uri, dst_path=str(tmp_path))
+    UcModelRegistryStore._validate_model_signature(None, folder)
+    model = mlflow.pyfunc.load_model(folder)
+    for body in (
+        {"inputs": ["play 77"], "params": {"constrain": False}},
+        {"dataframe_split": {"columns": ["id", "Text"], "data": [[1, "play 77"]]}},
+        {"dataframe_records": [{"messages": [{"role": "user", "content": "Say: play 77?"}]}]},
+    ):
+        reply = invocations(json.dumps(body), "application/json", model, model.metadata.get_input_schema())
+        assert json.loads(reply.response) == {"predictions": ["music"]}
+    frame = pd.DataFrame({"text": ["play 77"]})
+    mlflow.models.set_signature(folder, mlflow.models.infer_signature(frame, ["music"]))
+    assert mlflow.pyfunc.load_model(folder).predict(frame) == ["music"]
+
+
+@pytest.mark.integration
+def test_logged_model_installs_and_answers_without_the_checkout(store, tmp_path):
+    uri = f"models:/{store[1].outputs.model_outputs[0].model_id}"
+    folder = mlflow.artifacts.download_artifacts(uri, dst_path=str(tmp_path / "model"))
+    install = f"-m pip install --no-index --no-deps --no-compile -r requirements.txt --target {tmp_path}/site"
+    subprocess.run([sys.executable, *install.split()], cwd=folder, check=True)
+    code = (
+        "import mlflow, symphony_fl; "
+        f"print(symphony_fl.__path__[0], *mlflow.pyfunc.load_model({folder!r}).predict('play 77'))"
+    )
+    printed = subprocess.check_output([sys.executable, "-c", code], cwd=tmp_path / "site", text=True)
+    assert printed.split() == [f"{tmp_path}/site/symphony_fl", "music"]
 
 
 def test_run_logs_datasets_settings_and_system_metrics(trained_run, store):

@@ -3,13 +3,16 @@
 import csv
 import json
 import shutil
+import subprocess
+import sys
 import tracemalloc
+from datetime import datetime
 
 import numpy as np
 import pandas as pd
 import pytest
 from datasets import Dataset
-from openpyxl import load_workbook
+from openpyxl import Workbook, load_workbook
 from pyarrow import parquet
 from safetensors.numpy import load_file, save_file
 from trained_run import TEST, write_rows
@@ -173,7 +176,8 @@ def test_cells_stay_text_in_a_spreadsheet(predict, tmp_path):
 )
 def test_input_column_is_found(predict, tmp_path, name, content, options):
     (tmp_path / name).write_text(content)
-    assert [row["prediction"] for row in read_csv(predict(tmp_path / name, *options))] == ["music", "sky"]
+    rows = json.loads(predict(tmp_path / name, *options, to="out.json").read_text())
+    assert [row["prediction"] for row in rows] == ["music", "sky"]
 
 
 @pytest.mark.parametrize(
@@ -199,22 +203,77 @@ def test_rejected_commands_change_no_file(predict, tmp_path, capsys, content, to
     }
 
 
-def test_an_interrupted_job_leaves_the_old_output(trained_run, tmp_path):
-    def interrupt(done, total):
-        if done:
-            raise KeyboardInterrupt
+def test_numbers_are_unchanged_and_formulas_inert(predict, tmp_path):
+    numbers = [
+        "-12,50",
+        "-1,200.00",
+        "－１２．５",
+        "-5%",
+        "+15550100",
+        "-1 200,50 €",
+        "-$5",
+        "-1'200",
+        "-",
+        "1e5",
+        "9" * 20,
+    ]
+    formulas = ["-1+1", "-A1", "-$A$1", "-E1", "+1,SUM(A1)", "-5%*2", "-1;=2", "-1\n=2", "=1", "- late", "@a"]
+    source = write_rows(tmp_path / "in.csv", [("play 77", cell) for cell in numbers + formulas], "text,cell")
+    assert [row["cell"] for row in read_csv(predict(source))] == numbers + [f"'{cell}" for cell in formulas]
 
-    for name in ("out.csv", "out.xlsx", "out.parquet"):
-        (output := tmp_path / name).write_text("old")
-        with pytest.raises(KeyboardInterrupt):
-            streaming.predict_file(
-                sf.load(trained_run.folder), str(trained_run.test), output, progress=interrupt
-            )
-    assert [file.read_text() for file in tmp_path.iterdir()] == ["old"] * 3
+
+@pytest.mark.parametrize(
+    ("name", "read", "to", "written"),
+    [
+        ("in.csv", ";", "out.csv", ";"),
+        ("in.csv", "|", "out.csv", "|"),
+        ("in.csv", ";", "out.tsv", "\t"),
+        ("in.tsv", "\t", "out.csv", ","),
+    ],
+)
+def test_csv_keeps_its_delimiter(predict, tmp_path, name, read, to, written):
+    (tmp_path / name).write_text("amount;text\n-12,50;play 77\n3,20;rain 31\n1;2;3\n".replace(";", read))
+    lines = predict(tmp_path / name, to=to).read_text("utf-8-sig").splitlines()
+    _, first, _, last = csv.reader(lines, delimiter=written)
+    assert first[:4] == ["-12,50", "play 77", "", "music"] and last[2] == read.join("123")
 
 
-def test_rows_are_not_accumulated(trained_run, tmp_path, monkeypatch):
-    monkeypatch.setattr(streaming, "BATCH_ROWS", 128)
+def test_a_workbook_keeps_its_values(predict, tmp_path, capsys):
+    book = Workbook()
+    values = ["play 77", 7311234, datetime(2025, 3, 4), -12.5, True, "=D2*2", "#N/A", None]
+    for row in (["text", "zip", "date", "amount", "paid", "twice", "lookup", "blank"], values, [], values):
+        book.active.append(row)
+    book.active["B2"].number_format = book.active["H2"].number_format = r"00000\-0000"
+    book.save(source := tmp_path / "in.xlsx")
+    sheet = load_workbook(predict(source, to="out.xlsx")).active
+    assert [list(row[:9]) for row in sheet.values][1:] == [[*values, "music"]] * 2
+    assert (sheet["B2"].number_format, sheet["F2"].data_type) == (r"00000\-0000", "s")
+    assert "in.xlsx, cell F2 and 3 more: an error or a formula" in capsys.readouterr().err
+    texts = ["00731-1234", "2025-03-04", "-12.5", "true", "'=D2*2", "#N/A", ""]
+    assert list(read_csv(predict(source))[0].values())[1:8] == texts
+    assert read_csv(predict(source, "--prompt", "lookup", to="errors.csv"))[0]["prediction"] == ""
+    assert parquet.read_table(predict(source, to="out.parquet"))["lookup"].to_pylist() == ["#N/A"] * 2
+
+
+@pytest.mark.integration
+def test_a_huge_cell_is_skipped_in_bounded_memory(trained_run, tmp_path):
+    source = write_rows(tmp_path / "in.csv", [("word " * 3 * 2**20, "sky"), TEST[0]])
+    limited = [
+        "sh",
+        "-c",
+        'ulimit -d 2097152 && OMP_NUM_THREADS=1 exec "$@"',
+        "sh",
+        sys.executable,
+        "-m",
+        "symphony_fl.cli",
+    ]
+    command = ["predict", source, "--run", trained_run.folder, "--to", tmp_path / "out.jsonl"]
+    done = subprocess.run([*limited, *command], capture_output=True, text=True)
+    assert "row 2: the prompt and its answer exceed" in done.stderr and "1 of 2 rows answered" in done.stdout
+    assert {file.name for file in tmp_path.iterdir()} == {"in.csv", "out.jsonl"}
+
+
+def test_rows_are_not_accumulated(trained_run, tmp_path):
     model, peaks = sf.load(trained_run.folder), []
     for count in (1, 300, 1500):
         source = write_rows(tmp_path / "in.csv", [("", f"{n} " * 1000) for n in range(count)], "text,note")

@@ -85,14 +85,15 @@ def test_chat_uses_the_run_prompts(
     expected = run.list_completions()
     capsys.readouterr()
     monkeypatch.setattr("sys.stdin", io.StringIO("\n".join(["x" * 2000, *(text for text, _ in TEST)])))
-    assert main(["chat", "--run", str(run.folder)]) == 0
+    assert main(["chat", "--no-constrain", "--run", str(run.folder)]) == 0
     _, too_long, *replies, _ = capsys.readouterr().out.split("> ")
-    assert "the model's context length of 1024" in too_long
-    assert [reply.rpartition("  (")[0] for reply in replies] == expected
+    assert "the model's context of 1024" in too_long
+    assert [reply.rpartition("  (")[0] for reply in replies] == [text.strip() for text in expected]
 
 
 def test_ask_and_the_gateway_get_the_whole_text(run: Trained, tmp_path: Path) -> None:
-    expected = list(zip(run.list_completions(), run.list_completions("--agent", 1), strict=True))
+    results = [run.call("eval", "--agent", agent)["tasks"] for agent in range(2)]
+    expected = [[task["prediction"] for task in tasks] for tasks in zip(*results, strict=True)]
     parts = parts_of(run.folder, f"sqlite:///{tmp_path / 'requests.db'}")
     headers = {"Authorization": f"Bearer {parts.access.issue(parts.access.did, ('requester',))}"}
     with TestClient(create_app(parts, "http://testserver")) as client:

@@ -17,11 +17,12 @@ from symphony_fl.requests.execution import TOO_LONG, Draft, Event
 
 @dataclass(frozen=True)
 class Outcome:
-    """The text and finish reason of each choice, the token counts, and the quoted documents."""
+    """The text and finish reason of each choice, the token counts, the quoted documents and the replaced answers."""
 
     choices: Sequence[tuple[str, str]]
     usage: Mapping[str, int]
     sources: Sequence[str]
+    replaced: int = 0
 
 
 class Drafts:
@@ -84,7 +85,9 @@ def read_outcome(entry: Entry, n: int) -> Outcome:
     read = sum(one.prompt_tokens for one in answers)
     written = sum(part.tokens for one in answers for part in one.completions)
     usage = {"prompt_tokens": read, "completion_tokens": written, "total_tokens": read + written}
-    return Outcome(choices, usage, [one.source for one in results if one.source])
+    return Outcome(
+        choices, usage, [one.source for one in results if one.source], sum(one.replaced for one in results)
+    )
 
 
 def build_completion(head: Mapping[str, Any], outcome: Outcome) -> dict[str, Any]:
@@ -103,6 +106,7 @@ def build_completion(head: Mapping[str, Any], outcome: Outcome) -> dict[str, Any
         "choices": choices,
         "usage": outcome.usage,
         "sources": outcome.sources,
+        "replaced": outcome.replaced,
     }
     return {**head, **body}
 
@@ -151,7 +155,7 @@ async def stream_completion(
     for index, (text, reason) in enumerate(outcome.choices):
         if rest := text.removeprefix(sent[index]):
             yield encode_delta(index, {"content": rest})
-        yield encode_delta(index, {}, reason, sources=outcome.sources)
+        yield encode_delta(index, {}, reason, sources=outcome.sources, replaced=outcome.replaced)
     if include_usage:
         yield encode([], usage=outcome.usage)
     yield "data: [DONE]\n\n"

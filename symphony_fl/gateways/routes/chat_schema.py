@@ -49,6 +49,7 @@ class ChatRequest(BaseModel):
     """A chat completion request. Decoding is greedy unless `temperature` is set.
 
     `model` is `symphony`, a skill, `agent-N` or `SKILL@agent-N`. Unsupported options are listed in `warnings`.
+    With `constrain` false, the whole completion is returned instead of a classifier's label or a reward run's result.
     """
 
     model_config = ConfigDict(extra="allow")
@@ -64,6 +65,7 @@ class ChatRequest(BaseModel):
     stop: StopText | Annotated[list[StopText], Field(max_length=MAX_STOPS)] | None = None
     n: Annotated[int, Field(ge=1, le=MAX_COMPLETIONS)] | None = None
     seed: Annotated[int, Field(ge=-MAX_SEED, le=MAX_SEED)] | None = None
+    constrain: StrictBool | None = True
 
     def build_chat(self, history: Sequence[ChatMessage]) -> Chat:
         """Return the decoding options and earlier messages for the agents, with a random seed if none was given.
@@ -80,6 +82,7 @@ class ChatRequest(BaseModel):
             n=self.n or 1,
             seed=secrets.randbits(62) if self.seed is None else self.seed,
             stream=bool(self.stream),
+            constrain=self.constrain is not False,
         )
 
     def list_warnings(self) -> list[str]:

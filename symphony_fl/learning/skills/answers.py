@@ -22,6 +22,7 @@ import re
 import statistics
 from collections import Counter
 from collections.abc import Callable, Sequence
+from decimal import Decimal
 from fractions import Fraction
 from typing import Any
 
@@ -88,6 +89,26 @@ def score_answer(metric: str, answers: Sequence[str], completion: str) -> float:
     reply = without_thoughts(completion).strip()
     golds = (without_thoughts(answer).strip() for answer in answers)
     return max((compare(gold, reply) for gold in golds if gold and reply), default=0.0)
+
+
+def extract_answer(metric: str, completion: str) -> str:
+    """Return the result that a metric reads in a completion, without the reasoning and markup around it.
+
+    Without a result, return the text after the reasoning, or the whole completion if there is no such text.
+    """
+    reply = without_thoughts(completion).strip()
+    if metric == "numeric" and (number := extract_number(reply)) is not None:
+        if _is_quantity(written := _read_result(reply)) and extract_number(written) == number:
+            return written
+        decimal = Decimal(number.numerator) / number.denominator
+        return f"{decimal:f}" if decimal == number else str(number)
+    if metric == "math":
+        reply = _extract_expression(strip_emphasis(reply))
+    elif metric == "match":
+        reply = _read_result(reply)
+    elif metric in ("f1", "json", "set"):
+        reply = unwrap_answer(reply)
+    return reply or completion.strip()
 
 
 def score_fields(metric: str, answers: Sequence[str], completion: str) -> dict[str, float]:
@@ -217,6 +238,11 @@ def _extract_expression(text: str) -> str:
     return "".join(formulas[-1]) if formulas else line.removesuffix(".")
 
 
+def _read_result(text: str) -> str:
+    """Return the part of `text` that is marked as its answer, or else all of it."""
+    return find_marked_answer(text) or unwrap_answer(text)
+
+
 def _select_lines(gold: str, reply: str) -> str:
     """Return the part of `reply` to compare: its first line, unless the gold answer has several."""
     return reply if "\n" in gold else first_line(reply)
@@ -232,14 +258,15 @@ def _score_exact(gold: str, reply: str) -> float:
 
 def _score_match(gold: str, reply: str) -> float:
     """Return 1 if the texts are equal without case, emphasis, articles and punctuation, else 0."""
-    gold = unwrap_answer(gold)
-    return exact_match(_select_lines(gold, unwrap_answer(reply)), [gold])
+    expected = _read_result(gold)
+    score = exact_match(_select_lines(expected, _read_result(reply)), [expected])
+    return score or exact_match(unwrap_answer(reply), [gold])  # a box may enclose only a part of the answer
 
 
 def _score_f1(gold: str, reply: str) -> float:
-    """Return the F1 over normalised words. A one-line answer is compared with only the reply's first line."""
+    """Return the F1 over normalised words. A one-line answer is compared with the first line or marked result."""
     gold = unwrap_answer(gold)
-    return f1(_select_lines(gold, unwrap_answer(reply)), [gold])
+    return max(f1(_select_lines(gold, text), [gold]) for text in {unwrap_answer(reply), _read_result(reply)})
 
 
 def _score_contains(gold: str, reply: str) -> float:
@@ -326,8 +353,8 @@ def _score_tool_calls(gold: str, reply: str) -> float:
 
 def _score_set(gold: str, reply: str) -> float:
     """Return the F1 of the two texts' label sets; 1 if both are empty."""
-    expected, actual = _read_label_set(gold), _read_label_set(reply)
-    return 1.0 if expected == actual else overlap_f1(actual, expected)
+    expected, readings = _read_label_set(gold), map(_read_label_set, {reply, _read_result(reply)})
+    return max(1.0 if expected == actual else overlap_f1(actual, expected) for actual in readings)
 
 
 def _read_label_set(text: str) -> set[str]:
