@@ -69,7 +69,7 @@ class GossipGrid:
 
     def push_messages(self, messages: Iterable[Message]) -> list[str]:
         """Send messages as `send_and_receive` does, and return their ids for `pull_messages`."""
-        messages, tasks = list(messages), {}
+        messages, tasks = list(messages), dict[int, _Task]()
         for kind, group in self._group_by_type(messages).items():
             if kind:
                 tasks.update(zip(map(id, group), self._address(group), strict=True))
