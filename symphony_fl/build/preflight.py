@@ -118,6 +118,7 @@ def _check_all_rows(recipe: Recipe, report: Report) -> None:
                 _report_rows(recipe, skill, report)
             for agent in range(len(skill.files) or 1):
                 _check_rows(recipe, replace(skill, agent=agent), model, report)
+            _check_thinking(recipe, skill, model, report)
     except SkillError as error:
         raise LocalRecipeError(
             str(error), "tasks.rows: this device's data cannot be used; see its log"
@@ -272,6 +273,20 @@ def _check_rows(recipe: Recipe, skill: PromptAnswer, model: TextModel, report: R
         f"have an answer longer than {limit} tokens; set learner.max_new_tokens={max(lengths) + 1}",
         fatal=verbatim,
     )
+
+
+def _check_thinking(recipe: Recipe, skill: PromptAnswer, model: TextModel, report: Report) -> None:
+    """Warn if a run that learns from rewards alone switches off its model's reasoning."""
+    from symphony_fl.build.learners import task_form
+
+    form = task_form(recipe)
+    if form.chat and not form.thinking and not getattr(recipe.learner, "supervised", 0):
+        task = skill.get_task(0)
+        if form.prompt(model, task).text != replace(form, thinking=True).prompt(model, task).text:
+            report(
+                f"warning: the prompts of {skill.name} switch off the model's reasoning. To let it think, set "
+                "tasks.thinking=true; its thoughts count towards learner.max_new_tokens"
+            )
 
 
 def _check_corruptions(skill: PromptAnswer, tasks: Sequence[Task], report: Report) -> None:

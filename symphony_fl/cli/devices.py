@@ -134,7 +134,7 @@ def up(
         typer.Option(
             "--reward",
             metavar="NAME=FILE.py:FUNCTION",
-            help="Reward function, or NAME=model:MODEL[:LABEL], for the skill NAME. Repeatable.",
+            help="Reward function, NAME=MODULE:FUNCTION or NAME=model:MODEL[:LABEL], for the skill NAME. Repeatable.",
         ),
     ] = None,
     memory_limit: Annotated[

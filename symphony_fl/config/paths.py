@@ -43,20 +43,40 @@ def parse_reward_model(entry: str) -> tuple[str, str] | None:
     return (name, label) if entry.startswith(_REWARD_MODEL) else None
 
 
-def resolve_reward_path(entry: str, folder: Path) -> str:
-    """Resolve the path in a reward, `file.py:function` or `model:FOLDER[:LABEL]`, against `folder`.
+def parse_reward_code(entry: str) -> tuple[str, str] | None:
+    """Return the source and the name of `file.py:NAME` or `[FOLDER/]package.module:NAME`, or None for another form."""
+    source, _, name = entry.rpartition(":")
+    is_module = all(part.isidentifier() for part in os.path.basename(source).split("."))
+    return (source, name) if name.isidentifier() and (source.endswith(".py") or is_module) else None
 
-    Hub names and paths from `~` are returned unchanged.
+
+def find_module_file(source: str, folder: Path) -> Path | None:
+    """Return the file of `[FOLDER/]package.module` below `folder`, if there is one."""
+    parent, module = os.path.split(source)
+    path = folder.joinpath(parent, *module.split("."))
+    return next(filter(os.path.isfile, (path / "__init__.py", path.with_suffix(".py"))), None)
+
+
+def resolve_reward_path(entry: str, folder: Path) -> str:
+    """Resolve the path in a reward, `file.py:NAME`, `module:NAME` or `model:FOLDER[:LABEL]`, against `folder`.
+
+    A module in `folder` takes precedence over an installed one. Installed modules, hub names and paths from `~` are
+    returned unchanged.
     """
     if (model := parse_reward_model(entry)) is not None:
         name, label = model
         if name.startswith(".") or (name and os.path.isdir(folder / name)):
             name = os.path.abspath(folder / name)
         return f"{_REWARD_MODEL}{name}:{label}".removesuffix("" if label else ":")
-    file, _, function = entry.rpartition(":")
-    if not file.endswith(".py") or file.startswith("~"):
+    if (code := parse_reward_code(entry)) is None or entry.startswith("~"):
         return entry
-    return f"{os.path.abspath(folder / file)}:{function}"
+    source, name = code
+    if not source.endswith(".py"):
+        if (file := find_module_file(source, folder)) is None:
+            return entry
+        if file == folder / f"{source}.py":  # not in a package
+            source += ".py"
+    return f"{os.path.abspath(folder / source)}:{name}"
 
 
 def resolve_writer(name: str, folder: Path) -> str:

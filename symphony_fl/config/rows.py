@@ -80,8 +80,8 @@ class RowsOptions(Options):
     concentration: float = option(0.5, "alpha of a dirichlet partition; lower is more skewed", above=0)
     rewards: list[str] = option(
         [],
-        "TRL reward functions as file.py:function, or sequence classifiers as model:NAME[:LABEL]; they replace the "
-        "metric as the training reward",
+        "TRL or verl reward functions as file.py:function or module:function, or sequence classifiers as "
+        "model:NAME[:LABEL]; they replace the metric as the training reward",
     )
     reward_weights: list[float] = option([], "weight of each reward function; empty: 1 each")
     reward_range: list[float] = option(

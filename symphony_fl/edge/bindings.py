@@ -6,12 +6,15 @@ import json
 import os
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict
+from importlib.util import find_spec
 from pathlib import Path
 
 from pydantic import TypeAdapter
 
 from symphony_fl.config.bindings import Bindings
 from symphony_fl.config.paths import (
+    find_module_file,
+    parse_reward_code,
     parse_reward_model,
     resolve_data_path,
     resolve_reward_path,
@@ -43,16 +46,16 @@ def parse_bindings(
     functions: dict[str, list[str]] = {}
     for name, entry in _split_entries("--reward", rewards, "FILE.py:FUNCTION"):
         resolved = resolve_reward_path(entry, Path.cwd())
-        file, _, function = resolved.rpartition(":")
         if (model := parse_reward_model(resolved)) is not None and model[0]:
             if os.path.isabs(model[0]) and not os.path.isdir(model[0]):
                 raise EdgeError(f"--reward {name}={entry}: no such folder")
-        elif not file.endswith(".py") or not function.isidentifier():
+        elif (code := parse_reward_code(resolved)) is None:
             raise EdgeError(
-                f"--reward {name}={entry}: must be NAME=FILE.py:FUNCTION or NAME=model:MODEL[:LABEL]"
+                f"--reward {name}={entry}: must be NAME=FILE.py:FUNCTION, NAME=MODULE:FUNCTION or "
+                "NAME=model:MODEL[:LABEL]"
             )
-        elif not os.path.isfile(file):
-            raise EdgeError(f"--reward {name}={entry}: no such file")
+        elif not _has_code(code[0]):
+            raise EdgeError(f"--reward {name}={entry}: no such file or module")
         functions.setdefault(name, []).append(resolved)
     writers = {
         name: resolve_writer(value, Path.cwd()) for name, value in _split_entries("--writer", writer, "MODEL")
@@ -80,6 +83,15 @@ def read_bindings(device: Path) -> Bindings:
         return TypeAdapter(Bindings).validate_python(json.loads(read_file(path)))
     except (OSError, ValueError):
         raise EdgeError(f"{path}: cannot be read; run `symphony up` again to rewrite it") from None
+
+
+def _has_code(source: str) -> bool:
+    """Return whether a reward's file or package exists, without running it."""
+    if source.endswith(".py"):
+        return os.path.isfile(source)
+    if os.path.dirname(source):
+        return find_module_file(source, Path.cwd()) is not None
+    return find_spec(source.partition(".")[0]) is not None
 
 
 def _parse_paths(option: str, entries: Sequence[str]) -> dict[str, str]:

@@ -35,6 +35,7 @@ def _load(rows: str, *overrides: str) -> Recipe:
         (Bindings(), "source: /listed.csv, test: /other.csv", [], "--test mine=PATH"),
         (DATA, "test: /other.csv", [], "--test mine=PATH"),
         (DATA, "rewards: ['/r.py:f']", [], "--reward mine=FILE.py:FUNCTION"),
+        (DATA, "rewards: ['trl.rewards:accuracy_reward']", [], "only reward code that its owner names"),
         (ALL, "reward_weights: [1, 2]", [], "one function per weight"),
         (DATA, "split: ../other", [], "not a path"),
         (DATA, "config: /other", [], "not a path"),
@@ -93,6 +94,7 @@ def test_options_are_parsed_and_stored(tmp_path: Path, monkeypatch: pytest.Monke
         (["mine=.", "mine=."], [], "given twice"),
         ([], ["mine=r.py"], "must be NAME=FILE.py:FUNCTION"),
         ([], ["mine=gone.py:f"], "no such file"),
+        ([], ["mine=not_installed.rewards:f"], "no such file or module"),
     ],
 )
 def test_bad_options_are_rejected(data: list[str], rewards: list[str], problem: str) -> None:

@@ -11,7 +11,8 @@ expressions.py    arithmetic evaluated exactly; metrics.py: how answers are comp
 text.py           extraction of answers from completions, and of questions from prompts
 answers.py        answer extraction and metrics of rows; structured.py: JSON and tool calls
 normalization.py  text as `match` and `f1` compare it; corruptions.py: wrong answers that test a metric
-reward_functions.py   TRL reward functions; reward_source.py: saving a callable as a file
+reward_functions.py   users' reward functions; reward_source.py: saving a callable as a file
+reward_calls.py   TRL's and verl's calling conventions; reward_imports.py: files, packages and modules
 reward_models.py  sequence classifiers as reward functions
 
 A new family is a file with a tuple of skills, listed in ``_FAMILIES``.

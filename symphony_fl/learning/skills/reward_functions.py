@@ -1,32 +1,28 @@
-"""Users' reward functions, called as TRL's ``GRPOTrainer`` calls them.
+"""Users' reward functions: their loading, the checks of their results, and their weighted sum.
 
-    def reward(prompts, completions, completion_ids, trainer_state, log_metric, log_extra, **columns): ...
-
-A function is synchronous or asynchronous and returns one number or None per completion. Departures from TRL: a
-function without ``**kwargs`` receives only the arguments it names, and NaN or infinity is an error.
+A function gives one number or None per completion. Unlike in TRL, NaN or infinity is an error.
 """
 
 from __future__ import annotations
 
-import asyncio
 import hashlib
 import inspect
 import logging
 import math
 import re
 import statistics
-import sys
-import threading
 import traceback
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache, cached_property
 from pathlib import Path
-from types import ModuleType, SimpleNamespace
+from types import SimpleNamespace
 from typing import Any
 
 from symphony_fl.errors import LocalError
 from symphony_fl.learning.skills.base import SkillError
+from symphony_fl.learning.skills.reward_calls import ArgumentError, RewardCaller
+from symphony_fl.learning.skills.reward_imports import import_source
 from symphony_fl.learning.skills.reward_models import RewardModel
 from symphony_fl.learning.skills.reward_source import SourceError, build_source
 from symphony_fl.storage.folders import made, write_atomically
@@ -34,7 +30,6 @@ from symphony_fl.storage.folders import made, write_atomically
 logger = logging.getLogger(__name__)
 
 MAX_METRICS = 200  # distinct names between two calls of `take_metrics`
-_IMPORT_LOCK = threading.RLock()
 
 
 class RewardError(LocalError, SkillError):
@@ -50,13 +45,14 @@ class RewardFunctions:
 
     Attributes
     ----------
-    entries : ``file.py:function`` or ``model:NAME[:LABEL]`` each.
+    entries : ``file.py:function``, ``module:function`` or ``model:NAME[:LABEL]`` each.
     weights : one per entry; empty means 1 each.
     """
 
     entries: tuple[str, ...]
     weights: tuple[float, ...] = ()
     _logged: dict[str, list[float]] = field(default_factory=dict, init=False, repr=False, compare=False)
+    _callers: dict[str, RewardCaller] = field(default_factory=dict, init=False, repr=False, compare=False)
 
     def load(self) -> tuple[Callable[..., Any], ...]:
         """Import and return the functions. Raise `RewardError` if an entry or a weight is invalid."""
@@ -81,20 +77,16 @@ class RewardFunctions:
         *,
         step: int = 0,
         max_steps: int = 0,
+        answers: Sequence[str] = (),
+        source: str = "",
     ) -> list[float]:
         """Return each completion's weighted total reward, or NaN where every function returned None.
 
-        All sequences hold one item per completion. Where a prompt is a list of messages, a text completion is passed
-        as a list of one assistant message. Each function's rewards are recorded for `take_metrics`. Raises
-        `RewardError` if a function fails or returns invalid rewards.
+        All sequences hold one item per completion. `answers` are the rows' answers and `source` is the dataset's name,
+        for functions that require a column that is missing. Each function's rewards are recorded for `take_metrics`.
+        Raises `RewardError` if a function fails or returns invalid rewards.
         """
-        replies = [
-            [{"role": "assistant", "content": reply}]
-            if isinstance(reply, str) and not isinstance(prompt, str)
-            else reply
-            for prompt, reply in zip(prompts, completions, strict=True)
-        ]
-        batch = {**columns, "prompts": prompts, "completions": replies, "completion_ids": completion_ids}
+        batch = {**columns, "prompts": prompts, "completions": completions, "completion_ids": completion_ids}
         hooks = {
             "trainer_state": SimpleNamespace(global_step=step, max_steps=max_steps),
             "log_metric": lambda name, value: self._log(
@@ -103,20 +95,31 @@ class RewardFunctions:
             "log_extra": lambda column, values: logger.debug("reward column %s: %s", column, values),
         }
         names = [clean_metric_name(entry.rpartition(":")[2].rpartition("/")[2]) for entry in self.entries]
-        terms: list[list[float]] = [[] for _ in replies]
+        terms: list[list[float]] = [[] for _ in completions]
         for index, (entry, function) in enumerate(zip(self.entries, self.load(), strict=True)):
-            arguments = {name: list(values) for name, values in batch.items()} | hooks
-            rewards = _check_rewards(entry, _call_function(entry, function, arguments), len(replies))
+            try:
+                if entry not in self._callers:
+                    self._callers[entry] = RewardCaller(function)
+                result = self._callers[entry](batch, hooks, answers, source)
+            except ArgumentError as error:
+                raise RewardError(f"reward {entry!r}: {error}") from None
+            except (Exception, SystemExit) as error:
+                raise RewardError(f"reward {entry!r} failed: {_describe_error(error, entry)}") from error
+            rewards = _check_rewards(entry, result, len(completions))
             suffix = f"-{index + 1}" if names.count(names[index]) > 1 else ""
             self._log(f"reward_function/{names[index]}{suffix}", rewards.values())
             for row, reward in rewards.items():
                 terms[row].append(reward * (self.weights[index] if self.weights else 1.0))
         if not all(math.isfinite(sum(row)) for row in terms):
             raise RewardError("the weighted sum of the rewards overflows; lower reward_weights")
+        self._logged.setdefault("sampled/unrewarded", []).extend(float(not row) for row in terms)
         return [sum(row) if row else math.nan for row in terms]
 
     def take_metrics(self) -> dict[str, float]:
-        """Return and reset the means of each function's rewards and of the values passed to ``log_metric``."""
+        """Return and reset the means of each function's rewards and of the values passed to ``log_metric``.
+
+        `sampled/unrewarded` is the share of completions for which every function returned None.
+        """
         metrics = {name: statistics.fmean(values) for name, values in self._logged.items() if values}
         self._logged.clear()
         return metrics
@@ -154,7 +157,7 @@ def save_reward(function: Callable[..., Any], folder: Path) -> str:
 
 
 def _load_function(entry: str) -> Callable[..., Any]:
-    """Return the callable of `file.py:function`, executing the file, or of `model:NAME[:LABEL]`. Raises RewardError."""
+    """Return the callable that an entry names, or an instance if it names a class. Raises RewardError."""
     if entry.startswith("model:"):
         model = RewardModel(*entry.split(":", 2)[1:])
         try:
@@ -162,79 +165,43 @@ def _load_function(entry: str) -> Callable[..., Any]:
         except ValueError as error:
             raise RewardError(f"reward {entry!r}: {error}") from None
         return model
-    file, _, name = entry.rpartition(":")
-    if not file.endswith(".py") or not name.isidentifier():
-        raise RewardError(f"reward {entry!r}: must have the form file.py:function or model:NAME[:LABEL]")
-    path = Path(file).expanduser().resolve()
-    if not path.is_file():
+    source, _, name = entry.rpartition(":")
+    if not source or not name.isidentifier():
+        raise RewardError(
+            f"reward {entry!r}: must have the form file.py:function, module:function or model:NAME[:LABEL]"
+        )
+    if source.endswith(".py") and not (path := Path(source).expanduser().resolve()).is_file():
         raise RewardError(f"reward {entry!r}: there is no file {path}")
     try:
-        members = vars(_import_file(path))
+        module = import_source(source)
+        function: Callable[..., Any] | None = getattr(module, name, None)  # a lazy module imports it here
     except (Exception, SystemExit) as error:
         raise RewardError(f"reward {entry!r}: import failed: {_describe_error(error, entry)}") from error
-    if not callable(members.get(name)):
-        available = ", ".join(key for key, value in members.items() if inspect.isfunction(value)) or "none"
-        raise RewardError(f"reward {entry!r}: the file has no function {name!r}; its functions: {available}")
-    function: Callable[..., Any] = members[name]
-    return function
-
-
-def _import_file(path: Path) -> ModuleType:
-    """Execute a file as a module, once per process and content. Its folder is appended to `sys.path`."""
-    source = path.read_bytes()
-    name = f"symphony_reward_{hashlib.sha256(bytes(path) + source).hexdigest()[:16]}"
-    with _IMPORT_LOCK:
-        if name not in sys.modules:
-            if str(path.parent) not in sys.path:
-                sys.path.append(str(path.parent))
-            module = sys.modules[name] = ModuleType(name)
-            module.__file__ = str(path)
-            try:
-                exec(compile(source, path, "exec", dont_inherit=True), vars(module))
-            except BaseException:
-                del sys.modules[name]
-                raise
-        return sys.modules[name]
-
-
-def _call_function(entry: str, function: Callable[..., Any], arguments: dict[str, Any]) -> Any:
-    """Call a reward function with the keyword arguments that it accepts, and return its result, awaited if needed.
-
-    Raises a `RewardError` that names `entry` if an argument is missing or the function fails.
-    """
-    signature = inspect.signature(function, follow_wrapped=False)
-    available = ", ".join(arguments)
-    if not any(parameter.kind is parameter.VAR_KEYWORD for parameter in signature.parameters.values()):
-        arguments = {name: value for name, value in arguments.items() if name in signature.parameters}
+    if not callable(function):
+        names = [key for key, value in vars(module).items() if inspect.isfunction(value)]
+        available = ", ".join(getattr(module, "__all__", names)) or "none"
+        raise RewardError(f"reward {entry!r}: there is no function {name!r}; its functions: {available:.500}")
     try:
-        signature.bind(**arguments)
-    except TypeError as error:
-        raise RewardError(
-            f"reward {entry!r}: {error}; available columns and arguments: {available}"
-        ) from None
-    try:
-        result = function(**arguments)
-        if inspect.isawaitable(result):
-            result = asyncio.run_coroutine_threadsafe(_await_result(result), _start_event_loop()).result()
-        return list(result) if inspect.isgenerator(result) else result
+        return (
+            _instantiate(function) if isinstance(function, type) and "__call__" in dir(function) else function
+        )
     except (Exception, SystemExit) as error:
-        raise RewardError(f"reward {entry!r} failed: {_describe_error(error, entry)}") from error
-
-
-async def _await_result(result: Awaitable[Any]) -> Any:
-    """Await a reward function's result, turning `SystemExit` into `RuntimeError`."""
-    try:
-        return await result
-    except SystemExit as error:  # would stop the loop and leave the caller waiting
-        raise RuntimeError(f"the function called exit({error.code!r})") from error
+        raise RewardError(
+            f"reward {entry!r}: {name}() failed: {_describe_error(error, entry)}. {_suggest_instance(entry)}"
+        ) from error
 
 
 @cache
-def _start_event_loop() -> asyncio.AbstractEventLoop:
-    """Start one loop for all calls, because asynchronous clients stay bound to the loop of their first use."""
-    loop = asyncio.new_event_loop()
-    threading.Thread(target=loop.run_forever, name="reward-functions", daemon=True).start()
-    return loop
+def _instantiate(kind: Callable[[], Callable[..., Any]]) -> Callable[..., Any]:
+    """Return a class's one instance in this process, since it may hold a model."""
+    return kind()
+
+
+def _suggest_instance(entry: str) -> str:
+    """Return the advice for a class or a factory that needs arguments."""
+    return (
+        f"To configure it, write `reward = {entry.rpartition(':')[2]}(...)` in a file and name file.py:reward"
+    )
 
 
 def _check_rewards(entry: str, result: Any, count: int) -> dict[int, float]:
@@ -242,6 +209,10 @@ def _check_rewards(entry: str, result: Any, count: int) -> dict[int, float]:
 
     Raises `RewardError` unless `result` holds `count` values, each a finite number or None.
     """
+    if callable(result):
+        raise RewardError(
+            f"reward {entry!r} returned a function instead of rewards. {_suggest_instance(entry)}"
+        )
     values = result.tolist() if hasattr(result, "tolist") else result
     if not isinstance(values, list | tuple) or len(values) != count:
         raise RewardError(
@@ -264,10 +235,13 @@ def _check_rewards(entry: str, result: Any, count: int) -> dict[int, float]:
 
 
 def _describe_error(error: BaseException, entry: str) -> str:
-    """Format an exception with the line of the user's file that raised it."""
-    file = str(Path(entry.rpartition(":")[0]).expanduser().resolve())
-    lines = [frame.lineno for frame in traceback.extract_tb(error.__traceback__) if frame.filename == file]
-    return f"{type(error).__name__}: {error}" + (f" (line {lines[-1]})" if lines else "")
+    """Format an exception with the line of the user's file that raised it, or else the last file and line."""
+    source, text = entry.rpartition(":")[0], f"{type(error).__name__}: {error}"
+    file, frames = str(Path(source).expanduser().resolve()), traceback.extract_tb(error.__traceback__)
+    if lines := [frame.lineno for frame in frames if frame.filename == file]:
+        return f"{text} (line {lines[-1]})"
+    is_internal = frames[-1].filename.startswith(("<", str(Path(__file__).parent)))
+    return text if is_internal else f"{text} ({frames[-1].filename}, line {frames[-1].lineno})"
 
 
 def clean_metric_name(name: object) -> str:

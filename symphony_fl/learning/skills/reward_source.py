@@ -1,7 +1,7 @@
 """Source code that recreates a reward function in another process, without pickle or running the user's script.
 
-Objects from importable modules are imported. Functions from scripts and notebooks, lambdas and closures are copied,
-together with the helpers and the current values of the variables that they use.
+Objects from importable modules are imported. Functions and plain classes from scripts and notebooks, lambdas and
+closures are copied, together with the helpers and the current values of the variables that they use.
 """
 
 from __future__ import annotations
@@ -68,6 +68,7 @@ class _ModuleWriter:
         self.globals: dict[str, Any] = {}
         self._pending: list[str] = []
         self._functions: dict[FunctionType, str] = {}
+        self._classes: dict[type, str] = {}
 
     def assign(self, name: str, expression: str) -> None:
         """Append the statement `name = expression`, unless both sides are the same."""
@@ -131,7 +132,7 @@ class _ModuleWriter:
         return f"_import_module({module.__name__!r})"
 
     def _copy_object(self, value: Any) -> str:
-        """Return an expression for a partial, a cached function or a plain callable object, such as TRL's rewards.
+        """Return an expression for a partial, a cached function, a plain class or a callable instance of one.
 
         Raises SourceError for any other value.
         """
@@ -142,12 +143,26 @@ class _ModuleWriter:
             decorator = self._express_call(functools.lru_cache, **value.cache_parameters())
             return f"{decorator}({self.express(value.__wrapped__)})"
         if isinstance(value, type):
-            raise SourceError(f"class {value.__name__} is not defined in an importable module")
+            return self._classes.get(value) or self._copy_class(value)
         if not (callable(value) and kind.__bases__ == (object,) and hasattr(value, "__dict__")):
             raise SourceError(f"an object of type {kind.__name__} cannot be written as source code")
         constructor, state = self.express(kind), self.express(vars(value))
         name = f"_object_{len(self.statements)}"
         self.statements.append(f"{name} = object.__new__({constructor})\nvars({name}).update({state})")
+        return name
+
+    def _copy_class(self, kind: type) -> str:
+        """Write a class with its methods and attributes, and return the name of the copy. Raises SourceError."""
+        members = {
+            name: value
+            for name, value in vars(kind).items()
+            if not name.startswith("__") or callable(value) or isinstance(value, property)
+        }
+        if type(kind) is not type or kind.__bases__ != (object,) or hasattr(kind, "__dataclass_fields__"):
+            raise SourceError(f"class {kind.__name__} is not defined in an importable module")
+        definition = f"type({kind.__name__!r}, (), {self.express(members)})"
+        self._classes[kind] = name = f"_class_{len(self._classes)}"
+        self.assign(name, definition)
         return name
 
     def _copy_function(self, function: FunctionType) -> str:
@@ -157,6 +172,11 @@ class _ModuleWriter:
         """
         code = function.__code__
         node = _find_definition(function)
+        mangled = f"_{code.co_qualname.rpartition('.')[0].rpartition('.')[2].lstrip('_')}__"
+        if mangled != "___" and any(
+            str(item.argval).startswith(mangled) for item in _walk_instructions(code)
+        ):
+            raise SourceError(f"{code.co_qualname} uses a name that is private to its class")
         cells = zip(code.co_freevars, function.__closure__ or (), strict=True)
         closure = {name: cell.cell_contents for name, cell in cells}
         values = ", ".join(self._express_variable(*item) for item in closure.items())
@@ -231,6 +251,10 @@ def _find_constructor(value: Any) -> tuple[Any, ...] | None:
         return type(value), value.item()
     if isinstance(value, Logger):
         return getLogger, value.name
+    if isinstance(value, staticmethod | classmethod):
+        return type(value), value.__func__
+    if isinstance(value, property):
+        return property, value.fget, value.fset
     if isinstance(value, MethodType):
         return getattr, value.__self__, value.__name__
     return None

@@ -86,6 +86,7 @@ def test_weighted_sum_with_columns_none_and_async(tmp_path: Path) -> None:
         "reward_function/correct": 0.5,
         "reward_function/length": 2,
         "reward_metric/step_1": 3,
+        "sampled/unrewarded": 1 / 3,
     }
     assert rewards.take_metrics() == {}
 

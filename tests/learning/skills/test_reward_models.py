@@ -34,7 +34,7 @@ def test_a_classifier_pays_its_labels_probability_for_the_completion(tmp_path, p
     rewards, metrics = score(f"model:{tmp_path}:good", ["ignored"] * 3)
     outputs = torch.stack([logits(text) for text in (*TEXTS[:2], "good")])
     expected = (outputs.sigmoid() if problem else outputs.softmax(1))[:, 1]
-    assert rewards == pytest.approx(expected.tolist(), abs=1e-5) and list(metrics) == ["reward_function/good"]
+    assert rewards == pytest.approx(expected.tolist(), abs=1e-5) and "reward_function/good" in metrics
 
 
 @pytest.mark.parametrize(

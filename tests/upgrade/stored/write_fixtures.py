@@ -170,7 +170,7 @@ def write_invitation(root):
 
 
 def write_peers(folder):
-    """Write two peers that fail before the last two rounds, the messages of the join, and their weights once resumed."""
+    """Write two peers that fail before the last two rounds, their join messages, and their weights once resumed."""
     import numpy as np
     import peer_app
     from released_jobs import PEER_ROUNDS, build_peer, resume_peers

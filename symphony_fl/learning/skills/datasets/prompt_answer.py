@@ -365,7 +365,17 @@ class PromptAnswer:
         names = dict.fromkeys(name for row in rows for name in row)
         columns = {name: [row.get(name) for row in rows] for name in names}
         ids = [[] for _ in texts] if completion_ids is None else list(completion_ids)
-        rewards = self.rewards(prompts, texts, ids, columns, step=step, max_steps=self.max_steps)
+        answers = [task.answer for task in tasks]
+        rewards = self.rewards(
+            prompts,
+            texts,
+            ids,
+            columns,
+            step=step,
+            max_steps=self.max_steps,
+            answers=answers,
+            source=self.name,
+        )
         if self.metric != "reward":
             return rewards, list(map(self.verify, tasks, texts))
         low, high = self.reward_range
