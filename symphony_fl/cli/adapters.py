@@ -142,7 +142,10 @@ def eval_(
     config: SheetOrConfig = "",
     reward: Annotated[
         list[str] | None,
-        typer.Option(metavar="FILE:FUNCTION", help="TRL reward function, or model:NAME[:LABEL]. Repeatable."),
+        typer.Option(
+            metavar="FILE:FUNCTION",
+            help="TRL or verl reward as FILE.py:NAME or MODULE:NAME, or model:NAME[:LABEL]. Repeatable.",
+        ),
     ] = None,
     reward_weight: Annotated[
         list[float] | None, typer.Option(metavar="WEIGHT", help="Repeat for each reward function.")
@@ -161,6 +164,7 @@ def eval_(
     """Evaluate one agent greedily. Options default to the run's own settings."""
     source = "" if tasks is None else resolve_source(tasks)
     loaded_run, chosen = load_agent(run, agent, device)
+    from symphony_fl.config.paths import resolve_reward_path
     from symphony_fl.serving.evaluation import evaluate_adapter
     from symphony_fl.serving.scores import summarize_rows
 
@@ -171,7 +175,7 @@ def eval_(
         "template": template,
         "test_split": split,
         "config": config,
-        "rewards": reward,
+        "rewards": [resolve_reward_path(entry, Path.cwd()) for entry in reward or ()],
         "reward_weights": reward_weight,
         "reward_range": reward_range,
         "stop": stop,

@@ -122,6 +122,8 @@ def evaluate_adapter(
         rows = [_describe_row(recipe, task, row) for task, row in zip(tasks, rows, strict=True)]
     finally:
         install_sources(recipe)  # restores the run's own skills
+    if skips.total() < len(rows) and all(row.reward is None for row in rows):
+        report("warning: every reward was None")
     for reason, count in (+skips).items():
         cause = (
             f"exceed the context of {policy.base.context} tokens"

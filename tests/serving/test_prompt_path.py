@@ -125,12 +125,18 @@ def test_eval_takes_the_whole_file(run: Trained, tmp_path: Path, capsys: pytest.
     assert len(run.list_completions(file, "--most", 3)) == 3
 
 
-def test_eval_takes_reward_functions(run: Trained, tmp_path: Path) -> None:
+def test_eval_takes_reward_functions(
+    run: Trained, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     (tmp_path / "r.py").write_text("def f(points, **kwargs): return [int(p) or None for p in points]")
     file = write_rows(tmp_path / "points.csv", [("a", "3"), ("b", "-1"), ("c", "0")], "text,points")
     options = ["--metric", "reward", "--reward-weight", 2, "--reward-range", -2, 6]
     result = run.call("eval", file, "--reward", f"{tmp_path}/r.py:f", *options)
     assert [(task["reward"], task["score"]) for task in result["tasks"]] == [(6, 1), (-2, 0), (None, 0)]
+    run.call(
+        "eval", write_rows(file, [("c", "0")], "text,points"), "--reward", f"{tmp_path}/r.py:f", *options
+    )
+    assert capsys.readouterr().err.count("warning: every reward was None") == 1
 
 
 @pytest.mark.parametrize(
