@@ -72,18 +72,24 @@ class Card:
         del self.model.generate
         return prompts[0]
 
-    def explain(self, text: str, ours: str, theirs: str) -> str:
-        """Describe the first token at which two completions of a text differ, with the margin between the logits."""
-        ours, theirs = ours.rstrip(), ours.removesuffix(ours.lstrip()) + theirs.strip()
-        first, second = ([*self.encode(one), self.tokenizer.eos_token_id] for one in (ours, theirs))
-        step = next((i for i, (a, b) in enumerate(zip(first, second, strict=False)) if a != b), 0)
-        with torch.no_grad():
-            logits = self.model(torch.tensor([self.encode_prompt(text) + first[:step]])).logits[0, -1]
-        a, b = first[step], second[step]
-        return (
-            f"token {step} is {self.tokenizer.decode([b])!r} for {self.tokenizer.decode([a])!r}, "
-            f"logit margin {logits[a] - logits[b]:.4f}"
+    def explain(self, text: str, written: str) -> str:
+        """Describe where a completion leaves this model's greedy path, with the margin between the two logits."""
+        prompt = torch.tensor([self.encode_prompt(text)])
+        output = self.model.generate(
+            prompt, attention_mask=torch.ones_like(prompt), output_logits=True, return_dict_in_generate=True
         )
+        ids, decode = output.sequences[0, prompt.shape[1] :].tolist(), self.tokenizer.decode
+        written = written.strip() + self.tokenizer.eos_token
+        for step, (logits,) in enumerate(output.logits):
+            ranked = logits.topk(100).indices.tolist()
+            texts = ((token, decode([*ids[:step], token]).lstrip().rstrip("\ufffd")) for token in ranked)
+            token = next((token for token, start in texts if written.startswith(start)), None)
+            if token is None:
+                return f"token {step} is not among the 100 most probable"
+            if token != ids[step]:
+                margin = logits[ids[step]] - logits[token]
+                return f"token {step} is {decode([token])!r} for {decode([ids[step]])!r}, logit margin {margin:.4f}"
+        return ""
 
 
 def complete_logged(run: Path, texts: list[str]) -> list[str]:
@@ -152,7 +158,7 @@ def evaluate(options: argparse.Namespace, scratch: Path) -> list[tuple[Any, str]
 
 def compare(name: str, card: Card, expected: list[tuple[Any, str]], written: list[str]) -> None:
     differences = [
-        f"row {number}: {card.explain(text, ours, theirs)}"
+        f"row {number}: {card.explain(text, theirs) or card.explain(text, ours)}"
         for number, ((text, ours), theirs) in enumerate(zip(expected, written, strict=True), 1)
         if ours.strip() != theirs.strip()
     ]

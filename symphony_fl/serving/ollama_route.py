@@ -32,19 +32,20 @@ def describe_route(folder: Path) -> list[str]:
     """Return notes with the commands that import the merged model in `folder` into Ollama."""
     config = json.loads((folder / "config.json").read_bytes())
     architecture, scaling = config["architectures"][0], config.get("rope_scaling") or {}
-    direct = f"import it with: ollama create NAME -f {quote_path(folder / MODELFILE)}"
     gguf = [
-        f"  python llama.cpp/convert_hf_to_gguf.py {quote_path(folder)} --outtype f16 "
+        f"python llama.cpp/convert_hf_to_gguf.py {quote_path(folder)} --outtype f16 "
         f"--outfile {quote_path(folder / GGUF)}",
-        f"  ollama create NAME -f {quote_path(folder / GGUF_MODELFILE)}",
+        f"ollama create NAME -f {quote_path(folder / GGUF_MODELFILE)}",
     ]
     if scaling.get("type", "default") not in _CONVERTED.get(architecture, ()):
         notes = [f"note: Ollama may reject or misread this {architecture}; import it through GGUF:", *gguf]
     elif not _hash_splits(folder).startswith(_KNOWN_SPLITS):
-        warning = "warning: Ollama may then tokenize some inputs differently, which changes their answers"
-        notes = [direct, f"{warning}; to avoid that, import it through GGUF:", *gguf]
+        notes = [
+            "note: Ollama's own converter changes how this model tokenizes text; import it through GGUF:",
+            *gguf,
+        ]
     else:
-        notes = [direct]
+        notes = [f"import it with: ollama create NAME -f {quote_path(folder / MODELFILE)}"]
     if config["model_type"].startswith(_OWN_RENDERER):
         notes.append(
             f"warning: Ollama ignores the Modelfile's TEMPLATE for {architecture}; build each prompt as the "

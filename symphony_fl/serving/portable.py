@@ -20,6 +20,7 @@ from symphony_fl.learning.model.text_model import load_text_model
 
 _SENTENCEPIECE_FILES = ("tokenizer.model", "added_tokens.json")
 _STALE_KEYS = ("quantization_config", "auto_map", "torch_dtype", "_name_or_path")
+_GLOBAL_KEYS = {"head_dim": "global_head_dim", "num_key_value_heads": "num_global_key_value_heads"}
 # Models with RoPE settings per layer type that Transformers 4 knows.
 _LAYERED_ROPE = ("gemma3_text", "gemma3n_text", "olmo3")
 
@@ -36,6 +37,7 @@ def adds_bos(recipe: Recipe) -> bool:
 def save_tokenizer(recipe: Recipe, folder: Path) -> None:
     """Save the base model's tokenizer, with its SentencePiece files if it has any."""
     from transformers import AutoTokenizer
+    from transformers.models.auto.tokenization_auto import get_tokenizer_config
     from transformers.utils import cached_file
 
     source, revision = _source(recipe.model.name), recipe.model.revision or "main"
@@ -51,7 +53,9 @@ def save_tokenizer(recipe: Recipe, folder: Path) -> None:
         config["additional_special_tokens"] = config.pop("extra_special_tokens")
     if named := config.pop("model_specific_special_tokens", None):
         config["extra_special_tokens"] = named
-    if (folder / "tokenizer.json").is_file():  # other classes rebuild it, differently in each version
+    if get_tokenizer_config(source, revision=revision).get("tokenizer_class") == "GPT2Tokenizer":
+        config["tokenizer_class"] = "GPT2Tokenizer"  # llama.cpp tells Phi-4 from Phi-3 by this name
+    elif (folder / "tokenizer.json").is_file():  # other classes rebuild it, differently in each version
         config["tokenizer_class"] = "PreTrainedTokenizerFast"
     config["model_input_names"] = ["input_ids", "attention_mask"]
     config["add_bos_token"] = adds_bos(recipe)
@@ -62,14 +66,19 @@ def save_tokenizer(recipe: Recipe, folder: Path) -> None:
 
 
 def add_legacy_config(recipe: Recipe, folder: Path) -> None:
-    """Extend a saved `config.json` by the keys of Transformers 4, and by the base model's keys that it lost."""
+    """Extend a saved `config.json` by the former names of its keys, and by the base model's keys that it lost."""
     file = folder / "config.json"
     config = json.loads(file.read_bytes())
     base = read_model_metadata(recipe.model.name, recipe.model.revision)
     if base is not None and base.config.get("model_type") == config["model_type"]:
         config = {key: value for key, value in base.config.items() if key not in _STALE_KEYS} | config
+        if config.get("text_config"):
+            config["text_config"] = base.config.get("text_config", {}) | config["text_config"]
     text = config.get("text_config") or config
     text |= _build_legacy_rope(text)
+    if config["model_type"].startswith("gemma4"):
+        for layer in (text.get("per_layer_config") or {}).values():  # the layers with global attention
+            text |= {_GLOBAL_KEYS[key]: value for key, value in layer.items() if key in _GLOBAL_KEYS}
     if "num_local_experts" in text:
         text.setdefault("num_experts", text["num_local_experts"])
     file.write_text(json.dumps(config, indent=2, sort_keys=True), encoding="utf-8")

@@ -33,7 +33,7 @@ ROWS = [(f"{verb} {n}", label) for n in range(12) for verb, label in (("play", "
 TEST = [("play 77", "music"), ("rain 31", "sky")]
 TEXT = TEST[0][0]
 OVERRIDES = "rounds=1 learner.steps=4 learner.learning_rate=0.01 tasks.validation=0 tasks.patience=0".split()
-DIRECT = {"Llama-3", "SmolLM2", "Qwen2.5", "LFM2", "bnb-4bit"}
+DIRECT = {"Llama-3", "Qwen2.5", "LFM2", "bnb-4bit"}
 
 
 def compute_logits(model, ids):
@@ -114,9 +114,13 @@ def test_the_export_has_the_keys_of_transformers_4(run):
         assert text.get(key) == rope.get(key)
     for key in ("factor", "long_factor"):
         assert text.get("rope_scaling", {}).get(key) == rope.get(key)
+    for key in {"num_experts", "global_head_dim"} & settings.keys():
+        assert text[key] == settings[key]
     assert "quantization_config" not in config
     tokenizer = json.loads((run.folder / "merged/tokenizer_config.json").read_text())
-    assert tokenizer["tokenizer_class"] == "PreTrainedTokenizerFast"
+    assert tokenizer["tokenizer_class"] == (
+        "GPT2Tokenizer" if run.name == "Phi-4-mini" else "PreTrainedTokenizerFast"
+    )
     assert isinstance(tokenizer.get("extra_special_tokens", {}), dict)
 
 
@@ -126,7 +130,7 @@ def test_ollama_gets_one_bos_and_a_route(run):
     assert json.loads((run.folder / "merged/tokenizer_config.json").read_text())["add_bos_token"] == bool(bos)
     assert bos is None or (run.prompt.count(bos), modelfile.count(bos)) == (1, 0)
     assert ("merged/Modelfile\n" in run.notes) == (run.name in DIRECT)
-    assert ("convert_hf_to_gguf.py" in run.notes) == (run.name not in DIRECT - {"SmolLM2"})
+    assert ("convert_hf_to_gguf.py" in run.notes) == (run.name not in DIRECT)
     assert ("ignores the Modelfile's TEMPLATE" in run.notes) == (run.name == "Gemma-4")
     assert (run.folder / "merged/Modelfile-gguf").read_text() == "FROM ./model.gguf" + modelfile.removeprefix(
         "FROM ."

@@ -36,7 +36,7 @@ PROJECTIONS = (
 
 # bitsandbytes replaces only linear layers, except the output layer. Transformers fuses experts into 3-D parameters.
 _NEVER_QUANTIZED = re.compile(
-    r"(^|\.)(experts\.|(\w*embed\w*|wte|wpe|lm_head|gate|router)\.weight$)|(?<!\.weight)$"
+    r"(^|\.)(experts\.|((?!\w*proj)\w*embed\w*|wte|wpe|lm_head|gate|router)\.weight$)|(?<!\.weight)$"
 )
 
 

@@ -43,7 +43,7 @@ _SIZES = {
     "num_hidden_layers": 2,
     "num_attention_heads": 2,
     "num_key_value_heads": 1,
-    "max_position_embeddings": 8192,
+    "max_position_embeddings": 16384,
     "initializer_range": 0.1,
 }
 _VISION = {"hidden_size": 16, "intermediate_size": 32, "num_hidden_layers": 1, "num_attention_heads": 2}
@@ -55,11 +55,12 @@ _LLAMA = _rope(
     factor=32.0,
     low_freq_factor=1.0,
     high_freq_factor=4.0,
-    original_max_position_embeddings=256,
+    original_max_position_embeddings=8192,
 )
 _QWEN3 = _rope(1e6) | {"head_dim": 32}
 _GEMMA = {"head_dim": 32, "layer_types": ["sliding_attention", "full_attention"], "sliding_window": 32}
-_GEMMA3 = _GEMMA | {"query_pre_attn_scalar": 32, "rope_theta": 5e5, "rope_local_base_freq": 2e4}
+_GEMMA3 = _GEMMA | {"query_pre_attn_scalar": 32, "rope_theta": 5e5, "rope_local_base_freq": 1e4}
+_GEMMA3 |= {"num_hidden_layers": 6, "layer_types": ["sliding_attention"] * 5 + ["full_attention"]}
 _GEMMA3_4B = _GEMMA3 | {"rope_scaling": {"rope_type": "linear", "factor": 8.0}}
 _GEMMA4 = _GEMMA | {
     "global_head_dim": 64,
@@ -145,4 +146,7 @@ def save_family(folder: Path, family: Family) -> str:
         )
     (model if family.is_4bit else model.bfloat16()).save_pretrained(folder)
     tokenizer.save_pretrained(folder)
+    if family.model_type == "phi3":
+        file = folder / "tokenizer_config.json"
+        file.write_text(file.read_text().replace("TokenizersBackend", "GPT2Tokenizer"))
     return str(folder)
