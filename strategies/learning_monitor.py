@@ -111,6 +111,13 @@ class LearningMonitor:
                 f"warning: {metrics['reward/clipped']:.1%} of the held-out rewards lie outside [0, 1], or outside "
                 "tasks.rows.reward_range if it is set; scores clip them, training does not",
             )
+        if metrics.get("sampled/unrewarded") == 1:
+            self.warn_once(
+                "unrewarded",
+                f"warning: every reward was None in round {round}, so no completion was judged; check that the "
+                "reward functions can read the rows' answers",
+            )
+            return
         if metrics.get("zero_advantage", 0.0) < 1:
             return
         finding = f"no group had a learning signal in round {round}"

@@ -327,7 +327,9 @@ class Recorder:
     def _format_progress(self, round: int, metrics: Mapping[str, float]) -> str:
         """Format the round's log line: reward, loss, accuracy, cumulative kB sent per agent and elapsed seconds."""
         parts = [format_round(round, self._rounds)]
-        if "reward/local" in metrics:
+        if metrics.get("sampled/unrewarded") == 1:
+            parts.append("reward none")
+        elif "reward/local" in metrics:
             parts.append(f"reward {metrics['reward/local']:.3f}")
         if len(functions := [name for name in metrics if name.startswith("reward_function/")]) > 1:
             parts += [f"{name.partition('/')[2]} {metrics[name]:.3f}" for name in functions[:5]]
