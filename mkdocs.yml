@@ -23,6 +23,7 @@ nav:
       - Train on documents: documents.md
       - Self-play: self-play.md
       - Use a trained model: use.md
+      - Models and exports: models.md
       - Use in your Flower app: flower.md
       - Flower apps without a server: peers.md
       - Run on devices: devices.md

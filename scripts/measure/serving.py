@@ -4,7 +4,7 @@
     python -m scripts.measure.serving ollama RUN FILE [--ollama PROGRAM] [--converter convert_hf_to_gguf.py]
     python -m scripts.measure.serving memory RUN FILE
 
-`agreement` compares `predict` and the merged model with `symphony eval` on the first 100 rows.
+`agreement` compares `predict`'s answers and the merged model's completions with `symphony eval`'s, on 100 rows.
 `ollama` compares Ollama with the first 50 of `eval`'s completions that have at least 20 tokens; with `--converter`,
 also through GGUF. Ollama gets a temporary store and a network namespace with only loopback, which needs root on Linux.
 Each difference comes with the merged model's logit margin between the two tokens at which the completions part.
@@ -171,7 +171,9 @@ def measure_agreement(options: argparse.Namespace, scratch: Path) -> None:
     run_command(options, "predict", scratch / "rows.jsonl", "--to", scratch / "out.jsonl")
     run_command(options, "export", "--merge", "--to", scratch / "merged")
     card, texts = Card(scratch / "merged"), [text for text, _ in expected]
-    compare("predict", card, expected, [row["prediction"] or "" for row in read_rows(scratch / "out.jsonl")])
+    tasks = json.loads((scratch / "eval.json").read_text())["tasks"]
+    answers = [(text, task["prediction"] or "") for text, task in zip(texts, tasks, strict=True)]
+    compare("predict", card, answers, [row["prediction"] or "" for row in read_rows(scratch / "out.jsonl")])
     compare("merged", card, expected, list(map(card.answer, texts)))
     if options.mlflow:
         compare("mlflow", card, expected, complete_logged(options.run, texts))

@@ -46,6 +46,10 @@ def describe_route(folder: Path) -> list[str]:
         ]
     else:
         notes = [f"import it with: ollama create NAME -f {quote_path(folder / MODELFILE)}"]
+    if scaling.get("type") == "longrope":
+        notes.append(
+            "warning: run the converter with Transformers 4; with 5, it drops this model's RoPE scaling"
+        )
     if config["model_type"].startswith(_OWN_RENDERER):
         notes.append(
             f"warning: Ollama ignores the Modelfile's TEMPLATE for {architecture}; build each prompt as the "

@@ -131,6 +131,7 @@ def test_ollama_gets_one_bos_and_a_route(run):
     assert bos is None or (run.prompt.count(bos), modelfile.count(bos)) == (1, 0)
     assert ("merged/Modelfile\n" in run.notes) == (run.name in DIRECT)
     assert ("convert_hf_to_gguf.py" in run.notes) == (run.name not in DIRECT)
+    assert ("with Transformers 4" in run.notes) == (run.name == "Phi-4-mini")
     assert ("ignores the Modelfile's TEMPLATE" in run.notes) == (run.name == "Gemma-4")
     assert (run.folder / "merged/Modelfile-gguf").read_text() == "FROM ./model.gguf" + modelfile.removeprefix(
         "FROM ."
