@@ -16,6 +16,13 @@ _PROJECT = "extra_metadata/pyproject.toml"
 _METADATA = ("METADATA", "WHEEL", "entry_points.txt", "licenses/LICENSE", _PROJECT)
 
 
+def _is_package_file(path: Path) -> bool:
+    """Return whether a relative path is safe to pack. In a checkout, users work among the examples and recipes."""
+    if path.parts[0] == "recipes":
+        return path.suffix == ".yaml"
+    return not path.is_relative_to("symphony_fl/examples/data")
+
+
 @cache
 def pack_wheel() -> tuple[str, bytes]:
     """Return the file name and content of a wheel with the imported packages and the installed metadata."""
@@ -27,7 +34,7 @@ def pack_wheel() -> tuple[str, bytes]:
         path.as_posix(): (root / path).read_bytes()
         for package in project["tool"]["hatch"]["build"]["targets"]["wheel"]["packages"]
         for path in sorted(file.relative_to(root) for file in (root / package).rglob("*") if file.is_file())
-        if not any(part.startswith((".", "__pycache__")) for part in path.parts)
+        if not any(part.startswith((".", "__pycache__")) for part in path.parts) and _is_package_file(path)
     } | {f"{stem}.dist-info/{name}": text.encode() for name, text in metadata.items()}
     content, record = io.BytesIO(), io.StringIO()
     with zipfile.ZipFile(content, "w") as archive:
