@@ -10,7 +10,6 @@ reused, and the table covers all of them.
 import argparse
 import json
 import random
-import re
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +17,7 @@ import numpy as np
 from scipy.stats import bootstrap
 
 import symphony_fl as sf
+from scripts.convert_jobs import list_questions
 from symphony_fl.build.learners import recipe_policy, recipe_start
 from symphony_fl.config.options import Recipe
 from symphony_fl.learning.saved_adapter import adapters_in, load_adapter
@@ -44,26 +44,6 @@ def reward_span(completions, context, **kwargs):
     return [(reply in passage) * min(1, 4 / len(reply.split())) if reply.split() else 0.0
             for reply, passage in zip(replies, context)]
 """
-
-
-def list_questions(articles: list[Any]) -> list[dict[str, str]]:
-    rows = []
-    for article in articles:
-        for paragraph in article["paragraphs"]:
-            text = paragraph["context"]
-            cuts = [
-                0,
-                *(match.end() for match in re.finditer(r"(?<=[a-z0-9)\"]{2}[.!?])\s+(?=[A-Z])", text)),
-                len(text),
-            ]
-            for item in paragraph["qas"]:
-                answer, start = item["answers"][0]["text"], item["answers"][0]["answer_start"]
-                first = max(cut for cut in cuts if cut <= start)
-                last = min(cut for cut in cuts if cut >= start + len(answer))
-                rows.append(
-                    {"context": text[first:last].strip(), "question": item["question"], "answer": answer}
-                )
-    return rows
 
 
 def write_data(source: Path, folder: Path) -> None:

@@ -60,7 +60,8 @@ def train(
         list[str] | None,
         typer.Option(
             metavar="FILE:FUNCTION",
-            help="TRL reward function, or a classifier as model:NAME[:LABEL]. Repeat for several.",
+            help="TRL or verl reward as FILE.py:NAME or MODULE:NAME, or a classifier as model:NAME[:LABEL]. "
+            "Repeat for several.",
         ),
     ] = None,
     split: Annotated[
@@ -88,7 +89,7 @@ def train(
     ] = False,
     epochs: Annotated[
         float | None,
-        typer.Option(metavar="N", help="Passes over the rows. Default: 1, capped at 25 minutes."),
+        typer.Option(metavar="N", help="Passes over the rows. Default: 1, cut to about 25 minutes."),
     ] = None,
     minutes: Annotated[float | None, typer.Option(metavar="N", help="Time limit of the run.")] = None,
     unlabelled: Annotated[
@@ -113,7 +114,7 @@ def train(
     ] = None,
     learning_rate: Annotated[
         float | None,
-        typer.Option("--learning-rate", metavar="RATE", help="Default: by the kind of data."),
+        typer.Option("--learning-rate", metavar="RATE", help="Default: by the data and the model's size."),
     ] = None,
     rank: Annotated[int | None, typer.Option(min=1, metavar="N", help="LoRA rank. Default: 8.")] = None,
     max_new_tokens: Annotated[

@@ -3,6 +3,7 @@
 api.py          the Python entry point
 plan.py         the recipe for a dataset; defaults.py: its defaults; description.py: its report
 continuation.py the settings that `--from` takes from an earlier run
+scaling.py      the defaults that depend on the model's size
 precision.py    the dtype and quantization that fit; doctor.py: `symphony doctor`
 length.py       the number of rounds; duration.py: their estimated time
 inference.py    settings inferred from the rows and the tokenizer; label_counts.py: class labels

@@ -66,10 +66,11 @@ def train(
     documents : read `data` as unlabelled text even if it holds a table; `prompt` names the text column.
     unlabelled : rows without answers, which the model's confident votes label.
     questions, writer : for a database, questions with their SQL or results, and the model that writes further ones.
-    reward, reward_weights : TRL reward functions, as callables, "file.py:function" or "model:NAME[:LABEL]", and their
-        weights.
+    reward, reward_weights : TRL or verl reward functions, as callables, "file.py:name", "module:name" or
+        "model:NAME[:LABEL]", and their weights.
     start : a run or a PEFT folder to continue from, with its labels and template where they fit the data.
-    epochs, minutes : passes over the rows, and a time limit. By default one pass, capped at 25 minutes.
+    epochs, minutes : passes over the rows, and a time limit. By default one pass, cut to 25 minutes if that leaves
+        enough steps for the model.
     rounds, seed, in_process, folder, progress : as for `run`.
 
     Raises

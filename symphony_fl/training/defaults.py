@@ -10,6 +10,7 @@ from symphony_fl.build.validation_checks import STOPPABLE_STRATEGIES
 from symphony_fl.config.learning import GRPOOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.training.length import MIN_ROUNDS
+from symphony_fl.training.scaling import choose_scale
 
 AGENTS = 4
 ROUNDS = MIN_ROUNDS
@@ -25,6 +26,7 @@ TARGET_RATE = (
     4e-3  # for labels, schemas and queries: half of the best rate on SNIPS, since twice that diverges
 )
 UNMATCHED_FACTOR = 0.25  # on the rate, where the outer step is not matched to FedAvg's
+REWARD_KL = 0.1  # relative to advantages of unit variance, so it suits rewards of any scale
 STRUCTURED_METRICS = ("json", "tool_calls", "set")
 _PROMPT_SELECTORS = {"curriculum", "selfplay", "reward", "memory"}  # recipe sections
 
@@ -160,16 +162,45 @@ def adapt_defaults(
         values["selfplay"] = {"name": name} | {"cells": {"bootstrap": 0}, "votes": {"warmup": 0}}.get(
             name, {}
         )
-    elif isinstance(draft.learner, GRPOOptions) and draft.strategy.name != "centralized":
+    elif _uses_own_loop(draft):
         values["selfplay"] = _choose_selfplay(rows, votes=votes, adapts=adapts)
     if rows.get("documents"):
         _adapt_document_defaults(values, draft)
+    elif not is_supervised and (rows.get("rewards") or rows["metric"] == "reward"):
+        values["learner"] |= _choose_reward_settings(draft, keys)
+    _scale_learner(values["learner"], draft, is_supervised=is_supervised)
     if (
         draft.gossips
         and draft.exchange.rule.name == "epidemic"
         and not getattr(draft.exchange.rule, "match_rate", True)
     ):
         values["learner"]["learning_rate"] *= UNMATCHED_FACTOR
+
+
+def _choose_reward_settings(draft: Recipe, keys: set[str]) -> dict[str, Any]:
+    """Return the learner's defaults that keep a run on reward functions from degrading its language."""
+    settings: dict[str, Any] = {"scale_rewards": "group", "temperature": 0.7, "kl": REWARD_KL}
+    if not _uses_own_loop(draft):  # its KL term refers to the base model, and would undo an initial adapter
+        return settings | ({"kl": 0.0} if draft.adapter.start else {})
+    if "learner.kl" not in keys or draft.learner.kl:
+        settings |= {"kl_correction": True, "kl_reference": "start" if draft.adapter.start else "base"}
+    low, high = draft.tasks.rows[0].reward_range
+    return settings | {"truncation_penalty": high - low}
+
+
+def _scale_learner(learner: dict[str, Any], draft: Recipe, *, is_supervised: bool) -> None:
+    """Fit the learning rate, the warm-up and the group size in the `learner` section to the model's size."""
+    scale = choose_scale(draft)
+    learner["learning_rate"] = float(f"{learner['learning_rate'] * scale.rate_factor:.2g}")
+    if _uses_own_loop(draft):
+        learner["warmup"] = scale.warmup
+    if not is_supervised:
+        learner["samples"] = scale.samples
+
+
+def _uses_own_loop(draft: Recipe) -> bool:
+    """Return whether agents train with `GRPO`, not with TRL, a plug-in or a central trainer."""
+    return isinstance(draft.learner, GRPOOptions) and draft.strategy.name != "centralized"
 
 
 def _choose_selfplay(rows: Mapping[str, Any], *, votes: bool, adapts: bool) -> dict[str, Any]:

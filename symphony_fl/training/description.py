@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from symphony_fl.build.components import list_validation_tasks
 from symphony_fl.build.learners import task_form
 from symphony_fl.config.options import Recipe
+from symphony_fl.config.paths import parse_reward_model
 from symphony_fl.launch.progress import counted
 from symphony_fl.learning.skills import Task
 
@@ -29,7 +30,7 @@ def describe_plan(
 ) -> list[str]:
     """Return report lines about the data and the settings, with one rendered example.
 
-    `length` holds the line about the run's length, followed by notes.
+    `length` holds the line about the run's length, followed by notes and warnings.
     """
     from symphony_fl.learning.prompts.targets import format_target  # loads torch
     from symphony_fl.training.inference import describe_data
@@ -52,6 +53,12 @@ def describe_plan(
         "exchange": _describe_exchange(recipe),
         "self-play": _SELFPLAY.get(recipe.selfplay.name, "on"),
     }
+    if warmup := getattr(learner, "warmup", 0):
+        settings["step"] += f" after {counted(warmup, 'warm-up step')}"
+    if learner.kl:
+        settings["step"] += f", KL weight {learner.kl:g}"
+    if penalty := getattr(learner, "truncation_penalty", 0):
+        settings["limit"] += f"; a completion that is cut off loses {penalty:g} of its reward"
     if recipe.adapter.start:
         settings["start"] = f"{recipe.adapter.start}, rank {recipe.adapter.rank}"
     if getattr(recipe.selfplay, "passages", None) == 0:
@@ -62,7 +69,12 @@ def describe_plan(
         settings["validation"] = f"{counted(validation, 'row')} every {every}{stop}"
     settings["length"] = length[0]
     lines += [f"{name:<10} {value}" for name, value in settings.items()]
-    lines += [f"note: {note}" for note in length[1:]]
+    lines += [note if note.startswith("warning: ") else f"note: {note}" for note in length[1:]]
+    if rows.rewards and all((judge := parse_reward_model(one)) and judge[1] for one in rows.rewards):
+        lines.append(
+            "warning: a classifier reads only the completion, so it also pays for replies that ignore the prompt; "
+            "add a --reward that checks their relevance"
+        )
     prompt = task_form(recipe).prompt(model, example)
     lines += ["example prompt:", _quote(prompt.text)]
     is_target = bool(getattr(learner, "supervised", 0))

@@ -27,9 +27,9 @@ from symphony_fl.config.options import Recipe
 from symphony_fl.learning.model.free_memory import count_cores
 from symphony_fl.learning.model.hardware import probe_hardware
 from symphony_fl.learning.model.model_check import chosen_device
-from symphony_fl.learning.model.model_metadata import read_model_metadata
 from symphony_fl.learning.model.text_model import TextModel
 from symphony_fl.learning.skills.databases.skill import DatabaseSkill
+from symphony_fl.training.scaling import count_parameters
 
 
 class Speed(NamedTuple):
@@ -45,7 +45,6 @@ TRAINING_COST = 2.3  # of a forward and backward pass through frozen weights, in
 THREAD_SCALING = 0.7  # exponent: two threads are 1.6 times as fast as one
 START_SECONDS = 70.0  # of Flower, the models and the results
 MESSAGE_SECONDS = 1.0  # of an agent's merge and commit
-DEFAULT_PARAMETERS = 1e9  # if the hub serves no tensor shapes
 SAMPLED_ROWS = 200
 
 
@@ -80,8 +79,7 @@ def estimate_durations(recipe: Recipe, model: TextModel, *, on_devices: bool = F
             at_once if on_devices else min(recipe.limits.at_once or cards, cards, recipe.agents),
         )
     speed = SPEEDS.get(device, SPEEDS["cuda"])
-    metadata = read_model_metadata(recipe.model.name, recipe.model.revision)
-    parameters = (metadata and metadata.parameters) or DEFAULT_PARAMETERS
+    parameters = count_parameters(recipe)
     token = 2 * parameters / (speed.flops * threads)
     step = max(speed.step_seconds, 2 * parameters / (speed.bandwidth * threads))
     prefix, prompt, completion, longest = _measure_lengths(recipe, model)
@@ -103,7 +101,9 @@ def estimate_durations(recipe: Recipe, model: TextModel, *, on_devices: bool = F
         return copies * 2 * sample(rows / 2) / workers if rows else 0.0
 
     supervised, group = getattr(learner, "supervised", 0), (learner.prompts, learner.samples)
-    agent = learner.steps * (sample(*group) + learner.inner_epochs * (train(*group) + train(supervised)))
+    reference = train(*group) / TRAINING_COST if learner.kl else 0.0
+    update = train(*group) + reference + train(supervised)
+    agent = learner.steps * (sample(*group) + learner.inner_epochs * update)
     fixed = START_SECONDS + (2 + recipe.has_targets) * evaluate(len(held_out_tasks(recipe)))
     if isinstance(play := recipe.selfplay, GroundedOptions):
         agent += 3 * sample(play.passages * play.group) if play.passages else 0.0

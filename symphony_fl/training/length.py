@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from symphony_fl.build.components import build_row_skill
 from symphony_fl.config.options import Recipe
 from symphony_fl.launch.progress import counted, duration
+from symphony_fl.training.scaling import choose_scale
 
 if TYPE_CHECKING:
     from symphony_fl.training.duration import Durations
@@ -27,12 +28,13 @@ MAX_VALIDATIONS = 50
 
 @dataclass(frozen=True)
 class RunLength:
-    """The rounds of a run, their validation interval, its time limit (0: none), and a note about their choice."""
+    """The rounds of a run, their validation interval, its time limit (0: none), and a note and a warning about them."""
 
     rounds: int
     validate_every: int
     minutes: float
     note: str
+    warning: str = ""
 
 
 def choose_length(
@@ -41,7 +43,7 @@ def choose_length(
     """Choose the rounds, validation interval and time limit: `rounds` if given, else `epochs` cut to fit `minutes`.
 
     With neither rounds nor epochs, the aim is one epoch (`DATABASE_ROUNDS` for a database) but at least `MIN_ROUNDS`,
-    and the time is capped even if `minutes` is None.
+    and the time is capped even if `minutes` is None. That default cap gives way to the model's minimum of steps.
     """
     draws = _count_draws(recipe)
     per_epoch = max(_count_rows(recipe)) / draws if draws else 1
@@ -49,9 +51,10 @@ def choose_length(
     is_default = rounds is None and epochs is None
     if is_default and recipe.tasks.rows[0].is_database:
         wanted = DATABASE_ROUNDS
-    if is_default and wanted < MIN_ROUNDS:
-        wanted = MIN_ROUNDS
-        note = f"one epoch is too short, so the run has {MIN_ROUNDS} rounds; --epochs sets another length"
+    needed = count_needed_rounds(recipe)
+    if is_default and wanted < max(MIN_ROUNDS, needed):
+        wanted = max(MIN_ROUNDS, needed)
+        note = f"one epoch is too short, so the run has {wanted} rounds; --epochs sets another length"
     cap = minutes or (DEFAULT_MINUTES if is_default else 0.0)
 
     def estimate(count: int) -> float:
@@ -60,19 +63,31 @@ def choose_length(
 
     fitting = bisect_right(range(1, wanted + 1), 60 * PLANNED_SHARE * (cap or math.inf), key=estimate)
     chosen = rounds or max(fitting, 1)
-    if chosen < wanted:
+    steps, warning = recipe.learner.steps, ""
+    needed_minutes = math.ceil(estimate(needed) / (60 * PLANNED_SHARE))
+    if minutes and fitting < min(needed, wanted):
+        warning = (
+            f"{minutes:g} minutes leave about {counted(max(fitting, 1) * steps, 'step')} per agent, but a model of "
+            f"this size needs {needed * steps}; set --minutes {needed_minutes}, or choose a smaller model"
+        )
+    if is_default and not minutes and fitting < needed:
+        chosen, cap = needed, float(needed_minutes)
+        note = (
+            f"a model of this size needs {needed * steps} steps per agent, so the run may exceed the default of "
+            f"{DEFAULT_MINUTES:g} minutes; --minutes sets a limit"
+        )
+    elif chosen < wanted:
         limit = f"--minutes {minutes:g}" if minutes else f"the default cap of {cap:g} minutes"
         fix = "raise --minutes" if minutes else "set --minutes or --epochs for a longer run"
         note = f"{limit} applies: {counted(wanted, 'round')} would take about {duration(estimate(wanted))}; {fix}"
-    return RunLength(chosen, _choose_interval(chosen, durations), cap, note)
+    return RunLength(chosen, _choose_interval(chosen, durations), cap, note, warning)
 
 
 def has_enough_rounds(recipe: Recipe, durations: Durations, minutes: float | None) -> bool:
-    """Return whether both one epoch and the time limit cover `MIN_ROUNDS` rounds of the recipe's batch size."""
-    has_rows = recipe.tasks.rows[0].is_database or max(_count_rows(recipe)) >= MIN_ROUNDS * _count_draws(
-        recipe
-    )
-    seconds = durations.estimate_total(MIN_ROUNDS, _choose_interval(MIN_ROUNDS, durations))
+    """Return whether both one epoch and the time limit cover the shortest default run at the recipe's batch size."""
+    rounds = max(MIN_ROUNDS, count_needed_rounds(recipe))
+    has_rows = recipe.tasks.rows[0].is_database or max(_count_rows(recipe)) >= rounds * _count_draws(recipe)
+    seconds = durations.estimate_total(rounds, _choose_interval(rounds, durations))
     return has_rows and seconds <= 60 * PLANNED_SHARE * (minutes or DEFAULT_MINUTES)
 
 
@@ -100,6 +115,12 @@ def describe_length(recipe: Recipe, durations: Durations, *, is_sample: bool = F
         f"{counted(recipe.rounds, 'round')} on {qualifier}{share} of the training rows ({seen:,} of {sum(sizes):,}"
         f"{epochs}), an estimated {total}"
     )
+
+
+def count_needed_rounds(recipe: Recipe) -> int:
+    """Return the rounds that give each agent the model's minimum of optimizer steps."""
+    steps = recipe.learner.steps
+    return math.ceil(choose_scale(recipe).min_steps / steps) if steps else 1
 
 
 def _count_rows(recipe: Recipe) -> list[int]:

@@ -46,7 +46,7 @@ from symphony_fl.training.defaults import (
     match_outer_step,
 )
 from symphony_fl.training.description import describe_plan
-from symphony_fl.training.length import choose_length, describe_length, has_enough_rounds
+from symphony_fl.training.length import choose_length, count_needed_rounds, describe_length, has_enough_rounds
 from symphony_fl.training.precision import choose_precision, describe_device_memory
 
 if TYPE_CHECKING:
@@ -303,10 +303,13 @@ def _size_run(
         raise LocalRecipeError(
             f"--minutes: strategy {draft.strategy.name!r} cannot stop early; give only rounds=N"
         )
+    rounds = draft.rounds
+    if "rounds" not in keys and not draft.tasks.rows[0].documents:
+        rounds = max(rounds, count_needed_rounds(draft))
     length = choose_length(
         draft,
         durations,
-        rounds=draft.rounds if is_fixed else None,
+        rounds=rounds if is_fixed else None,
         epochs=request.epochs,
         minutes=request.minutes or (draft.limits.minutes or math.inf if "limits.minutes" in keys else None),
     )
@@ -327,7 +330,8 @@ def _size_run(
         values["strategy"] = {"name": draft.strategy.name, "seconds": 60.0 * request.minutes}
     recipe = check_recipe(_load(values, overrides))
     lines = [describe_length(recipe, durations, is_sample=request.on_devices)]
-    return recipe, [*lines, length.note] if length.note and not recipe.open_ended else lines
+    remarks = [] if recipe.open_ended else [length.note, length.warning and f"warning: {length.warning}"]
+    return recipe, [*lines, *filter(None, remarks)]
 
 
 def _collect_row_options(request: TrainRequest) -> dict[str, Any]:

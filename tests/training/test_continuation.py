@@ -124,8 +124,8 @@ def test_flags_set_their_keys(chat_model, dry_run):
 
 
 def test_reward_and_database_examples_can_be_planned(chat_model, dry_run):
-    reward = ["--reward", f"{DATA}/slogan_reward.py:score", "--test", DATA / "slogans_test.csv"]
-    assert not dry_run(DATA / "slogans.csv", "--model", chat_model, *reward).has_answers
+    reward = ["--reward", f"{DATA}/sentence_reward.py:score", "--test", DATA / "sentences_test.csv"]
+    assert not dry_run(DATA / "sentences.csv", "--model", chat_model, *reward).has_answers
     recipe = dry_run(DATA / "shop.sqlite", "--model", chat_model, "--test", DATA / "shop_questions.csv")
     assert recipe.selfplay.name == "queries"
 
@@ -147,3 +147,9 @@ def test_comparison_does_not_subtract_other_tasks_or_models(earlier, key):
     table = comparison([result, result | {"recipe": "same"}, result | {"recipe": "other", key: "x"}])
     assert table.rows[1][4].startswith("+0.000") and table.rows[2][4] == f"other {key}"
     assert ";" in table.rows[1][5] and ";" not in table.rows[2][5]
+
+
+def test_a_continued_reward_run_stays_close_to_its_start(earlier, dry_run):
+    words = [DATA / "sentences.csv", "--from", earlier[0], "--reward", f"{DATA}/sentence_reward.py:score"]
+    assert dry_run(*words).learner.kl_reference == "start"
+    assert dry_run(*words, "learner=trl").learner.kl == 0

@@ -1,0 +1,49 @@
+"""Defaults that depend on the size of the base model. docs/train.md has the measurements and the sources."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+
+from symphony_fl.config.options import Recipe
+from symphony_fl.learning.model.model_metadata import read_model_metadata
+
+DEFAULT_PARAMETERS = 1e9  # if the hub serves no tensor shapes
+SMALL, LARGE = (
+    4e8,
+    7e9,
+)  # parameters up to which the tuned settings apply, and from which the published ones do
+LARGE_RATE_FACTOR = 0.05  # gives 2e-4 for targets and 2.5e-5 for GRPO
+SMALL_STEPS, LARGE_STEPS = 24, 100
+
+
+@dataclass(frozen=True)
+class ModelScale:
+    """The defaults for a model size.
+
+    Attributes
+    ----------
+    rate_factor : the factor on the learning rates of a small model.
+    warmup, min_steps : optimizer steps of each agent.
+    samples : the group size of a run without supervised targets.
+    """
+
+    rate_factor: float
+    warmup: int
+    min_steps: int
+    samples: int
+
+
+def count_parameters(recipe: Recipe) -> float:
+    """Return the size of the recipe's base model, without loading its weights."""
+    metadata = read_model_metadata(recipe.model.name, recipe.model.revision)
+    return (metadata and metadata.parameters) or DEFAULT_PARAMETERS
+
+
+def choose_scale(recipe: Recipe) -> ModelScale:
+    """Interpolate geometrically between the settings of `SMALL` and of `LARGE` models."""
+    parameters = count_parameters(recipe)
+    position = min(1.0, max(0.0, math.log(parameters / SMALL, LARGE / SMALL)))
+    steps = round(SMALL_STEPS * (LARGE_STEPS / SMALL_STEPS) ** position)
+    warmup = steps // 10 if position else 0
+    return ModelScale(LARGE_RATE_FACTOR**position, warmup, steps, 8 if parameters >= 1e9 else 4)
