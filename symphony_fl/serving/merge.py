@@ -28,10 +28,8 @@ def save_merged(recipe: Recipe, adapter: Path, folder: Path, report: Callable[[s
 
     options = recipe.model
     report(f"merging into {options.name} as {options.dtype} ...")
-    tokenizer, dtype = (
-        load_text_model(options.name, options.revision).tokenizer,
-        getattr(torch, options.dtype),
-    )
+    tokenizer = load_text_model(options.name, options.revision).tokenizer
+    dtype = getattr(torch, options.dtype)
     try:
         base = _load_on_device(
             _source(options.name), options.quantization, dtype, torch.device("cpu"), options.revision

@@ -122,7 +122,7 @@ def test_long_commands_parse(block: Block, tmp_path: Path, shell: dict[str, str]
         if words and words[0] == "symphony":
             _check_command(words[1:], tmp_path, shell)
         for word in words:
-            if word.endswith(".py"):
+            if word.endswith(".py") and not word.startswith("llama.cpp/"):  # the reader clones that
                 assert (ROOT / word).is_file(), f"{word}: no such file"
             if word.startswith("recipe="):
                 name, overrides = re.fullmatch(r'recipe="(\w+)" overrides="([^"]*)"', word).groups()  # type: ignore[union-attr]
