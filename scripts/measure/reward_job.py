@@ -21,7 +21,8 @@ from symphony_fl.training.plan import TrainRequest, plan_training
 
 MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
 JUDGE = "model:distilbert/distilbert-base-uncased-finetuned-sst-2-english:positive"
-COMMON = "limits.threads=1 limits.at_once=1 tracking.plots=false tracking.agents=false tasks.validation=0"
+COMMON = """limits.threads=1 limits.at_once=1 tracking.plots=false tracking.agents=false tasks.validation=0
+learner.kl=0 learner.truncation_penalty=0 learner.scale_rewards=none learner.temperature=1"""
 TUNING_ROWS = 100
 
 

@@ -17,7 +17,8 @@ from scripts.measure.paired import print_table, read_scores
 MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
 SETTINGS = (
     "limits.threads=1 limits.at_once=1 tracking.plots=false tracking.agents=false tasks.validation=0 "
-    "curriculum=uniform reward=local learner.max_new_tokens=20 learner.prompts=4 learner.steps=2"
+    "curriculum=uniform reward=local learner.max_new_tokens=20 learner.prompts=4 learner.steps=2 "
+    "learner.kl=0 learner.truncation_penalty=0 learner.scale_rewards=none learner.temperature=1"
 )
 ARMS = {"prompts": "selfplay=prompts", "seeds": "selfplay=none"}
 SEEDS = "river bread winter doctor guitar window".split()
