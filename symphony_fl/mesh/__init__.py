@@ -5,6 +5,7 @@ assignment.py     the persisted facts from which a member resumes; progress.py: 
 network.py        delivery of the loop's packets
 invitations.py    the text that admits a member; joining.py: its exchange with a sponsor
 endpoint.py       a QUIC endpoint under the member's key; loop_thread.py: its event loop
+iroh_buffers.py   a faster copy into iroh's buffers
 links.py          short messages over persistent connections
 mail_handler.py   the protocol for handling an endpoint's deliveries
 addresses.py      validation of an endpoint's addresses

@@ -24,6 +24,7 @@ from symphony_fl import refusal_order, refusals
 from symphony_fl.exchange.messages.direct_message import ACCEPTED, HEAD_BYTES
 from symphony_fl.identity.did_key import IdentityError, did_from_public_key, public_key_from_did
 from symphony_fl.mesh.addresses import MAX_ADDRESSES, AddressError, checked_address
+from symphony_fl.mesh.iroh_buffers import install_block_copy
 from symphony_fl.mesh.links import REPLICATION, SOCIETY, Links
 from symphony_fl.mesh.loop_thread import LoopThread
 from symphony_fl.mesh.mail_handler import Destination, MailHandler
@@ -89,6 +90,7 @@ class Endpoint:
             raise EndpointError(
                 "exchange.transport = 'iroh': the package iroh is not installed (pip install 'iroh>=1.2,<2')"
             ) from None
+        install_block_copy()
         self._iroh: Any = iroh
         self._announce = announce
         self.relay = relay
