@@ -5,6 +5,7 @@ strategy.py          the strategy; settings.py: its exchange settings; defaults.
 gossip_grid.py       the grid that swaps models for updates
 relay.py             delivery and recovery; mailbox.py: updates that await a node; snapshot.py: the server's model
 mod.py               the client mod; peer.py: a client's model and exchange state
+unsupported.py       apps that are rejected, and why
 arrays.py            an ArrayRecord as weights and buffers
 protocol.py          the messages; errors.py: the exception
 traffic.py           byte counters and the logger protocol; mlflow_logger.py: MLflow logging

@@ -19,17 +19,29 @@ from symphony_fl.flower.protocol import (
     decode_record,
     encode_record,
 )
+from symphony_fl.flower.unsupported import check_mod_order
 
 Handler = Callable[[Message, Context], Message]
 
 
-def gossip_mod() -> Callable[[Message, Context, Handler], Message]:
+def gossip_mod(*, allow_earlier_mods: bool = False) -> Callable[[Message, Context, Handler], Message]:
     """Create the mod for ``ClientApp(mods=[gossip_mod()])``.
 
-    List it first, so that other mods see whole models. Its settings come from `GossipStrategy`, and messages of other
-    strategies pass through unchanged.
+    It must be listed first, so that other mods see whole models. Its settings come from `GossipStrategy`, and messages
+    of other strategies pass through unchanged.
+
+    Parameters
+    ----------
+    allow_earlier_mods : accept mods before this one, such as loggers. They cannot read or change the model.
     """
-    return _handle_message
+    return _handle_message if allow_earlier_mods else _handle_as_first_mod
+
+
+def _handle_as_first_mod(message: Message, context: Context, call_next: Handler) -> Message:
+    """Handle a message. For a gossip request inside another mod, raise GossipError before the app runs."""
+    if KEY in message.content:
+        check_mod_order()
+    return _handle_message(message, context, call_next)
 
 
 def _handle_message(message: Message, context: Context, call_next: Handler) -> Message:
@@ -65,7 +77,9 @@ def _handle_request(request: Request, message: Message, context: Context, call_n
         reply = call_next(message, context)
         if reply.has_error():
             return reply
-        packet = extract_update(peer, reply.content) if request.action == "train" else None
+        # As under FedAvg, the strategy decides about a reply without a model or an example count.
+        has_update = request.action == "train" and reply.content.array_records
+        packet = extract_update(peer, reply.content, needs_examples=False) if has_update else None
         reply.content[KEY] = encode_record(status._replace(packet=packet))
     peer.save(context.state)
     return reply
@@ -92,10 +106,11 @@ def build_content(peer: GossipClient, received: RecordDict) -> RecordDict:
     return content
 
 
-def extract_update(peer: GossipClient, content: RecordDict) -> Packet:
+def extract_update(peer: GossipClient, content: RecordDict, *, needs_examples: bool = True) -> Packet:
     """Remove the trained model from a train reply, and return its signed, compressed update. Other records stay.
 
-    Raises GossipError if the model, a valid example count or the shared metric is missing.
+    Raises GossipError if the model, a valid example count or the shared metric is missing. Without ``needs_examples``,
+    a missing count gives an update of weight 0.
     """
     key, names = peer.settings.arrayrecord_key, list(content.array_records)
     if key not in names and len(names) != 1:
@@ -117,11 +132,14 @@ def extract_update(peer: GossipClient, content: RecordDict) -> Packet:
             )
         return float(value)
 
-    examples = read_metric(peer.settings.weighted_by_key)
+    is_counted = needs_examples or peer.settings.weighted_by_key in metrics
+    examples = read_metric(peer.settings.weighted_by_key) if is_counted else 0.0
     if not 0 <= examples <= MAX_EXAMPLES:
         raise GossipError(
             f"{peer.settings.weighted_by_key!r} is {examples}; report a number from 0 to {MAX_EXAMPLES:g}"
         )
-    shared = read_metric(peer.settings.shared_metric) if peer.settings.shared_metric else math.nan
+    shared = (
+        read_metric(peer.settings.shared_metric) if peer.settings.shared_metric and is_counted else math.nan
+    )
     del content[name]
     return peer.seal_update(arrays, examples, shared if math.isfinite(shared) else None)

@@ -34,6 +34,7 @@ from symphony_fl.flower.protocol import (
 from symphony_fl.flower.settings import GossipSettings
 from symphony_fl.flower.snapshot import Snapshot
 from symphony_fl.flower.traffic import Traffic
+from symphony_fl.flower.unsupported import explain_failure
 from symphony_fl.refusals import Refusal
 
 logger = getLogger("flwr")
@@ -353,8 +354,10 @@ class Relay:
         node = message.metadata.src_node_id
         if message.has_error():
             reason = message.error.reason or ""
+            if explanation := explain_failure(reason):
+                return Reply("invalid", error=explanation)
             hint = (
-                f"; if the mod is missing, {MISSING_MOD}"
+                f"; if the mod is missing or not the first, {MISSING_MOD}"
                 if repr(self._settings.arrayrecord_key) in reason
                 else ""
             )
@@ -370,7 +373,8 @@ class Relay:
         self.traffic.sent += message.content[KEY].count_bytes() - len(reply.model)
         if reply.rejected:
             logger.warning("Node %d rejected %d invalid updates", node, reply.rejected)
-        if reply.status == "ok" and action == "train" and reply.packet is None:
+        has_arrays = message.content.array_records.keys() != {KEY}
+        if reply.status == "ok" and action == "train" and reply.packet is None and has_arrays:
             return Reply("invalid", error="the train reply has no update")
         return reply
 

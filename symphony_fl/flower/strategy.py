@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import cache, wraps
 from logging import getLogger
-from typing import Any, Literal
+from typing import Any, Literal, NoReturn
 
 from flwr.app import ArrayRecord, ConfigRecord, Message, MetricRecord
 from flwr.serverapp import Grid
@@ -22,6 +22,7 @@ from symphony_fl.flower.gossip_grid import GossipGrid
 from symphony_fl.flower.relay import Relay
 from symphony_fl.flower.settings import GossipSettings
 from symphony_fl.flower.traffic import RoundLogger, Stage, Traffic
+from symphony_fl.flower.unsupported import LEGACY_API
 
 FAN_IN = 8
 _HOOKS = ("start", "configure_train", "aggregate_train", "configure_evaluate")
@@ -54,6 +55,8 @@ def _run_with_gossip(start: Callable[..., Any]) -> Callable[..., Any]:
             result = start(*call.args, **call.kwargs)
             if gossip.is_stale and isinstance(result, Result):  # the loop ended early
                 result.arrays = self._fetch_final_model()
+            if isinstance(result, Result) and not result.arrays and self.fraction_train:
+                _log.warning("No update was merged, so the result has no arrays; see the nodes' errors above")
         return result
 
     run.opens_gossip = True  # type: ignore[attr-defined]
@@ -218,7 +221,7 @@ class GossipStrategy(FedAvg):
         changed the replies' models or example counts, FedAvg aggregates them instead.
         """
         gossip, arrays = self._get_grid(), None
-        valid = [reply for reply in replies if not reply.has_error()]
+        valid = self._select_complete([reply for reply in replies if not reply.has_error()])
         if not gossip.post(valid):  # a subclass changed their models or weights
             arrays, metrics = super().aggregate_train(server_round, valid)
             return arrays, self._record(server_round, "train", metrics)
@@ -232,6 +235,31 @@ class GossipStrategy(FedAvg):
         """Aggregate the evaluation metrics. Each node has evaluated its own model after this round's updates."""
         valid = [reply for reply in replies if not reply.has_error()]
         return self._aggregate_metrics(server_round, "evaluate", valid)
+
+    def initialize_parameters(self, client_manager: object) -> NoReturn:
+        """Raise GossipError. Only Flower's legacy server and its workflows call this method."""
+        raise GossipError(LEGACY_API)
+
+    def _select_complete(self, replies: Sequence[Message]) -> list[Message]:
+        """Return the train replies with a model and an example count, and warn about the others.
+
+        Raises GossipError if that leaves none before the run's first update.
+        """
+        key, complete, problem = self.settings.weighted_by_key, [], ""
+        for reply in replies:
+            metrics = [name for record in reply.content.metric_records.values() for name in record]
+            if reply.content.array_records and key in metrics:
+                complete.append(reply)
+                continue
+            problem = f"node {reply.metadata.src_node_id}: the train reply" + (
+                f"'s MetricRecord needs the number {key!r}; it has {metrics}"
+                if reply.content.array_records
+                else " must contain one ArrayRecord"
+            )
+            _log.warning("Skipping the reply of %s", problem)
+        if problem and not (complete or self._get_grid().relay.has_updates):
+            raise GossipError(problem)
+        return complete
 
     @contextmanager
     def _open_run(
