@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import math
 import random
 from dataclasses import replace
 from pathlib import Path
@@ -46,8 +45,7 @@ def evaluate_earlier_task(policy: Policy, recipe: Recipe, round: int, shared: Pa
         return {"earlier/unavailable": 1.0}
     finally:
         install_sources(recipe)  # the runs' skills may have the same name
-    rewards = [answer.reward for answer in answers.by_index.values() if math.isfinite(answer.reward)]
-    score = fmean(answers.scores if earlier.has_answers or not rewards else rewards)
+    score = fmean(answers.scores if earlier.has_answers else answers.rewards or answers.scores)
     return {"earlier/score": score, "earlier/rows": float(len(tasks))}
 
 
@@ -61,4 +59,10 @@ def _extends_labels(recipe: Recipe, earlier: Recipe) -> bool:
 def _reframe(task: Task, earlier: Recipe, recipe: Recipe) -> Task:
     """Return a task of the earlier run with its input in the new run's template."""
     old, new = (build_row_skill(run, run.tasks.rows[0]) for run in (earlier, recipe))
+    if task.example is not None and task.example.messages:  # such as a row with a system message
+        *history, last = task.example.messages
+        last = {**last, "content": old.extract_input(last["content"]).join(new.frame)}
+        return (
+            replace(task, example=replace(task.example, messages=(*history, last))) if old.template else task
+        )
     return replace(task, prompt=old.extract_input(task.prompt).join(new.frame))

@@ -46,6 +46,11 @@ class Answers:
         """The score of each task; 0 without an answer."""
         return [self.by_index[i].score if i in self.by_index else 0.0 for i in range(len(self.tasks))]
 
+    @property
+    def rewards(self) -> list[float]:
+        """The raw rewards of the answers, without those to which no reward function applied."""
+        return [answer.reward for answer in self.by_index.values() if math.isfinite(answer.reward)]
+
     def list_rows(self) -> list[tuple[Task, GreedyAnswer]]:
         """Return the answered tasks that are rows of a user's data, in order."""
         pairs = [(self.tasks[index], answer) for index, answer in sorted(self.by_index.items())]

@@ -41,7 +41,7 @@ def validate_adapter(policy: Policy, recipe: Recipe, round: int, folder: Path) -
         policy, recipe, tasks, recipe.learner.max_new_tokens, shared, with_loss=is_supervised
     )
     metrics = answers.describe_completions() | {"score": fmean(answers.scores), "rows": float(len(tasks))}
-    if rewards := [answer.reward for answer in answers.by_index.values() if math.isfinite(answer.reward)]:
+    if rewards := answers.rewards:
         metrics["reward"] = fmean(rewards)
     if answers.loss is not None:
         metrics["loss"] = answers.loss

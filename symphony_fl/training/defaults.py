@@ -164,10 +164,10 @@ def adapt_defaults(
         )
     elif _uses_own_loop(draft):
         values["selfplay"] = _choose_selfplay(rows, votes=votes, adapts=adapts)
+    if not is_supervised and (rows.get("rewards") or rows["metric"] == "reward"):
+        values["learner"] |= _choose_reward_settings(draft, keys)
     if rows.get("documents"):
         _adapt_document_defaults(values, draft)
-    elif not is_supervised and (rows.get("rewards") or rows["metric"] == "reward"):
-        values["learner"] |= _choose_reward_settings(draft, keys)
     _scale_learner(values["learner"], draft, is_supervised=is_supervised)
     if (
         draft.gossips

@@ -125,3 +125,11 @@ def test_interrupted_round_repeats_exactly(plan, documents, tmp_path):
 def test_rows_are_not_documents(plan, write_tickets):
     with pytest.raises(RecipeError, match="documents: true"):
         plan(write_tickets(), "selfplay=grounded")
+
+
+def test_rewards_on_documents_are_regularized(plan, documents, tmp_path):
+    (tmp_path / "brief.py").write_text(
+        "def score(completions, **_):\n    return [-len(c) for c in completions]\n"
+    )
+    learner = plan(documents, rewards=[f"{tmp_path}/brief.py:score"]).learner
+    assert learner.kl > 0 and learner.truncation_penalty > 0

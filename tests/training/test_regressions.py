@@ -85,3 +85,14 @@ def test_each_regression_has_one_warning(result, expected):
 def test_other_results_have_no_warning(after):
     paired = {"0": {"gained": 1, "lost": 2, "p_value": 1.0}}
     assert not describe_regressions({"accuracy_before": 0.5, "accuracy_after": after, "paired": paired})
+
+
+def test_earlier_rows_with_a_system_message_get_the_new_template(plan, tmp_path):
+    from clients.agents.earlier_task import _reframe
+    from symphony_fl.build.components import held_out_tasks
+
+    file = tmp_path / "rows.csv"
+    file.write_text("system,text,label\n" + "".join(f"Sort {n % 3},t{n},{'ab'[n % 2]}\n" for n in range(60)))
+    earlier, later = plan(file, template="a or b: {text}"), plan(file, template="a, b or c: {text}")
+    task = _reframe(held_out_tasks(earlier)[0], earlier, later)
+    assert task.example.messages[-1]["content"] == f"a, b or c: {task.example.columns['text']}"
