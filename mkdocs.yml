@@ -58,6 +58,7 @@ nav:
           - symphony_fl.config: reference/config.md
           - symphony_fl.exchange: reference/exchange.md
           - symphony_fl.learning: reference/learning.md
+          - symphony_fl.sources: reference/sources.md
           - symphony_fl.identity: reference/identity.md
           - symphony_fl.build: reference/build.md
           - symphony_fl.metrics: reference/metrics.md

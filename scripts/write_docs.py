@@ -20,6 +20,7 @@ PACKAGES = (
     "symphony_fl.learning",
     "symphony_fl.identity",
     "symphony_fl.build",
+    "symphony_fl.sources",
     "symphony_fl.metrics",
     "symphony_fl.simulation",
     "symphony_fl.society",

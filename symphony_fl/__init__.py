@@ -19,7 +19,8 @@ launch/      run launch and monitoring       edge/        devices and networks
 experiment/  the paper's section 6           benchmarks/  component benchmarks
 data/        readers and partitions          training/    from a dataset to a recipe
 cli/         the `symphony` command          flower/      gossip for other Flower apps
-toy/         the bundled plug-in         examples/    data for the documentation's examples
+sources/     rows, documents, databases
+toy/         the bundled plug-in             examples/    data for the documentation's examples
 
 The nodes' side is in `clients/`, the server's in `strategies/`; nothing here imports either.
 """
@@ -33,6 +34,7 @@ from symphony_fl.aliases import install_import_hook
 
 if TYPE_CHECKING:
     from symphony_fl.api import Result, compare, load_recipe, resume, run
+    from symphony_fl.build.sources import PlanContext, ProposerContext, Source
     from symphony_fl.config.learning import LearnerOptions
     from symphony_fl.config.option import ComponentOptions, Options, option
     from symphony_fl.config.options import Recipe
@@ -44,6 +46,7 @@ if TYPE_CHECKING:
     from symphony_fl.exchange.topology import Topology
     from symphony_fl.launch.local_superlink import LaunchError
     from symphony_fl.learning.skills.base import Skill, Task
+    from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
     from symphony_fl.registry import ModelSpec, register
     from symphony_fl.requests.readers import RequestParser
     from symphony_fl.serving.predictor import Prediction, Predictor, load
@@ -61,8 +64,11 @@ _PUBLIC = {
     "LearnerOptions": "symphony_fl.config.learning",
     "ModelSpec": "symphony_fl.registry",
     "Options": "symphony_fl.config.option",
+    "PlanContext": "symphony_fl.build.sources",
     "Prediction": "symphony_fl.serving.predictor",
     "Predictor": "symphony_fl.serving.predictor",
+    "PromptAnswer": "symphony_fl.learning.skills.datasets.prompt_answer",
+    "ProposerContext": "symphony_fl.build.sources",
     "Recipe": "symphony_fl.config.options",
     "RecipeError": "symphony_fl.config.recipe",
     "RequestParser": "symphony_fl.requests.readers",
@@ -70,6 +76,7 @@ _PUBLIC = {
     "Rule": "symphony_fl.exchange.rules.rule",
     "Selection": "symphony_fl.exchange.selection.selection",
     "Skill": "symphony_fl.learning.skills.base",
+    "Source": "symphony_fl.build.sources",
     "Task": "symphony_fl.learning.skills.base",
     "Topology": "symphony_fl.exchange.topology",
     "compare": "symphony_fl.api",
@@ -90,8 +97,11 @@ __all__ = [
     "LearnerOptions",
     "ModelSpec",
     "Options",
+    "PlanContext",
     "Prediction",
     "Predictor",
+    "PromptAnswer",
+    "ProposerContext",
     "Recipe",
     "RecipeError",
     "RequestParser",
@@ -99,6 +109,7 @@ __all__ = [
     "Rule",
     "Selection",
     "Skill",
+    "Source",
     "Task",
     "Topology",
     "compare",

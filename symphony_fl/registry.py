@@ -43,7 +43,7 @@ KINDS = {
 
 PLUGGABLE = ("strategies", "learners", "topologies", "rules", "selections", "codecs", "feedback_sources")
 """The kinds to which plug-ins can add components with options of their own."""
-PLAIN = ("skills", "models", "request_parsers")
+PLAIN = ("skills", "models", "request_parsers", "sources")
 """The kinds to which plug-ins can add components that have a name and no options."""
 
 BUNDLED = {
@@ -51,6 +51,7 @@ BUNDLED = {
         "symphony_fl.toy.plugin:register_model",
         "symphony_fl.learning.model.smollm2:register_converted_smollm2",
     ],
+    "sources": ["symphony_fl.sources:register_sources"],
     "skills": ["symphony_fl.toy.plugin:register_skills"],
     "request_parsers": ["symphony_fl.toy.plugin:register_parser"],
     "feedback_sources": ["symphony_fl.toy.plugin:register_raters"],
@@ -121,7 +122,7 @@ def register(kind: str, component: Any, *, options: type[Any] | None = None, nam
         `build(options, agents, seed) -> Topology`; learners: `build(options, policy, sampler, seed) -> Learner`;
         strategies: `build(recipe, roster, recorder, finished) -> Strategy`. feedback_sources:
         `build(options) -> Raters`. skills: the skill itself. request_parsers: a `RequestParser`. models: a
-        `ModelSpec`, or a function that returns the folder of a Hugging Face model.
+        `ModelSpec`, or a function that returns the folder of a Hugging Face model. sources: a `Source`.
     options : the class of its options, whose field `name` has the component's name as default; not for `PLAIN`
     name : the name of a model
 
@@ -143,6 +144,9 @@ def register(kind: str, component: Any, *, options: type[Any] | None = None, nam
         if options is not None:
             raise RegistryError(f"{kind}: components of this kind take no options; omit the options argument")
         _add_item(kind, name or str(getattr(component, "name", "")), component, provider)
+        for one in component.proposers if kind == "sources" else ():
+            if one not in (known.options for known in components("proposers").values()):
+                _add_component(Component("proposers", one.model_fields["name"].default, one, provider))
     else:
         raise RegistryError(f"kind = {kind!r}: must be one of {', '.join((*PLUGGABLE, *PLAIN))}")
 

@@ -64,6 +64,7 @@ MAY_IMPORT = {
         "flower": {"config", "exchange", "identity", "mesh", "tracking"},
         "mesh": {"exchange", "identity", "refusal_order"},
         "training": {"api", "build", "config", "data", "launch", "learning"},
+        "sources": {"build", "config", "data", "learning", "training"},
         "identity": set(),
         "exchange": {"identity"},
         "learning": {"data", "exchange", "identity"},
@@ -203,6 +204,15 @@ def test_only_benchmarks_import_the_toy():
     for module, imported in _module_imports(modules).items():
         if _room(module)[1] not in ("toy", "benchmarks") and module != "symphony_fl.cli.bench":
             assert not [name for name in imported if _room(name)[1] == "toy"], module
+
+
+def test_no_general_module_imports_a_kind_of_source():
+    """The registry and the aliases name them as text."""
+    modules = {name: path for folder in OURS for name, path in _modules(folder).items()}
+    for module, imported in _module_imports(modules).items():
+        if _room(module)[1] != "sources":
+            assert not [name for name in imported if _room(name)[1] == "sources"], module
+            assert ".is_database" not in modules[module].read_text(encoding="utf-8"), module
 
 
 def test_general_code_does_not_name_the_toy_model():

@@ -15,6 +15,9 @@ from statistics import fmean
 from clients.agents.greedy_answers import answer_tasks, hash_tasks
 from clients.agents.shared_work import open_shared_folder
 from symphony_fl.build.components import list_validation_tasks
+from symphony_fl.build.sources import (
+    get_source,
+)
 from symphony_fl.config.options import Recipe
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.selfplay.gate import compute_share
@@ -34,7 +37,7 @@ def validate_adapter(policy: Policy, recipe: Recipe, round: int, folder: Path) -
         return {}
     start = time.perf_counter()
     is_supervised = bool(getattr(recipe.learner, "supervised", 0)) and not any(
-        rows.is_database for rows in recipe.tasks.rows
+        get_source(rows).is_generated for rows in recipe.tasks.rows
     )
     shared = open_shared_folder(folder, round, drop_earlier=not recipe.asynchronous)
     answers = answer_tasks(

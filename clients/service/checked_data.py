@@ -15,8 +15,11 @@ from pathlib import Path
 
 from symphony_fl.build.checks import check_recipe
 from symphony_fl.build.components import install_sources
-from symphony_fl.build.local_data import localize_rows, set_bindings
+from symphony_fl.build.local_data import set_bindings
 from symphony_fl.build.preflight import preflight
+from symphony_fl.build.sources import (
+    get_source,
+)
 from symphony_fl.config.bindings import Bindings
 from symphony_fl.config.options import Recipe
 from symphony_fl.edge.problems import DISK, classify_failure
@@ -65,7 +68,7 @@ class CheckedData:
     def refresh(self, recipe: Recipe) -> None:
         """Copy and validate the owner's changed data files, switch to those that pass, and delete old copies."""
         self.lacks_space = False
-        tables = {rows.name for rows in recipe.tasks.rows if not localize_rows(rows).is_database}
+        tables = {rows.name for rows in recipe.tasks.rows if not get_source(rows).is_generated}
         files = {key: file for key, file in self._list_files().items() if key[1] in tables}
         for key, file in files.items():
             version = hashlib.sha256(repr(read_stamp(str(file))).encode()).hexdigest()[:12]

@@ -21,8 +21,8 @@ from scripts.convert_jobs import list_questions
 from symphony_fl.build.learners import recipe_policy, recipe_start
 from symphony_fl.config.options import Recipe
 from symphony_fl.learning.saved_adapter import adapters_in, load_adapter
-from symphony_fl.learning.skills.datasets.reading import TEMPLATE
 from symphony_fl.serving.evaluation import evaluate_adapter
+from symphony_fl.sources.documents.skill import TEMPLATE
 from symphony_fl.training.plan import TrainRequest, plan_training
 
 MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"

@@ -1,11 +1,11 @@
 """Construction of components from a checked recipe; the only place that joins configuration and components.
 
-components.py       short name -> component
+components.py       short name -> component; sources.py: the interface of a kind of training source
 checks.py           rejects incompatible or ineffective options before a run starts; its parts are task_checks.py,
                     learning_checks.py (memory, self-play, shared reward) and validation_checks.py
 learners.py         policy, memory, sampler, learner, shared reward of an agent
 local_data.py       a device's own data and reward functions in place of the recipe's
-preflight.py        checks and warnings that need the data or the tokenizer; selfplay_preflight.py: for self-play
+preflight.py        checks and warnings that need the data or the tokenizer
 resources.py        device, threads and memory budget of an agent; placement.py: of several, on accelerators
 model_size.py       the memory that a model needs, and settings that reduce it
 tolerances.py       rounding differences allowed between sampled and recomputed log-probabilities

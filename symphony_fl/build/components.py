@@ -7,12 +7,14 @@ the server checks a recipe without loading torch. `checks.py` rejects incompatib
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
 from dataclasses import replace
 from functools import lru_cache, partial
 from typing import Any
 
 from symphony_fl.build.local_data import localize_rows
+from symphony_fl.build.sources import (
+    get_source,
+)
 from symphony_fl.config.exchange import (
     AdaptiveOptions,
     BudgetOptions,
@@ -63,16 +65,17 @@ from symphony_fl.learning.skills import (
     install_registered,
     install_rows,
 )
-from symphony_fl.learning.skills.databases.skill import DatabaseSkill, choose_template
 from symphony_fl.learning.skills.datasets.benchmark_tests import install_tests
-from symphony_fl.learning.skills.datasets.documents import DocumentSkill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer, stop_of
-from symphony_fl.learning.skills.datasets.reading import TEMPLATE
 from symphony_fl.learning.skills.datasets.row_sets import Partition
 from symphony_fl.learning.skills.reward_functions import RewardFunctions
 from symphony_fl.learning.tasks.task_sampler import held_out
 from symphony_fl.registry import builder
 
+_SKILL_OPTIONS = (  # that are fields of the skill as they are
+    *("name", "source", "split", "config", "test", "test_split", "unlabelled", "metric"),
+    *("prompt", "answer", "template", "layout", "max_new_tokens", "description"),
+)
 SPECIALISTS = 3.0
 """Standard deviations of a fair coin by which agents with skills of their own may contradict one another."""
 
@@ -86,28 +89,13 @@ def build_row_skill(recipe: Recipe, options: RowsOptions, agent: int = 0) -> Pro
     owners = list_owners(recipe, rows.name)
     partition = Partition(rows.partition, rows.partition_by, rows.concentration, len(owners), recipe.seed)
     weights = tuple(rows.reward_weights) or (1.0,) * len(rows.rewards)
-    build: Callable[..., PromptAnswer] = partial(PromptAnswer, unlabelled=rows.unlabelled)
-    template = ""
-    if rows.documents:
-        build, template = partial(DocumentSkill, passage_words=rows.passage_words), TEMPLATE
-    elif rows.is_database:
-        build = partial(DatabaseSkill, questions=rows.questions, shapes=tuple(rows.shapes))
-        template = choose_template(chat=recipe.tasks.prompt == "chat")
-    return build(
-        rows.name,
-        rows.source,
-        rows.split,
-        rows.metric,
-        rows.prompt,
-        rows.answer,
-        rows.max_new_tokens,
+    return get_source(rows).build_skill(
+        recipe,
+        rows,
+        **{key: getattr(rows, key) for key in _SKILL_OPTIONS},
         stop=tuple(rows.stop) or (() if rows.multiline else stop_of(rows.metric)),
         chat_stop=tuple(rows.stop),
         files=tuple(rows.files),
-        config=rows.config,
-        test=rows.test,
-        test_split=rows.test_split,
-        template=rows.template or template,
         labels=tuple(rows.labels),
         has_levels=rows.levels == "auto",
         partition=Partition() if rows.partition == "none" else partition,
@@ -116,9 +104,7 @@ def build_row_skill(recipe: Recipe, options: RowsOptions, agent: int = 0) -> Pro
         max_steps=recipe.rounds * recipe.learner.steps,
         validation=recipe.tasks.validation,
         agent=owners.index(agent) if agent in owners else 0,
-        description=rows.description,
         example_requests=tuple(rows.examples),
-        layout=rows.layout,
         check_roles=build_role_check(recipe),
         skips_reasoning=bool(getattr(recipe.learner, "supervised", 0)) and not recipe.tasks.thinking,
     )
@@ -143,12 +129,11 @@ def count_partitions(recipe: Recipe) -> dict[str, list[dict[str, int]]]:
     """
     counts: dict[str, list[dict[str, int]]] = {}
     for options in recipe.tasks.rows:
-        if (options.files or options.partition != "none") and not options.is_database:
+        if (options.files or options.partition != "none") and not get_source(options).is_generated:
             counts[options.name] = [{} for _ in range(recipe.places)]
             for agent in list_owners(recipe, options.name):
                 skill = build_row_skill(recipe, options, agent)
-                column = options.partition_by or ("kind" if options.documents else "")
-                values = skill.load_rows().list_values(column)
+                values = skill.load_rows().list_values(options.partition_by or skill.level_column)
                 counts[options.name][agent] = Counter(values[index] for index in skill.own_rows)
     return counts
 

@@ -17,11 +17,13 @@ from symphony_fl.build.components import agent_rank, install_sources
 from symphony_fl.build.proposers import build_proposer, choose_places, get_proposer_shared_weight
 from symphony_fl.build.resources import apply_resources, get_local_device
 from symphony_fl.build.samplers import build_row_sampler, name_reward_cells, recipe_emphasis, recipe_sampler
+from symphony_fl.build.sources import (
+    find_proposing_source,
+)
 from symphony_fl.config.learning import (
     CellsOptions,
     EpisodicOptions,
     FreeOptions,
-    GroundedOptions,
     GRPOOptions,
     LearnabilityOptions,
     SelfPlayOptions,
@@ -48,7 +50,6 @@ if TYPE_CHECKING:
     from symphony_fl.learning.rl.probes import Probes
     from symphony_fl.learning.rl.supervised import Supervision
     from symphony_fl.learning.selfplay.bootstrap import Bootstrap
-    from symphony_fl.learning.selfplay.grounded.warm_start import WarmStart
 
 
 def recipe_policy(recipe: Recipe, agent: int = 0, resources: Resources | None = None) -> Policy:
@@ -88,7 +89,8 @@ def recipe_start(recipe: Recipe, policy: Policy, agent: int = 0) -> tuple[np.nda
         folders = adapters_in(Path(recipe.adapter.start).expanduser())
         start = np.stack([load_adapter(folder, policy.layout) for folder in folders]).mean(0)
         return start, start_base(policy, start)
-    bootstrap = _build_bootstrap(recipe, round=0) or _build_warm_start(recipe)
+    source = find_proposing_source(recipe)
+    bootstrap = source.build_warm_start(recipe) if source else _build_bootstrap(recipe, round=0)
     if bootstrap is None:
         return policy.initial(recipe.seed), policy.base.digest
     from symphony_fl.learning.selfplay.common_start import common_start
@@ -116,18 +118,6 @@ def _build_bootstrap(recipe: Recipe, round: int) -> Bootstrap | None:
     return Bootstrap(teachers, options.bootstrap, batch, recipe.seed, free, rate)
 
 
-def _build_warm_start(recipe: Recipe) -> WarmStart | None:
-    """Return the supervised phase on seed questions that precedes `selfplay=grounded`; None if the recipe has none."""
-    options = recipe.selfplay
-    if not isinstance(options, GroundedOptions) or not options.bootstrap:
-        return None
-    from symphony_fl.learning.selfplay.grounded.warm_start import WarmStart
-
-    install_sources(recipe)
-    skill, batch, rate = recipe.tasks.skills[0], options.bootstrap_batch, options.bootstrap_rate
-    return WarmStart(skill, options.bootstrap, batch, recipe.seed, rate)
-
-
 def start_base(policy: Policy, start: np.ndarray) -> bytes:
     """Return the 16-byte digest of the base model and the initial adapter `start`, which all updates must carry."""
     return hashlib.sha256(policy.base.digest + digest(start)).digest()[:DIGEST_BYTES]
@@ -144,7 +134,7 @@ def start_name(recipe: Recipe, agent: int = 0) -> str:
         or not options.bootstrap
         or options.bootstrap_round
         or recipe.adapter.start
-        or (recipe.tasks.rows and not isinstance(options, GroundedOptions))
+        or (recipe.tasks.rows and not find_proposing_source(recipe))
     ):
         return ""
     bootstrap = [options.name, options.bootstrap, options.bootstrap_batch, options.bootstrap_rate]
@@ -218,10 +208,9 @@ def recipe_learner(
         learner: Learner = build(options=recipe.learner, policy=policy, sampler=sampler, seed=seed)
         return learner
     from symphony_fl.learning.rl.grpo import GRPO
-    from symphony_fl.learning.selfplay.grounded.learner import GroundedSelfPlay
 
-    places = choose_places(recipe, agent, share)
-    return (GroundedSelfPlay if isinstance(recipe.selfplay, GroundedOptions) else GRPO)(
+    source, places = find_proposing_source(recipe), choose_places(recipe, agent, share)
+    return ((source.get_learner() if source else None) or GRPO)(
         policy,
         sampler,
         settings,

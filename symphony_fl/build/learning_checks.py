@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
-from symphony_fl.build.local_data import localize_rows
+from symphony_fl.build.sources import (
+    find_proposing_source,
+    get_source,
+)
 from symphony_fl.config.learning import (
     CellsOptions,
     EpisodicOptions,
     FreeOptions,
-    GroundedOptions,
     GRPOOptions,
     LearnabilityOptions,
     NoMemoryOptions,
-    PromptsOptions,
-    QueriesOptions,
     SelfPlayOptions,
     SharedRewardOptions,
-    VotesOptions,
 )
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
@@ -66,22 +65,24 @@ def check_selfplay(recipe: Recipe) -> None:
     options = recipe.selfplay
     named = f"selfplay = {options.name!r}"
     _check_proposer_inputs(recipe)
-    if isinstance(options, QueriesOptions | VotesOptions | PromptsOptions):
-        _check_untrained_proposer(recipe, named)
-    if not isinstance(options, SelfPlayOptions):
+    if options.name == "none":
         return
     if recipe.tasks.turns:
         raise RecipeError(
             f"tasks.turns = {recipe.tasks.turns}: must be 0 for {named}, because the curriculum selects the skills"
         )
-    if isinstance(options, GroundedOptions):
-        _check_grounded_proposer(recipe, options, named)
-    elif recipe.tasks.rows:
-        _check_row_proposer(recipe, named)
-    else:
-        _check_skill_proposer(recipe, options, named)
     if not isinstance(recipe.learner, GRPOOptions):
         raise RecipeError(f"learner = {recipe.learner.name!r}: must be 'grpo' for {named}")
+    if source := find_proposing_source(recipe):
+        if list(map(get_source, recipe.tasks.rows)) != [source] * len(recipe.tasks.skills):
+            raise RecipeError(f"{named}: every skill must be in tasks.rows, with {source.noun}")
+        source.check_proposer(recipe)
+    elif recipe.tasks.rows:
+        _check_row_proposer(recipe, named)
+    if not isinstance(options, SelfPlayOptions):
+        return
+    if not recipe.tasks.rows:
+        _check_skill_proposer(recipe, options, named)
     if not isinstance(recipe.curriculum, LearnabilityOptions):
         raise RecipeError(f"curriculum = {recipe.curriculum.name!r}: must be 'learnability' for {named}")
     if isinstance(recipe.memory, EpisodicOptions) and recipe.memory.replay and not recipe.tasks.rows:
@@ -114,51 +115,6 @@ def _check_proposer_inputs(recipe: Recipe) -> None:
                 raise RecipeError(f"tasks.rows.{key} (--{key}): needs selfplay={proposer}")
 
 
-def _check_untrained_proposer(recipe: Recipe, named: str) -> None:
-    """Raise RecipeError unless the data and learner suit `selfplay=queries`, `votes` or `prompts`.
-
-    `named` is that setting as error messages quote it.
-    """
-    options, rows, learner = recipe.selfplay, recipe.tasks.rows, recipe.learner
-    kinds = {
-        "queries"
-        if entry.is_database
-        else "grounded"
-        if entry.documents
-        else "prompts"
-        if entry.metric == "reward"
-        else "votes"
-        for entry in rows
-    }
-    if kinds != {options.name} or len(rows) != len(recipe.tasks.skills):
-        data = {
-            "queries": "an SQLite file (metric sql)",
-            "votes": "rows with answers",
-            "prompts": "metric reward",
-        }
-        raise RecipeError(f"{named}: every skill must be in tasks.rows, with {data[options.name]}")
-    if not isinstance(learner, GRPOOptions):
-        raise RecipeError(f"learner = {learner.name!r}: must be 'grpo' for {named}")
-    if recipe.tasks.turns:
-        raise RecipeError(f"tasks.turns = {recipe.tasks.turns}: must be 0 for {named}")
-    if isinstance(options, QueriesOptions):
-        if any(entry.levels != "auto" for entry in rows):
-            raise RecipeError(f"tasks.rows.levels: must be 'auto' for {named}, whose levels are the shapes")
-        if not learner.supervised and any(localize_rows(entry).writer for entry in rows):
-            raise RecipeError("tasks.rows.writer (--writer): needs learner.supervised above 0")
-        if options.written != QueriesOptions().written and all(r.source and not r.writer for r in rows):
-            raise RecipeError("selfplay.written: has no effect without tasks.rows.writer")
-    elif isinstance(options, VotesOptions | PromptsOptions):
-        if options.fraction * max(learner.prompts, learner.supervised) < 1:
-            raise RecipeError(
-                f"selfplay.fraction = {options.fraction}: is less than one row of a step; raise learner.prompts"
-            )
-        if any(entry.metric == "python" for entry in rows):
-            raise RecipeError(f"{named}: cannot compare programs by votes; set selfplay=none")
-    if isinstance(options, VotesOptions) and options.warmup >= recipe.rounds and not recipe.open_ended:
-        raise RecipeError(f"selfplay.warmup = {options.warmup}: must be less than the {recipe.rounds} rounds")
-
-
 def _check_skill_proposer(recipe: Recipe, options: SelfPlayOptions, named: str) -> None:
     """Raise RecipeError unless every skill supports proposals and any bootstrap, and the self-play options apply.
 
@@ -182,24 +138,15 @@ def _check_skill_proposer(recipe: Recipe, options: SelfPlayOptions, named: str) 
         )
 
 
-def _check_grounded_proposer(recipe: Recipe, options: GroundedOptions, named: str) -> None:
-    """Raise RecipeError unless all skills are documents and `selfplay=grounded` uses every option that is set."""
-    rows = recipe.tasks.rows
-    if len(rows) != len(recipe.tasks.skills) or not all(entry.documents for entry in rows):
-        raise RecipeError(f"{named}: every skill must be in tasks.rows, with documents: true")
-    for field in ("most", "examples", "bootstrap_round", *(() if options.checks else ("agreement",))):
-        if getattr(options, field) != getattr(GroundedOptions(), field):
-            raise RecipeError(f"selfplay.{field}: has no effect with these settings of {named}; remove it")
-
-
 def _check_row_proposer(recipe: Recipe, named: str) -> None:
     """Raise RecipeError unless self-play on `tasks.rows` is `cells`, on rows with answers only, and shares nothing.
 
     It also needs two prompts per step. `named` is the `selfplay` setting as error messages quote it.
     """
     options, rows = recipe.selfplay, recipe.tasks.rows
-    if any(entry.is_database for entry in rows):
-        raise RecipeError(f"{named}: must be 'queries' or 'none' for a database")
+    for source in filter(lambda source: source.is_generated, map(get_source, rows)):
+        names = [repr(one.model_fields["name"].default) for one in source.proposers]
+        raise RecipeError(f"{named}: must be {' or '.join([*names, repr('none')])} for {source.noun}")
     if not isinstance(options, CellsOptions):
         raise RecipeError(f"{named}: must be 'cells', 'votes', 'prompts' or 'none' with tasks.rows")
     if len(rows) != len(recipe.tasks.skills):

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+import inspect
+import math
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import lru_cache
@@ -16,22 +18,19 @@ from symphony_fl.build.components import build_row_skill, install_sources
 from symphony_fl.build.feedback_checks import check_feedback_file
 from symphony_fl.build.local_data import localize_rows
 from symphony_fl.build.resources import check_local_memory
-from symphony_fl.build.selfplay_preflight import (
-    check_proposal_rewards,
-    check_writer,
-    report_database,
-    report_unlabelled,
+from symphony_fl.build.sources import (
+    Report,
+    get_source,
 )
 from symphony_fl.config.learning import CellsOptions, LearnerOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import LocalRecipeError
 from symphony_fl.data.conversations import has_chat_markup
+from symphony_fl.data.names import list_names
 from symphony_fl.data.turns import THINK_END
 from symphony_fl.learning.memory.episodes import SOLVED
 from symphony_fl.learning.skills import SkillError, Task
 from symphony_fl.learning.skills.corruptions import corrupt_answer
-from symphony_fl.learning.skills.databases.skill import DatabaseSkill
-from symphony_fl.learning.skills.datasets.documents import DocumentSkill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.skills.datasets.sources import describe_test_splits
 from symphony_fl.learning.tasks.task_sampler import held_out
@@ -39,7 +38,6 @@ from symphony_fl.learning.tasks.task_sampler import held_out
 if TYPE_CHECKING:
     from symphony_fl.learning.model.text_model import TextModel
 
-Report = Callable[[str], None]
 MAX_SUPERVISED_RATE = 1e-2  # on SNIPS, 8e-3 is the best rate and 1.6e-2 diverges
 SAMPLE_ROWS = 2000
 """Rows of a source, evenly spaced, that are scored and tokenized before training."""
@@ -111,11 +109,9 @@ def _check_all_rows(recipe: Recipe, report: Report) -> None:
     try:
         for options in recipe.tasks.rows:
             skill = build_row_skill(recipe, options)
-            if isinstance(skill, DatabaseSkill):
-                report_database(recipe, skill, report)
-                check_writer(recipe, localize_rows(options).writer, report)
-            else:
+            if not (source := get_source(options)).is_generated:
                 _report_rows(recipe, skill, report)
+            source.check_data(recipe, localize_rows(options), skill, report)
             for agent in range(len(skill.files) or 1):
                 _check_rows(recipe, replace(skill, agent=agent), model, report)
             _check_thinking(recipe, skill, model, report)
@@ -159,14 +155,12 @@ def _warn_about_settings(recipe: Recipe, report: Report) -> None:
 
 def _report_rows(recipe: Recipe, skill: PromptAnswer, report: Report) -> None:
     """Report a skill's skipped rows, its numbers of training and evaluation rows, and their overlap with test data."""
-    parts = [replace(skill, agent=agent) for agent in range(len(skill.files) or skill.partition.agents)]
+    parts = skill.list_parts()
     sources = {part.path: part.load_rows() for part in parts}
     test, votes = skill.load_test(), recipe.selfplay.name == "votes"
     for path, rows in [*sources.items(), *([] if test is None else [(skill.test, test)])]:
         for line in rows.examples.report(uses_unanswered=votes and rows is not test):
             report(f"{Path(path).name}: {line}")
-    if votes:
-        report_unlabelled(parts, report)
     sizes = [len(part.own_rows) for part in parts]
     evaluated = len(held_out([skill.name], recipe.tasks.held_out, recipe.tasks.held_out_seed))
     extremes = " to ".join(f"{size:,}" for size in sorted({min(sizes), max(sizes)}))
@@ -175,11 +169,7 @@ def _report_rows(recipe: Recipe, skill: PromptAnswer, report: Report) -> None:
     excluded = sum(
         int(np.isin(rows.examples.hashes, test.examples.hashes).sum()) for rows in sources.values() if test
     )
-    if isinstance(skill, DocumentSkill):
-        for agent, path in enumerate(skill.files or [skill.source]):
-            for line in replace(skill, agent=agent).describe_split():
-                report(f"{Path(path).name}: {line}")
-    elif test is not None and excluded:
+    if test is not None and excluded:
         report(
             f"{skill.name}: rows left out of training because they are also in the test data: {excluded:,}"
         )
@@ -238,12 +228,10 @@ def _check_rows(recipe: Recipe, skill: PromptAnswer, model: TextModel, report: R
         check_proposal_rewards(recipe, skill, tasks[0], texts[0])
     if skill.metric in ("python", "reward"):  # their answers are not completions
         return
-    if isinstance(skill, DatabaseSkill):  # its queries were run when they were read
-        flag(
-            [len(ids) > limit for ids in encode_completions(model.tokenizer, targets)],
-            f"have SQL of over {limit} tokens; raise learner.max_new_tokens",
-            fatal=True,
-        )
+    if skill.reads_source:  # its answers were run when they were read
+        lengths = list(map(len, encode_completions(model.tokenizer, targets)))
+        fix = f"have an answer of over {limit} tokens; raise learner.max_new_tokens"
+        flag([length > limit for length in lengths], fix, fatal=True)
         return
     flag(
         [skill.verify(task, _get_gold_completion(task)) < SOLVED for task in tasks],
@@ -321,3 +309,30 @@ def _list_rows(tasks: Sequence[Task]) -> str:
     """Return the row numbers of the first five tasks as text, such as "row 3, 17"."""
     numbers = [str(task.example.number) for task in tasks[:5] if task.example is not None]
     return f"row {', '.join(numbers)}{', ...' if len(tasks) > 5 else ''}"
+
+
+def check_proposal_rewards(recipe: Recipe, skill: PromptAnswer, task: Task, text: str) -> None:
+    """Raise SkillError if a reward function needs dataset columns that self-play's written prompts lack.
+
+    It scores the completion `text` on `task` with and without those columns.
+    """
+    if recipe.selfplay.name not in ("cells", "prompts") or task.example is None:
+        return
+    example = replace(
+        task.example, columns=skill.derive_columns(task.example, skill.extract_input(task.prompt))
+    )
+    lacking = [name for name, value in example.columns.items() if value is None]
+    problem = f"selfplay = {recipe.selfplay.name!r}: written prompts have no values in {list_names(lacking)}"
+    assert skill.rewards is not None
+    if any(
+        name in inspect.signature(function).parameters
+        for function in skill.rewards.load()
+        for name in lacking
+    ):
+        raise SkillError(f"{problem}, which a reward takes as an argument; set selfplay=none")
+    try:
+        original, written = skill.score([task, replace(task, example=example)], [text] * 2, [[0]] * 2)[0]
+    except SkillError as error:
+        raise SkillError(f"{problem}, which a reward needs; set selfplay=none. {error}") from None
+    if lacking and math.isnan(written) and not math.isnan(original):
+        raise SkillError(f"{problem}, without which no reward applies; set selfplay=none")

@@ -9,20 +9,19 @@ from functools import partial
 from symphony_fl import registry
 from symphony_fl.build.components import build_row_skill, held_out_tasks, list_owners
 from symphony_fl.build.local_data import localize_rows
+from symphony_fl.build.sources import (
+    get_source,
+    list_sources,
+)
 from symphony_fl.config.learning import GRPOOptions, PromptsOptions, SelfPlayOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import LocalRecipeError, RecipeError
 from symphony_fl.config.rows import MAX_DESCRIPTION, MAX_EXAMPLE_LENGTH, MAX_EXAMPLES, MAX_LABELS, RowsOptions
 from symphony_fl.data.tables import DataError
 from symphony_fl.data.templates import parse_template
-from symphony_fl.learning.chat_endpoint import ChatEndpoint, EndpointError
 from symphony_fl.learning.skills import get_skill
 from symphony_fl.learning.skills.base import ChatSkill, SkillError
-from symphony_fl.learning.skills.databases.shapes import SHAPES
-from symphony_fl.learning.skills.databases.skill import API_KEY_VARIABLE
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
-
-_DATABASE_PARTITIONS = (("iid", ""), ("column", "table"), ("column", "shape"))
 
 
 def check_rows(recipe: Recipe) -> None:
@@ -62,7 +61,7 @@ def _check_row_options(recipe: Recipe, rows: RowsOptions) -> None:
     """Raise RecipeError for an option of `rows` that is invalid, conflicts with another or has no effect."""
     default, owners, bounds = RowsOptions(), len(list_owners(recipe, rows.name)), rows.reward_range
     labels = {label.casefold() for label in rows.labels}
-    centralized = recipe.strategy.name == "centralized"
+    centralized, source, sources = recipe.strategy.name == "centralized", get_source(rows), list_sources()
     for key, valid, fix in (
         (
             "files",
@@ -79,12 +78,6 @@ def _check_row_options(recipe: Recipe, rows: RowsOptions) -> None:
             len(labels) == len(rows.labels) <= MAX_LABELS,
             f"must be at most {MAX_LABELS} distinct labels",
         ),
-        ("labels", not rows.documents, "cannot be combined with documents"),
-        (
-            "answer",
-            not rows.documents or rows.test or not (rows.source or rows.files),
-            "documents have no answers; it needs test data",
-        ),
         (
             "description",
             len(rows.description) <= MAX_DESCRIPTION and rows.description.isprintable(),
@@ -96,50 +89,26 @@ def _check_row_options(recipe: Recipe, rows: RowsOptions) -> None:
             and all(text.strip() and len(text) <= MAX_EXAMPLE_LENGTH for text in rows.examples),
             f"must be at most {MAX_EXAMPLES} requests of 1 to {MAX_EXAMPLE_LENGTH} characters",
         ),
-        ("layout", not rows.documents, "cannot be combined with documents"),
-        ("passage_words", rows.documents, "needs documents"),
         ("labels", rows.levels == "auto", "needs levels auto"),
         ("reward_range", len(bounds) == 2 and bounds[0] < bounds[1], "must be [low, high] with low < high"),
         ("reward_range", rows.metric == "reward", "needs metric reward"),
+        *((key, False, f"does not apply to {source.noun}") for key in source.unused_options),
         *(
-            (key, rows.is_database, "needs a database (metric sql)")
-            for key in ("questions", "shapes", "writer")
+            (key, key in source.own_options, f"needs {one.noun}")
+            for one in sources
+            for key in one.own_options
         ),
-        *(
-            (key, not rows.is_database, "does not apply to a database")
-            for key in ("documents", "labels", "layout")
-        ),
-        *(
-            (
-                key,
-                not rows.is_database or rows.test or rows.questions or not (rows.source or rows.files),
-                "names a column of --questions or --test, but there is neither",
-            )
-            for key in ("prompt", "answer")
-        ),
-        (
-            "shapes",
-            len(set(rows.shapes) & set(SHAPES)) == len(rows.shapes),
-            f"must be distinct names among {', '.join(SHAPES)}",
-        ),
-        (
-            "partition",
-            not rows.is_database or (rows.partition, rows.partition_by) in _DATABASE_PARTITIONS,
-            "a database can be divided only by column:table or column:shape; with iid, agents share its tables",
-        ),
+        *source.list_constraints(rows),
     ):
         if not valid and getattr(rows, key) != getattr(default, key):
             raise RecipeError(f"tasks.rows.{key} = {getattr(rows, key)!r:.200}: {fix}")
     try:
         if rows.template:
             template = parse_template(rows.template)
-            kind, first = ("documents", "context") if rows.documents else ("a database", "tables")
-            if (rows.documents or rows.is_database) and (
-                template.fields != (first, "question") or not template.literals[1]
-            ):
-                raise DataError(
-                    f"the template of {kind} must have {{{first}}}, a separator, then {{question}}"
-                )
+            fields = source.template_fields
+            if fields and (template.fields != fields or not all(template.literals[1:-1])):
+                order = ", a separator, then ".join(f"{{{field}}}" for field in fields)
+                raise DataError(f"the template of {source.noun} must have {order}")
     except DataError as error:
         raise RecipeError(f"tasks.rows: {error}") from None
 
@@ -176,13 +145,6 @@ def _load_rows(recipe: Recipe, options: RowsOptions) -> None:
         raise SkillError(f"rows of {rows.name!r}: metric reward needs reward functions in rewards")
     if len(rows.reward_weights) not in (0, len(rows.rewards)):
         raise SkillError(f"rows of {rows.name!r}: reward_weights must have one weight per reward function")
-    if rows.questions and not rows.is_database:
-        raise SkillError(f"rows of {rows.name!r}: --questions needs a database (metric sql)")
-    if "://" in rows.writer:
-        try:
-            ChatEndpoint(rows.writer, API_KEY_VARIABLE)
-        except EndpointError as error:
-            raise SkillError(f"tasks.rows.writer: {error}") from None
     for agent in list_owners(recipe, rows.name)[: len(rows.files) or 1]:
         skill = build_row_skill(recipe, options, agent)
         for data in (skill.load_rows(progress), skill.load_test(progress)):

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from symphony_fl.build.sources import (
+    get_source,
+)
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
 
@@ -11,7 +14,8 @@ STOPPABLE_STRATEGIES = ("gossip", "isolated", "fedavg")
 def check_validation(recipe: Recipe) -> None:
     """Raise RecipeError if validation, early stopping, `tasks.order` or `tracking.completions` lacks a prerequisite."""
     tasks, strategy = recipe.tasks, recipe.strategy.name
-    only_rows = len(tasks.rows) == len(tasks.skills) and not any(rows.documents for rows in tasks.rows)
+    sources = list(map(get_source, tasks.rows))
+    only_rows = len(sources) == len(tasks.skills) and all(source.can_validate for source in sources)
     needs_rows = (
         only_rows and strategy != "centralized",
         "needs every skill in tasks.rows, no documents, and a strategy other than centralized",
@@ -30,10 +34,7 @@ def check_validation(recipe: Recipe) -> None:
         has_free_prompts,
         "without supervised rows, needs curriculum=uniform, selfplay=none, no replay and tasks.turns=0",
     )
-    needs_tables = (
-        not any(rows.is_database for rows in tasks.rows),
-        "a database's questions are drawn at random",
-    )
+    needs_tables = not any(one.is_generated for one in sources), "generated questions are drawn at random"
     for key, value, is_set, requirements in (
         ("tasks.validation", tasks.validation, tasks.validation, [needs_rows]),
         ("tasks.validate_every", tasks.validate_every, tasks.validate_every > 1, [needs_validation]),

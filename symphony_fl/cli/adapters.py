@@ -56,11 +56,10 @@ def chat(
 ) -> int:
     r"""Send lines to one agent's model, with the run's prompts (\n: a new line). An empty line ends it."""
     loaded_run, chosen = load_agent(run, agent, device)
-    from symphony_fl.learning.skills.databases.skill import DatabaseSkill
+    from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
     from symphony_fl.learning.skipped import Unusable
     from symphony_fl.learning.tasks.task_sampler import held_out
     from symphony_fl.serving.predictor import Predictor
-    from symphony_fl.serving.query_results import describe_result
     from symphony_fl.serving.replies import render_input
 
     recipe = loaded_run.recipe
@@ -86,8 +85,8 @@ def chat(
         origin = f"; {'replaced' if reply.replaced else 'read in'} {reply.completion!r}"
         is_verbatim = reply.answer == reply.completion.strip()
         print(f"{reply.answer}  ({100 * reply.confidence:.0f} % sure{'' if is_verbatim else origin})")
-        if isinstance(selected, DatabaseSkill):
-            print(describe_result(selected.schema, reply.answer))
+        if isinstance(selected, PromptAnswer) and (details := selected.describe_answer(reply.answer)):
+            print(details)
     return 0
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from typing import Literal
+from typing import ClassVar, Literal
 
 from symphony_fl import registry
 from symphony_fl.config.option import ComponentOptions, Options, option
@@ -237,6 +237,7 @@ class NoSelfPlayOptions(ComponentOptions):
     """Tasks are given."""
 
     name: Literal["none"] = "none"
+    summary: ClassVar[str] = "off"  # the plan's line
 
 
 class SelfPlayOptions(ComponentOptions):
@@ -310,11 +311,17 @@ class GroundedOptions(SelfPlayOptions):
         0.75, "share of the solver's samples that must give the proposed answer", above=0, high=1
     )
 
+    @property
+    def summary(self) -> str:
+        """The plan's line."""
+        return "on" if self.passages else "off, after a warm start on bundled questions"
+
 
 class QueriesOptions(ComponentOptions):
     """Queries are sampled from the database of `tasks.rows`, in the shapes that the solver needs."""
 
     name: Literal["queries"] = "queries"
+    summary: ClassVar[str] = "on: queries are sampled from the tables"
     written: float = option(
         0.5, "share of the supervised targets whose question `tasks.rows.writer` writes", above=0, high=1
     )
@@ -324,6 +331,7 @@ class VotesOptions(ComponentOptions):
     """The solver's confident votes label the rows of `tasks.rows` that have no answer."""
 
     name: Literal["votes"] = "votes"
+    summary: ClassVar[str] = "on: confident votes label the rows without answers"
     pool: int = option(48, "unlabelled rows that an agent votes on per round", low=1, high=4096)
     fraction: float = option(0.75, "largest share of a step that voted rows fill", above=0, high=1)
     confidence: float = option(
@@ -345,6 +353,7 @@ class PromptsOptions(ComponentOptions):
     """The base model writes prompts like those of `tasks.rows`, and the rewards judge their answers."""
 
     name: Literal["prompts"] = "prompts"
+    summary: ClassVar[str] = "on: the base model writes further prompts"
     examples: int = option(4, "rows shown to the proposer", low=1, high=16)
     fraction: float = option(0.5, "largest share of a step's prompts that are written", above=0, high=1)
 

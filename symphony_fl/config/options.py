@@ -67,7 +67,7 @@ class Recipe(Options):
         UniformOptions(), "task sampling policy"
     )
     selfplay: Annotated[ComponentOptions, Chosen("proposers")] = option(
-        NoSelfPlayOptions(), "training on tasks that the model proposes"
+        NoSelfPlayOptions(), "training on proposed tasks"
     )
     reward: Annotated[ComponentOptions, Chosen("rewards")] = option(
         LocalRewardOptions(), "local or shared reward"

@@ -81,7 +81,22 @@ def load_recipe(name_or_path: str, overrides: Iterable[str] = (), *, common: Ite
         Names the recipe, the field, its value and the allowed values. Constraints between fields are left to
         `build.checks.check_recipe`.
     """
-    user_layers = [*_load_layers(name_or_path, seen=()), Layer(_parse_overrides(overrides), Path.cwd())]
+    return _resolve(_load_layers(name_or_path, seen=()), name_or_path, overrides, common)
+
+
+def build_recipe(values: Mapping[str, Any], overrides: Iterable[str]) -> Recipe:
+    """Return the recipe of a file with these literal `values`, as `load_recipe` does. Errors name no file."""
+    try:
+        return _resolve([Layer(values, Path.cwd())], "train", overrides, ())
+    except LocalRecipeError as error:
+        raise LocalRecipeError(str(error).removeprefix("recipe 'train': ")) from None
+
+
+def _resolve(
+    files: list[Layer], name_or_path: str, overrides: Iterable[str], common: Iterable[str]
+) -> Recipe:
+    """Apply the overrides to the layers of a recipe's files."""
+    user_layers = [*files, Layer(_parse_overrides(overrides), Path.cwd())]
     shared = Layer(_parse_overrides(common), Path.cwd())
     try:
         layers = translate_layers([*user_layers, shared], name_or_path)
@@ -340,6 +355,7 @@ def _list_components(recipe: Recipe) -> list[tuple[str, str]]:
         ("codecs", exchange.codec.name),
         *([("feedback_sources", source.name)] if source else []),
         ("models", recipe.model.name),
+        *(("sources", rows.kind) for rows in recipe.tasks.rows),
         *(("skills", name) for name in recipe.tasks.skills),
     ]
 

@@ -16,6 +16,7 @@ class RowsOptions(Options):
     """A skill defined by your own rows. List its name in `tasks.skills`."""
 
     name: str = option("", "name of the skill")
+    kind: str = option("", "a plug-in's kind of source; empty: rows, `documents`, or a database (metric=sql)")
     description: str = option(
         "",
         "what the skill does, such as 'answer questions about bank cards'; public, and used to route requests",

@@ -100,6 +100,7 @@ ADDED: dict[type[Options], dict[str, Any]] = {
         "questions": "",
         "shapes": [],
         "writer": "",
+        "kind": "",
     },
 }
 

@@ -13,7 +13,5 @@ conversations.py  conversations as text: JSON and Human/Assistant transcripts
 labels.py       spellings and sets of class labels; tool_calls.py: tools and their calls as text
 templates.py    prompt templates over columns
 partitions.py   division of rows among agents
-documents.py    `read_documents`: a folder tree or a text column; document_formats.py: text, Markdown, HTML, PDF
-passages.py     chunking and overlap; cloze.py: rule-made questions; questions.py: SQuAD and tabular questions
 errors.py       the errors of this package
 """

@@ -6,6 +6,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from symphony_fl.build.checks import check_recipe
+from symphony_fl.build.sources import (
+    get_source,
+)
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.reports.tables import Table
@@ -28,7 +31,8 @@ def build_tuning_recipe(recipe: Recipe) -> Recipe:
         The recipe's data has neither.
     """
     tasks = recipe.tasks
-    if any(rows.is_database and not rows.questions for rows in tasks.rows) or tasks.tests or tasks.sources:
+    lacks_rows = any(get_source(rows).is_generated and not rows.questions for rows in tasks.rows)
+    if lacks_rows or tasks.tests or tasks.sources:
         raise RecipeError(
             f"--rates: recipe {recipe.name!r} has no validation rows; use tasks.rows, with questions for a database"
         )

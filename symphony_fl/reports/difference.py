@@ -140,7 +140,7 @@ def _identify_held_out(recipe: Recipe) -> tuple[object, ...]:
             rows.config,
             rows.prompt,
             rows.template,
-            rows.documents and rows.passage_words,
+            (rows.kind, rows.documents, rows.passage_words),
             rows.questions,
             rows.shapes,
         )

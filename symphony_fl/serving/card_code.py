@@ -15,7 +15,6 @@ from symphony_fl.learning.model.text_model import load_text_model
 from symphony_fl.learning.prompts.markers import find_special_markers, list_reasoning_tags
 from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.learning.skills.base import After, ChatSkill, ComputingSkill
-from symphony_fl.learning.skills.databases.skill import DatabaseSkill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.skills.requested import requested_task
 from symphony_fl.serving.replies import TextSkill
@@ -146,7 +145,7 @@ def describe_skill(recipe: Recipe, name: str) -> dict[str, Any]:
     takes complete prompts.
     """
     skill = get_skill(name)
-    if isinstance(skill, DatabaseSkill):  # its tables are private
+    if isinstance(skill, PromptAnswer) and skill.reads_source:  # its prompts are private
         task: Task | None = Task(name, _PLACEHOLDER, "")
     else:
         task = requested_task(skill, _PLACEHOLDER) if isinstance(skill, TextSkill) else None

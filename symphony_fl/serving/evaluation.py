@@ -18,8 +18,6 @@ from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.rl.sampling import answer_greedily
 from symphony_fl.learning.skills import SkillError, Task, get_skill, install_prompts
-from symphony_fl.learning.skills.databases.skill import DatabaseSkill
-from symphony_fl.learning.skills.datasets.documents import DocumentSkill
 from symphony_fl.learning.skills.datasets.prompt_answer import Progress, PromptAnswer, stop_of
 from symphony_fl.learning.skills.questions import QuestionSkill
 from symphony_fl.learning.skills.reward_functions import RewardFunctions
@@ -96,8 +94,12 @@ def evaluate_adapter(
         else:
             tasks = _draw_held_out(recipe, skill_name, changes or {})[:limit]
             for name in sorted({task.skill for task in tasks}):
-                if isinstance(owner := get_skill(name), DocumentSkill) and not owner.test:
-                    report(f"{name}: evaluating rule-based cloze questions; name DATA for real questions")
+                if (
+                    isinstance(owner := get_skill(name), PromptAnswer)
+                    and owner.held_out_note
+                    and not owner.test
+                ):
+                    report(f"{name}: {owner.held_out_note}")
             prompts = [task_form(recipe).prompt(policy.base, task) for task in tasks]
         rows = [Answered(task.prompt, task.answer, "", None, skill=task.skill) for task in tasks]
         skips: Counter[str] = Counter()
@@ -237,9 +239,8 @@ def _apply_changes(skill: PromptAnswer, changes: Mapping[str, Any]) -> PromptAns
     values: dict[str, Any] = {
         key: tuple(value) if isinstance(value, list) else value for key, value in changes.items()
     }
-    if isinstance(skill, DatabaseSkill):
-        if unusable := sorted(values.keys() & {"metric", "template"}):
-            raise SkillError(f"--{unusable[0]}: does not apply to a run on a database; remove it")
+    if unusable := sorted(values.keys() & skill.fixed_options):
+        raise SkillError(f"--{unusable[0]}: does not apply to this run's kind of data; remove it")
     weights = values.pop("reward_weights", ())
     if "rewards" in values or weights:
         entries = values.get("rewards", skill.rewards.entries if skill.rewards else ())
@@ -252,13 +253,11 @@ def _apply_changes(skill: PromptAnswer, changes: Mapping[str, Any]) -> PromptAns
         if "" in values["stop"]:
             raise SkillError("--stop: must not be empty")
         values["chat_stop"] = values["stop"]
-    if "prompt" in values and isinstance(skill, DocumentSkill):
-        raise SkillError("--prompt: a run on documents reads the columns context and question; remove it")
     if "template" in values:
         if "prompt" in values:
             raise SkillError("give either --prompt or --template, not both")
         values["prompt"] = ""
-    elif "prompt" in values and skill.template and not isinstance(skill, DatabaseSkill):
+    elif "prompt" in values and skill.template and not skill.reads_source:
         before, after = map(escape, skill.frame)
         values |= {"prompt": "", "template": f"{before}{{{values['prompt']}}}{after}"}
     changed = replace(skill, **values)
@@ -280,7 +279,7 @@ def _load_dataset(skill: PromptAnswer, changes: Mapping[str, Any], report: Progr
     try:
         data = skill.load_test(report)
     except SkillError as error:
-        if isinstance(skill, DatabaseSkill):  # it infers its columns
+        if skill.reads_source:  # it infers its columns
             raise
         try:
             table = read_table(skill.test, split=skill.test_split, config=skill.config)

@@ -19,7 +19,6 @@ from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.prompts.task_form import ConversationError
 from symphony_fl.learning.skills import Task
-from symphony_fl.learning.skills.databases.skill import DatabaseSkill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.serving.replies import TextSkill, render_input
 
@@ -28,7 +27,7 @@ def list_input_columns(skill: TextSkill | None) -> tuple[str, ...]:
     """Return the columns that the run read its inputs from; empty if it named none."""
     if not isinstance(skill, PromptAnswer):
         return ()
-    if isinstance(skill, DatabaseSkill):
+    if skill.reads_source:
         return (skill.prompt or "question",)
     return tuple(
         dict.fromkeys(
@@ -57,7 +56,7 @@ class RowRenderer:
         column: str = "",
     ) -> None:
         self._recipe, self._skill = recipe, skill
-        self._reads_rows = isinstance(skill, PromptAnswer) and not isinstance(skill, DatabaseSkill)
+        self._reads_rows = isinstance(skill, PromptAnswer) and not skill.reads_source
         self.columns = self._choose_columns(names, sample, column)
         if self.columns.conversational and not (self._reads_rows and task_form(recipe).chat):
             raise DataError("the rows are lists of messages, but the run was trained on texts")

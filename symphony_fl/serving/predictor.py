@@ -26,7 +26,6 @@ from symphony_fl.data.values import is_conversation
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.rl.sampling import complete_greedily
-from symphony_fl.learning.skills.databases.skill import DatabaseSkill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.skipped import LogitsNotFinite
 from symphony_fl.requests.aggregation import describe_replaced
@@ -68,7 +67,7 @@ class Predictor:
         install_sources(recipe)
         selected = select_skill(recipe, skill)
         self.skill: TextSkill | None = (
-            replace(selected, agent=agent) if isinstance(selected, DatabaseSkill) else selected
+            replace(selected, agent=agent) if isinstance(selected, PromptAnswer) else selected
         )
         self.labels: tuple[str, ...] = selected.labels if isinstance(selected, PromptAnswer) else ()
         self.reader = AnswerReader(recipe, selected)
@@ -145,7 +144,7 @@ class Predictor:
         ]
         if task_form(self.recipe).chat:
             parts.append(str(policy.base.transformers_tokenizer().chat_template))
-        if isinstance(self.skill, DatabaseSkill):
+        if isinstance(self.skill, PromptAnswer) and self.skill.reads_source:
             status = Path(self.skill.path).expanduser().stat()
             parts.append(f"{self.skill.path} {status.st_size} {status.st_mtime_ns}")
         return [*parts, self.skill.name if self.skill else ""]

@@ -11,20 +11,16 @@ import numpy as np
 
 from symphony_fl.build.learners import task_form
 from symphony_fl.config.options import Recipe
-from symphony_fl.data.templates import parse_template
 from symphony_fl.learning.feedback.records import Record
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.prompts.guidance import Experts
 from symphony_fl.learning.prompts.task_form import ConversationError
 from symphony_fl.learning.skills import SkillError, Task, get_skill
-from symphony_fl.learning.skills.databases.skill import DatabaseSkill
-from symphony_fl.learning.skills.datasets.documents import DocumentSkill
+from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.requests.payload import Question, Reply, prepare_task
 from symphony_fl.requests.request import Chat
 from symphony_fl.serving.answer_reader import AnswerReader
 from symphony_fl.serving.completions import Job, complete_jobs
-from symphony_fl.serving.query_results import describe_result
-from symphony_fl.serving.retrieval import retrieve_passage
 from symphony_fl.society.calibration import calibrated
 
 MAX_BATCH = 16  # questions that are generated together
@@ -69,14 +65,13 @@ class Responder:
         """
         jobs, details = [], []
         for index, order in enumerate(orders):
-            asked, source = self._add_passage(order.question)
-            task, guides = (None, ()) if asked is None else self._prepare_task(asked)
-            if task is None:
-                continue
             chat = order.question.chat or Chat()
             try:
+                task, guides, source = self._prepare_task(order.question)
+                if task is None:
+                    continue
                 prompt = task_form(self.recipe).prompt(self.policy.base, task, chat.history)
-            except ConversationError as error:
+            except (ConversationError, SkillError) as error:
                 logger.warning("declined a request: %s", error)
                 continue
             reader = AnswerReader(self.recipe, get_skill(task.skill))
@@ -99,62 +94,40 @@ class Responder:
                 self.experts.check(guides, reply.completions[0].text)
             confidence = float(calibrated(np.array([reply.confidence]), self.curve)[0])
             reply = replace(
-                self._add_rows(orders[index].question, reply), confidence=confidence, source=source
+                self._describe_answers(orders[index].question, reply), confidence=confidence, source=source
             )
             payloads[index] = reply.to_bytes(orders[index].question)
         return payloads
 
-    def _get_database_skill(self, asked: Question) -> DatabaseSkill | None:
-        """Return the question's skill, bound to this agent's database; None unless it is a database skill on offer."""
+    def _get_own_skill(self, asked: Question) -> PromptAnswer | None:
+        """Return the question's skill with this agent's data; None unless it is on offer and has a source."""
         skill = get_skill(asked.skill) if asked.skill in self.skills else None
-        return replace(skill, agent=self.agent) if isinstance(skill, DatabaseSkill) else None
+        return replace(skill, agent=self.agent) if isinstance(skill, PromptAnswer) else None
 
-    def _prepare_task(self, asked: Question) -> tuple[Task | None, Sequence[Record]]:
-        """Return a question's task, or None to decline, and the experts' guidance records that its prompt includes.
+    def _prepare_task(self, asked: Question) -> tuple[Task | None, Sequence[Record], str]:
+        """Return a question's task or None to decline, the guidance in its prompt, and the name of a quoted file.
 
-        Even a query reveals names and values, so a question about a database needs the owner's consent.
+        Raises SkillError if the agent's data is unreadable, or if it would be revealed without the owner's consent.
         """
-        if (skill := self._get_database_skill(asked)) is None:
-            return prepare_task(asked, self.skills, self.experts)
-        try:
-            if self.quotes_documents or self.queries_databases:
-                return skill.request(asked.words()), ()
-            logger.warning(
-                "declined a request about a database; its owner can allow them with --quote-documents"
-            )
-        except SkillError as error:
-            logger.warning("declined a request: %s", error)
-        return None, ()
+        if (skill := self._get_own_skill(asked)) is None:
+            return *prepare_task(asked, self.skills, self.experts), ""
+        if skill.reads_source:
+            if not (self.quotes_documents or self.queries_databases):
+                raise SkillError(
+                    "it would reveal private data; the owner can allow that with --quote-documents"
+                )
+            return skill.request(asked.words()), (), ""
+        question, source = skill.add_context(asked.question, asked.document, may_quote=self.quotes_documents)
+        if question != asked.question:
+            if not question:
+                return None, (), ""
+            asked = replace(asked, question=question, document="")
+        return *prepare_task(asked, self.skills, self.experts), source
 
-    def _add_rows(self, asked: Question, reply: Reply) -> Reply:
-        """Run each SQL query of a reply about a database, and append its result as text. Leave other replies alone."""
-        if (skill := self._get_database_skill(asked)) is None:
+    def _describe_answers(self, asked: Question, reply: Reply) -> Reply:
+        """Append the skill's description, such as a query's rows, to each completion."""
+        if (skill := self._get_own_skill(asked)) is None:
             return reply
-        texts = [f"{one.text}\n{describe_result(skill.schema, one.text)}" for one in reply.completions]
-        completions = (replace(one, text=text) for one, text in zip(reply.completions, texts, strict=True))
+        notes = [(one, skill.describe_answer(one.text)) for one in reply.completions]
+        completions = (replace(one, text=f"{one.text}\n{note}") if note else one for one, note in notes)
         return replace(reply, completions=tuple(completions))
-
-    def _add_passage(self, asked: Question) -> tuple[Question | None, str]:
-        """Prepend context to a bare question about documents: the request's document, or else a retrieved passage.
-
-        Return the question and the name of a retrieved document, or "". Retrieval needs the owner's consent; if it
-        finds nothing, the question is None and the agent declines.
-        """
-        skill = get_skill(asked.skill) if asked.skill in self.skills else None
-        if not isinstance(skill, DocumentSkill):
-            return asked, ""
-        separator = parse_template(skill.template).literals[1]
-        if separator in asked.question:
-            return asked, ""
-        if asked.document:
-            return replace(asked, question=asked.document + separator + asked.question, document=""), ""
-        if not self.quotes_documents:
-            return asked, ""
-        try:
-            passage = retrieve_passage(skill, self.agent, asked.question)
-        except SkillError as error:
-            logger.warning("declined a request: %s", error)
-            return None, ""
-        if passage is None:  # another agent may have one
-            return None, ""
-        return replace(asked, question=passage.text + separator + asked.question), passage.document

@@ -6,6 +6,5 @@ continuation.py the settings that `--from` takes from an earlier run
 scaling.py      the defaults that depend on the model's size
 precision.py    the dtype and quantization that fit; doctor.py: `symphony doctor`
 length.py       the number of rounds; duration.py: their estimated time
-inference.py    settings inferred from the rows and the tokenizer; label_counts.py: class labels
 benchmark_data.py   published benchmarks for `symphony data` and `symphony run --data`
 """

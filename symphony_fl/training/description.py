@@ -6,42 +6,22 @@ import textwrap
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from symphony_fl.build.components import list_validation_tasks
+from symphony_fl.build.components import build_row_skill, list_validation_tasks
 from symphony_fl.build.learners import task_form
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.paths import parse_reward_model
 from symphony_fl.launch.progress import counted
-from symphony_fl.learning.skills import Task
 
 if TYPE_CHECKING:
     from symphony_fl.learning.model.text_model import TextModel
-    from symphony_fl.training.inference import DataProfile
-
-_SELFPLAY = {
-    "none": "off",
-    "queries": "on: queries are sampled from the tables",
-    "votes": "on: confident votes label the rows without answers",
-    "prompts": "on: the base model writes further prompts",
-}
 
 
-def describe_plan(
-    recipe: Recipe, profile: DataProfile | None, model: TextModel, example: Task, length: Sequence[str]
-) -> list[str]:
-    """Return report lines about the data and the settings, with one rendered example.
-
-    `length` holds the line about the run's length, followed by notes and warnings.
-    """
+def describe_plan(recipe: Recipe, model: TextModel, length: str, remarks: Sequence[str]) -> list[str]:
+    """Return report lines about the settings and the run's `length`, the `remarks`, and one rendered example."""
     from symphony_fl.learning.prompts.targets import format_target  # loads torch
-    from symphony_fl.training.inference import describe_data
 
     rows, learner = recipe.tasks.rows[0], recipe.learner
-    if rows.is_database:
-        lines = []  # the checks before training describe it
-    elif profile is None:
-        lines = [f"{'documents':<10} passages of up to {rows.passage_words} words, or one sentence"]
-    else:
-        lines = describe_data(profile, rows)
+    example = build_row_skill(recipe, rows).get_task(0)
     settings = {
         "metric": rows.metric + (f", {len(rows.labels)} labels" if rows.labels else ""),
         "reward": ", ".join(rows.rewards) or "the metric",
@@ -51,7 +31,7 @@ def describe_plan(
         "step": f"{learner.prompts} prompts x {learner.samples} samples, {getattr(learner, 'supervised', 0)} "
         f"supervised rows, learning rate {learner.learning_rate:g}",
         "exchange": _describe_exchange(recipe),
-        "self-play": _SELFPLAY.get(recipe.selfplay.name, "on"),
+        "self-play": getattr(recipe.selfplay, "summary", "on"),
     }
     if warmup := getattr(learner, "warmup", 0):
         settings["step"] += f" after {counted(warmup, 'warm-up step')}"
@@ -61,15 +41,12 @@ def describe_plan(
         settings["limit"] += f"; a completion that is cut off loses {penalty:g} of its reward"
     if recipe.adapter.start:
         settings["start"] = f"{recipe.adapter.start}, rank {recipe.adapter.rank}"
-    if getattr(recipe.selfplay, "passages", None) == 0:
-        settings["self-play"] = "off, after a warm start on bundled questions"
     if validation := len(list_validation_tasks(recipe)):
         stop = f"; stop after {recipe.tasks.patience} without improvement" if recipe.tasks.patience else ""
         every = counted(recipe.tasks.validate_every, "round").removeprefix("1 ")
         settings["validation"] = f"{counted(validation, 'row')} every {every}{stop}"
-    settings["length"] = length[0]
-    lines += [f"{name:<10} {value}" for name, value in settings.items()]
-    lines += [note if note.startswith("warning: ") else f"note: {note}" for note in length[1:]]
+    settings["length"] = length
+    lines = [*(f"{name:<10} {value}" for name, value in settings.items()), *remarks]
     if rows.rewards and all((judge := parse_reward_model(one)) and judge[1] for one in rows.rewards):
         lines.append(
             "warning: a classifier reads only the completion, so it also pays for replies that ignore the prompt; "

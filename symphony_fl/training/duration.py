@@ -6,30 +6,28 @@ of SmolLM2-135M on an AMD EPYC; the accelerators' values are not measured.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from os.path import commonprefix
 from statistics import fmean
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np
 
 from symphony_fl.build.components import build_row_skill, held_out_tasks
 from symphony_fl.build.learners import task_form
 from symphony_fl.build.resources import choose_threads, count_concurrent_agents
-from symphony_fl.config.learning import (
-    GroundedOptions,
-    PromptsOptions,
-    QueriesOptions,
-    SelfPlayOptions,
-    VotesOptions,
+from symphony_fl.build.sources import (
+    find_proposing_source,
 )
+from symphony_fl.config.learning import SelfPlayOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.learning.model.free_memory import count_cores
 from symphony_fl.learning.model.hardware import probe_hardware
 from symphony_fl.learning.model.model_check import chosen_device
-from symphony_fl.learning.model.text_model import TextModel
-from symphony_fl.learning.skills.databases.skill import DatabaseSkill
 from symphony_fl.training.scaling import count_parameters
+
+if TYPE_CHECKING:
+    from symphony_fl.learning.model.text_model import TextModel
 
 
 class Speed(NamedTuple):
@@ -61,6 +59,26 @@ class Durations:
         return self.fixed + rounds * self.round + (1 + -(-rounds // validate_every)) * self.validation
 
 
+class Costs(NamedTuple):
+    """The seconds of one token and of a decoding step, and the token counts of `_measure_lengths`."""
+
+    token: float
+    step: float
+    prefix: float
+    prompt: float
+    completion: float
+    longest: float
+
+    def sample(self, prompts: float, samples: int = 1) -> float:
+        """Return the seconds to generate `samples` completions for each of `prompts` prompts."""
+        tokens = self.prefix + prompts * (self.prompt + samples * self.completion)
+        return self.token * tokens + self.longest * self.step
+
+    def train(self, prompts: float, samples: int = 1) -> float:
+        """Return the seconds of a forward and backward pass over `samples` completions per prompt."""
+        return TRAINING_COST * self._replace(step=0).sample(prompts, samples) if prompts else 0.0
+
+
 def estimate_durations(recipe: Recipe, model: TextModel, *, on_devices: bool = False) -> Durations:
     """Estimate the seconds of a run's fixed costs, one round and one validation, from nominal hardware speeds.
 
@@ -82,17 +100,8 @@ def estimate_durations(recipe: Recipe, model: TextModel, *, on_devices: bool = F
     parameters = count_parameters(recipe)
     token = 2 * parameters / (speed.flops * threads)
     step = max(speed.step_seconds, 2 * parameters / (speed.bandwidth * threads))
-    prefix, prompt, completion, longest = _measure_lengths(recipe, model)
-
-    def sample(prompts: float, samples: int = 1) -> float:
-        """Return the seconds to generate `samples` completions for each of `prompts` prompts."""
-        return token * (prefix + prompts * (prompt + samples * completion)) + longest * step
-
-    def train(prompts: float, samples: int = 1) -> float:
-        """Return the seconds of a forward and backward pass over `samples` completions per prompt."""
-        return (
-            TRAINING_COST * token * (prefix + prompts * (prompt + samples * completion)) if prompts else 0.0
-        )
+    costs = Costs(token, step, *_measure_lengths(recipe, model))
+    sample, train = costs.sample, costs.train
 
     def evaluate(rows: int) -> float:
         """Return the wall-clock seconds to evaluate every distinct adapter on this many rows."""
@@ -105,20 +114,13 @@ def estimate_durations(recipe: Recipe, model: TextModel, *, on_devices: bool = F
     update = train(*group) + reference + train(supervised)
     agent = learner.steps * (sample(*group) + learner.inner_epochs * update)
     fixed = START_SECONDS + (2 + recipe.has_targets) * evaluate(len(held_out_tasks(recipe)))
-    if isinstance(play := recipe.selfplay, GroundedOptions):
-        agent += 3 * sample(play.passages * play.group) if play.passages else 0.0
-        fixed += play.bootstrap * train(play.bootstrap_batch)
-    elif isinstance(play, VotesOptions):
-        labels = len(recipe.tasks.rows[0].labels)
-        agent += token * play.pool * (prompt + labels) if labels else sample(play.pool, learner.samples)
-    elif isinstance(play, QueriesOptions) and recipe.tasks.rows[0].writer:  # as if it had the solver's size
-        agent += 2 * sample(play.written * learner.steps * supervised, learner.samples)
-    elif isinstance(play, PromptsOptions):
-        agent += prompt * (step + token * learner.steps * learner.prompts * play.examples)
-    elif isinstance(play, SelfPlayOptions):
-        proposals = play.most * learner.prompts
-        agent += sample(proposals, learner.samples) + prompt * (
-            2 * step + 3 * proposals * TRAINING_COST * token
+    if source := find_proposing_source(recipe):
+        once, per_round = source.estimate_proposer(recipe, costs)
+        fixed, agent = fixed + once, agent + per_round
+    elif isinstance(recipe.selfplay, SelfPlayOptions):
+        count = recipe.selfplay.most * learner.prompts
+        agent += sample(count, learner.samples) + costs.prompt * (
+            2 * step + 3 * count * TRAINING_COST * token
         )
     rows = len(build_row_skill(recipe, recipe.tasks.rows[0]).validation_tasks)
     return Durations(
@@ -133,13 +135,8 @@ def _measure_lengths(recipe: Recipe, model: TextModel) -> tuple[float, float, fl
 
     The last stands for a batch's longest: the targets' 90th percentile, or the token limit without targets.
     """
-    skill, form, limit = (
-        build_row_skill(recipe, recipe.tasks.rows[0]),
-        task_form(recipe),
-        recipe.learner.max_new_tokens,
-    )
-    if isinstance(skill, DatabaseSkill):  # the owner's questions may have no SQL to measure
-        skill = replace(skill, questions="")
+    options = recipe.tasks.rows[0].model_copy(update={"questions": ""})  # they may have no target to measure
+    skill, form, limit = build_row_skill(recipe, options), task_form(recipe), recipe.learner.max_new_tokens
     rows = skill.own_rows[:: -(-len(skill.own_rows) // SAMPLED_ROWS)]
     tasks = [skill.get_task(int(row)) for row in rows]
     prompts = model.tokenizer([form.prompt(model, task).text for task in tasks], split_special_tokens=False)

@@ -8,6 +8,9 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from symphony_fl.build.components import build_row_skill
+from symphony_fl.build.sources import (
+    get_source,
+)
 from symphony_fl.config.options import Recipe
 from symphony_fl.launch.progress import counted, duration
 from symphony_fl.training.scaling import choose_scale
@@ -20,7 +23,7 @@ PLANNED_SHARE = (
     0.8  # of a time limit; the rest absorbs errors of the estimate, so that a rate schedule completes
 )
 MIN_ROUNDS = 14  # of a default run; one epoch of a small file is too few steps
-DATABASE_ROUNDS = 100  # if the time allows; generated questions have no epoch
+GENERATED_ROUNDS = 100  # if the time allows; generated questions have no epoch
 VALIDATION_SHARE = 0.15  # of the training time, at most
 MIN_VALIDATIONS = 4  # after the start, if there are that many rounds
 MAX_VALIDATIONS = 50
@@ -42,15 +45,15 @@ def choose_length(
 ) -> RunLength:
     """Choose the rounds, validation interval and time limit: `rounds` if given, else `epochs` cut to fit `minutes`.
 
-    With neither rounds nor epochs, the aim is one epoch (`DATABASE_ROUNDS` for a database) but at least `MIN_ROUNDS`,
+    With neither rounds nor epochs, the aim is one epoch (`GENERATED_ROUNDS` without one) but at least `MIN_ROUNDS`,
     and the time is capped even if `minutes` is None. That default cap gives way to the model's minimum of steps.
     """
     draws = _count_draws(recipe)
     per_epoch = max(_count_rows(recipe)) / draws if draws else 1
     wanted, note = rounds or math.ceil((epochs or 1) * per_epoch), ""
     is_default = rounds is None and epochs is None
-    if is_default and recipe.tasks.rows[0].is_database:
-        wanted = DATABASE_ROUNDS
+    if is_default and get_source(recipe.tasks.rows[0]).is_generated:
+        wanted = GENERATED_ROUNDS
     needed = count_needed_rounds(recipe)
     if is_default and wanted < max(MIN_ROUNDS, needed):
         wanted = max(MIN_ROUNDS, needed)
@@ -86,7 +89,9 @@ def choose_length(
 def has_enough_rounds(recipe: Recipe, durations: Durations, minutes: float | None) -> bool:
     """Return whether both one epoch and the time limit cover the shortest default run at the recipe's batch size."""
     rounds = max(MIN_ROUNDS, count_needed_rounds(recipe))
-    has_rows = recipe.tasks.rows[0].is_database or max(_count_rows(recipe)) >= rounds * _count_draws(recipe)
+    has_rows = get_source(recipe.tasks.rows[0]).is_generated or max(
+        _count_rows(recipe)
+    ) >= rounds * _count_draws(recipe)
     seconds = durations.estimate_total(rounds, _choose_interval(rounds, durations))
     return has_rows and seconds <= 60 * PLANNED_SHARE * (minutes or DEFAULT_MINUTES)
 
@@ -101,7 +106,7 @@ def describe_length(recipe: Recipe, durations: Durations, *, is_sample: bool = F
     sizes, draws = _count_rows(recipe), recipe.rounds * _count_draws(recipe)
     total = duration(durations.estimate_total(recipe.rounds, recipe.tasks.validate_every))
     total += f", at most {recipe.limits.minutes:g} min" if recipe.limits.minutes else ""
-    if recipe.tasks.rows[0].is_database:
+    if get_source(recipe.tasks.rows[0]).is_generated:
         return f"{counted(recipe.rounds, 'round')} on {draws:,} questions per agent, an estimated {total}"
     if is_sample:
         return f"{counted(recipe.rounds, 'round')} on {draws:,} rows per device, on this hardware an estimated {total}"

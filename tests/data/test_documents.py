@@ -8,12 +8,12 @@ from matplotlib.figure import Figure
 from pypdf import PdfWriter
 
 from symphony_fl.data import document_formats, documents
-from symphony_fl.data.cloze import make_questions
-from symphony_fl.data.documents import holds_documents, read_documents
 from symphony_fl.data.errors import DataError
 from symphony_fl.data.examples import load_examples
-from symphony_fl.data.passages import MAX_PASSAGE, OverlapIndex, split_passages
-from symphony_fl.data.questions import read_questions
+from symphony_fl.sources.documents.cloze import make_questions
+from symphony_fl.sources.documents.corpus import holds_documents, read_documents
+from symphony_fl.sources.documents.passages import MAX_PASSAGE, OverlapIndex, split_passages
+from symphony_fl.sources.documents.questions import read_questions
 
 FIRST, SECOND = "The café opened in 1998.", "Mara & Ben run it."
 

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from symphony_fl.learning.chat_endpoint import MAX_RETRIES, REASONING_TOKENS
-from symphony_fl.learning.selfplay.queries.writers import API_KEY_VARIABLE, MAX_TOKENS, EndpointWriter
+from symphony_fl.sources.databases.selfplay.writers import API_KEY_VARIABLE, MAX_TOKENS, EndpointWriter
 
 
 def reply(content, reason="stop", **fields):

@@ -8,9 +8,9 @@ from random_models import character_tokenizer, save_random_model
 
 from symphony_fl.cli.main import main
 from symphony_fl.learning.skills import SKILLS
-from symphony_fl.learning.skills.datasets.document_sets import Passage
 from symphony_fl.serving import responder
-from symphony_fl.serving.retrieval import PassageIndex
+from symphony_fl.sources.documents.document_sets import Passage
+from symphony_fl.sources.documents.retrieval import PassageIndex
 
 TEXTS = {
     "ferry.txt": "The ferry to Port Alder leaves at 7 every morning.",

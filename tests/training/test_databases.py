@@ -26,13 +26,13 @@ from symphony_fl.learning.memory.episodes import Counts
 from symphony_fl.learning.prompts.guidance import Experts
 from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl.grpo import Places
-from symphony_fl.learning.selfplay.queries import proposer as proposer_module
-from symphony_fl.learning.selfplay.queries.proposer import estimate_failure_rate
-from symphony_fl.learning.skills.databases.skill import LEVELS, OWNER_LEVEL
 from symphony_fl.learning.tasks.curriculum import learnability
 from symphony_fl.metrics.history import History
 from symphony_fl.requests.payload import Question, read_answer
 from symphony_fl.serving.responder import Order, Responder
+from symphony_fl.sources.databases.selfplay import proposer as proposer_module
+from symphony_fl.sources.databases.selfplay.proposer import estimate_failure_rate
+from symphony_fl.sources.databases.skill import LEVELS, OWNER_LEVEL
 from symphony_fl.training.plan import TrainRequest, plan_training
 
 QUICK = "rounds=2 learner.steps=1 learner.supervised=2 learner.samples=2 tasks.held_out=2 tracking.plots=false".split()

@@ -7,15 +7,15 @@ from clients.home.home import Home
 from symphony_fl.build.learners import recipe_learner, recipe_memory, recipe_policy
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.learning.report import Meter
-from symphony_fl.learning.selfplay.grounded.learner import NO_CONTEXT, judge_questions
-from symphony_fl.learning.selfplay.grounded.questions import (
+from symphony_fl.sources.documents.grounded.learner import NO_CONTEXT, judge_questions
+from symphony_fl.sources.documents.grounded.questions import (
     Question,
     build_task,
     find_text_fault,
     format_proposal,
     parse_proposal,
 )
-from symphony_fl.learning.selfplay.grounded.warm_start import load_seed_questions
+from symphony_fl.sources.documents.grounded.warm_start import load_seed_questions
 from symphony_fl.storage.verdicts import read_verdicts
 
 PASSAGE = "Anka Reiss moved to Rodelburg in 1999 and founded a bakery with 1,200 ovens."

@@ -18,10 +18,10 @@ from symphony_fl.learning.rl.grpo import Places
 from symphony_fl.learning.rl.supervised import measure_loss
 from symphony_fl.learning.selfplay.gate import MIN_SHARE, compute_share
 from symphony_fl.learning.selfplay.row_selfplay import parse_proposal
-from symphony_fl.learning.selfplay.votes import choose_labels, score_labels
 from symphony_fl.learning.skills import get_skill
 from symphony_fl.metrics.history import History
 from symphony_fl.reports.tables import summary_table
+from symphony_fl.sources.rows.votes import choose_labels, score_labels
 from symphony_fl.storage.folders import home_folder
 from symphony_fl.storage.validation_scores import read_validation_scores, store_validation_score
 

@@ -23,7 +23,7 @@ Shapes: N prompts, G samples each, B = N G rows, P prompt and T completion token
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Protocol
@@ -62,11 +62,17 @@ class Places:
     targets: int = 0
 
 
+Draft = Scored | Callable[[Mapping[Task, float]], list[Scored]]
+"""A proposer's scored rollout, or a function that scores its rollouts by the solver's success in the step."""
+
+
 class TaskProposer(Protocol):
     """A source of model-written tasks that are mixed with the given ones."""
 
-    def propose(self, gradient: PolicyGradient, round: int, meter: Meter) -> tuple[list[Task], list[Scored]]:
-        """Return a round's new tasks, and the rollouts on which the proposer is trained."""
+    def propose(
+        self, gradient: PolicyGradient, round: int, meter: Meter
+    ) -> tuple[list[Task], Sequence[Draft]]:
+        """Return new tasks, and the rollouts on which the proposer is trained."""
         ...
 
 
@@ -109,7 +115,7 @@ class GRPO:
         meter = Meter()
         probed = None if self.probes is None else self.probes.probe(self.gradient, round, meter)
         proposals: list[Task] = []
-        drafts: list[Scored] = []
+        drafts: Sequence[Draft] = []
         if self.proposer is not None and steps:
             with meter.skipping():
                 proposals, drafts = self.proposer.propose(self.gradient, round, meter)
@@ -117,7 +123,11 @@ class GRPO:
             self.gradient.optimizer.rate = self.settings.compute_rate(round, step, steps)
             tasks, targets = self.compose_step(proposals[step::steps], round, step)
             with meter.skipping():
-                self._step(tasks, targets, drafts if step == 0 else [], round, step, steps, meter)
+                if tasks := self.gradient.readable(tasks, meter):
+                    seeds = np.random.SeedSequence([self.seed, _STREAM, round, step]).generate_state(2)
+                    self._step(
+                        tasks, targets, [] if step else drafts, seeds, (round - 1) * steps + step, meter
+                    )
         return meter.report(steps, probed=probed)
 
     def compose_step(self, proposals: Sequence[Task], round: int, step: int) -> tuple[list[Task], list[Task]]:
@@ -145,26 +155,20 @@ class GRPO:
         self,
         tasks: list[Task],
         targets: list[Task],
-        drafts: list[Scored],
-        round: int,
-        step: int,
-        steps: int,
+        drafts: Sequence[Draft],
+        seeds: np.ndarray,
+        global_step: int,
         meter: Meter,
     ) -> None:
-        """Sample and score answers to `tasks`, record the metrics, and update the adapter. Do nothing if no task fits.
+        """Sample and score answers to `tasks`, record the metrics, and update the adapter.
 
-        The update includes the supervised loss on `targets`, and `drafts`, the task proposer's scored rollouts.
+        The update includes the supervised loss on `targets`, and `drafts`, the task proposer's rollouts.
         """
-        tasks = self.gradient.readable(tasks, meter)
-        if not tasks:
-            return
-        seeds = np.random.SeedSequence([self.seed, _STREAM, round, step]).generate_state(2)
         policy, base = self.gradient.digest(), self.gradient.policy.base
         limit, end_ids = self.settings.max_new_tokens, (base.tokenizer.eos_token_id, *base.end_ids)
         with meter.clock("generate"):
             rollout = self.gradient.answers(tasks, self.settings.samples, int(seeds[0]))
         with meter.clock("score"):
-            global_step = (round - 1) * steps + step
             ids = rollout.list_completion_ids()
             rewards_NG, scores_NG = score_groups(tasks, rollout.texts, ids, global_step)
             truncated_NG = torch.tensor(find_truncated(ids, limit, end_ids)).view_as(rewards_NG)
@@ -178,7 +182,9 @@ class GRPO:
         losses = None
         if self.supervision is not None and (targets := self.gradient.readable(targets, meter)):
             losses = partial(self.supervision.compute_losses, self.gradient, targets, meter)
-        self.gradient.update([scored, *drafts], int(seeds[1]), meter, extra_losses=losses)
+        rates = dict(zip(tasks, scores_NG.mean(dim=1).tolist(), strict=True))
+        proposed = [one for draft in drafts for one in (draft(rates) if callable(draft) else [draft])]
+        self.gradient.update([scored, *proposed], int(seeds[1]), meter, extra_losses=losses)
 
 
 def advantages(

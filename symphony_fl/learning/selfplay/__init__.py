@@ -3,10 +3,7 @@
 selfplay.py          the loop: propose, solve, judge, learn; proposers.py: the choice of skill and level
 bootstrap.py         how a model learns the form of a proposal; common_start.py: the resulting initial adapter
 row_selfplay.py      new inputs for the answers of a user's rows
-prompts.py           new prompts for a user's reward
-votes.py             answers for a user's unlabelled rows; vote_clusters.py: the pooling of similar rows' votes
-grounded/            questions about a user's documents; queries/: about a user's database
 gate.py              the share of self-play, from the score on validation rows
 label_check.py       the round-trip check of labels that no program computes
-proposal_stats.py    statistics of the proposals
+scoring.py           the statistics and scoring that all proposers share
 """

@@ -16,16 +16,17 @@ import hashlib
 import json
 import logging
 from pathlib import Path
+from typing import Protocol
 
 import numpy as np
 
 from symphony_fl.learning.model.adapters import Policy
+from symphony_fl.learning.model.base_model import Base
 from symphony_fl.learning.model.model_cache import build_once, models_folder
 from symphony_fl.learning.model.threads import one_thread
+from symphony_fl.learning.prompts.task_form import TaskForm
 from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
-from symphony_fl.learning.selfplay.bootstrap import Bootstrap
-from symphony_fl.learning.selfplay.grounded.warm_start import WarmStart
 
 logger = logging.getLogger(__name__)
 
@@ -34,10 +35,17 @@ _FILE = "adapter.npy"
 _SETTINGS = ("betas", "weight_decay", "max_grad_norm", "max_new_tokens", "temperature")
 
 
+class Teacher(Protocol):
+    """A supervised phase: `teach` trains the adapter in place, and `describe` returns all that determines it."""
+
+    def describe(self, base: Base, form: TaskForm) -> dict[str, object]: ...
+    def teach(self, gradient: PolicyGradient) -> object: ...
+
+
 def common_start(
     policy: Policy,
     seed: int,
-    bootstrap: Bootstrap | WarmStart,
+    bootstrap: Teacher,
     settings: GRPOSettings,
     name: str = "start",
     cache: Path | None = None,
@@ -92,9 +100,7 @@ def common_start(
     return start
 
 
-def start_digest(
-    policy: Policy, initial: np.ndarray, bootstrap: Bootstrap | WarmStart, settings: GRPOSettings
-) -> str:
+def start_digest(policy: Policy, initial: np.ndarray, bootstrap: Teacher, settings: GRPOSettings) -> str:
     """Return the start adapter's cache key: 24 hexadecimal digits over all its inputs except the CPU's rounding."""
     recipe = {
         "version": VERSION,

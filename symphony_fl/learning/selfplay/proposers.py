@@ -1,4 +1,4 @@
-"""Proposers, which differ in whether the curriculum or the model chooses a proposal's skill and difficulty.
+"""Request formats, which differ in whether the curriculum or the model chooses a proposal's skill and difficulty.
 
 `CellProposer` is ours. Skill and difficulty are in the prompt, so a proposal competes only with proposals for
 the same cell, and repeated proposals get a lower reward.
@@ -41,8 +41,8 @@ class Request:
     cell: Cell | None
 
 
-class Proposer(Protocol):
-    """A way to request, parse and reward proposals."""
+class RequestFormat(Protocol):
+    """The prompts with which the proposer of `SelfPlay` asks for tasks, and the groups that they form."""
 
     def requests(self, rng: np.random.Generator, count: int, found: Sequence[Task] = ()) -> list[Request]:
         """Return at least ``count`` prompts that each ask for one task, with equal ones adjacent.

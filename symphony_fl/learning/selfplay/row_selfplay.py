@@ -29,8 +29,8 @@ from symphony_fl.learning.rl.grpo_loss import group_advantages
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.rl.sampling import Rollout
 from symphony_fl.learning.selfplay.label_check import ROUND_TRIP, confirm_labels
-from symphony_fl.learning.selfplay.proposal_stats import ProposalStats
 from symphony_fl.learning.selfplay.proposers import proposal_rewards
+from symphony_fl.learning.selfplay.scoring import ProposalScoring, record_proposals
 from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.skipped import PromptTooLong
@@ -42,7 +42,7 @@ _STREAM = 0x524F5753  # separates this random stream from others of the same see
 
 
 @dataclass(frozen=True)
-class RowProposer:
+class RowProposer(ProposalScoring):
     """Writes and checks new inputs for the answers of an agent's rows.
 
     Attributes
@@ -51,8 +51,6 @@ class RowProposer:
     seeds, group : seed rows per round, and proposals per seed row.
     examples : rows shown to the proposer, the seed included.
     agreement : share of the solver's samples that must give the target answer.
-    weight, anchor : of the proposer's loss, and its KL term.
-    shared, shared_weight : the shared reward by skill, and its weight in a proposal's success rate.
     """
 
     sampler: Sampler
@@ -79,25 +77,17 @@ class RowProposer:
         rollout, seeds, written = write_inputs(gradient, shots, self.group, write_seed, meter)
         candidates = list(dict.fromkeys(task for task in written if task))
         rates = self.check_labels(gradient, candidates, solve_seed, meter)
-        stats = ProposalStats(len({seed.skill for seed in seeds}))
-        stats.proposed(written)
-        meter.metrics |= stats.figures()
+        record_proposals(meter, seeds, written)
         for seed, text, task in zip(seeds, rollout.texts, written, strict=True):
             meter.record_verdict(
                 text, seed.answer, "" if task in rates else ROUND_TRIP if task else "invalid"
             )
-        if not self.weight:
-            return list(rates), []
         times = Counter(task.prompt for task in written if task)
-        success = dict.fromkeys(times, 0.0)
-        for task, rate in rates.items():
-            success[task.prompt] = rate + self.shared_weight * (self.shared.get(task.skill, rate) - rate)
-        advantages = group_advantages(
-            proposal_rewards(written, success, times).view(-1, self.group)
-        ).flatten()
-        return list(rates), [
-            Scored(rollout, gradient.digest(), advantages, self.group, self.weight, self.anchor)
-        ]
+        success = dict.fromkeys(times, 0.0) | {
+            task.prompt: self.mix_rate(task, rates[task]) for task in rates
+        }
+        advantages = group_advantages(proposal_rewards(written, success, times).view(-1, self.group))
+        return list(rates), self.score_rollouts(gradient.digest(), [rollout], advantages)
 
     def check_labels(
         self, gradient: PolicyGradient, tasks: Sequence[Task], seed: int, meter: Meter

@@ -28,26 +28,24 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 import numpy as np
-import torch
 
 from symphony_fl.learning.memory.memory import Memory
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.report import LearnReport, Meter
 from symphony_fl.learning.rl.batches import Anchor, Scored
-from symphony_fl.learning.rl.grpo import Baseline, advantages
+from symphony_fl.learning.rl.grpo import GRPO, Baseline, Draft
 from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.rl.probes import Probes
-from symphony_fl.learning.rl.rewards import score_groups
 from symphony_fl.learning.rl.sampling import Rollout
 from symphony_fl.learning.selfplay.bootstrap import Bootstrap
 from symphony_fl.learning.selfplay.label_check import ROUND_TRIP, confirm_labels
-from symphony_fl.learning.selfplay.proposal_stats import ProposalStats
-from symphony_fl.learning.selfplay.proposers import CellProposer, FreeProposer, Proposer
+from symphony_fl.learning.selfplay.proposers import CellProposer, FreeProposer, RequestFormat
+from symphony_fl.learning.selfplay.scoring import ProposalScoring, ProposalStats
 from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.learning.skills.base import ProposingSkill, needs_label_check
 from symphony_fl.learning.tasks.curriculum import Curriculum
-from symphony_fl.learning.tasks.task_sampler import is_held_out
+from symphony_fl.learning.tasks.task_sampler import TaskSampler, is_held_out
 from symphony_fl.learning.tasks.task_sharing import Proposal, most_learnable, share_of_batch
 
 _STREAM = 0x53504C59  # separates this learner's random stream from others drawn from the same seed
@@ -89,15 +87,7 @@ class SelfPlaySettings:
     agreement: float = 0.5
 
 
-@dataclass(frozen=True)
-class _Draft:
-    """A batch of sampled proposals and their parsed tasks, with None for invalid ones."""
-
-    rollout: Rollout
-    written: list[Task | None]
-
-
-class SelfPlay:
+class SelfPlay(GRPO):
     """A learner that writes its own tasks for given skills. It only reads the memory; its report holds the
     attempts.
 
@@ -137,18 +127,14 @@ class SelfPlay:
         if play.group < 2 or settings.prompts % play.group:
             raise ValueError(f"group {play.group}: must be at least 2 and divide prompts, {settings.prompts}")
         self.skills = {skill.name: skill for skill in skills}
+        super().__init__(policy, TaskSampler(list(self.skills), seed), settings, seed, baseline, probes)
         self.memory = memory
-        self.settings = settings
         self.play = play
-        self.seed = seed
         self.shared = shared or {}
-        self.baseline = baseline
         self.received = list(received)
         self.emphasis = emphasis
-        self.probes = probes
         self.bootstrap = bootstrap
-        self.anchor = None if start is None or not play.kl else Anchor(play.kl, start)
-        self.gradient = PolicyGradient(policy, settings)
+        self.proposer_anchor = None if start is None or not play.kl else Anchor(play.kl, start)
 
     def improve(self, round: int, steps: int) -> LearnReport:
         """Train the adapter in place for ``steps`` steps of proposing and solving tasks, and return the round's report.
@@ -158,28 +144,29 @@ class SelfPlay:
         """
         if round == 1 and self.bootstrap is not None:
             self.bootstrap.teach(self.gradient)
-        meter, stats = Meter(), ProposalStats(len(self.skills))
+        meter = Meter()
         probed = None if self.probes is None else self.probes.probe(self.gradient, round, meter)
         self.received = self.gradient.readable(self.received, meter)
-        played: list[Proposal] = []
-        proposer = self._build_proposer()
+        proposer = _StepProposer(self, self._build_format())
         for step in range(steps):
             self.gradient.optimizer.rate = self.settings.compute_rate(round, step, steps)
             due = -(-len(self.received) // (steps - step))  # rounded up, so that none is left at the end
+            peer_tasks = self.received[: min(due, self.settings.prompts // 2)]
+            proposer.sequence = np.random.SeedSequence([self.seed, _STREAM, round, step])
+            proposer.wanted = self.settings.prompts - len(peer_tasks)
             with meter.skipping():
-                played += self._step(proposer, round, step, self.received[:due], meter, stats)
-        return meter.report(steps, stats.figures(), most_learnable(played, self.play.share), probed)
+                tasks, drafts = proposer.propose(self.gradient, round, meter)
+                if tasks:
+                    peer_tasks = share_of_batch(peer_tasks, tasks)
+                    self.received = [task for task in self.received if task not in peer_tasks]
+                    self._step(
+                        [*tasks, *peer_tasks], [], drafts, proposer.sequence.generate_state(3)[1:], 0, meter
+                    )
+        shown = most_learnable(proposer.played, self.play.share)
+        return meter.report(steps, proposer.stats.figures(), shown, probed)
 
-    def state(self) -> dict[str, np.ndarray]:
-        """Return the optimizer's state; see `PolicyGradient.state`."""
-        return self.gradient.state()
-
-    def load_state(self, state: dict[str, np.ndarray]) -> None:
-        """Load the result of `state`. Raises ValueError if it does not fit the adapter."""
-        self.gradient.load_state(state)
-
-    def _build_proposer(self) -> Proposer:
-        """Build the round's proposer, with a curriculum from the memory at the start of the round."""
+    def _build_format(self) -> RequestFormat:
+        """Build the round's request format, with a curriculum from the memory at the start of the round."""
         if self.play.free:
             return FreeProposer(self.skills, self.play.group, self.gradient.policy.base.tokenizer)
         curriculum = Curriculum(
@@ -195,64 +182,6 @@ class SelfPlay:
         play = self.play
         return CellProposer(self.skills, curriculum, self.memory, play.group, play.examples, play.relabel)
 
-    def _step(
-        self,
-        proposer: Proposer,
-        round: int,
-        step: int,
-        due: Sequence[Task],
-        meter: Meter,
-        stats: ProposalStats,
-    ) -> list[Proposal]:
-        """Propose tasks, solve them with some of the peers' `due` tasks, and update the adapter on both roles.
-
-        Returns the agent's own attempted proposals; without any, nothing is trained. Attempted `due` tasks are removed
-        from `received`.
-        """
-        sequence = np.random.SeedSequence([self.seed, _STREAM, round, step])
-        rng = np.random.default_rng(sequence)
-        seeds = sequence.generate_state(4)
-        policy = self.gradient.digest()
-        peer_tasks = due[: self.settings.prompts // 2]
-        with meter.clock("generate"):
-            drafts = self._propose(proposer, rng, self.settings.prompts - len(peer_tasks), int(seeds[0]))
-        written = [task for draft in drafts for task in draft.written]
-        stats.proposed(written)
-        written = self.check_labels(written, int(seeds[3]), meter)
-        own_tasks = self.gradient.readable(_select_solvable(written), meter)[
-            : self.settings.prompts - len(peer_tasks)
-        ]
-        if not own_tasks:
-            return []
-        peer_tasks = share_of_batch(peer_tasks, own_tasks)
-        self.received = [task for task in self.received if task not in peer_tasks]
-        tasks = [*own_tasks, *peer_tasks]
-        with meter.clock("generate"):
-            solved = self.gradient.answers(tasks, self.settings.samples, int(seeds[1]))
-        with meter.clock("score"):
-            rewards_NG, scores_NG = score_groups(tasks, solved.texts)
-            advantages_NG = advantages(tasks, rewards_NG, self.settings.scale_rewards, self.baseline)
-        tokens = int(solved.completion_mask.sum() + sum(d.rollout.completion_mask.sum() for d in drafts))
-        meter.sampled([task.skill for task in tasks], rewards_NG, advantages_NG, tokens)
-        meter.attempted(tasks, solved.texts, scores_NG, policy)
-        rates = list(zip(own_tasks, scores_NG[: len(own_tasks)].mean(dim=1).tolist(), strict=True))
-        scored = [Scored(solved, policy, advantages_NG.flatten(), self.settings.samples)]
-        if self.play.weight > 0:
-            success = {task.prompt: self._mix_shared_reward(task.skill, rate) for task, rate in rates}
-            proposer_advantages = proposer.advantages(written, success)
-            for draft, part in zip(
-                drafts, torch.split(proposer_advantages, [len(d.written) for d in drafts]), strict=True
-            ):
-                weight = self.play.weight * len(draft.written) / len(written)
-                scored.append(Scored(draft.rollout, policy, part, self.play.group, weight, self.anchor))
-        self.gradient.update(scored, int(seeds[2]), meter)
-        proposal_texts = [text for draft in drafts for text in draft.rollout.texts]
-        texts = {task.prompt: text for task, text in zip(written, proposal_texts, strict=True) if task}
-        return [
-            Proposal(task.skill, task.difficulty, texts[task.prompt], rate, self.settings.samples)
-            for task, rate in rates
-        ]
-
     def check_labels(self, written: Sequence[Task | None], seed: int, meter: Meter) -> list[Task | None]:
         """Return the proposals, with None for each whose model-written answer the solver's samples do not reproduce.
 
@@ -265,32 +194,52 @@ class SelfPlay:
             meter.record_verdict(task.prompt, task.answer, "" if task in confirmed else ROUND_TRIP)
         return [None if task in doubtful and task not in confirmed else task for task in written]
 
-    def _propose(self, proposer: Proposer, rng: np.random.Generator, wanted: int, seed: int) -> list[_Draft]:
-        """Sample proposals until they hold ``wanted`` distinct tasks, or ``most`` times as many were requested."""
-        drafts: list[_Draft] = []
-        proposed: list[Task | None] = []
-        missing, budget = wanted, round(self.play.most * wanted)
-        while missing > 0 and budget > 0:
-            requests = proposer.requests(rng, min(missing, budget), _select_solvable(proposed))
-            rollout = self.gradient.sample([request.prompt for request in requests], 1, seed + len(drafts))
-            drafts.append(
-                _Draft(
-                    rollout, [proposer.read(r, text) for r, text in zip(requests, rollout.texts, strict=True)]
-                )
-            )
-            proposed += drafts[-1].written
-            missing, budget = wanted - len(_select_solvable(proposed)), budget - len(requests)
-        return drafts
 
-    def _mix_shared_reward(self, skill: str, rate: float) -> float:
-        """Interpolate a success rate towards the network's reward in the skill (section 5.2 (4)).
+class _StepProposer(ProposalScoring):
+    """The `TaskProposer` of one round of `SelfPlay`, which sets `sequence` and `wanted` before each step."""
 
-        The shared reward enters here because learnability is nonlinear; a term added to all proposals of a
-        cell would cancel in the cell's mean. A task gains if the agent fails it and the network would solve
-        it, and also the other way round.
-        """
-        weight = self.play.shared_weight
-        return (1 - weight) * rate + weight * self.shared[skill] if skill in self.shared else rate
+    sequence: np.random.SeedSequence
+    wanted: int
+
+    def __init__(self, learner: SelfPlay, form: RequestFormat) -> None:
+        self.learner, self.form, self.stats = learner, form, ProposalStats(len(learner.skills))
+        self.group, self.weight, self.anchor = (
+            learner.play.group,
+            learner.play.weight,
+            learner.proposer_anchor,
+        )
+        self.shared, self.shared_weight = learner.shared, learner.play.shared_weight
+        self.played: list[Proposal] = []
+
+    def propose(self, gradient: PolicyGradient, round: int, meter: Meter) -> tuple[list[Task], list[Draft]]:
+        """Write up to `wanted` distinct tasks. Their rollouts are scored once the solver has attempted them."""
+        seeds = self.sequence.generate_state(4).tolist()
+        with meter.clock("generate"):
+            rollouts, written = self._write(gradient, seeds[0])
+        self.stats.proposed(written)
+        written = self.learner.check_labels(written, seeds[3], meter)
+        tasks = gradient.readable(_select_solvable(written), meter)[: self.wanted]
+
+        def score(rates: Mapping[Task, float]) -> list[Scored]:
+            meter.tokens += sum(int(rollout.completion_mask.sum()) for rollout in rollouts)
+            texts = dict(zip(written, (text for one in rollouts for text in one.texts), strict=True))
+            samples = gradient.settings.samples
+            self.played += [Proposal(t.skill, t.difficulty, texts[t], rates[t], samples) for t in tasks]
+            success = {task.prompt: self.mix_rate(task, rates[task]) for task in tasks}
+            return self.score_rollouts(gradient.digest(), rollouts, self.form.advantages(written, success))
+
+        return tasks, [score]
+
+    def _write(self, gradient: PolicyGradient, seed: int) -> tuple[list[Rollout], list[Task | None]]:
+        """Sample proposals until they hold `wanted` distinct tasks, or `most` times as many were requested."""
+        rollouts: list[Rollout] = []
+        written: list[Task | None] = []
+        rng, budget = np.random.default_rng(self.sequence), round(self.learner.play.most * self.wanted)
+        while len(tasks := _select_solvable(written)) < self.wanted and len(written) < budget:
+            requests = self.form.requests(rng, min(self.wanted - len(tasks), budget - len(written)), tasks)
+            rollouts.append(gradient.sample([one.prompt for one in requests], 1, seed + len(rollouts)))
+            written += map(self.form.read, requests, rollouts[-1].texts)
+        return rollouts, written
 
 
 def _select_solvable(written: Sequence[Task | None]) -> list[Task]:

@@ -3,7 +3,7 @@
 base.py           Task, the Skill protocol
 arithmetic.py     few-shot arithmetic for pretrained models; few_shot.py: the form; arithmetic_shots.py: for proposers
 programs/         outputs, inputs and programs of small functions
-sql/              questions about generated and benchmark databases; databases/: about a user's
+sql/              questions about generated and benchmark databases
 datasets/         GSM8K, HotpotQA, Natural Questions and other rows
 questions.py      questions in plain lines; proposals.py: tasks that a model writes
 requested.py      a user's question as a task

@@ -22,7 +22,6 @@ from symphony_fl.learning.rl.batches import Anchor, Scored
 from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient, PolicyMismatch
 from symphony_fl.learning.selfplay.bootstrap import Bootstrap
-from symphony_fl.learning.selfplay.proposal_stats import ProposalStats
 from symphony_fl.learning.selfplay.proposers import (
     INVALID,
     CellProposer,
@@ -31,6 +30,7 @@ from symphony_fl.learning.selfplay.proposers import (
     free_prompt,
     proposal_rewards,
 )
+from symphony_fl.learning.selfplay.scoring import ProposalStats
 from symphony_fl.learning.selfplay.selfplay import SelfPlay, SelfPlaySettings
 from symphony_fl.learning.skills import ProposalError, SkillError, Task
 from symphony_fl.learning.tasks.curriculum import Curriculum

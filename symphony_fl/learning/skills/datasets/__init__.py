@@ -5,6 +5,5 @@ published.py         conversion of published files into a folder of rows; prepar
 benchmark_tests.py   test splits of the benchmarks
 prompt_answer.py     any rows with a prompt and an answer, by a chosen metric; row_sets.py: their subsets
 unlabelled.py        rows without answers
-documents.py         questions about unlabelled documents; document_sets.py: their subsets; reading.py: their prompt
 gsm.py, multihop.py, openqa.py   GSM8K, HotpotQA, Natural Questions; world.py: made-up facts for proposed tasks
 """

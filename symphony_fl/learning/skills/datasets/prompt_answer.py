@@ -10,13 +10,13 @@ the shared reward have a choice to make within a single skill.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import KW_ONLY, dataclass, field, replace
 from functools import cached_property, partial
 from itertools import zip_longest
 from pathlib import Path
-from typing import Any
+from typing import Any, ClassVar, Self
 
 import numpy as np
 
@@ -89,6 +89,10 @@ class PromptAnswer:
     check_roles: RoleCheck | None = None
     skips_reasoning: bool = False
     unlabelled: str = ""
+    reads_source: ClassVar[bool] = False  # a request's prompt and answer show the agent's private data
+    fixed_options: ClassVar[tuple[str, ...]] = ()  # that `symphony eval` cannot change
+    held_out_note: ClassVar[str] = ""  # about the evaluation without test data
+    level_column: ClassVar[str] = ""  # by which partitions are reported; empty: the answer
 
     @property
     def difficulties(self) -> range:
@@ -104,6 +108,15 @@ class PromptAnswer:
     def frame(self) -> tuple[str, str]:
         """The template's fixed text before and after a row's input."""
         return split_template(self.template) if self.template else ("", "")
+
+    def list_parts(self) -> list[Self]:
+        """Return this skill as each of its agents holds it."""
+        return [replace(self, agent=agent) for agent in range(len(self.files) or self.partition.agents)]
+
+    @staticmethod
+    def read_file(path: str) -> Iterable[dict[str, Any]] | None:
+        """Return the rows of a file in a subclass's own format, or None to read it as a table."""
+        return None
 
     def load_rows(self, progress: Progress | None = None) -> RowSet:
         """Return all rows of this agent's training source, without duplicate prompts. Raises SkillError."""
@@ -311,6 +324,17 @@ class PromptAnswer:
         before, after = self.frame
         return Task(self.name, before + self.extract_input(text) + after, "", origin="requested")
 
+    def add_context(self, question: str, document: str, *, may_quote: bool) -> tuple[str, str]:
+        """Return a request's question with the context that it needs, and the name of any private file it quotes.
+
+        An empty question declines the request.
+        """
+        return question, ""
+
+    def describe_answer(self, answer: str) -> str:
+        """Return text to show below an answer, such as the rows that a query returns."""
+        return ""
+
     def extract_input(self, prompt: str) -> str:
         """Return a prompt without the template's fixed text."""
         before, after = self.frame
@@ -423,7 +447,7 @@ class PromptAnswer:
 
     def _read(self, source: RowSource, progress: Progress | None) -> RowSet:
         """Load a source's rows as prompts and answers. Subclasses override this to read other kinds of source."""
-        return load_row_set(source, progress)
+        return load_row_set(source, progress, self.read_file)
 
     @contextmanager
     def _naming_errors(self, where: str = "") -> Iterator[None]:

@@ -10,12 +10,13 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cached_property, lru_cache, partial
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 
 from symphony_fl.data.examples import Example, Examples, RoleCheck, load_examples
 from symphony_fl.data.partitions import partition_rows
-from symphony_fl.data.tables import DataError, list_data_files
+from symphony_fl.data.tables import DataError, Table, list_data_files
 from symphony_fl.learning.skills.answers import check_answer
 from symphony_fl.learning.skills.base import RESERVED_ONE_IN
 
@@ -25,7 +26,7 @@ LENGTH_LEVELS = (32, 64, 128, 256, 512, 1024, 2048)
 Stamp = tuple[tuple[int, int], ...]
 
 _CACHED = 16
-_loaded: dict[tuple[RowSource, Stamp], RowSet] = {}
+_loaded: dict[tuple[RowSource, Stamp, object], RowSet] = {}
 
 
 @dataclass(frozen=True)
@@ -110,13 +111,18 @@ def read_stamp(source: str) -> Stamp:
     return tuple((file.stat().st_mtime_ns, file.stat().st_size) for file in files if file.exists())
 
 
-def load_row_set(source: RowSource, progress: Callable[[str], None] | None = None) -> RowSet:
+def load_row_set(
+    source: RowSource, progress: Callable[[str], None] | None = None, read: Callable[[str], Any] | None = None
+) -> RowSet:
     """Read a source, unless this process has read it since its last change. Raises DataError."""
-    key = source, read_stamp(source.path)
+    key = source, read_stamp(source.path), read
     if key not in _loaded:
         needs_answers = source.metric != "reward"
+        table = Table(source.path)
+        if (rows := read(str(Path(source.path).expanduser())) if read else None) is not None:
+            table.extend(enumerate(rows, start=1))
         examples = load_examples(
-            source.path,
+            source.path if rows is None else table,
             split=source.split,
             config=source.config,
             prompt=source.prompt,

@@ -12,12 +12,12 @@ import pytest
 from shop_database import list_age_questions, run_script, write_questions, write_shop
 
 from symphony_fl.learning.skills import SkillError
-from symphony_fl.learning.skills.databases import linking
-from symphony_fl.learning.skills.databases.names import contains_words, quote_name, spell_cell, split_words
-from symphony_fl.learning.skills.databases.shapes import SHAPES
-from symphony_fl.learning.skills.databases.skill import LEVELS, OWNER_LEVEL, DatabaseSkill
 from symphony_fl.learning.skills.datasets.row_sets import Partition
-from symphony_fl.serving.query_results import describe_result
+from symphony_fl.sources.databases import linking
+from symphony_fl.sources.databases.names import contains_words, quote_name, spell_cell, split_words
+from symphony_fl.sources.databases.results import describe_result
+from symphony_fl.sources.databases.shapes import SHAPES
+from symphony_fl.sources.databases.skill import LEVELS, OWNER_LEVEL, DatabaseSkill
 
 
 def build_skill(path, **options):

@@ -1,0 +1,221 @@
+"""Schema linking: the tables, columns and cell values that a question's prompt shows. No model takes part.
+
+    customers(id, name, city); orders(id, customer_id, total); orders.customer_id = customers.id
+    Values: customers.city = 'São Paulo'
+
+A cell whose words occur in the question is listed in the database's own spelling, as in Lin et al., "Bridging
+Textual and Tabular Data for Cross-Domain Text-to-SQL Semantic Parsing", arXiv 2012.12627. A schema beyond
+`MAX_COLUMNS` is cut to the tables and columns that the question names, and to the keys that join them.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Sequence
+from contextlib import suppress
+from functools import lru_cache
+from itertools import pairwise
+
+import networkx as nx
+
+from symphony_fl.learning.executors.sql_functions import Cell
+from symphony_fl.learning.executors.sql_guard import SqlError
+from symphony_fl.sources.databases.names import (
+    Words,
+    is_label_column,
+    make_singular,
+    quote_cell,
+    quote_name,
+    spell_cell,
+    spell_name,
+    split_words,
+)
+from symphony_fl.sources.databases.schema import (
+    MAX_VALUE_CHARS,
+    READ_LIMITS,
+    Column,
+    Schema,
+    Table,
+    is_nameable,
+)
+
+MAX_COLUMNS = 24  # in a prompt
+MAX_VALUES = 8  # in a prompt
+MAX_TABLES = 3  # that are chosen for a prompt by the question's words
+INDEXED_ROWS = 200_000  # leading rows of a table whose values are recognized in a question
+INDEXED_VALUES = 20_000  # per column
+MAX_QUESTION_WORDS = 200  # that are searched for values
+_MAX_VALUE_WORDS = 16
+_MAX_COLUMNS_PER_VALUE = 3  # beyond that, only the columns that the question names show the value
+_FUNCTION_WORDS = frozenset(
+    "a all an and any are as at by did do does for from had has have how i in is it list many me name no not of on "
+    "or s show than that the there to total was were what when where which who with".split()
+)
+
+
+def find_values(schema: Schema, tables: Iterable[Table], question: str) -> dict[Column, list[Cell]]:
+    """Return the cells that a question names, by column. A match inside a longer one does not count."""
+    words = split_words(question)[:MAX_QUESTION_WORDS]
+    stems, indexes = _stem_words(words), [_index_values(schema, table.name) for table in tables]
+    spans = {
+        (start, end): matches
+        for start in range(len(words))
+        for end in range(start + 1, min(len(words), start + _MAX_VALUE_WORDS) + 1)
+        if (matches := [match for index in indexes for match in index.get(words[start:end], ())])
+    }
+    values: dict[Column, list[Cell]] = defaultdict(list)
+    for (start, end), matches in spans.items():
+        if any(first <= start and end <= last and last - first > end - start for first, last in spans):
+            continue
+        is_common = end - start == 1 and words[start] in _FUNCTION_WORDS
+        needs_name = is_common or len(matches) > _MAX_COLUMNS_PER_VALUE
+        for column, spellings in matches:
+            if (cell := _choose_spelling(spellings, question)) is None:
+                continue
+            is_named = _score_name(column.name, stems) >= 1
+            if cell not in values.get(column, ()) and (is_named or not (needs_name or column.kind == "key")):
+                values[column].append(cell)
+    return dict(values)
+
+
+def describe_tables(
+    schema: Schema, question: str, scope: Sequence[str] = (), required: Collection[Column] = ()
+) -> str:
+    """Return the schema text for a question's prompt: tables with columns, join conditions, and cells that it names.
+
+    Beyond `MAX_COLUMNS`, only the tables and columns most relevant to the question are shown.
+
+    Parameters
+    ----------
+    scope : the tables to choose from; by default all.
+    required : columns that must be shown, because a target query uses them.
+    """
+    tables = [schema.tables[name] for name in scope or schema.tables]
+    stems = _stem_words(split_words(question))
+    if sum(len(table.columns) for table in tables) > MAX_COLUMNS:
+        tables = _choose_tables(schema, tables, question, stems, required)
+    values = find_values(schema, tables, question)
+    names = {table.name for table in tables}
+    links = [link for link in schema.links if {link.child, link.parent} <= names]
+    keys = {(link.child, name) for link in links for name in link.columns}
+    keys |= {(link.parent, name) for link in links for name in link.targets}
+
+    def rank(column: Column) -> tuple[bool, float, int]:
+        """Return a sort key: required and join columns first, then by relevance, then by position in the table."""
+        is_needed = column in required or (column.table, column.name) in keys
+        score = _score_name(column.name, stems) + (column in values)
+        return not is_needed, -score, schema.tables[column.table].columns.index(column)
+
+    shown = set(sorted((column for table in tables for column in table.columns), key=rank)[:MAX_COLUMNS])
+
+    parts = [
+        f"{quote_name(table.name)}({', '.join(quote_name(column.name) for column in table.columns if column in shown)})"
+        for table in tables
+    ]
+    matches = [
+        f"{f'{quote_name(column.table)}.' * (len(tables) > 1)}{quote_name(column.name)} = {quote_cell(cell)}"
+        for column, cells in values.items()
+        if column in shown
+        for cell in cells[:2]
+    ]
+    listed = "; ".join([*parts, *(link.to_sql() for link in links)])
+    return f"{listed}\nValues: {', '.join(matches[:MAX_VALUES])}" if matches else listed
+
+
+def _choose_tables(
+    schema: Schema,
+    tables: Sequence[Table],
+    question: str,
+    stems: frozenset[str],
+    required: Collection[Column],
+) -> list[Table]:
+    """Greedily choose up to `MAX_TABLES` linked tables that match the question's words, and add those joining them.
+
+    The tables of the `required` columns come first. `stems` are the question's words in the singular.
+    """
+    chosen = list(dict.fromkeys(column.table for column in required))
+    tables = [schema.tables[name] for name in schema.groups[chosen[0]]] if chosen else tables
+    evidence = {table.name: _weigh_words(schema, table, question, stems) for table in tables}
+    while len(chosen) < MAX_TABLES:
+        gains = {
+            name: sum(
+                max(0.0, weight - max((evidence[other].get(word, 0.0) for other in chosen), default=0.0))
+                for word, weight in weights.items()
+            )
+            for name, weights in evidence.items()
+            if name not in chosen and (not chosen or name in schema.groups[chosen[0]])
+        }
+        best = max(gains, key=gains.__getitem__, default="")
+        if not best or (chosen and gains[best] < 0.5):
+            break
+        chosen.append(best)
+    joined = {name for pair in pairwise(chosen) for name in nx.shortest_path(schema.graph, *pair)}
+    return [table for table in schema.tables.values() if table.name in {*chosen, *joined}]
+
+
+def _weigh_words(schema: Schema, table: Table, question: str, stems: frozenset[str]) -> dict[str, float]:
+    """Return how strongly each word of the question points to a table: by its name, a column's name, or a cell."""
+    weights: dict[str, float] = defaultdict(float)
+    texts = [(spell_name(table.name), 2 * _score_name(table.name, stems))]
+    texts += [(spell_name(column.name), _score_name(column.name, stems)) for column in table.columns]
+    for column, cells in find_values(schema, [table], question).items():
+        names_row = is_label_column(table.name, column.name)
+        texts += [(cell, 1.25 if names_row else 1.0) for cell in cells if isinstance(cell, str)]
+    for text, weight in texts:
+        for word in sorted(_stem_words(split_words(text)) & stems - _FUNCTION_WORDS):
+            weights[word] = max(weights[word], weight)
+    return weights
+
+
+def _choose_spelling(cells: Sequence[Cell], question: str) -> Cell:
+    """Return the cell that the question spells most exactly, among cells with the same words such as `A` and `A-`.
+
+    A number must have the question's sign; returns None if that rules out all.
+    """
+    text = question.casefold()
+    signed = [
+        cell
+        for cell in cells
+        if not isinstance(cell, int | float)
+        or (cell < 0) == bool(re.search(rf"(?<!\w)-{re.escape(spell_cell(abs(cell)))}(?!\d)", text))
+    ]
+    exact = [cell for cell in signed if spell_cell(cell).casefold() in text]
+    return max(exact, key=lambda cell: len(spell_cell(cell)), default=next(iter(signed), None))
+
+
+def _stem_words(words: Words) -> frozenset[str]:
+    """Return the set of the words' singular forms."""
+    return frozenset(map(make_singular, words))
+
+
+def _score_name(name: str, stems: frozenset[str]) -> float:
+    """Return the share of a name's words that the question has."""
+    words = _stem_words(split_words(spell_name(name)))
+    return len(words & stems) / len(words) if words else 0.0
+
+
+@lru_cache(maxsize=8192)
+def _index_values(schema: Schema, name: str) -> dict[Words, list[tuple[Column, list[Cell]]]]:
+    """Map the words of each short cell of the table `name` to the columns that hold it, with its spellings there."""
+    index: dict[Words, list[tuple[Column, list[Cell]]]] = defaultdict(list)
+    table = schema.tables[name]
+    for column in table.columns:
+        cells = [] if column.kind == "flag" or column.has_times else list(column.cells)
+        if table.size > len(cells) and column.kind == "text":
+            cells += _read_distinct(schema, column)
+        spellings: dict[Words, list[Cell]] = defaultdict(list)
+        for cell in filter(is_nameable, dict.fromkeys(cells)):
+            spellings[split_words(spell_cell(cell))].append(cell)
+        for words, same in spellings.items():
+            index[words].append((column, same))
+    return dict(index)
+
+
+def _read_distinct(schema: Schema, column: Column) -> list[Cell]:
+    """Return up to `INDEXED_VALUES` distinct short cells from a column's leading rows; none if the query fails."""
+    leading = f"SELECT {quote_name(column.name)} AS cell FROM {quote_name(column.table)} LIMIT {INDEXED_ROWS}"
+    query = f"SELECT DISTINCT cell FROM ({leading}) WHERE length(cell) <= {MAX_VALUE_CHARS} LIMIT {INDEXED_VALUES}"
+    with schema.open() as database, suppress(SqlError):  # a cell beyond the sandbox's limit
+        return [cell for (cell,) in database.query(query, READ_LIMITS)]
+    return []

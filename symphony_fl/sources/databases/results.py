@@ -1,0 +1,41 @@
+"""A model's query with the rows that it returns, as text for a person."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from symphony_fl.errors import printable
+from symphony_fl.learning.executors.sql_functions import Cell
+from symphony_fl.learning.executors.sql_guard import SqlError
+from symphony_fl.learning.skills.sql.text2sql import extract_query
+from symphony_fl.sources.databases.schema import Schema
+from symphony_fl.sources.databases.scoring import LIMITS, selects_constant
+
+SHOWN_ROWS = 20
+MAX_CELL_CHARS, MAX_ROW_CHARS = 60, 150
+
+
+def describe_result(schema: Schema, completion: str) -> str:
+    """Run the SQL in a completion in the sandbox, and return its first rows and row count as text, or the failure."""
+    try:
+        with schema.open() as database:
+            rows = database.query(extract_query(completion), LIMITS)
+    except SqlError as error:
+        return f"(the query failed: {printable(error.detail)})"
+    lines = [printable(" | ".join(map(_format_cell, row)), MAX_ROW_CHARS) for row in rows[:SHOWN_ROWS]]
+    with suppress(SqlError):  # SQLite runs some queries that the parser rejects
+        if selects_constant(schema, extract_query(completion)):
+            lines.append("(warning: the query selects a constant or an unknown name instead of a column)")
+    shown = f"first {SHOWN_ROWS} of " if len(rows) > SHOWN_ROWS else ""
+    return "\n".join([*lines, f"({shown}{len(rows):,} row{'' if len(rows) == 1 else 's'})"])
+
+
+def _format_cell(cell: Cell) -> str:
+    """Format a SQL value on one line of limited length: None as NULL, bytes as their count, a float to 10 digits."""
+    if isinstance(cell, bytes):
+        return f"<{len(cell):,} bytes>"
+    return (
+        "NULL"
+        if cell is None
+        else printable(f"{cell:.10g}" if isinstance(cell, float) else str(cell), MAX_CELL_CHARS)
+    )

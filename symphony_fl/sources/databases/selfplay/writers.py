@@ -1,0 +1,137 @@
+"""Writers of a query's question: the agent's own adapter, a larger local model, or a model behind an endpoint."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Protocol
+
+import numpy as np
+
+from symphony_fl.learning.chat_endpoint import ChatEndpoint, EndpointError
+from symphony_fl.learning.model.base_model import load_base
+from symphony_fl.learning.model.forward import LlamaForward
+from symphony_fl.learning.prompts.prompt import Prompt
+from symphony_fl.learning.prompts.task_form import Messages, TaskForm
+from symphony_fl.learning.rl.policy_gradient import PolicyGradient
+from symphony_fl.learning.rl.sampling import generate
+from symphony_fl.learning.skills.text import answer_line
+from symphony_fl.sources.databases.generator import Draft
+from symphony_fl.sources.databases.skill import API_KEY_VARIABLE, OWN_WRITER, DatabaseSkill
+
+MAX_TOKENS = 48
+TEMPERATURE = 0.7
+ENDPOINT_SECONDS = 120.0  # per question; enough for reasoning, and for a rate limit's minute
+BACKWARD_PAIRS = 8  # per round
+_INSTRUCTION = (
+    "Rewrite the draft as a person would ask it. Keep its meaning and all its values. Reply with one line."
+)
+_EXAMPLES = (
+    ("show the coach for the team with club Rovers", "Who coaches the Rovers?"),
+    (
+        "with season 1998 and position being wing, what is the most goals",
+        "In the 1998 season, what were the most goals scored by a wing?",
+    ),
+    ("count the titles where the author is Ida Ruiz", "How many books did Ida Ruiz write?"),
+    ("name the date that has Elm Park for venue", "When was the match at Elm Park played?"),
+    ("which city had over 500 stores", "Which cities have more than 500 stores?"),
+)
+
+logger = logging.getLogger(__name__)
+
+
+class Writer(Protocol):
+    """A source of questions for queries."""
+
+    def write(
+        self, gradient: PolicyGradient, skill: DatabaseSkill, drafts: Sequence[Draft], seed: int
+    ) -> list[str]:
+        """Return one question per draft, or an empty text where there is none."""
+        ...
+
+
+class BackwardWriter:
+    """The agent's adapter, trained from query to question on verified pairs: the owner's, or else the templates'."""
+
+    def write(
+        self, gradient: PolicyGradient, skill: DatabaseSkill, drafts: Sequence[Draft], seed: int
+    ) -> list[str]:
+        """Train the adapter for one supervised step from SQL to question, then sample a question for each draft."""
+        rng = np.random.default_rng(seed)
+        tasks = [task for task in (skill.generate(rng) for _ in range(BACKWARD_PAIRS)) if task.answer]
+        pairs = [(task.answer, skill.extract_input(task.prompt)) for task in tasks]
+        pairs = pairs or [(draft.query.to_sql(), draft.question) for draft in drafts[:BACKWARD_PAIRS]]
+        gradient.imitate([(_build_backward_prompt(sql), f" {question}") for sql, question in pairs])
+        prompts = [_build_backward_prompt(draft.query.to_sql()) for draft in drafts]
+        return list(gradient.sample(prompts, 1, seed, MAX_TOKENS).texts)
+
+
+@dataclass(frozen=True)
+class LocalWriter:
+    """A chat model on this machine, with the run's `device` and `dtype`."""
+
+    name: str
+    device: str
+    dtype: str
+
+    def write(
+        self, gradient: PolicyGradient, skill: DatabaseSkill, drafts: Sequence[Draft], seed: int
+    ) -> list[str]:
+        """Paraphrase the drafts' questions."""
+        base = load_base(self.name, dtype=self.dtype, device=self.device)
+        rollout = generate(
+            base.model if base.weights is None else LlamaForward(base.weights.with_adapters({})),
+            base.tokenizer,
+            [TaskForm(chat=True).render_messages(base, _build_messages(draft)) for draft in drafts],
+            max_new_tokens=MAX_TOKENS,
+            temperature=TEMPERATURE,
+            seed=seed,
+            end_ids=base.end_ids,
+        )
+        return list(map(answer_line, rollout.texts))
+
+
+@dataclass(frozen=True)
+class EndpointWriter:
+    """A chat model at `URL#MODEL`. It receives the drafts' questions, and so names and values of the database."""
+
+    address: str
+
+    def write(
+        self, gradient: PolicyGradient, skill: DatabaseSkill, drafts: Sequence[Draft], seed: int
+    ) -> list[str]:
+        """Paraphrase the drafts' questions at the endpoint. A failure is logged and leaves the remaining ones empty."""
+        endpoint, texts = ChatEndpoint(self.address, API_KEY_VARIABLE), [""] * len(drafts)
+        settings = {"temperature": TEMPERATURE, "max_tokens": MAX_TOKENS, "seed": seed}
+        try:
+            for index, draft in enumerate(drafts):
+                texts[index] = answer_line(
+                    endpoint.complete({"messages": _build_messages(draft), **settings}, ENDPOINT_SECONDS)
+                )
+        except EndpointError as error:
+            logger.warning("tasks.rows.writer: %s; using templates in this round", error)
+        return texts
+
+
+def build_writer(name: str, device: str, dtype: str) -> Writer:
+    """Return the question writer for `tasks.rows.writer`: `self` (the adapter), `URL#MODEL` or a local model."""
+    if name == OWN_WRITER:
+        return BackwardWriter()
+    return EndpointWriter(name) if "://" in name else LocalWriter(name, device, dtype)
+
+
+def _build_backward_prompt(sql: str) -> Prompt:
+    """Return the prompt that asks for the one-line question that an SQL query answers."""
+    return Prompt(f"SQL: {sql}\nQuestion:", ("\n",))
+
+
+def _build_messages(draft: Draft) -> Messages:
+    """Return the few-shot chat that asks a model to paraphrase the draft's question."""
+    messages = [{"role": "system", "content": _INSTRUCTION}]
+    for question, rewritten in _EXAMPLES:
+        messages += [
+            {"role": "user", "content": f"Draft: {question}"},
+            {"role": "assistant", "content": rewritten},
+        ]
+    return [*messages, {"role": "user", "content": f"Draft: {draft.question}"}]

@@ -1,0 +1,253 @@
+"""A skill defined by an SQLite database: answer a question with a query, which is judged by running it.
+
+Levels 1 to 8 are the shapes of generated queries, and level 9 holds the owner's own questions.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from dataclasses import KW_ONLY, dataclass
+from functools import cached_property, lru_cache
+from pathlib import Path
+from statistics import fmean
+
+import numpy as np
+
+from symphony_fl.data.errors import DataError
+from symphony_fl.data.examples import Example
+from symphony_fl.data.tables import Table
+from symphony_fl.data.templates import parse_template
+from symphony_fl.learning.skills.base import SkillError, Task, check_difficulty, is_reserved
+from symphony_fl.learning.skills.datasets.prompt_answer import Progress, PromptAnswer
+from symphony_fl.learning.skills.datasets.row_sets import Partition, RowSet, RowSource, split_rows
+from symphony_fl.learning.skills.sql.text2sql import extract_query
+from symphony_fl.sources.databases.generator import Draft, Generator, divide_database
+from symphony_fl.sources.databases.linking import describe_tables
+from symphony_fl.sources.databases.questions import build_row_set, load_questions
+from symphony_fl.sources.databases.results import describe_result
+from symphony_fl.sources.databases.schema import Schema, load_schema
+from symphony_fl.sources.databases.scoring import Expected, score_query
+from symphony_fl.sources.databases.shapes import SHAPES
+
+TEMPLATE = "Write an SQLite query.\nTables: {tables}\nQuestion: {question}"
+OWN_WRITER = "self"
+API_KEY_VARIABLE = "SYMPHONY_WRITER_API_KEY"
+LEVELS = {shape: level for level, shape in enumerate(SHAPES, start=1)}
+OWNER_LEVEL = len(SHAPES) + 1
+SAMPLED_TASKS = 64  # that stand for the generated ones in checks and estimates
+_STREAM = 0x53514C  # separates this random stream from others of the same seed
+
+
+def choose_template(*, chat: bool) -> str:
+    """Return the default prompt template. Unless prompts use the model's `chat` template, it ends with "SQL:"."""
+    return TEMPLATE if chat else f"{TEMPLATE}\nSQL:"
+
+
+@dataclass(frozen=True)
+class DatabaseSkill(PromptAnswer):
+    """Questions about a database. Its rows are the owner's `questions`, or else a sample of generated ones.
+
+    `prompt` and `answer` name columns of `questions` and `test`. `shapes` limits the generated queries.
+    """
+
+    template: str = TEMPLATE
+    _: KW_ONLY
+    questions: str = ""
+    shapes: tuple[str, ...] = ()
+    reads_source, fixed_options = True, ("metric", "template")
+
+    @property
+    def difficulties(self) -> range:
+        """The levels: one per query shape, then `OWNER_LEVEL` for the rows of the `questions` file."""
+        return range(1, OWNER_LEVEL + 1)
+
+    @property
+    def schema(self) -> Schema:
+        """The schema of the agent's database, read again if the file has changed. Raises SkillError."""
+        self._require_path()
+        with self._naming_errors():
+            return load_schema(self.path)
+
+    @cached_property
+    def generator(self) -> Generator:
+        """The generator of this agent's tables and shapes. Raises SkillError."""
+        with self._naming_errors(f"{self.path}: "):
+            shares = divide_database(self.schema, self.shapes or tuple(SHAPES), self.partition)
+        return shares[self.agent % len(shares)]
+
+    def load_rows(self, progress: Progress | None = None) -> RowSet:
+        """Read the `questions` file, or else generate `SAMPLED_TASKS` questions. Raises SkillError."""
+        if self.questions:
+            self._require_path()
+            return self._load(self.questions, self.split, progress, deduplicate=True)
+        return _sample_rows(self.generator, self.template)
+
+    @cached_property
+    def own_rows(self) -> np.ndarray:
+        """Indices of the rows that this agent trains on: with a database per agent, the questions about its own."""
+        if not self.questions:
+            return np.arange(len(self._rows.examples))
+        with self._naming_errors(f"{self.questions}: "):
+            (rows,) = split_rows(self._rows, self._test, Partition(), self._validation_hashes)
+        agents = len(self.files) or self.partition.agents
+        owners = {str(Path(file).expanduser()): agent for agent, file in enumerate(self.files)}
+        databases = self._rows.list_values("database")
+        owner_R = np.array([owners.get(databases[row], index % agents) for index, row in enumerate(rows)])
+        share: np.ndarray = rows[owner_R == self.agent % agents]
+        return share
+
+    @cached_property
+    def validation_tasks(self) -> tuple[Task, ...]:
+        """Validation rows of the `questions` file, if any. Generated questions cannot show a gain on real ones."""
+        return self._select_validation_tasks() if self.questions and self.validation else ()
+
+    @cached_property
+    def _levels(self) -> np.ndarray:
+        """Each row's level: `OWNER_LEVEL` for the `questions` file, or else that of its query's shape."""
+        if self.questions:
+            return np.full(len(self._rows.examples), OWNER_LEVEL)
+        return np.array([LEVELS[shape] for shape in self._rows.list_values("shape")])
+
+    @property
+    def has_questions(self) -> bool:
+        """Whether this agent has training rows from the `questions` file."""
+        return bool(self.questions and len(self.own_rows))
+
+    @cached_property
+    def share_with_sql(self) -> float:
+        """The share of this agent's rows from the `questions` file that have SQL as a target; 0 without any."""
+        answers = self._rows.list_values("") if self.has_questions else []
+        return fmean(bool(answers[row]) for row in self.own_rows) if answers else 0.0
+
+    def weigh_levels(self) -> dict[int, float]:
+        """Return each level's prior: 1 for `OWNER_LEVEL` if `has_questions`, else equal over the agent's shapes."""
+        levels = [OWNER_LEVEL] if self.has_questions else [LEVELS[shape] for shape in self.generator.shapes]
+        return dict.fromkeys(levels, 1 / len(levels))
+
+    def generate(self, rng: np.random.Generator, difficulty: int | None = None) -> Task:
+        """Draw a given question at `OWNER_LEVEL`, or else generate one. The default level is one of `weigh_levels`."""
+        if difficulty is None:
+            difficulty = int(rng.choice(list(self.weigh_levels())))
+        check_difficulty(self.difficulties, difficulty, self.name)
+        if difficulty == OWNER_LEVEL and self.has_questions:
+            return self.get_task(int(rng.choice(self.own_rows)))
+        return self.build_task(self.draw_draft(rng, difficulty))
+
+    def draw_draft(self, rng: np.random.Generator, level: int) -> Draft:
+        """Generate a training query of a level's shape, or of another if the agent lacks it. Raises SkillError."""
+        shapes = [shape for shape in self.generator.shapes if LEVELS[shape] == level] or self.generator.shapes
+        with self._naming_errors(f"{self.path}: "):
+            return self.generator.draw(rng, shapes[rng.integers(len(shapes))])
+
+    def build_task(self, draft: Draft, origin: str = "generated") -> Task:
+        """Return a generated query and its question as a task."""
+        row = draft.to_row()
+        prompt = self._render(row["tables"], row["question"])
+        example = Example(0, prompt, (), (row["sql"],), row)
+        return Task(self.name, prompt, row["sql"], LEVELS[draft.shape], origin, example)
+
+    def draw_held_out(self, rng: np.random.Generator, count: int) -> list[Task]:
+        """Return all test data, or else up to `count` held-out tasks: rows of `questions`, or else generated ones."""
+        if self.test:
+            return self.test_tasks()
+        if self.questions and (tasks := self._draw_reserved(rng, count)):
+            return tasks
+        generators = tuple(part.generator for part in self.list_parts())
+        with self._naming_errors(f"{self.path}: "):
+            return list(map(self.build_task, _draw_reserved(generators, count, int(rng.integers(2**32)))))
+
+    def locate(self, example: Example) -> str:
+        """Return the file row of a given question for a message, such as "row 12"; empty for a generated one."""
+        rows = self._test or (self._rows if self.questions else None)
+        return rows.examples.locate_row(example.number) if rows and example.number else ""
+
+    def is_held_out(self, prompt: str) -> bool:
+        """Return whether a prompt must never be trained on. The generator avoids reserved queries by itself."""
+        is_given = self._test is not None or (self.questions and self._rows.find(prompt))
+        return bool(is_given) and super().is_held_out(prompt)
+
+    def request(self, text: str) -> Task:
+        """Return a task without an answer for a user's question, with the relevant schema in its prompt."""
+        question = " ".join(self.extract_input(text).split())
+        return Task(
+            self.name, self._render(describe_tables(self.schema, question), question), "", origin="requested"
+        )
+
+    def describe_answer(self, answer: str) -> str:
+        """Run a query, and return its first rows or its failure."""
+        return describe_result(self.schema, answer)
+
+    def extract_input(self, prompt: str) -> str:
+        """Return the question within a prompt of the template, or any other text unchanged."""
+        before, separator, after = parse_template(self.template).literals
+        is_prompt = prompt.startswith(before) and separator in prompt
+        return prompt.rpartition(separator)[2].removesuffix(after) if is_prompt else prompt
+
+    def verify(self, task: Task, completion: str) -> float:
+        """Run the completion's query, and return 1 if it has the expected result and is not `is_lucky`, else 0."""
+        return score_query(self.find_expected(task), extract_query(completion))
+
+    def find_expected(self, task: Task) -> Expected:
+        """Return a task's database, question and expected query or result."""
+        is_generated = task.difficulty != OWNER_LEVEL
+        if task.example is None:
+            return Expected(
+                self.schema, self.extract_input(task.prompt), task.answer, is_generated=is_generated
+            )
+        row = task.example.columns
+        with self._naming_errors():
+            schema = load_schema(row["database"])
+        return Expected(
+            schema, row["question"], task.answer, tuple(map(tuple, json.loads(row["result"]))), is_generated
+        )
+
+    def _render(self, tables: str, question: str) -> str:
+        """Fill the prompt template with the schema text `tables` and the question."""
+        return parse_template(self.template).render([tables, question])
+
+    def _make_task(self, example: Example, level: int = OWNER_LEVEL) -> Task:
+        """Build a row's task, by default at the level of the `questions` file's rows."""
+        return super()._make_task(example, level)
+
+    def _load(self, path: str, split: str, progress: Progress | None, *, deduplicate: bool) -> RowSet:
+        """Read a table of questions about this skill's databases, ignoring `progress`. Raises SkillError.
+
+        `deduplicate` keeps only the first row with each prompt.
+        """
+        mapping = self.prompt, self.answer, self.template
+        source = RowSource(path, split, self.config, *mapping, self.metric, deduplicate)
+        with self._naming_errors():
+            return load_questions(source, self.files or list(filter(None, [self.source])))
+
+
+@lru_cache(maxsize=64)
+def _sample_rows(generator: Generator, template: str) -> RowSet:
+    """Generate `SAMPLED_TASKS` training questions with a fixed seed, shape by shape, without duplicates."""
+    rng, shapes = np.random.default_rng(_STREAM), generator.shapes
+    table = Table(str(generator.schema.source))
+    try:
+        drafts = [generator.draw(rng, shapes[index % len(shapes)]) for index in range(SAMPLED_TASKS)]
+    except DataError as error:
+        raise SkillError(f"{table.source}: {error}") from None
+    table.extend(enumerate((draft.to_row() for draft in drafts), start=1))
+    rows = build_row_set(table, template, deduplicate=True)
+    rows.examples.skipped = []  # these rows are not the user's
+    return rows
+
+
+@lru_cache(maxsize=16)
+def _draw_reserved(generators: Sequence[Generator], count: int, seed: int) -> list[Draft]:
+    """Return up to `count` distinct queries reserved for evaluation, from every agent and shape in turn.
+
+    Raises DataError if there is none.
+    """
+    rng, drafts = np.random.default_rng(seed), {}
+    turns = [(generator, shape) for shape in SHAPES for generator in generators if shape in generator.shapes]
+    for index in range(count):
+        generator, shape = turns[index % len(turns)]
+        if (draft := generator.find(rng, shape, is_reserved)) is not None:
+            drafts[draft.query.to_sql()] = draft
+    if not drafts:
+        raise DataError("has too few rows to hold any queries out; name test questions")
+    return list(drafts.values())

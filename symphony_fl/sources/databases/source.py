@@ -1,0 +1,182 @@
+"""The kind of source for SQLite databases."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+from statistics import fmean
+from typing import TYPE_CHECKING, Any, cast
+
+from symphony_fl.build.local_data import localize_rows
+from symphony_fl.build.resources import get_local_device
+from symphony_fl.build.samplers import compute_needs
+from symphony_fl.build.sources import PlanContext, ProposerContext, Report, Source, Values
+from symphony_fl.config.learning import EpisodicOptions, LearnabilityOptions, QueriesOptions
+from symphony_fl.config.options import Recipe
+from symphony_fl.config.recipe import LocalRecipeError, RecipeError
+from symphony_fl.config.rows import RowsOptions
+from symphony_fl.errors import printable
+from symphony_fl.learning.chat_endpoint import ChatEndpoint, EndpointError
+from symphony_fl.learning.model.model_check import ModelError
+from symphony_fl.learning.skills import SkillError
+from symphony_fl.learning.tasks.task_sampler import held_out
+from symphony_fl.sources.databases.files import is_database
+from symphony_fl.sources.databases.shapes import SHAPES
+from symphony_fl.sources.databases.skill import (
+    API_KEY_VARIABLE,
+    OWN_WRITER,
+    OWNER_LEVEL,
+    DatabaseSkill,
+    choose_template,
+)
+
+if TYPE_CHECKING:
+    from symphony_fl.learning.rl.grpo import TaskProposer
+    from symphony_fl.training.duration import Costs
+
+QUERY_TOKENS = 96
+_PARTITIONS = (("iid", ""), ("column", "table"), ("column", "shape"))
+
+
+class Databases(Source):
+    """Databases, whose questions are generated and whose queries are judged by running them."""
+
+    name, noun = "databases", "a database (metric sql)"
+    proposers = (QueriesOptions,)
+    own_options, unused_options = ("questions", "shapes", "writer"), ("documents", "labels", "layout")
+    template_fields = ("tables", "question")
+    is_generated = True
+
+    @property
+    def selector(self) -> Values:
+        return {"metric": "sql"}
+
+    def detect(self, paths: Sequence[str], options: Values) -> bool:
+        databases, metric = list(filter(is_database, paths)), options.get("metric", "sql")
+        if databases and (others := [path for path in paths if path not in databases]):
+            problem = f"{databases[0]} is a database, but {others[0]} is not"
+            raise LocalRecipeError(f"{problem}; give questions about a database with --questions")
+        if databases and metric != "sql":
+            raise LocalRecipeError(f"--metric {metric}: queries are judged by running them; remove it")
+        return bool(databases)
+
+    def infer_tasks(self, plan: PlanContext) -> Values:
+        return {"rows": [{"max_new_tokens": QUERY_TOKENS} | plan.given]}
+
+    def choose_defaults(self, plan: PlanContext, general: Values) -> Values:
+        # Scaled like the supervised loss, which would otherwise outweigh the policy gradient tenfold.
+        scaling = {"normalization": "token", "scale_rewards": "group"}
+        learner = scaling | {"learning_rate": 4e-3, "steps": 2, "supervised": 6}
+        return {"selfplay": "queries", "learner": learner if general["learner"].get("supervised") else {}}
+
+    def list_constraints(self, rows: RowsOptions) -> Iterable[tuple[str, object, str]]:
+        has_columns = rows.test or rows.questions or not (rows.source or rows.files)
+        for key in ("prompt", "answer"):
+            yield key, has_columns, "names a column of --questions or --test, but there is neither"
+        are_known = len(set(rows.shapes) & set(SHAPES)) == len(rows.shapes)
+        yield "shapes", are_known, f"must be distinct names among {', '.join(SHAPES)}"
+        fix = "a database can be divided only by column:table or column:shape; with iid, agents share its tables"
+        yield "partition", (rows.partition, rows.partition_by) in _PARTITIONS, fix
+
+    def check_proposer(self, recipe: Recipe) -> None:
+        rows = recipe.tasks.rows
+        if any(entry.levels != "auto" for entry in rows):
+            raise RecipeError("tasks.rows.levels: must be 'auto' for 'queries', whose levels are the shapes")
+        if recipe.selfplay != QueriesOptions() and all(entry.source and not entry.writer for entry in rows):
+            raise RecipeError("selfplay.written: has no effect without tasks.rows.writer")
+        for writer in filter(None, (localize_rows(entry).writer for entry in rows)):
+            if not getattr(recipe.learner, "supervised", 0):
+                raise RecipeError("tasks.rows.writer (--writer): needs learner.supervised above 0")
+            try:
+                if "://" in writer:
+                    ChatEndpoint(writer, API_KEY_VARIABLE)
+            except EndpointError as error:
+                raise LocalRecipeError(f"tasks.rows.writer: {error}") from None
+
+    def check_data(self, recipe: Recipe, rows: RowsOptions, skill: DatabaseSkill, report: Report) -> None:
+        report_database(recipe, skill, report)
+        check_writer(recipe, rows.writer, report)
+
+    def build_skill(self, recipe: Recipe, rows: RowsOptions, **fields: Any) -> DatabaseSkill:
+        fields["template"] = rows.template or choose_template(chat=recipe.tasks.prompt == "chat")
+        return DatabaseSkill(questions=rows.questions, shapes=tuple(rows.shapes), **fields)
+
+    def choose_shares(self, recipe: Recipe, skills: Sequence[DatabaseSkill]) -> tuple[float, float]:
+        prompts = 0.5 if any(skill.has_questions for skill in skills) else 1.0
+        return prompts, 1 - fmean(skill.share_with_sql for skill in skills) / 2
+
+    def build_proposer(self, context: ProposerContext) -> TaskProposer | None:
+        from symphony_fl.sources.databases.selfplay.proposer import QueryProposer
+        from symphony_fl.sources.databases.selfplay.writers import build_writer
+
+        if not any(places := (context.prompts, context.targets)):
+            return None
+        recipe, counts, floor = context.recipe, {}, 1.0
+        if isinstance(recipe.curriculum, LearnabilityOptions):
+            assert context.memory is not None and isinstance(recipe.memory, EpisodicOptions)
+            counts, floor = context.memory.counts(recipe.memory.discount), recipe.curriculum.floor
+        writers = {
+            rows.name: build_writer(rows.writer, get_local_device(recipe), recipe.model.dtype)
+            for rows in map(localize_rows, recipe.tasks.rows)
+            if rows.writer
+        }
+        needs, written = compute_needs(recipe, context.shared), cast(QueriesOptions, recipe.selfplay).written
+        return QueryProposer(context.skills, *places, counts, needs, floor, writers, written, context.seed)
+
+    def estimate_proposer(self, recipe: Recipe, costs: Costs) -> tuple[float, float]:
+        learner, share = recipe.learner, cast(QueriesOptions, recipe.selfplay).written
+        seconds = 2 * costs.sample(share * learner.steps * getattr(learner, "supervised", 0), learner.samples)
+        return 0.0, seconds if recipe.tasks.rows[0].writer else 0.0  # as if it had the solver's size
+
+
+DATABASES = Databases()
+
+
+def report_database(recipe: Recipe, skill: DatabaseSkill, report: Report) -> None:
+    """Report each database's tables and shapes, and the questions to train and to evaluate on."""
+    parts = skill.list_parts()
+    for path in dict.fromkeys(part.path for part in parts):
+        owners = [part for part in parts if part.path == path]
+        shapes = [shape for shape in SHAPES if any(shape in part.generator.shapes for part in owners)]
+        schema, missing = owners[0].schema, [shape for shape in skill.shapes or SHAPES if shape not in shapes]
+        sizes = f"{len(schema.tables):,} tables and views, {len(schema.links):,} foreign keys"
+        summary = f"{sizes}; shapes: {', '.join(shapes)}"
+        for line in (summary + (f"; not possible: {', '.join(missing)}" if missing else ""), *schema.notes):
+            report(printable(f"{Path(path).name}: {line}", 400))
+    files = [(skill.questions, skill.load_rows())] if skill.questions else []
+    for path, rows in (*files, (skill.test, skill.load_test())):
+        for line in rows.examples.report() if rows else ():
+            report(f"{Path(path).name}: {line}")
+    if skill.questions:
+        report(
+            f"{skill.name}: {sum(len(part.own_rows) for part in parts):,} training questions besides generated ones"
+        )
+        if not skill.validation_tasks:
+            report(f"{skill.name}: no validation, and so no gate; that takes about 40 questions")
+    elif recipe.tasks.validation:
+        report(f"{skill.name}: there is no validation without real questions; name them with --questions")
+    tasks = held_out([skill.name], recipe.tasks.held_out, recipe.tasks.held_out_seed)
+    if tasks[0].difficulty != OWNER_LEVEL:
+        report(f"{skill.name}: evaluation uses {len(tasks):,} generated questions; add --test for real ones")
+    else:
+        report(f"{skill.name}: {len(tasks):,} evaluation questions")
+
+
+def check_writer(recipe: Recipe, writer: str, report: Report) -> None:
+    """Raise SkillError if the model that writes database questions is the trained one, missing, or not a chat model.
+
+    For an endpoint, only report that it receives values of the database. Loads no weights.
+    """
+    from symphony_fl.learning.model.text_model import load_text_model
+
+    if "://" in writer:
+        report("the writer's endpoint receives generated questions, with names and values of the database")
+    elif writer == recipe.model.name:
+        raise SkillError(f"tasks.rows.writer: is the trained model; name a larger one, or {OWN_WRITER}")
+    elif writer not in ("", OWN_WRITER):
+        try:
+            has_template = load_text_model(writer).tokenizer.chat_template is not None
+        except ModelError as error:
+            raise SkillError(str(error).replace("model.name", "tasks.rows.writer")) from None
+        if not has_template:
+            raise SkillError(f"tasks.rows.writer = {writer!r}: has no chat template; name an instruct model")

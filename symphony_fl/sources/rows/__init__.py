@@ -1,0 +1,6 @@
+"""Rows of a table, with answers or reward functions.
+
+source.py      the kind; inference.py: settings inferred from the rows; label_counts.py: class labels
+inheritance.py the columns, labels and template that `--from` takes over
+prompts.py     new prompts for a reward; votes.py: answers for unlabelled rows; vote_clusters.py: their pooling
+"""

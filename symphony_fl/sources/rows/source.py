@@ -1,0 +1,163 @@
+"""The kind of source for tables and hub datasets."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from symphony_fl.build.sources import PlanContext, ProposerContext, Report, Source, Values
+from symphony_fl.config.learning import PromptsOptions, VotesOptions
+from symphony_fl.config.options import Recipe
+from symphony_fl.config.recipe import LocalRecipeError, RecipeError
+from symphony_fl.config.rows import RowsOptions
+from symphony_fl.data.tables import DataError
+from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
+from symphony_fl.learning.tasks.task_sampler import TaskSampler
+from symphony_fl.sources.documents.corpus import has_prose_files
+from symphony_fl.sources.rows import inheritance
+
+if TYPE_CHECKING:
+    from symphony_fl.learning.rl.grpo import TaskProposer
+    from symphony_fl.sources.rows.inference import DataProfile
+    from symphony_fl.training.duration import Costs
+
+TARGET_RATE = 4e-3  # for labels and schemas: half of the best rate on SNIPS, since twice that diverges
+STRUCTURED_METRICS = ("json", "tool_calls", "set")
+
+
+class Rows(Source):
+    """Rows of a table. Data that no other kind detects is of this kind."""
+
+    name, noun = "rows", "rows of a table"
+    proposers = (VotesOptions, PromptsOptions)
+
+    @property
+    def selector(self) -> Values:
+        return {}
+
+    def prepare_options(self, options: Values, earlier: RowsOptions | None) -> Values:
+        if options.get("prompt") and options.get("template"):
+            raise LocalRecipeError("give either a prompt column or a template, not both")
+        return (
+            {"layout": "auto"} | options | (inheritance.inherit_columns(earlier, options) if earlier else {})
+        )
+
+    def read(self, rows: RowsOptions, earlier: RowsOptions | None, report: Report) -> DataProfile:
+        from symphony_fl.sources.rows.inference import profile_data  # loads torch
+
+        for path in rows.files or [rows.source]:
+            with suppress(DataError):  # too many files to be documents
+                if has_prose_files(path):
+                    fix = "to train on its plain text instead, add --documents"
+                    report(f"{Path(path).name}: read as a dataset; {fix}")
+        try:
+            profile = profile_data(rows, report)
+        except DataError as error:
+            hint = ". For unlabelled text, add --documents" if "found no " in str(error) else ""
+            raise LocalRecipeError(f"{error}{hint}") from None
+        return inheritance.inherit_labels(earlier, profile) if earlier and earlier.labels else profile
+
+    def infer_tasks(self, plan: PlanContext) -> Values:
+        from symphony_fl.sources.rows.inference import infer_row_options
+
+        if plan.profile.first.conversational and not plan.chat:
+            raise LocalRecipeError("the rows are lists of messages, which need a model with a chat template")
+        options = infer_row_options(plan.profile, plan.given, plan.model.tokenizer, chat=plan.chat)
+        if plan.earlier and "tasks.rows.template" not in plan.keys:
+            options = inheritance.inherit_template(plan.earlier, options, plan.profile)
+        thinks = plan.chat and plan.profile.has_reasoning and not options.get("rewards")
+        return {"rows": [options], "system": plan.profile.system if plan.chat else "", "thinking": thinks}
+
+    def choose_defaults(self, plan: PlanContext, general: Values) -> Values:
+        rows, profile = general["tasks"]["rows"][0], plan.profile
+        votes = rows.get("unlabelled") or (rows.get("labels") and profile.unanswered >= profile.answered)
+        values: Values = {"selfplay": {"name": "votes", "warmup": 0}} if votes else {}
+        if not general["learner"].get("supervised"):
+            return values
+        if rows.get("labels"):
+            is_uneven = plan.on_devices or rows.get("files") or rows["partition"] in ("dirichlet", "column")
+            values["learner"] = {"learning_rate": TARGET_RATE, "adjust_logits": bool(is_uneven)}
+        elif rows["metric"] in STRUCTURED_METRICS and not profile.has_reasoning:  # targets teach a schema
+            values["learner"] = {"learning_rate": TARGET_RATE, "prompts": 1, "supervised": 8}
+        return values
+
+    def describe(self, plan: PlanContext, recipe: Recipe) -> list[str]:
+        from symphony_fl.sources.rows.inference import describe_data
+
+        rows = recipe.tasks.rows[0]
+        inherited = inheritance.describe_inheritance(plan.earlier, rows, plan.profile) if plan.earlier else []
+        return describe_data(plan.profile, rows) + inherited
+
+    def check_proposer(self, recipe: Recipe) -> None:
+        options, metrics = recipe.selfplay, {rows.metric for rows in recipe.tasks.rows}
+        assert isinstance(options, VotesOptions | PromptsOptions)
+        named, votes = f"selfplay = {options.name!r}", options.name == "votes"
+        if "reward" in metrics if votes else metrics != {"reward"}:
+            raise RecipeError(
+                f"{named}: every skill needs {'rows with answers' if votes else 'metric reward'}"
+            )
+        if options.fraction * max(recipe.learner.prompts, getattr(recipe.learner, "supervised", 0)) < 1:
+            raise RecipeError(
+                f"selfplay.fraction = {options.fraction}: is less than one row of a step; raise learner.prompts"
+            )
+        if "python" in metrics:
+            raise RecipeError(f"{named}: cannot compare programs by votes; set selfplay=none")
+        if (warmup := getattr(options, "warmup", -1)) >= recipe.rounds and not recipe.open_ended:
+            raise RecipeError(f"selfplay.warmup = {warmup}: must be less than the {recipe.rounds} rounds")
+
+    def check_data(self, recipe: Recipe, rows: RowsOptions, skill: PromptAnswer, report: Report) -> None:
+        if isinstance(recipe.selfplay, VotesOptions):
+            report_unlabelled(skill.list_parts(), report)
+
+    def choose_shares(self, recipe: Recipe, skills: Sequence[PromptAnswer]) -> tuple[float, float]:
+        if isinstance(options := recipe.selfplay, PromptsOptions):
+            return options.fraction, 0.0
+        assert isinstance(options, VotesOptions)  # a few unlabelled rows must not displace many labelled ones
+        unlabelled = sum(skill.count_unlabelled() for skill in skills)
+        share = min(options.fraction, unlabelled / (unlabelled + sum(len(one.own_rows) for one in skills)))
+        return share, share
+
+    def build_proposer(self, context: ProposerContext) -> TaskProposer | None:
+        from symphony_fl.sources.rows.prompts import PromptProposer
+        from symphony_fl.sources.rows.votes import VoteProposer
+
+        play, skills, seed = context.recipe.selfplay, context.skills, context.seed
+        if not (wanted := max(context.prompts, context.targets)):
+            return None
+        if isinstance(play, PromptsOptions):
+            return PromptProposer(
+                TaskSampler([one.name for one in skills], seed), wanted, play.examples, seed
+            )
+        assert isinstance(play, VotesOptions)
+        return VoteProposer(skills, play.pool, wanted, play.confidence, play.balance, play.warmup, seed)
+
+    def estimate_proposer(self, recipe: Recipe, costs: Costs) -> tuple[float, float]:
+        play, learner, labels = recipe.selfplay, recipe.learner, len(recipe.tasks.rows[0].labels)
+        if isinstance(play, PromptsOptions):
+            shown = learner.steps * learner.prompts * play.examples
+            return 0.0, costs.prompt * (costs.step + costs.token * shown)
+        assert isinstance(play, VotesOptions)
+        scoring = costs.token * play.pool * (costs.prompt + labels)
+        return 0.0, scoring if labels else costs.sample(play.pool, learner.samples)
+
+
+ROWS = Rows()
+
+
+def report_unlabelled(parts: Sequence[PromptAnswer], report: Report) -> None:
+    """Report a skill's number of unlabelled rows, and warn if it has none. `parts` are its instances, one per agent."""
+    skill, total = parts[0], sum(part.count_unlabelled() for part in parts)
+    if skill.unlabelled:
+        examples, name = skill.own_unlabelled[-1][0].examples, Path(skill.unlabelled).name
+        for line in examples.report():
+            report(f"{name}: {line}")
+        if answered := sum(map(bool, examples.first_answers())):
+            report(f"{name}: the {answered:,} answers in {examples.answer_column!r} are not used")
+    if total:
+        report(f"{skill.name}: {total:,} unlabelled rows")
+    else:
+        report(
+            f"warning: {skill.name}: every row has an answer, so selfplay=votes has no effect; add --unlabelled"
+        )
