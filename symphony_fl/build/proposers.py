@@ -59,7 +59,7 @@ def build_proposer(
     if not isinstance(options, CellsOptions) or not places.prompts:
         return None
     seeds = max(1, round(options.most * recipe.learner.prompts / options.group))
-    settings = collect_proposer_settings(context) | {"agreement": options.agreement}
+    settings: Values = collect_proposer_settings(context) | {"agreement": options.agreement}
     return RowProposer(seeds=seeds, examples=options.examples or DEFAULT_EXAMPLES, **settings)
 
 

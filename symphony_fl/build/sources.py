@@ -95,7 +95,7 @@ class Source:
 
     def choose_defaults(self, plan: PlanContext, general: Values) -> Values:
         """Return the sections' values that replace the `general` defaults. Rates are those of a small model."""
-        return {"selfplay": self.proposers[0]().model_dump()} if self.proposers else {}
+        return {"selfplay": self.proposers[0].model_fields["name"].default} if self.proposers else {}
 
     def describe(self, plan: PlanContext, recipe: Recipe) -> list[str]:
         """Return the plan's lines about the data."""

@@ -115,7 +115,7 @@ def _matches_rate(plan: PlanContext) -> bool:
 
 def _choose_tasks(source: Source, plan: PlanContext) -> Values:
     """Return the source's `tasks` section, with its token limit fitted to the user's and to the model's context."""
-    tasks = source.infer_tasks(plan) | {"prompt": "chat" if plan.chat else "few_shot"}
+    tasks: Values = source.infer_tasks(plan) | {"prompt": "chat" if plan.chat else "few_shot"}
     rows = tasks["rows"][0]
     if "learner.max_new_tokens" in plan.keys:
         rows["max_new_tokens"] = min(rows["max_new_tokens"], plan.recipe.learner.max_new_tokens)

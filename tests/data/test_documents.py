@@ -7,9 +7,10 @@ import pytest
 from matplotlib.figure import Figure
 from pypdf import PdfWriter
 
-from symphony_fl.data import document_formats, documents
 from symphony_fl.data.errors import DataError
 from symphony_fl.data.examples import load_examples
+from symphony_fl.sources.documents import corpus as documents
+from symphony_fl.sources.documents import formats as document_formats
 from symphony_fl.sources.documents.cloze import make_questions
 from symphony_fl.sources.documents.corpus import holds_documents, read_documents
 from symphony_fl.sources.documents.passages import MAX_PASSAGE, OverlapIndex, split_passages

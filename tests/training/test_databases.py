@@ -151,7 +151,7 @@ def test_the_backward_writer_trains_the_adapter_and_a_local_one_does_not(plan, s
         ("shop.sqlite tasks.rows.shapes=[joins]", "among lookup"),
         ("shop.sqlite --template {question}", "{tables}"),
         ("tickets.csv --questions tickets.csv", "needs a database"),
-        ("tickets.csv selfplay=queries", "SQLite file"),
+        ("tickets.csv selfplay=queries", "with a database"),
         ("missing.db", "no such file"),
     ],
 )

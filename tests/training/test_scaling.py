@@ -17,9 +17,7 @@ CENTRAL = (
 @pytest.fixture
 def assume_size(monkeypatch):
     """Plan for a model of this size, on a machine that needs two minutes for a round."""
-    monkeypatch.setattr(
-        "symphony_fl.training.duration.estimate_durations", lambda *_, **__: Durations(0, 120, 0)
-    )
+    monkeypatch.setattr("symphony_fl.training.plan.estimate_durations", lambda *_, **__: Durations(0, 120, 0))
     return lambda size: monkeypatch.setattr("symphony_fl.training.scaling.count_parameters", lambda _: size)
 
 

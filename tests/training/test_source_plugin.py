@@ -43,9 +43,7 @@ def test_a_plugins_source_trains_evaluates_and_predicts(chat_model, tmp_path):
     recipe = json.loads((tmp_path / "run/recipe.json").read_text())
     assert (recipe["tasks"]["rows"][0]["kind"], recipe["selfplay"]["name"]) == ("word_lists", "typos")
     rows = set(run("-c", CHECK_JUDGE).splitlines())
-    with closing(
-        sqlite3.connect(next(tmp_path.glob("run/agents/0/*.sqlite*")).with_suffix(".sqlite"))
-    ) as memory:
+    with closing(sqlite3.connect(tmp_path / "run/agents/0000/memory.sqlite")) as memory:
         trained = {prompt for (prompt,) in memory.execute("SELECT prompt FROM task")}
     assert trained & rows and trained - rows
     assert "60" in run(*command, "eval", "parts.dic", "--run", "run")

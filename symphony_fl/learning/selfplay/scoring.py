@@ -87,7 +87,7 @@ class ProposalScoring:
         self, policy: bytes, rollouts: Sequence[Rollout], advantages: torch.Tensor
     ) -> list[Scored]:
         """Return the rollouts of the adapter with digest `policy`, with their advantages; none if `weight` is 0."""
-        parts = advantages.flatten().split([len(rollout.texts) for rollout in rollouts])
+        parts = torch.split(advantages.flatten(), [len(rollout.texts) for rollout in rollouts])
         return [
             Scored(
                 rollout, policy, part, self.group, self.weight * len(part) / advantages.numel(), self.anchor
