@@ -33,94 +33,63 @@ from typing import TYPE_CHECKING, Any
 from symphony_fl.aliases import install_import_hook
 
 if TYPE_CHECKING:
-    from symphony_fl.api import Result, compare, load_recipe, resume, run
-    from symphony_fl.build.sources import PlanContext, ProposerContext, Source
-    from symphony_fl.config.learning import LearnerOptions
-    from symphony_fl.config.option import ComponentOptions, Options, option
-    from symphony_fl.config.options import Recipe
-    from symphony_fl.config.recipe import RecipeError
-    from symphony_fl.config.strategy import GossipOptions
-    from symphony_fl.exchange.codecs.codec import Codec
-    from symphony_fl.exchange.rules.rule import Rule
-    from symphony_fl.exchange.selection.selection import Selection
-    from symphony_fl.exchange.topology import Topology
-    from symphony_fl.launch.local_superlink import LaunchError
-    from symphony_fl.learning.skills.base import Skill, Task
-    from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
-    from symphony_fl.registry import ModelSpec, register
-    from symphony_fl.requests.readers import RequestParser
-    from symphony_fl.serving.predictor import Prediction, Predictor, load
-    from symphony_fl.training.api import train
+    from symphony_fl.api import Result as Result
+    from symphony_fl.api import compare as compare
+    from symphony_fl.api import load_recipe as load_recipe
+    from symphony_fl.api import resume as resume
+    from symphony_fl.api import run as run
+    from symphony_fl.build.sources import PlanContext as PlanContext
+    from symphony_fl.build.sources import ProposerContext as ProposerContext
+    from symphony_fl.build.sources import Source as Source
+    from symphony_fl.config.learning import LearnerOptions as LearnerOptions
+    from symphony_fl.config.option import ComponentOptions as ComponentOptions
+    from symphony_fl.config.option import Options as Options
+    from symphony_fl.config.option import option as option
+    from symphony_fl.config.options import Recipe as Recipe
+    from symphony_fl.config.recipe import RecipeError as RecipeError
+    from symphony_fl.config.strategy import GossipOptions as GossipOptions
+    from symphony_fl.exchange.codecs.codec import Codec as Codec
+    from symphony_fl.exchange.rules.rule import Rule as Rule
+    from symphony_fl.exchange.selection.selection import Selection as Selection
+    from symphony_fl.exchange.topology import Topology as Topology
+    from symphony_fl.launch.local_superlink import LaunchError as LaunchError
+    from symphony_fl.learning.skills.base import Skill as Skill
+    from symphony_fl.learning.skills.base import Task as Task
+    from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer as PromptAnswer
+    from symphony_fl.registry import ModelSpec as ModelSpec
+    from symphony_fl.registry import register as register
+    from symphony_fl.requests.readers import RequestParser as RequestParser
+    from symphony_fl.serving.predictor import Prediction as Prediction
+    from symphony_fl.serving.predictor import Predictor as Predictor
+    from symphony_fl.serving.predictor import load as load
+    from symphony_fl.training.api import train as train
 
 __version__ = "0.3.0"
 
 install_import_hook()
 
-_PUBLIC = {
-    "Codec": "symphony_fl.exchange.codecs.codec",
-    "ComponentOptions": "symphony_fl.config.option",
-    "GossipOptions": "symphony_fl.config.strategy",
-    "LaunchError": "symphony_fl.launch.local_superlink",
-    "LearnerOptions": "symphony_fl.config.learning",
-    "ModelSpec": "symphony_fl.registry",
-    "Options": "symphony_fl.config.option",
-    "PlanContext": "symphony_fl.build.sources",
-    "Prediction": "symphony_fl.serving.predictor",
-    "Predictor": "symphony_fl.serving.predictor",
-    "PromptAnswer": "symphony_fl.learning.skills.datasets.prompt_answer",
-    "ProposerContext": "symphony_fl.build.sources",
-    "Recipe": "symphony_fl.config.options",
-    "RecipeError": "symphony_fl.config.recipe",
-    "RequestParser": "symphony_fl.requests.readers",
-    "Result": "symphony_fl.api",
-    "Rule": "symphony_fl.exchange.rules.rule",
-    "Selection": "symphony_fl.exchange.selection.selection",
-    "Skill": "symphony_fl.learning.skills.base",
-    "Source": "symphony_fl.build.sources",
-    "Task": "symphony_fl.learning.skills.base",
-    "Topology": "symphony_fl.exchange.topology",
-    "compare": "symphony_fl.api",
-    "load": "symphony_fl.serving.predictor",
-    "load_recipe": "symphony_fl.api",
-    "option": "symphony_fl.config.option",
-    "register": "symphony_fl.registry",
-    "resume": "symphony_fl.api",
-    "run": "symphony_fl.api",
-    "train": "symphony_fl.training.api",
+_MODULES = {
+    "api": ["Result", "compare", "load_recipe", "resume", "run"],
+    "build.sources": ["PlanContext", "ProposerContext", "Source"],
+    "config.learning": ["LearnerOptions"],
+    "config.option": ["ComponentOptions", "Options", "option"],
+    "config.options": ["Recipe"],
+    "config.recipe": ["RecipeError"],
+    "config.strategy": ["GossipOptions"],
+    "exchange.codecs.codec": ["Codec"],
+    "exchange.rules.rule": ["Rule"],
+    "exchange.selection.selection": ["Selection"],
+    "exchange.topology": ["Topology"],
+    "launch.local_superlink": ["LaunchError"],
+    "learning.skills.base": ["Skill", "Task"],
+    "learning.skills.datasets.prompt_answer": ["PromptAnswer"],
+    "registry": ["ModelSpec", "register"],
+    "requests.readers": ["RequestParser"],
+    "serving.predictor": ["Prediction", "Predictor", "load"],
+    "training.api": ["train"],
 }
-
-__all__ = [
-    "Codec",
-    "ComponentOptions",
-    "GossipOptions",
-    "LaunchError",
-    "LearnerOptions",
-    "ModelSpec",
-    "Options",
-    "PlanContext",
-    "Prediction",
-    "Predictor",
-    "PromptAnswer",
-    "ProposerContext",
-    "Recipe",
-    "RecipeError",
-    "RequestParser",
-    "Result",
-    "Rule",
-    "Selection",
-    "Skill",
-    "Source",
-    "Task",
-    "Topology",
-    "compare",
-    "load",
-    "load_recipe",
-    "option",
-    "register",
-    "resume",
-    "run",
-    "train",
-]
+_PUBLIC = {name: f"{__name__}.{module}" for module, names in _MODULES.items() for name in names}
+__all__ = sorted(_PUBLIC)
 
 
 def __getattr__(name: str) -> Any:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Mapping, Sequence
+from dataclasses import fields
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -21,11 +22,10 @@ from symphony_fl.build.sources import (
     find_proposing_source,
 )
 from symphony_fl.config.learning import (
-    CellsOptions,
     EpisodicOptions,
     FreeOptions,
     GRPOOptions,
-    LearnabilityOptions,
+    LearnerOptions,
     SelfPlayOptions,
     SharedRewardOptions,
     TRLOptions,
@@ -50,6 +50,7 @@ if TYPE_CHECKING:
     from symphony_fl.learning.rl.probes import Probes
     from symphony_fl.learning.rl.supervised import Supervision
     from symphony_fl.learning.selfplay.bootstrap import Bootstrap
+    from symphony_fl.learning.selfplay.selfplay import SelfPlaySettings
 
 
 def recipe_policy(recipe: Recipe, agent: int = 0, resources: Resources | None = None) -> Policy:
@@ -197,7 +198,13 @@ def recipe_learner(
     seed, settings = agent_seed(recipe, agent), grpo_settings(recipe)
     if isinstance(recipe.selfplay, SelfPlayOptions) and not recipe.tasks.rows:
         assert memory is not None  # ensured by check_recipe
-        return _build_selfplay(recipe, policy, agent, memory, settings, seed, shared, received, start)
+        from symphony_fl.learning.selfplay.selfplay import SelfPlay
+
+        parts, play = recipe_emphasis(recipe, agent, shared), _build_selfplay_settings(recipe)
+        skills = [skill for skill in map(get_skill, parts) if isinstance(skill, ProposingSkill)]
+        network = shared, _build_baseline(recipe, shared), received, parts, _build_probes(recipe, seed)
+        bootstrap = _build_bootstrap(recipe, round=1)
+        return SelfPlay(policy, skills, memory, settings, play, seed, *network, start, bootstrap)
     sampler = recipe_sampler(recipe, agent, memory, seed, shared)
     if isinstance(recipe.learner, TRLOptions):
         from symphony_fl.learning.rl.trl_grpo import TRLGRPO  # takes many seconds and half a gigabyte
@@ -266,59 +273,14 @@ def _build_probes(recipe: Recipe, seed: int) -> Probes | None:
     return Probes(tuple(recipe.tasks.skills), options.probes, options.probed, seed, plays)
 
 
-def _build_selfplay(
-    recipe: Recipe,
-    policy: Policy,
-    agent: int,
-    memory: Memory,
-    settings: GRPOSettings,
-    seed: int,
-    shared: Mapping[str, float],
-    received: Sequence[Task],
-    start: np.ndarray | None,
-) -> Learner:
-    """Build the learner that proposes and solves its own tasks, for skills outside `tasks.rows`.
+def _build_selfplay_settings(recipe: Recipe) -> SelfPlaySettings:
+    """Return the settings of self-play outside `tasks.rows`, from the recipe's options of the same names."""
+    from symphony_fl.learning.selfplay.selfplay import SelfPlaySettings
 
-    The arguments are those of `recipe_learner`.
-    """
-    from symphony_fl.learning.selfplay.selfplay import SelfPlay, SelfPlaySettings
-
-    options, curriculum = recipe.selfplay, recipe.curriculum
-    assert isinstance(options, SelfPlayOptions) and isinstance(curriculum, LearnabilityOptions)
-    assert isinstance(recipe.memory, EpisodicOptions)  # ensured by check_recipe
-    play = SelfPlaySettings(
-        group=options.group,
-        weight=options.weight,
-        discount=recipe.memory.discount,
-        floor=curriculum.floor,
-        mastery=curriculum.mastery,
-        by=curriculum.by,
-        most=options.most,
-        examples=options.examples,
-        shared_weight=get_proposer_shared_weight(recipe),
-        share=options.share if isinstance(options, CellsOptions) else 0,
-        free=isinstance(options, FreeOptions),
-        kl=options.kl,
-        relabel=isinstance(options, CellsOptions) and options.relabel,
-        agreement=(options if isinstance(options, CellsOptions) else CellsOptions()).agreement,
-    )
-    parts = recipe_emphasis(recipe, agent, shared)
-    skills = [skill for skill in map(get_skill, parts) if isinstance(skill, ProposingSkill)]
-    return SelfPlay(
-        policy,
-        skills,
-        memory,
-        settings,
-        play,
-        seed,
-        shared,
-        _build_baseline(recipe, shared),
-        received,
-        parts,
-        _build_probes(recipe, seed),
-        start,
-        _build_bootstrap(recipe, round=1),
-    )
+    options = dict(recipe.memory) | dict(recipe.curriculum) | dict(recipe.selfplay)
+    options |= {"shared_weight": get_proposer_shared_weight(recipe), "free": recipe.selfplay.name == "free"}
+    names = {field.name for field in fields(SelfPlaySettings)}
+    return SelfPlaySettings(**{name: options[name] for name in names & options.keys()})
 
 
 def task_form(recipe: Recipe) -> TaskForm:
@@ -333,27 +295,13 @@ def grpo_settings(recipe: Recipe) -> GRPOSettings:
     from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 
     options = recipe.learner
-    own = options if isinstance(options, GRPOOptions) else GRPOOptions()  # of the built-in loop only
+    known = GRPOOptions if isinstance(options, GRPOOptions) else LearnerOptions  # not a plug-in's own options
+    names = {field.name for field in fields(GRPOSettings) if field.name in known.model_fields}
     return GRPOSettings(
-        prompts=options.prompts,
-        samples=options.samples,
-        learning_rate=options.learning_rate,
-        max_new_tokens=options.max_new_tokens,
+        **options.model_dump(include=names),
         betas=(options.beta1, options.beta2),
-        weight_decay=options.weight_decay,
-        clip_low=options.clip_low,
-        clip_high=options.clip_high,
-        kl=options.kl,
-        normalization=options.normalization,
-        scale_rewards=options.scale_rewards,
-        max_grad_norm=options.max_grad_norm,
-        temperature=options.temperature,
-        inner_epochs=options.inner_epochs,
-        ratio=own.ratio,
-        ratio_cap=own.ratio_cap,
         form=task_form(recipe),
-        decay_rounds=recipe.rounds if own.schedule == "linear" else 0,
-        warmup=own.warmup,
-        kl_correction=own.kl_correction,
-        truncation_penalty=own.truncation_penalty,
+        decay_rounds=recipe.rounds
+        if isinstance(options, GRPOOptions) and options.schedule == "linear"
+        else 0,
     )

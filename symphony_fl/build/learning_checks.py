@@ -64,7 +64,10 @@ def check_selfplay(recipe: Recipe) -> None:
     """Check that self-play has proposable skills, a curriculum, and a learner that can train on its own tasks."""
     options = recipe.selfplay
     named = f"selfplay = {options.name!r}"
-    _check_proposer_inputs(recipe)
+    for rows in recipe.tasks.rows:
+        for key, proposer in (("unlabelled", "votes"), ("writer", "queries")):
+            if getattr(rows, key) and recipe.selfplay.name != proposer:
+                raise RecipeError(f"tasks.rows.{key} (--{key}): needs selfplay={proposer}")
     if options.name == "none":
         return
     if recipe.tasks.turns:
@@ -105,14 +108,6 @@ def check_selfplay(recipe: Recipe) -> None:
         raise RecipeError(f"selfplay.bootstrap = 0: must be above 0 for {named}")
     if isinstance(options, CellsOptions):
         _check_sharing(recipe, options.share)
-
-
-def _check_proposer_inputs(recipe: Recipe) -> None:
-    """Reject `tasks.rows.unlabelled` without `selfplay=votes`, and `tasks.rows.writer` without `selfplay=queries`."""
-    for rows in recipe.tasks.rows:
-        for key, proposer in (("unlabelled", "votes"), ("writer", "queries")):
-            if getattr(rows, key) and recipe.selfplay.name != proposer:
-                raise RecipeError(f"tasks.rows.{key} (--{key}): needs selfplay={proposer}")
 
 
 def _check_skill_proposer(recipe: Recipe, options: SelfPlayOptions, named: str) -> None:

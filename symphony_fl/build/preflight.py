@@ -228,10 +228,10 @@ def _check_rows(recipe: Recipe, skill: PromptAnswer, model: TextModel, report: R
         check_proposal_rewards(recipe, skill, tasks[0], texts[0])
     if skill.metric in ("python", "reward"):  # their answers are not completions
         return
+    lengths = list(map(len, encode_completions(model.tokenizer, targets)))
+    too_long = f"have an answer longer than {limit} tokens; set learner.max_new_tokens={max(lengths) + 1}"
     if skill.reads_source:  # its answers were run when they were read
-        lengths = list(map(len, encode_completions(model.tokenizer, targets)))
-        fix = f"have an answer of over {limit} tokens; raise learner.max_new_tokens"
-        flag([length > limit for length in lengths], fix, fatal=True)
+        flag([length > limit for length in lengths], too_long, fatal=True)
         return
     flag(
         [skill.verify(task, _get_gold_completion(task)) < SOLVED for task in tasks],
@@ -255,12 +255,7 @@ def _check_rows(recipe: Recipe, skill: PromptAnswer, model: TextModel, report: R
         "have an answer that a stop string cuts off; set multiline: true, or change stop",
         fatal=verbatim,
     )
-    lengths = list(map(len, encode_completions(model.tokenizer, targets)))
-    flag(
-        [length > limit for length in lengths],
-        f"have an answer longer than {limit} tokens; set learner.max_new_tokens={max(lengths) + 1}",
-        fatal=verbatim,
-    )
+    flag([length > limit for length in lengths], too_long, fatal=verbatim)
 
 
 def _check_thinking(recipe: Recipe, skill: PromptAnswer, model: TextModel, report: Report) -> None:

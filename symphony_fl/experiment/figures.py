@@ -38,10 +38,7 @@ def accuracy_over_samples(rows: Rows) -> Figure:
     axes = figure.add_subplot()
     _plot_curves(axes, rows, "accuracy")
     thousands(axes, SAMPLES)
-    axes.set(ylabel="held-out accuracy")
-    _zoom_to_curve(axes, rows, "accuracy")
-    legend(figure, 4)
-    return figure
+    return _finish_plot(figure, rows, "accuracy", "held-out accuracy")
 
 
 def reward_over_samples(rows: Rows) -> Figure:
@@ -50,10 +47,7 @@ def reward_over_samples(rows: Rows) -> Figure:
     axes = figure.add_subplot()
     _plot_curves(axes, rows, "reward", markers=False)
     thousands(axes, SAMPLES)
-    axes.set(ylabel="mean reward of a round's rollouts")
-    _zoom_to_curve(axes, rows, "reward")
-    legend(figure, 4)
-    return figure
+    return _finish_plot(figure, rows, "reward", "mean reward of a round's rollouts")
 
 
 def accuracy_over_bytes(rows: Rows) -> Figure:
@@ -75,10 +69,7 @@ def accuracy_over_bytes(rows: Rows) -> Figure:
             axes.axhline(sum(final) / len(final), color=BY_NAME[name].color, linestyle="--", label=name)
     _label_bands(axes, rows)
     logarithmic(axes, "cumulative kB sent per agent")
-    axes.set(ylabel="held-out accuracy")
-    _zoom_to_curve(axes, rows, "accuracy")
-    legend(figure, 4)
-    return figure
+    return _finish_plot(figure, rows, "accuracy", "held-out accuracy")
 
 
 def accuracy_over_time(rows: Rows) -> Figure:
@@ -99,10 +90,8 @@ def accuracy_over_time(rows: Rows) -> Figure:
         points = _compute_bands([(seconds / 60, accuracy) for seconds, accuracy in curve] for curve in curves)
         _plot_line(axes, name, points, style=style)
     _label_bands(axes, rows)
-    axes.set(xlabel="simulated minutes", ylabel="held-out accuracy")
-    _zoom_to_curve(axes, rows, "accuracy")
-    legend(figure, 4)
-    return figure
+    axes.set(xlabel="simulated minutes")
+    return _finish_plot(figure, rows, "accuracy", "held-out accuracy")
 
 
 def drift_and_staleness(rows: Rows) -> Figure:
@@ -221,9 +210,13 @@ def _plot_curves(axes: Axes, rows: Rows, curve: str, markers: bool = True) -> No
     _label_bands(axes, rows)
 
 
-def _zoom_to_curve(axes: Axes, rows: Rows, curve: str) -> None:
-    """Set the axis limits to show the differences between paradigms."""
+def _finish_plot(figure: Figure, rows: Rows, curve: str, label: str) -> Figure:
+    """Label the y axis, fit it to the values of the named curve, and add the legend."""
+    axes = figure.axes[0]
+    axes.set(ylabel=label)
     zoom(axes, [value for row in rows.rows for _, value in row["curves"][curve]])
+    legend(figure, 4)
+    return figure
 
 
 def _label_bands(axes: Axes, rows: Rows) -> None:

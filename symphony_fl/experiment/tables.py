@@ -13,6 +13,7 @@ from symphony_fl.metrics.paper_metrics import collaboration
 from symphony_fl.metrics.statistics import estimate, paired, spread
 from symphony_fl.reports.tables import Table
 
+Columns = dict[str, Callable[[str], str]]
 TIMED_SHARE = 0.9
 """The fraction of the upper bound's gain that defines the target accuracy."""
 
@@ -36,10 +37,17 @@ def all_tables(rows: Sequence[Row]) -> dict[str, Table]:
     return {table.key: table for table in tables}
 
 
+def _compare_paradigms(rows: Rows, key: str, title: str, columns: Columns, caption: str) -> Table:
+    """Return a table with one line per paradigm."""
+    return Table(key, title, *by_paradigm(rows, columns), caption)
+
+
 def _tabulate_paradigms(rows: Rows) -> Table:
     """Tabulate each paradigm's accuracy before and after, its gaps to centralized and gossip training, and kB sent."""
-    table = by_paradigm(
+    return _compare_paradigms(
         rows,
+        "paradigms",
+        "Accuracy of the training paradigms",
         {
             "before": lambda name: cell(rows, name, "accuracy/mean/before"),
             "after": lambda name: cell(rows, name, "accuracy/mean"),
@@ -47,11 +55,6 @@ def _tabulate_paradigms(rows: Rows) -> Table:
             f"vs. {GOSSIP}": lambda name: difference(rows, name, GOSSIP),
             "kB sent per agent": lambda name: cell(rows, name, "kilobytes/sent", ",.1f"),
         },
-    )
-    return Table(
-        "paradigms",
-        "Accuracy of the training paradigms",
-        *table,
         "Held-out accuracy, mean over skills and agents, before and after training; ± is the 95 % "
         "confidence interval over n seeds (Student's t). Differences are paired by seed; positive values "
         "favour the row's paradigm.",
@@ -60,8 +63,10 @@ def _tabulate_paradigms(rows: Rows) -> Table:
 
 def _tabulate_broadcast(rows: Rows) -> Table:
     """Tabulate each paradigm's traffic, also relative to full-weight broadcasts and FedAvg, and its staleness."""
-    table = by_paradigm(
+    return _compare_paradigms(
         rows,
+        "broadcast",
+        "Communication and staleness",
         {
             "kB sent per agent": lambda name: cell(rows, name, "kilobytes/sent", ",.1f"),
             "kB of parameters, all agents": lambda name: cell(rows, name, "kilobytes/parameters", ",.1f"),
@@ -69,11 +74,6 @@ def _tabulate_broadcast(rows: Rows) -> Table:
             "relative to FedAvg": lambda name: ratio(rows, name, "fedavg"),
             "staleness": lambda name: cell(rows, name, "staleness", ".2f"),
         },
-    )
-    return Table(
-        "broadcast",
-        "Communication and staleness",
-        *table,
         "Bytes on the wire over the whole run, including headers and signatures. Workers send rollouts, so "
         "only their downloads count as parameter traffic; for FedAvg, both directions count. Ratios "
         "compare parameter traffic with `async2_full` and `fedavg`. Staleness is the age of an update, or "
@@ -89,8 +89,10 @@ def _tabulate_generalisation(rows: Rows) -> Table:
         after, before = rows.values(name, f"accuracy/{split}"), rows.values(name, f"accuracy/{split}/before")
         return text(paired(after, before), "+.3f")
 
-    table = by_paradigm(
+    return _compare_paradigms(
         rows,
+        "generalisation",
+        "Task accuracy and generalization",
         {
             "held-out": lambda name: cell(rows, name, "accuracy/mean"),
             "lowest agent": lambda name: cell(rows, name, "accuracy/lowest"),
@@ -100,11 +102,6 @@ def _tabulate_generalisation(rows: Rows) -> Table:
             "unseen skills": lambda name: cell(rows, name, "accuracy/unseen"),
             "gain on unseen": lambda name: gain(name, "unseen"),
         },
-    )
-    return Table(
-        "generalisation",
-        "Task accuracy and generalization",
-        *table,
         "Accuracy after training; gains are relative to the start. Harder: questions longer than any seen "
         "in training. Unseen: skills that no agent trained on. The bundled toy model saw these skills in "
         "its warm start, with the same systematic error as the trained skills, so a gain means that it "
@@ -114,18 +111,15 @@ def _tabulate_generalisation(rows: Rows) -> Table:
 
 def _tabulate_specialisation(rows: Rows) -> Table:
     """Tabulate each paradigm's specialization, diversity of expertise and mean absolute agent-skill affinity."""
-    table = by_paradigm(
+    return _compare_paradigms(
         rows,
+        "specialisation",
+        "Skill specialization",
         {
             "specialisation": lambda name: cell(rows, name, "specialisation"),
             "diversity of expertise": lambda name: cell(rows, name, "diversity"),
             "mean distance from the agents’ mean": lambda name: cell(rows, name, "affinity/mean_abs"),
         },
-    )
-    return Table(
-        "specialisation",
-        "Skill specialization",
-        *table,
         "Specialisation is 0 for an agent that is equally good at all skills and 1 for an agent that is "
         "good at only one. Diversity is 0 for identical skill profiles and 1 for disjoint ones; it needs "
         "at least two evaluated agents. Affinity is an agent's accuracy on a skill minus the mean over "
@@ -135,19 +129,16 @@ def _tabulate_specialisation(rows: Rows) -> Table:
 
 def _tabulate_similarity(rows: Rows) -> Table:
     """Tabulate the cosine similarity of updates over time and between agents, and the drift from neighbours."""
-    table = by_paradigm(
+    return _compare_paradigms(
         rows,
+        "similarity",
+        "Parameter similarity",
         {
             "smoothness": lambda name: cell(rows, name, "smoothness", "+.3f"),
             "between agents, last updates": lambda name: cell(rows, name, "similarity/updates", "+.3f"),
             "between agents, total change": lambda name: cell(rows, name, "similarity/movements", "+.3f"),
             "drift": lambda name: cell(rows, name, "drift"),
         },
-    )
-    return Table(
-        "similarity",
-        "Parameter similarity",
-        *table,
         "Cosine similarities. Smoothness compares an agent's successive local updates, each of 8 steps "
         "(centralized: 1 step); optimizer momentum contributes more to shorter updates. Between agents: "
         "mean over pairs, for the last local updates and for the total change since the start. Drift: "
@@ -165,8 +156,10 @@ def _tabulate_interaction(rows: Rows) -> Table:
         both = sorted(after.keys() & alone.keys())
         return text(estimate(collaboration(after[seed], alone[seed]) for seed in both), "+.3f")
 
-    table = by_paradigm(
+    return _compare_paradigms(
         rows,
+        "interaction",
+        "Interaction success",
         {
             "first reward": lambda name: cell(rows, name, "reward/first"),
             "last reward": lambda name: cell(rows, name, "reward/last"),
@@ -175,11 +168,6 @@ def _tabulate_interaction(rows: Rows) -> Table:
             "messages rejected": lambda name: cell(rows, name, "refused", ".1%"),
             "collaboration": quality,
         },
-    )
-    return Table(
-        "interaction",
-        "Interaction success",
-        *table,
         "Reward: mean over the first and the last 1/15 of all samples, which is one round of "
         "`given_tasks`. Merged: fraction of updates that their recipient merged, not counting those still "
         "in transit as merged; centralized: fraction of assigned rollouts that were used. Collaboration: "
@@ -189,18 +177,15 @@ def _tabulate_interaction(rows: Rows) -> Table:
 
 def _tabulate_bandwidth(rows: Rows) -> Table:
     """Tabulate each paradigm's parameter traffic, and its accuracy and reward gains per MB."""
-    table = by_paradigm(
+    return _compare_paradigms(
         rows,
+        "bandwidth",
+        "Bandwidth efficiency",
         {
             "kB of parameters, all agents": lambda name: cell(rows, name, "kilobytes/parameters", ",.1f"),
             "accuracy gain per MB": lambda name: cell(rows, name, "accuracy/per_kilobyte", ",.3f", 1000),
             "reward gain per MB": lambda name: cell(rows, name, "reward/per_kilobyte", ",.3f", 1000),
         },
-    )
-    return Table(
-        "bandwidth",
-        "Bandwidth efficiency",
-        *table,
         "Gain since the start divided by the mean parameter traffic per agent. Divide by 1,000 for the "
         "paper's gain per kilobyte.",
     )
@@ -214,18 +199,15 @@ def _tabulate_stability(rows: Rows) -> Table:
         std = spread(rows.values(name, "accuracy/mean").values())
         return NOTHING if std is None else f"{std:.4f}"
 
-    table = by_paradigm(
+    return _compare_paradigms(
         rows,
+        "stability",
+        "Stability",
         {
             "standard deviation over seeds": deviation,
             "samples to 95 % of the gain": lambda name: cell(rows, name, "converged", ",.0f"),
             "largest drop": lambda name: cell(rows, name, "worst_drop"),
         },
-    )
-    return Table(
-        "stability",
-        "Stability",
-        *table,
         "Standard deviation of the final accuracy; samples to convergence, interpolated linearly between "
         "evaluations; largest drop in accuracy from an earlier evaluation.",
     )

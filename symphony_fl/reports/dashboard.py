@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
+from operator import attrgetter
 from pathlib import Path
 from typing import Any
 
@@ -205,43 +206,22 @@ def _draw(
         band_entry(axes, INTERVAL)
 
 
-def _create_panel(
-    lines: Mapping[str, Sequence[Curve]], y: Callable[[Curve], Series], ylabel: str
-) -> tuple[Figure, Axes]:
-    """Create a figure with one axes whose limits show the differences between the runs."""
-    figure = new_figure(8, 4.6 + LINE * len(lines))
-    axes = figure.add_subplot()
-    axes.set_ylabel(ylabel)
-    zoom(axes, [value for alike in lines.values() for curve in alike for value in y(curve).values()])
-    return figure, axes
-
-
-def _plot_by_round(lines: Mapping[str, Sequence[Curve]]) -> Figure:
-    """Plot held-out accuracy by round, one line per label."""
-    figure, axes = _create_panel(lines, lambda curve: curve.accuracy, "held-out accuracy, mean over agents")
-    axes.set_title("Held-out accuracy")
-    _draw(axes, lines, lambda curve: curve.accuracy)
-    whole_rounds(axes)
-    legend(figure, 3)
-    return figure
-
-
-def _plot_by_bytes(lines: Mapping[str, Sequence[Curve]]) -> Figure:
-    """Plot held-out accuracy against cumulative kB sent per agent, on a logarithmic x axis."""
-    figure, axes = _create_panel(lines, lambda curve: curve.accuracy, "held-out accuracy, mean over agents")
-    axes.set_title("Accuracy vs. communication")
-    logarithmic(axes, "cumulative kB sent per agent")
-    _draw(axes, lines, lambda curve: curve.accuracy, lambda curve: curve.kilobytes)
-    legend(figure, 3)
-    return figure
-
-
-def _plot_rewards(lines: Mapping[str, Sequence[Curve]]) -> Figure:
-    """Plot the training reward by round, with one line per label: the mean of its runs, with a confidence band."""
-    figure, axes = _create_panel(lines, lambda curve: curve.reward, "mean reward of the round's rollouts")
-    axes.set_title("Training reward")
-    _draw(axes, lines, lambda curve: curve.reward)
-    whole_rounds(axes)
+def _plot_panel(
+    title: str, y: str, lines: Mapping[str, Sequence[Curve]], *, by_bytes: bool = False
+) -> Figure:
+    """Plot the curves' accuracy or reward (`y`) by round or by kB sent, zoomed to the differences between the runs."""
+    figure, series = new_figure(8, 4.6 + LINE * len(lines)), attrgetter(y)
+    label = (
+        "held-out accuracy, mean over agents" if y == "accuracy" else "mean reward of the round's rollouts"
+    )
+    axes = figure.add_subplot(title=title, ylabel=label)
+    zoom(axes, [value for alike in lines.values() for curve in alike for value in series(curve).values()])
+    if by_bytes:
+        logarithmic(axes, "cumulative kB sent per agent")
+        _draw(axes, lines, series, attrgetter("kilobytes"))
+    else:
+        _draw(axes, lines, series)
+        whole_rounds(axes)
     legend(figure, 3)
     return figure
 
@@ -268,12 +248,12 @@ PLOTS: dict[str, tuple[str, Callable[[Curve], object], Callable[[Mapping[str, Se
     "accuracy_by_round": (
         "Held-out accuracy by round, mean over agents and skills.",
         lambda curve: curve.accuracy,
-        _plot_by_round,
+        partial(_plot_panel, "Held-out accuracy", "accuracy"),
     ),
     "accuracy_by_bytes": (
         "Accuracy against bytes sent. Recipes that send nothing are not shown.",
         lambda curve: any(size > 0 for size in curve.kilobytes.values()),
-        _plot_by_bytes,
+        partial(_plot_panel, "Accuracy vs. communication", "accuracy", by_bytes=True),
     ),
     "skills": (
         "Held-out accuracy of every skill by round, mean over agents.",
@@ -283,7 +263,7 @@ PLOTS: dict[str, tuple[str, Callable[[Curve], object], Callable[[Mapping[str, Se
     "reward": (
         "Reward of the rollouts by round, mean over agents; an agent is rewarded on the skills that it trains.",
         lambda curve: curve.reward,
-        _plot_rewards,
+        partial(_plot_panel, "Training reward", "reward"),
     ),
 }
 """Name -> caption, a test of whether a run has data for the plot, and the drawing function."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import math
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from symphony_fl.exchange.flat import DIGEST_BYTES
@@ -84,29 +84,8 @@ class Header:
 
     def pack(self) -> bytes:
         """Serialize to canonical bytes."""
-        return _pack_header(self)
-
-
-def _pack_header(header: Header) -> bytes:
-    reports = [[report.name, report.mean, report.count] for report in header.rewards]
-    fields = [
-        VERSION,
-        header.run,
-        header.sender,
-        header.round,
-        header.base,
-        header.layout,
-        header.kind,
-        header.selection,
-        header.coding,
-        header.count,
-        header.index_bytes,
-        header.compressed,
-        header.adapter,
-        reports,
-        header.heard,
-    ]
-    return pack(fields)
+        reports = [[report.name, report.mean, report.count] for report in self.rewards]
+        return pack([VERSION, *(vars(self) | {"rewards": reports}).values()])
 
 
 def unpack_header(data: bytes) -> Header:
@@ -132,60 +111,29 @@ def _parse_fields(fields: list[Any]) -> Header:
     """Build a header from its 15 unpacked fields. Raises Malformed for a wrong count, type or range."""
     if len(fields) != 15:
         raise Malformed(f"header: {len(fields)} fields, expected 15")
-    (
-        _,
-        run,
-        sender,
-        round,
-        base,
-        layout,
-        kind,
-        selection,
-        coding,
-        count,
-        index_bytes,
-        compressed,
-        adapter,
-        rewards,
-        view_digest,
-    ) = fields
+    header = Header(*fields[1:])
     for value, length in (
-        (run, HINT_BYTES),
-        (sender, SENDER_HINT_BYTES),
-        (base, HINT_BYTES),
-        (layout, HINT_BYTES),
-        (adapter, DIGEST_BYTES),
+        (header.run, HINT_BYTES),
+        (header.sender, SENDER_HINT_BYTES),
+        (header.base, HINT_BYTES),
+        (header.layout, HINT_BYTES),
+        (header.adapter, DIGEST_BYTES),
     ):
         if not isinstance(value, bytes) or len(value) != length:
             raise Malformed(f"header: a digest is not {length} bytes")
     for value, limit in (
-        (round, ROUND_LIMIT),
-        (kind, 256),
-        (selection, 256),
-        (coding, 256),
-        (count, 1 << 31),
-        (index_bytes, 1 << 40),
-        (compressed, 2),
-        (view_digest, 1 << 32),
+        (header.round, ROUND_LIMIT),
+        (header.kind, 256),
+        (header.selection, 256),
+        (header.coding, 256),
+        (header.count, 1 << 31),
+        (header.index_bytes, 1 << 40),
+        (header.compressed, 2),
+        (header.heard, 1 << 32),
     ):
         if type(value) is not int or not 0 <= value < limit:
             raise Malformed("header: a number is out of range")
-    return Header(
-        run,
-        sender,
-        round,
-        base,
-        layout,
-        kind,
-        selection,
-        coding,
-        count,
-        index_bytes,
-        compressed,
-        adapter,
-        _parse_reports(rewards),
-        view_digest,
-    )
+    return replace(header, rewards=_parse_reports(header.rewards))
 
 
 def _parse_reports(rewards: Any) -> tuple[RewardReport, ...]:

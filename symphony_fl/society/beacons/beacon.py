@@ -21,6 +21,7 @@ from typing import Any
 
 from symphony_fl import refusals
 from symphony_fl.identity.did_key import did_from_public_key, public_key_of
+from symphony_fl.identity.endorsements import check_number
 from symphony_fl.identity.signatures import open_statement, seal_statement
 from symphony_fl.society.addresses import check_addresses
 from symphony_fl.society.refusals import WrongHops
@@ -160,10 +161,10 @@ def _parse_beacon(author: str, fields: list[Any], data: bytes) -> Beacon:
         if not isinstance(skills, list):
             raise ValueError("skills: must be a list")
         requirements = Requirements(tuple(skills), kind, urgency, encoder, vector)
-        _check_number("number", sequence, 0, _NUMBER_LIMIT)
-        _check_number("request", request, 0, sequence)
-        _check_number("deadline", deadline, sequence, sequence + round(LONGEST * 1000))
-        _check_number("scope", scope, 1, MAX_SCOPE)
+        check_number("number", sequence, 0, _NUMBER_LIMIT)
+        check_number("request", request, 0, sequence)
+        check_number("deadline", deadline, sequence, sequence + round(LONGEST * 1000))
+        check_number("scope", scope, 1, MAX_SCOPE)
         if type(anchor) is not bytes or len(anchor) != PROOF_BYTES:
             raise ValueError(f"anchor: must be {PROOF_BYTES} bytes")
         check_addresses(addresses)
@@ -180,9 +181,3 @@ def _hash_chain(value: bytes, times: int) -> bytes:
     for _ in range(times):
         value = hashlib.sha256(value).digest()[:PROOF_BYTES]
     return value
-
-
-def _check_number(field: str, value: object, low: int, high: int) -> None:
-    """Raise ValueError, naming `field`, unless `value` is an int from `low` to `high` inclusive."""
-    if type(value) is not int or not low <= value <= high:
-        raise ValueError(f"{field} = {str(value)[:40]}: must be an integer from {low} to {high}")
