@@ -121,7 +121,7 @@ def _parse_fields(fields: list[Any]) -> Header:
     ):
         if not isinstance(value, bytes) or len(value) != length:
             raise Malformed(f"header: a digest is not {length} bytes")
-    for value, limit in (
+    for number, limit in (
         (header.round, ROUND_LIMIT),
         (header.kind, 256),
         (header.selection, 256),
@@ -131,7 +131,7 @@ def _parse_fields(fields: list[Any]) -> Header:
         (header.compressed, 2),
         (header.heard, 1 << 32),
     ):
-        if type(value) is not int or not 0 <= value < limit:
+        if type(number) is not int or not 0 <= number < limit:
             raise Malformed("header: a number is out of range")
     return replace(header, rewards=_parse_reports(header.rewards))
 

@@ -60,7 +60,7 @@ class Documents(Source):
         is_warm = selfplay.get("name") == "grounded"  # large steps or cloze targets would undo the warm start
         learner = {"temperature": 0.7, "learning_rate": 4e-4 if is_warm else 1e-3}
         if general["learner"].get("supervised"):
-            teaches = not is_warm or getattr(recipe.selfplay, "passages", 0)
+            teaches = not is_warm or getattr(recipe.selfplay, "passages", 0) > 0
             learner |= {"prompts": 1, "supervised": 4} if teaches else {"prompts": 2, "supervised": 0}
         return {"selfplay": selfplay, "learner": learner}
 
