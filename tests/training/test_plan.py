@@ -72,6 +72,14 @@ def test_held_out_is_reported_not_to_limit_a_test_file(plan, write_tickets):
     assert any("tasks.held_out does not limit test data" in line for line in lines)
 
 
+@pytest.mark.parametrize(("labels", "step"), [(20, (2, 4, 8)), (21, (1, 2, 16))])
+def test_labels_that_the_prompt_omits_are_taught_by_targets(plan, tmp_path, labels, step):
+    file = tmp_path / "rows.csv"
+    file.write_text("text,label\n" + "".join(f"t{n},{chr(97 + n % labels) * 3}\n" for n in range(300)))
+    learner = plan(file).learner
+    assert (learner.prompts, learner.samples, learner.supervised) == step
+
+
 def test_class_numbers_are_labels(plan, tmp_path):
     recipe = plan(write_rows(tmp_path, lambda n: {"text": f"review {n}", "label": n % 2}))
     assert recipe.tasks.rows[0].labels == ["0", "1"]

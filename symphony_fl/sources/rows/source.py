@@ -71,6 +71,8 @@ class Rows(Source):
         return {"rows": [options], "system": plan.profile.system if plan.chat else "", "thinking": thinks}
 
     def choose_defaults(self, plan: PlanContext, general: Values) -> Values:
+        from symphony_fl.sources.rows.inference import MAX_LISTED_LABELS
+
         rows, profile = general["tasks"]["rows"][0], plan.profile
         votes = rows.get("unlabelled") or (rows.get("labels") and profile.unanswered >= profile.answered)
         values: Values = {"selfplay": {"name": "votes", "warmup": 0}} if votes else {}
@@ -79,6 +81,10 @@ class Rows(Source):
         if rows.get("labels"):
             is_uneven = plan.on_devices or rows.get("files") or rows["partition"] in ("dirichlet", "column")
             values["learner"] = {"learning_rate": TARGET_RATE, "adjust_logits": bool(is_uneven)}
+            if len(rows["labels"]) > MAX_LISTED_LABELS and not (votes or general.get("selfplay")):
+                # The prompt omits these labels, so GRPO rarely samples the right one.
+                targets = 2 * general["learner"]["supervised"]
+                values["learner"] |= {"prompts": 1, "samples": 2, "supervised": targets}
         elif rows["metric"] in STRUCTURED_METRICS and not profile.has_reasoning:  # targets teach a schema
             values["learner"] = {"learning_rate": TARGET_RATE, "prompts": 1, "supervised": 8}
         return values
