@@ -38,6 +38,7 @@ from symphony_fl.build.asynchrony import last_round
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.strategy import AutonomousOptions
 from symphony_fl.edge.stop_order import load_operator_key
+from symphony_fl.errors import printable
 from symphony_fl.exchange.replication.records import pack_records
 from symphony_fl.identity.did_key import did_from_public_key, public_key_of
 from symphony_fl.launch.autonomous_state import STOP_FILE, AgentState, AutonomousState, read_autonomous_state
@@ -75,7 +76,9 @@ def restore_roster(roster: Roster, folder: Path) -> bool:
 def _is_idle(link: Link) -> bool:
     """Return whether an agent is paused or finished, and the server has confirmed all its reports."""
     progress = link.progress
-    return progress is not None and not progress.backlog and progress.phase in ("paused", "finished")
+    return (
+        progress is not None and not progress.backlog and progress.phase in ("paused", "finished", "failed")
+    )
 
 
 class Autonomous:
@@ -129,7 +132,7 @@ class Autonomous:
         Raises
         ------
         RosterError
-            No agent has replied for `limits.round_timeout` seconds.
+            No agent has replied for `limits.round_timeout` seconds, or all have failed.
         """
         changed = time.monotonic()
         self._members = Members(
@@ -150,6 +153,12 @@ class Autonomous:
             awaited = self._select_awaited(links, now)
             if replied:
                 self._collector.close_rounds([agent for agent, link in awaited.items() if not _is_idle(link)])
+            if all(link.progress and link.progress.phase == "failed" for link in links.values()):
+                causes = "; ".join(f"agent {agent}: {link.problem}" for agent, link in links.items())
+                raise RosterError(
+                    f"every device has stopped after repeated failures ({causes}); "
+                    "see their logs/agent.log, restart them and resume the run"
+                )
             if any(link.final for link in awaited.values()):
                 if self._is_over(awaited):
                     return self._conclude(links)
@@ -244,24 +253,25 @@ class Autonomous:
     def _is_over(self, awaited: Mapping[int, Link]) -> bool:
         """Return whether all awaited agents have finished with the same state and delivered all their reports.
 
-        An agent that is paused after its last round needs no final evaluation.
+        An agent that has failed, or is paused after its last round, needs no final evaluation.
         """
         states = set()
+        failed = {n for n, link in awaited.items() if link.progress and link.progress.phase == "failed"}
         for link in awaited.values():
             progress = link.progress
             if progress is None or progress.backlog:
                 return False
             if (
-                progress.phase == "paused" and progress.ended_by
+                progress.phase in ("paused", "failed") and progress.ended_by
             ):  # it evaluates only when its owner resumes it
                 continue
-            if link.final is None or progress.missing or self._has_training_peer(progress):
+            if link.final is None or progress.missing or self._has_training_peer(progress, failed):
                 return False
             states.add(progress.state)
         return len(states) == 1
 
-    def _has_training_peer(self, progress: Progress) -> bool:
-        """Return whether a live peer has rounds left. A time limit or stop order ends all agents alike."""
+    def _has_training_peer(self, progress: Progress, failed: set[int]) -> bool:
+        """Return whether a live peer that has not `failed` has rounds left. A time limit or stop ends all alike."""
         deadline = self._state.deadline
         if (
             progress.ended_by != "rounds"
@@ -269,7 +279,11 @@ class Autonomous:
             or (deadline and time.time() > deadline)
         ):
             return False
-        return any(peer.alive and peer.round < self._last_round for peer in progress.peers.values())
+        return any(
+            peer.alive and peer.round < self._last_round
+            for n, peer in progress.peers.items()
+            if n not in failed
+        )
 
     def _conclude(self, links: Mapping[int, Link]) -> dict[str, Any]:
         """Record the final evaluations, and return the result's fields on the run's end and its missing agents.
@@ -287,7 +301,15 @@ class Autonomous:
         )
         if missing:
             log(INFO, "symphony: finished without agents %s; resume the run if they return", missing)
+        summaries = [link.progress.summary for link in links.values() if link.progress]
+        fullest = max(summaries, key=lambda summary: sum(one.trained for one in summary.members.values()))
+        warnings = list(dict.fromkeys(printable(text) for summary in summaries for text in summary.warnings))
+        log(INFO, "symphony: %s", fullest.describe())
+        for warning in warnings:
+            log(WARNING, "symphony: warning: %s", warning)
         return {
+            "member_rounds": fullest.model_dump(mode="json")["members"],
+            "member_warnings": warnings,
             "ended_by": Counter(progress.ended_by for progress in ended).most_common(1)[0][0],
             "missing_agents": missing,
             **(

@@ -6,6 +6,7 @@ A round is `merge` followed by `train` (improve, select, seal, commit). This mod
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from logging import WARNING, getLogger
 from statistics import fmean
 
@@ -204,10 +205,34 @@ class Agent(BaseAgent):
         if stored_report is not None:
             self._persist_merged()
             return stored_report
+        return self.seal_round(round, self.learn_round(round, self.recipe.learner.steps))
+
+    def learn_round(self, round: int, steps: int, scale: float = 1.0) -> dict[str, float]:
+        """Validate if due, train for `steps` steps in memory, and multiply the change by `scale`.
+
+        Return the metrics that Flower averages.
+        """
         if is_due_before(self.recipe, round):
             self.policy.set(self.state.adapter)
             self.metrics |= validate_adapter(self.policy, self.recipe, round - 1, self.home.folder)
-        averaged = self._improve(round)
+        return self._improve(round, steps, scale)
+
+    def copy_state(self) -> State:
+        """Return a shallow copy of the state, for `undo_round`."""
+        self.exchange.start(self.state.adapter)  # the rule's first start changes its arrays in place
+        self.gather()
+        return replace(self.state, arrays=dict(self.state.arrays), held=dict(self.state.held))
+
+    def undo_round(self, earlier: State) -> None:
+        """Undo `learn_round`, so that `seal_round` would send only the error-feedback residual."""
+        self.state.arrays = earlier.arrays
+        self._roll_back(earlier)
+        self.state.adapter = self.exchange.start(self.state.adapter)
+        self.shared, self.earned, self.level_scores = (), {}, {}
+        take_reward_metrics(self.recipe.tasks.skills)
+
+    def seal_round(self, round: int, averaged: dict[str, float]) -> Report:
+        """Sign the round's update and commit. Return the report with the metrics `averaged` and the messages."""
         with self.timed("seal"):
             sealed = self.exchange.seal(self.state, round, self._build_reward_reports(round))
             self.state.adapter = sealed.adapter
@@ -239,7 +264,7 @@ class Agent(BaseAgent):
         averaged = {"num-examples": float(len(solved)), "accuracy": task_metrics["accuracy/mean"]}
         return Report(averaged, self.metrics, evaluated, solved=solved)
 
-    def _improve(self, round: int) -> dict[str, float]:
+    def _improve(self, round: int, steps: int, scale: float) -> dict[str, float]:
         """Train one round and return the metrics that Flower averages. Roll back and retry on non-finite logits.
 
         The first retry starts from the last commit, without the updates merged since; the second from the
@@ -252,13 +277,13 @@ class Agent(BaseAgent):
         """
         for earlier in (self.home.load, lambda: None):
             try:
-                return self._learn(round)
+                return self._learn(round, steps, scale)
             except FloatingPointError as error:
                 log(WARNING, "agent %d, round %d: %s; rolling back the adapter", self.number, round, error)
                 self.count({f"refused/{Diverged.name}": 1.0})
                 self._roll_back(earlier())
         try:
-            return self._learn(round)
+            return self._learn(round, steps, scale)
         except FloatingPointError as error:
             raise AgentError(f"{error}, even with the initial adapter") from None
 
@@ -272,7 +297,7 @@ class Agent(BaseAgent):
         self.state.adapter, self.state.last_seen, self.state.held = state.adapter, state.last_seen, state.held
         self.exchange.restore(self.state.arrays)
 
-    def _learn(self, round: int) -> dict[str, float]:
+    def _learn(self, round: int, steps: int, scale: float) -> dict[str, float]:
         """Run local GRPO (eq. 7) on the agent's skills, and return `num-examples` and the mean `reward`.
 
         It starts from the adapter that the exchange rule chooses. The adapter, optimizer state and metrics are updated
@@ -298,12 +323,15 @@ class Agent(BaseAgent):
             learner.load_state(optimizer)
         start = self.exchange.start(self.state.adapter)
         marks = {name: array for name, array in self.state.arrays.items() if name == SPENT}
-        self.policy.set(self._add_idle_gain(start, marks))
+        self.policy.set(origin := self._add_idle_gain(start, marks))
         with self.timed("learn"):
-            report = learner.improve(round, self.recipe.learner.steps)
+            report = learner.improve(round, steps)
         if f"skipped/{LogitsNotFinite.name}" in report.figures:
             raise FloatingPointError("the model's logits are not finite")
-        self.state.adapter = self.policy.get()
+        trained = self.policy.get()
+        if not np.isfinite(trained).all():
+            raise FloatingPointError("the trained adapter is not finite")
+        self.state.adapter = trained if scale == 1 else origin + np.float32(scale) * (trained - origin)
         self.metrics |= self.trace.learnt(round, self.state.adapter - start)
         self.state.arrays |= marks | {f"optimizer/{name}": array for name, array in learner.state().items()}
         self.record(report)
@@ -323,7 +351,7 @@ class Agent(BaseAgent):
         self.shared = report.shared
         options = self.recipe.learner
         return {
-            "num-examples": float(options.steps * options.prompts * options.samples),
+            "num-examples": float(steps * options.prompts * options.samples),
             "reward": report.reward,
         }
 

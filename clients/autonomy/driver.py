@@ -192,6 +192,7 @@ class AutonomousRun:
                 server_seconds=None if contact is None else round(now - contact, 1),
                 peers=self._network.describe_peers(),
                 rejected=dict(loop.rejected),
+                summary=loop.summary,
             )
 
     def answer_sync(self, content: RecordDict) -> RecordDict:

@@ -2,24 +2,34 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable, Mapping, Sequence
 from logging import getLogger
 from typing import Any
 
+import numpy as np
+
 from clients.agents.agent import Agent
 from clients.autonomy.backlog import Backlog
+from clients.autonomy.finished import choose_final_adapter
 from clients.exchange.replicated import ReplicatedExchange, list_updates
 from clients.protocol.report import Report
 from symphony_fl.config.strategy import AutonomousOptions
+from symphony_fl.edge.problems import classify_failure
+from symphony_fl.exchange.messages.envelope import read_header
 from symphony_fl.exchange.replication.checkpoint import MAX_HEADER_BYTES, Checkpoint
 from symphony_fl.exchange.replication.packets import BlobId
 from symphony_fl.exchange.replication.records import Schedule
 from symphony_fl.exchange.replication.replicator import Terms
-from symphony_fl.learning.step_hook import Preempted
 from symphony_fl.mesh.assignment import Assignment
+from symphony_fl.mesh.attendance import Stamps
 from symphony_fl.mesh.loop import SETTLE_TIMEOUTS as SETTLE_TIMEOUTS
 from symphony_fl.mesh.loop import RoundLoop
+from symphony_fl.mesh.pace import FAILED, is_slower
+from symphony_fl.mesh.progress import MemberRounds
+
+MAX_WEIGHT = 1.5  # of an update that makes up for lost rounds
 
 logger = getLogger("flwr")
 
@@ -41,8 +51,12 @@ class AgentLoop(RoundLoop[Report]):
         terms = Terms(exchange.session.run, assignment.operator, exchange.span, *limits, agent.recipe.agents)
         super().__init__(agent.number, agent.key, folder, terms, options, assignment, clock, wall_clock)
         self.replicator.is_pinned = agent.known_keys.pins is not None
+        self.wait_limit = agent.recipe.limits.round_timeout if options.max_wait else 0.0
+        self._min_work = options.min_work
+        self._evaluated = 0  # the last round whose evaluation was attempted
         self._needs_scores = agent.recipe.requests and not self._has_scores()
         self.publish()
+        self.announce(paused=False)
         self.backlog = Backlog(folder / "backlog.sqlite", options.max_backlog)
         for round, report in sorted(
             agent.state.reports.items()
@@ -87,6 +101,12 @@ class AgentLoop(RoundLoop[Report]):
     def _list_updates(self) -> dict[BlobId, bytes]:
         return list_updates(self.agent.state)
 
+    def _read_stamps(self, blob: BlobId, data: bytes) -> Stamps:
+        return {blob[:2]: read_header(data).heard}
+
+    def _describe_failure(self, error: Exception) -> str:
+        return f"{classify_failure(error)}; see its logs/agent.log"
+
     def _change_members(self, schedule: Schedule, joiners: Mapping[int, str]) -> None:
         agent, state = self.agent, self.agent.state
         agent.admit({member: did for member, did in joiners.items() if str(member) not in state.roster}, b"")
@@ -109,16 +129,24 @@ class AgentLoop(RoundLoop[Report]):
     def _commit(self) -> None:
         self.agent.commit()
 
-    def _advance(self, round: int) -> Report:
+    def _advance(self, round: int) -> Report | None:
         """Evaluate if the interval has passed or the agent has no scores to bid with; otherwise train `round`."""
         previous, interval = self._own_round, self.agent.recipe.tasks.evaluate_every
-        is_due = self.round > 0 and previous % interval == 0 and self.backlog.is_new("evaluate", previous)
+        is_due = (
+            self.round > self._evaluated
+            and previous % interval == 0
+            and self.backlog.is_new("evaluate", previous)
+        )
         if not (is_due or self._needs_scores):
             return self._train(round)
         self.agent.begin()
-        report = self.agent.evaluate(previous)
-        self._needs_scores = False
-        if is_due:
+        try:
+            report = self.agent.evaluate(previous)
+        except Exception as error:
+            report = None
+            self._note_failed_evaluation(previous, error)
+        self._needs_scores, self._evaluated = False, previous
+        if is_due and report is not None:
             self.backlog.add("evaluate", previous, self._describe(report))
         return report
 
@@ -128,21 +156,56 @@ class AgentLoop(RoundLoop[Report]):
         measured = set() if capabilities is None else {one.skill for one in capabilities.skills}
         return measured >= set(self.agent.recipe.tasks.skills)
 
-    def _train(self, round: int) -> Report:
+    def _plan_steps(self, round: int) -> tuple[int, float]:
+        """Return the steps of `round`, and the factor on their change.
+
+        A slow agent takes fewer steps, unless no faster one trains one of its skills. FedNova (Wang et al. 2020) would
+        divide its change by its share of the steps. That amplifies the noise of a few AdamW steps, whose length grows
+        with the root of their number, so the divisor is the share's root.
+        """
+        recipe, full = self.agent.recipe, self.agent.recipe.learner.steps
+        faster = [
+            n for n, seconds in self._list_speeds(round - 2).items() if is_slower(self._pace.seconds, seconds)
+        ]
+        unique = set(recipe.skills_of(self.number)).difference(*map(recipe.skills_of, faster))
+        if unique or not full or recipe.feedback.name != "none":  # feedback has its own steps
+            return full, self._weigh_update()
+        steps = math.ceil(full * max(self._plan_share(round), self._min_work))
+        return steps, max(math.sqrt(full / steps), self._weigh_update())
+
+    def _weigh_update(self) -> float:
+        """Return the factor that makes up for lost rounds: the inverse of the agent's participation, within a limit."""
+        own = self.summary.members.get(self.number, MemberRounds())
+        skipped = max(self._find_frontier({}) - 1 - self._own_round, 0)
+        return min(1 + (own.failed + own.missed + skipped) / (own.trained + 1), MAX_WEIGHT)
+
+    def _train(self, round: int) -> Report | None:
         """Train and commit a round, offer its update to the peers, and queue its report for the server.
 
-        If the round is preempted, the accumulated counters carry over to the next report.
+        If the round is preempted or discarded, the accumulated counters carry over to the next report.
         """
         self.agent.begin()
         with self.lock:
             counts = self._total_counts()
             self.agent.count(counts | {"seconds/wait": self.clock() - self._idle_since})
             self.counts.clear()
+        agent, (steps, scale), averaged = self.agent, self._plan_steps(round), dict[str, float]()
+        earlier, began, has_trained = agent.copy_state(), self.clock(), None
         try:
-            report = self.agent.train(round)
-        except Preempted:
-            self.count(counts)
-            raise
+            has_trained = self._try_training(
+                round, lambda: averaged.update(agent.learn_round(round, steps, scale))
+            )
+        finally:
+            if not has_trained:
+                agent.undo_round(earlier)
+            if has_trained is None:
+                self.count(counts)
+        if has_trained is None:
+            return None
+        share = steps / agent.recipe.learner.steps if steps else 1.0
+        self.exchange.stamp = self._pace.record_round(began, self.clock(), share) if has_trained else FAILED
+        agent.count({"failed": 1.0} if not has_trained else {} if share == 1 else {"work_share": share})
+        report = agent.seal_round(round, averaged)
         self.publish()
         self.backlog.add("train", round, self._describe(report))
         self._idle_since = self.clock()
@@ -152,7 +215,13 @@ class AgentLoop(RoundLoop[Report]):
         self.agent.begin()
         self.agent.commit()
         self.agent.count(self._total_counts())
-        report = self.agent.evaluate(round)
+        state, shared = self.agent.state, self.agent.state.adapter
+        state.adapter, self._warnings["late"] = choose_final_adapter(self.agent, round)
+        try:
+            report = self.agent.evaluate(round)
+        finally:
+            state.adapter = shared
+        self._note_change(np.array_equal(shared, self.agent.initial))
         logger.info("agent %d: finished after round %d and exported its adapter", self.number, round)
         return report, {"kind": "evaluate", "round": round, **self._describe(report)}
 

@@ -17,6 +17,7 @@ from clients.exchange.replicated_tree import ReplicatedTreeExchange
 from clients.protocol.addressing import CONTRIBUTION
 from symphony_fl.exchange.aggregation.sums import is_result
 from symphony_fl.exchange.replication.packets import CHECKPOINT, BlobId, CheckpointInfo, Status, hash_blob
+from symphony_fl.mesh.attendance import Stamps
 from symphony_fl.mesh.progress import EndReason
 from symphony_fl.refusals import Refusal
 
@@ -38,8 +39,8 @@ class TreeLoop(AgentLoop):
     exchange: ReplicatedTreeExchange
 
     def __init__(self, *arguments: Any, **keywords: Any) -> None:
-        super().__init__(*arguments, **keywords)
         self._duty = _Duty(0, 0.0)
+        super().__init__(*arguments, **keywords)
         self._inputs: dict[int, tuple[int, bytes]] = {}  # the round and message of each author's newest sum
 
     @property
@@ -63,6 +64,14 @@ class TreeLoop(AgentLoop):
         if self._is_round_open:
             return None
         return min(max(self._own_round, self._find_frontier(alive)) + 1, self.exchange.last_round)
+
+    def _read_stamps(self, blob: BlobId, data: bytes) -> Stamps:
+        """Return the stamp 0 for each contributor of a result: a sum holds neither speeds nor failures."""
+        return {(blob.round, member): 0 for member in self.exchange.format.read_contributors(data)}
+
+    def _weigh_update(self) -> float:
+        """Return 1, because error feedback already resends an update that missed its sum."""
+        return 1.0
 
     def _is_finishing(self, agent: int) -> bool:
         """Return False: in a tree, the relays wait for late updates."""

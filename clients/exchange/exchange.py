@@ -117,6 +117,7 @@ class Exchange:
             selection=self.selection,
             codec=recipe_codec(recipe),
         )
+        self.stamp = 0  # of the next update, in an autonomous run; see `mesh/pace.py`
         self.forwarding = None
         if isinstance(rule, EpidemicOptions) and self.topology is not None and not recipe.autonomous:
             along_tree, window = rule.forwarding == "tree", min(rule.window, rule.hops)
@@ -183,7 +184,9 @@ class Exchange:
             values=offer.values[indices],
             adapter=adapter_digest,
             rewards=rewards,
-            heard=0 if self.forwarding is None else self.forwarding.heard(state, round, adapter_digest),
+            heard=self.stamp
+            if self.forwarding is None
+            else self.forwarding.heard(state, round, adapter_digest),
         )
         adapter = self.rule.record(state.adapter, indices, sealed.update.values, round)
         metrics = self._measure_update(indices, sealed.data)

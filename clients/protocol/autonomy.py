@@ -21,7 +21,7 @@ from __future__ import annotations
 
 from pydantic import BaseModel, Field, NonNegativeFloat, NonNegativeInt
 
-from symphony_fl.mesh.progress import EndReason
+from symphony_fl.mesh.progress import EndReason, RunSummary
 from symphony_fl.mesh.progress import PeerProgress as PeerProgress
 from symphony_fl.mesh.progress import RunPhase as RunPhase
 
@@ -55,6 +55,7 @@ class Progress(BaseModel):
     rejected: dict[
         str, NonNegativeInt
     ] = {}  # invitations and revocations since the agent was opened, by reason
+    summary: RunSummary = RunSummary()
 
 
 def number_report(kind: str, round: int) -> int:

@@ -99,6 +99,8 @@ class Scheduler:
     @property
     def problem(self) -> str:
         """The kind of the device's current problem, or empty. It holds no private text."""
+        if (run := self.service.autonomous) is not None and (error := run.loop.failure) is not None:
+            return classify_failure(error)
         return self._failure or (DISK if self.data.lacks_space else STALE_DATA if self.data.invalid else "")
 
     def record_outcome(self, error: Exception | None) -> None:

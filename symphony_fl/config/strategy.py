@@ -50,7 +50,13 @@ class AutonomousOptions(ComponentOptions):
     )
     seconds: float = option(0.0, "time after which no further round starts; 0: no limit", low=0, high=1e9)
     max_wait: float = option(
-        30.0, "seconds to wait before a round for the live peers' last updates", low=0, high=86400
+        30.0,
+        "seconds to wait for a live peer's update, extended if rounds are long; 0: never wait",
+        low=0,
+        high=86400,
+    )
+    min_work: float = option(
+        0.25, "least share of learner.steps that a slow device takes; 1: all steps", above=0, high=1
     )
     peer_timeout: float = option(
         30.0, "seconds of silence after which a peer is routed around", low=2, high=3600

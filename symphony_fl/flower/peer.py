@@ -66,6 +66,10 @@ class GossipClient:
         self.settings = GossipSettings.model_validate_json(state.setup.settings)
         self.format = ModelFormat(state.setup.arrays)
         self.rejected = 0
+        self.stamp, self.scale = (
+            0,
+            1.0,
+        )  # of a `Peer`'s next update: see `mesh/pace.py`; the factor on its change
         self._session = self.settings.build_session(state.setup.run, self.format.layout)
         self._weights = arrays.pop("weights")
         self._rule_arrays = arrays
@@ -168,6 +172,8 @@ class GossipClient:
         start = self._weights
         if any(spec.dtype == "float16" for spec in self.format.specs):  # rounding is not an update
             start = self.format.read_record(self.format.build_record(self.model)).weights
+        if self.scale != 1:
+            trained.weights[:] = start + np.float32(self.scale) * (trained.weights - start)
         rule.start(start)
         if "residual" in self._rule_arrays:
             rule.state["residual"][:] = to_grid(self._rule_arrays.pop("residual"))
@@ -192,6 +198,13 @@ class GossipClient:
             self._weights, self._rule_arrays = trained.weights, rule.state
         self.state = self.state._replace(pending=(round, packet))
         return packet
+
+    def seal_empty(self) -> Packet:
+        """Sign an update without examples, which has no weight in its round."""
+        round, selection = self.state.merged + 1, self._session.selection
+        indices = selection.select(self._weights, round)[: selection.count(round) or 1]
+        values, buffers = np.zeros(indices.size, np.float32), bytes(self.format.buffer_bytes)
+        return self._seal_packet(self._session, round, indices, values, buffers, 0.0, None)[0]
 
     def preview_update(self, packet: Packet, round: int) -> Model:
         """Return the model that one update alone would lead to. Raises Refusal and GossipError."""
@@ -261,6 +274,7 @@ class GossipClient:
             indices=indices,
             values=values,
             rng=rng,
+            heard=self.stamp,
             adapter=_digest_attachments(buffers, examples),
             rewards=[] if metric is None else [RewardReport(str(self.settings.shared_metric), metric, 1)],
         )

@@ -1,12 +1,13 @@
 """A Flower app's work in the loop of `mesh/loop.py`: it calls the ClientApp with the messages that FedAvg sends.
 
-A peer waits for every live peer's update before its next round, as a FedAvg server does. One that was absent skips to
-the others' round.
+Only the app can shorten its training. A slow peer's config suggests a `WORK_SHARE`. If the reply's metrics state the
+share that was done, the change is divided by it, as in FedNova (Wang et al. 2020).
 """
 
 from __future__ import annotations
 
 import contextlib
+import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from logging import getLogger
@@ -27,11 +28,15 @@ from symphony_fl.flower.peer_directory import PeerDirectory, Progress
 from symphony_fl.flower.protocol import encode_value
 from symphony_fl.flower.replica import Replica
 from symphony_fl.flower.traffic import Stage
+from symphony_fl.flower.unsupported import explain_failure
 from symphony_fl.mesh.assignment import Assignment
-from symphony_fl.mesh.loop import RoundLoop
+from symphony_fl.mesh.attendance import Stamps
+from symphony_fl.mesh.loop import MAX_FAILURES, RoundLoop
+from symphony_fl.mesh.pace import FAILED, UNSAMPLED
 from symphony_fl.refusals import FromTheFuture
 
 NEIGHBOURS = 3  # on each side of a ring, so that up to seven peers are fully connected
+WORK_SHARE, MIN_WORK = "work-share", 0.25
 _log = getLogger("flwr")
 
 
@@ -80,21 +85,24 @@ class PeerLoop(RoundLoop[int]):
         assignment: Assignment,
         timing: Timing,
         app: LocalApp,
+        clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self.replica, self._directory, self._app = replica, directory, app
         self.progress = directory.read_progress()
         self._start = memoryview(replica.initial.weights.astype("<f4").tobytes() + replica.initial.buffers)
         self._evaluates = replica.terms.evaluates
-        self._evaluated = -1
+        self._evaluated, self._failed_evaluations = -1, 0
         if data := directory.read("checkpoint"):
             replica.load_checkpoint(self._parse_checkpoint(data))
         self._saved = replica.checkpoint.info
         limits = replica.max_update_bytes, MAX_HEADER_BYTES + 8 * replica.format.layout.size
         terms = Terms(run, assignment.operator, 3 * replica.window, *limits, founders=1)
-        super().__init__(number, key, directory.folder, terms, timing, assignment)
-        self.quorum, self.max_lag = replica.terms.peers, 0
-        replica.merge([*directory.read_updates(), self.progress.update])
+        super().__init__(number, key, directory.folder, terms, timing, assignment, clock)
+        self.min_members = replica.terms.sampling.min_members
+        self.quorum = max(replica.terms.peers, self.min_members)
+        replica.merge([*directory.read_updates(), *filter(None, [self.progress.update])])
         self.publish()
+        self.announce(paused=False)
 
     @property
     def round(self) -> int:
@@ -157,41 +165,79 @@ class PeerLoop(RoundLoop[int]):
             self._saved = self.checkpoint.info
         self._directory.write_updates(self.replica.stored)
 
-    def _is_finishing(self, agent: int) -> bool:
-        """Return whether `agent` owes an update for this peer's most recent round, however far behind it is."""
-        round = self._own_round
-        return self._newest.get(agent, 0) < round and self.replica.schedule.counts(agent, round)
+    def _read_stamps(self, blob: BlobId, data: bytes) -> Stamps:
+        return {blob[:2]: self.replica.read_stamp(data)}
+
+    def _is_sampled(self, stage: Stage, round: int) -> bool:
+        """Return whether this peer is among the live members that train or evaluate in `round`."""
+        with self.lock:
+            alive = [self.number, *self.replicator.list_alive(self.clock())]
+        members = [
+            member for member in alive if self.replica.schedule.counts(member, round) or member == self.number
+        ]
+        terms = self.replica.terms
+        return self.number in terms.sampling.sample(members, stage, terms.settings.seed, round)
 
     @property
     def _settle_seconds(self) -> float:
         """The idle time after which the final evaluation no longer waits for peers to agree: `max_wait`."""
         return self.options.max_wait
 
-    def _advance(self, round: int) -> int:
+    def _advance(self, round: int) -> int | None:
         """Evaluate the previous round if it is not evaluated yet, else train `round` with the ClientApp.
 
-        A trained update is persisted, merged and published. Return the round that was evaluated or trained.
+        A trained update is persisted, merged and published. Return the round that was evaluated or trained, or
+        None if it was discarded. Raises the app's exception once it has failed repeatedly.
         """
         if self._evaluated < round - 1:
             self._evaluate(round - 1)
             return round - 1
-        residual = np.frombuffer(self.progress.residual, "<f4") if self.progress.residual else None
-        client = self.replica.build_client(round, residual)
-        content = self._call_app("train", round, client)
-        update = encode_value((round, extract_update(client, content)))
-        self._record(round, "train", content)
-        progress = Progress(round, update, client.residual.astype("<f4").tobytes(), self.progress.metrics)
+        trained: list[tuple[Progress, RecordDict]] = []
+        is_sampled = self._is_sampled("train", round)
+        has_trained = is_sampled and self._try_training(round, lambda: trained.append(self._train(round)))
+        if self.failure is not None:
+            if explanation := explain_failure(str(self.failure)):
+                raise GossipError(explanation) from self.failure
+            if self.ended_by == "failed":
+                raise self.failure
+        if has_trained is None:
+            return None
+        if has_trained:
+            progress, content = trained.pop()
+            self._record(round, "train", content)
+        else:
+            client = self.replica.build_client(round)
+            client.stamp = FAILED if is_sampled else UNSAMPLED
+            progress = self.progress._replace(round=round, update=encode_value((round, client.seal_empty())))
         self._directory.write_progress(progress)
         self.progress = progress
-        self.merge({"own": update})
+        self.merge({"own": progress.update})
         self._commit()
         self.publish()
         self._idle_since = self.clock()
         return round
 
+    def _train(self, round: int) -> tuple[Progress, RecordDict]:
+        """Train with the ClientApp. Return the progress to commit, and the reply without its arrays."""
+        residual = np.frombuffer(self.progress.residual, "<f4") if self.progress.residual else None
+        client, planned = self.replica.build_client(round, residual), max(self._plan_share(round), MIN_WORK)
+        began = self.clock()
+        content = self._call_app("train", round, client, {WORK_SHARE: planned} if planned < 1 else {})
+        share = next((one[WORK_SHARE] for one in content.metric_records.values() if WORK_SHARE in one), 1.0)
+        if isinstance(share, list) or not 0 < share <= 1:
+            raise GossipError(
+                f"the train reply's {WORK_SHARE!r} is {share}; it must be above 0 and at most 1"
+            )
+        client.stamp, client.scale = self._pace.record_round(began, self.clock(), share), 1 / share
+        update = encode_value((round, extract_update(client, content)))
+        return Progress(
+            round, update, client.residual.astype("<f4").tobytes(), self.progress.metrics
+        ), content
+
     def _evaluate_final(self, round: int) -> tuple[int, dict[str, Any]]:
         """Evaluate the model after `round` and persist the state. Return `round` and the value of `final`."""
         self._evaluate(round)
+        self._note_change(self.replica.is_unchanged())
         self._commit()
         self._directory.write_progress(self.progress)
         return round, {"round": round}
@@ -199,30 +245,40 @@ class PeerLoop(RoundLoop[int]):
     def _evaluate(self, round: int) -> None:
         """Evaluate the model after `round` with the ClientApp and `evaluate_fn`, and record their metrics.
 
-        The ClientApp is skipped for the initial model, and for good if it has no evaluate handler.
+        The ClientApp is skipped for the initial model, and for good if it has no evaluate handler. Its exception is
+        raised only once it has failed repeatedly.
         """
         self._evaluated = round
-        if round and self._evaluates:
+        if round and self._evaluates and self._is_sampled("evaluate", round):
             try:
-                self._record(
-                    round, "evaluate", self._call_app("evaluate", round, self.replica.build_client(round + 1))
-                )
-            except ValueError as error:
-                if not str(error).startswith("No evaluate function registered"):
+                content = self._call_app("evaluate", round, self.replica.build_client(round + 1), {})
+            except Exception as error:
+                self._failed_evaluations += 1
+                if str(error).startswith("No evaluate function registered"):
+                    self._evaluates = False
+                elif self._failed_evaluations < MAX_FAILURES:
+                    self._note_failed_evaluation(round, error)
+                else:
                     raise
-                self._evaluates = False
+            else:
+                self._failed_evaluations = 0
+                self._record(round, "evaluate", content)
         if self._app.evaluate_fn is not None:
             if (metrics := self._app.evaluate_fn(round, self.replica.build_arrays(round))) is not None:
                 self._record(round, "server", RecordDict({"metrics": metrics}))
 
-    def _call_app(self, stage: Stage, round: int, client: GossipClient) -> RecordDict:
+    def _call_app(
+        self, stage: Stage, round: int, client: GossipClient, extra: dict[str, float]
+    ) -> RecordDict:
         """Send the ClientApp FedAvg's train or evaluate message with `client`'s model, and return the reply's content.
 
-        Raises GossipError for an error reply.
+        `extra` is added to the config. Raises GossipError for an error reply.
         """
         terms = self.replica.terms
         values: dict[str, Any] = terms.train_config if stage == "train" else terms.evaluate_config
-        config = RecordDict({terms.settings.configrecord_key: ConfigRecord(values | {"server-round": round})})
+        config = RecordDict(
+            {terms.settings.configrecord_key: ConfigRecord(values | extra | {"server-round": round})}
+        )
         message = Message(
             build_content(client, config), self._app.context.node_id, stage, group_id=str(round)
         )

@@ -15,6 +15,7 @@ import numpy as np
 from flwr.app import ArrayRecord
 
 from symphony_fl.exchange.fixed_point import UNIT, to_grid
+from symphony_fl.exchange.messages.envelope import read_header
 from symphony_fl.exchange.messages.session import Update
 from symphony_fl.exchange.replication.checkpoint import TOTAL, Checkpoint
 from symphony_fl.exchange.replication.packets import BlobId, hash_blob
@@ -26,6 +27,7 @@ from symphony_fl.flower.peer import GossipClient, PeerState
 from symphony_fl.flower.protocol import Packet, Setup, decode_value, encode_value
 from symphony_fl.flower.terms import RunTerms
 from symphony_fl.identity.did_key import did_from_public_key
+from symphony_fl.mesh.pace import FAILED, UNSAMPLED
 from symphony_fl.refusals import Malformed, Refusal, Revoked, TooStale, UnknownSender
 
 MIN_WINDOW = 5  # rounds by which an update may be late; a peer stores up to three times as many
@@ -77,6 +79,17 @@ class Replica:
             except Refusal as error:
                 rejections[f"refused/{error.name}"] += 1
         return rejections
+
+    def read_stamp(self, data: bytes) -> int:
+        """Return a stored update's stamp (`mesh/pace.py`). One without examples does not count as trained."""
+        packet = self._decode(data)[1]
+        stamp = read_header(packet.envelope).heard
+        return stamp if packet.examples or stamp == FAILED else UNSAMPLED
+
+    def is_unchanged(self) -> bool:
+        """Return whether all updates together leave the initial weights as they are."""
+        self._update_total(self._group_rounds())
+        return not self._total.any()
 
     def build_client(self, round: int, residual: np.ndarray | None = None) -> GossipClient:
         """Return a client with the shared model of the rounds before `round`, ready to sign an update for `round`.

@@ -8,6 +8,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass, field
 from importlib.util import find_spec
 from logging import getLogger
 from pathlib import Path
@@ -26,7 +27,7 @@ from symphony_fl.flower.peer_directory import PeerDirectory
 from symphony_fl.flower.peer_loop import LocalApp, PeerLoop, Timing, set_task_identity
 from symphony_fl.flower.replica import Replica
 from symphony_fl.flower.strategy import EvaluateFn
-from symphony_fl.flower.terms import RunTerms, choose_terms, convert_strategy
+from symphony_fl.flower.terms import RunTerms, Sampling, choose_terms, convert_strategy
 from symphony_fl.flower.traffic import RoundLogger, Stage, Traffic
 from symphony_fl.identity.did_key import did_from_public_key, generate_private_key, public_key_of
 from symphony_fl.mesh.addresses import AddressError, checked_address
@@ -43,6 +44,7 @@ from symphony_fl.mesh.invitations import (
 )
 from symphony_fl.mesh.joining import Joiner, JoinError
 from symphony_fl.mesh.network import DirectNetwork
+from symphony_fl.mesh.progress import MemberRounds
 from symphony_fl.refusals import Refusal
 from symphony_fl.storage.folders import locked, safe_name, symphony_folder, write_atomically
 from symphony_fl.storage.private import EdgeError, private_file, private_folder
@@ -53,6 +55,22 @@ LINGER_SECONDS = 1.0  # for the last heartbeat to leave, so that the others need
 REPORT_SECONDS = 30.0  # between log lines while waiting
 
 _log = getLogger("flwr")
+
+
+@dataclass(repr=False)
+class PeerResult(Result):
+    """Flower's ``Result``, with the members that contributed to it.
+
+    Attributes
+    ----------
+    member : this peer's id.
+    members : by id, the numbers of rounds that each member ``trained``, ``failed`` and ``missed``.
+    warnings : reasons why the arrays may be worse than those of an undisturbed run.
+    """
+
+    member: int = 0
+    members: dict[int, MemberRounds] = field(default_factory=dict)
+    warnings: list[str] = field(default_factory=list)
 
 
 class Peer:
@@ -71,7 +89,7 @@ class Peer:
     listen : the UDP address as ``IP:PORT``. Use ``"0.0.0.0:PORT"`` for peers on other machines.
     announce : the public ``IP:PORT``, if a router forwards the port.
     logger : a destination for this peer's metrics and traffic, such as `MlflowLogger`.
-    timeout : seconds to wait for a live peer's update.
+    timeout : seconds to wait for a live peer's update, or for the strategy's minimum of peers to return.
     peer_timeout : seconds of silence after which a peer counts as absent.
     on_invitation : receives the invitation once the peer is a member. By default it is printed.
 
@@ -122,7 +140,7 @@ class Peer:
         strategy: FedAvg | None = None,
         hours: float = 24.0,
         relay: str = "",
-    ) -> Result:
+    ) -> PeerResult:
         """Found a run, print its invitation, and train.
 
         Parameters
@@ -136,7 +154,7 @@ class Peer:
 
         Returns
         -------
-        The final arrays and this peer's own metrics.
+        The final arrays, this peer's own metrics, each member's rounds and any warnings.
         """
         if not 0 < hours <= 8760 or (relay and not relay.startswith("https://")):
             raise GossipError("hours must be above 0 and at most 8760, and relay an https URL")
@@ -156,10 +174,15 @@ class Peer:
                     f"directory {directory.folder}: belongs to a peer that joined; resume it with join"
                 )
             manifest = open_manifest(assignment.manifest, run, assignment.operator)
-            if manifest.settings != terms.encode():
+            if manifest.settings not in (
+                terms.encode(),
+                terms.model_copy(update={"sampling": Sampling()}).encode(),
+            ):
                 raise GossipError(
                     f"directory {directory.folder}: holds a run with other settings; name a new one"
                 )
+            if manifest.settings != terms.encode():
+                _log.warning("The run began without fraction_* and min_*_nodes, and continues without them")
             invitation = issue_invitation(
                 operator_key, manifest.name, run, ANY_NUMBER, 3600 * hours, {}, relay
             )
@@ -167,7 +190,7 @@ class Peer:
                 directory, key, endpoint, assignment, invitation, evaluate_fn, self._logger or gossip.logger
             )
 
-    def join(self, invitation: str, *, evaluate_fn: EvaluateFn | None = None) -> Result:
+    def join(self, invitation: str, *, evaluate_fn: EvaluateFn | None = None) -> PeerResult:
         """Join a run through any member that the invitation lists, and train. See `start` for the result."""
         try:
             parsed = parse_invitation(invitation.removeprefix("Invitation:"))
@@ -231,7 +254,7 @@ class Peer:
         invitation: Invitation,
         evaluate_fn: EvaluateFn | None,
         logger: RoundLogger | None,
-    ) -> Result:
+    ) -> PeerResult:
         """Connect to the peers, publish the invitation, and train from the saved state to the run's end.
 
         Return the final arrays and this peer's metrics. Raises GossipError if the stored initial model or key does
@@ -275,6 +298,7 @@ class Peer:
                 logger.start(settings | {"strategy": "peer", "num_rounds": terms.num_rounds})
                 stack.push(lambda kind, *_: logger.finish(failed=kind is not None))
             network = stack.enter_context(closing(DirectNetwork(loop, endpoint, wakeup.set)))
+            _log.info("This peer is member %d", agent_id)
             self._publish_invitation(loop, endpoint, invitation)
             self._on_invitation(self.invitation)
             self._drive(loop, network, wakeup, lambda: self._publish_invitation(loop, endpoint, invitation))
@@ -284,14 +308,16 @@ class Peer:
             {round: MetricRecord(metrics) for round, metrics in loop.progress.metrics.get(stage, {}).items()}
             for stage in ("train", "evaluate", "server")
         )
-        return Result(replica.build_arrays(terms.num_rounds), train, evaluate, server)
+        arrays, summary = replica.build_arrays(terms.num_rounds), loop.summary
+        return PeerResult(arrays, train, evaluate, server, agent_id, summary.members, summary.warnings)
 
     def _drive(
         self, loop: PeerLoop, network: DirectNetwork, wakeup: threading.Event, refresh: Callable[[], None]
     ) -> None:
         """Step the loop until the run is complete, calling `refresh` after each step and logging long waits.
 
-        Raises GossipError if a late joiner that has not trained yet reaches no member for four peer timeouts.
+        Raises GossipError if a late joiner that has not trained yet reaches no member for four peer timeouts, or if
+        too few peers are connected for `timeout` seconds.
         """
         reported = contact = time.monotonic()
         while not loop.is_complete():
@@ -305,6 +331,13 @@ class Peer:
             contact = now if alive else contact
             if loop.is_newcomer and now - contact > 4 * loop.options.peer_timeout:
                 raise GossipError("no member answers any more; the run may have ended")
+            if loop.short_since is not None and now - loop.short_since > max(
+                self.timeout, self._peer_timeout
+            ):
+                raise GossipError(
+                    f"the strategy's min_*_nodes need {loop.min_members} peers, but only {alive + 1} stayed connected "
+                    f"after round {loop.round}; unless the run has ended, restart the others and resume this peer"
+                )
             if now - reported > REPORT_SECONDS and not (has_worked and alive):
                 state = "Training alone" if has_worked else "Waiting"
                 _log.info(

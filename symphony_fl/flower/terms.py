@@ -3,14 +3,24 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Mapping
-from logging import getLogger
+import hashlib
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import msgpack
 from flwr.app import ArrayRecord
 from flwr.serverapp.strategy import FedAvg, FedProx
-from pydantic import BaseModel, ConfigDict, Field, StrictBool, StrictBytes, StrictFloat, StrictInt, StrictStr
+from pydantic import (
+    BaseModel,
+    ConfigDict,
+    Field,
+    StrictBool,
+    StrictBytes,
+    StrictFloat,
+    StrictInt,
+    StrictStr,
+    ValidationError,
+)
 
 from symphony_fl.exchange.replication.records import MAX_MEMBERS
 from symphony_fl.flower.arrays import ArraySpec, ModelFormat, describe_arrays
@@ -23,7 +33,29 @@ MAX_ROUNDS = 1_000_000
 
 Scalar = StrictBool | StrictInt | StrictFloat | StrictStr | StrictBytes
 Config = dict[str, Scalar | list[Scalar]]
-_log = getLogger("flwr")
+
+
+class Sampling(BaseModel):
+    """FedAvg's arguments that choose a round's nodes. By default, all live peers take part, however few."""
+
+    model_config = ConfigDict(frozen=True, extra="forbid")
+
+    fraction_train: float = Field(default=1.0, gt=0, le=1)
+    fraction_evaluate: float = Field(default=1.0, ge=0, le=1)
+    min_train_nodes: int = Field(default=1, ge=0, le=MAX_MEMBERS)
+    min_evaluate_nodes: int = Field(default=1, ge=0, le=MAX_MEMBERS)
+    min_available_nodes: int = Field(default=1, ge=0, le=MAX_MEMBERS)
+
+    @property
+    def min_members(self) -> int:
+        """The number of connected peers that every round needs."""
+        return max(self.min_train_nodes, self.min_evaluate_nodes, self.min_available_nodes)
+
+    def sample(self, members: Sequence[int], stage: str, seed: int, round: int) -> list[int]:
+        """Return as many `members` as FedAvg samples for "train" or "evaluate", the same ones on every peer."""
+        fraction, least = getattr(self, f"fraction_{stage}"), getattr(self, f"min_{stage}_nodes")
+        order = sorted(members, key=lambda n: hashlib.sha256(f"{seed}/{stage}/{round}/{n}".encode()).digest())
+        return order[: max(int(len(members) * fraction), least, 1)]
 
 
 class RunTerms(BaseModel):
@@ -39,10 +71,12 @@ class RunTerms(BaseModel):
     train_config: Config
     evaluate_config: Config
     evaluates: bool
+    sampling: Sampling = Sampling()
 
     def encode(self) -> str:
-        """Serialize the terms as text."""
-        return base64.b64encode(bytes([VERSION]) + msgpack.packb(self.model_dump())).decode()
+        """Serialize the terms as text. With the default sampling, that is the format of release 0.3."""
+        fields = self.model_dump(exclude={"sampling"} if self.sampling == Sampling() else None)
+        return base64.b64encode(bytes([VERSION]) + msgpack.packb(fields)).decode()
 
     @classmethod
     def decode(cls, text: str) -> RunTerms:
@@ -62,16 +96,17 @@ def convert_strategy(strategy: object) -> GossipStrategy:
     A `GossipStrategy` is returned as it is. Any other class or subclass raises GossipError: its code needs a server.
     """
     if strategy is None:
-        return GossipStrategy()
+        return GossipStrategy(**Sampling().model_dump())
     if not isinstance(strategy, FedAvg) or type(strategy) not in (FedAvg, FedProx, GossipStrategy):
         raise GossipError(
             f"strategy {type(strategy).__name__}: its code needs a server; use FedAvg, FedProx or GossipStrategy"
         )
-    if 0 < strategy.fraction_evaluate < 1 or strategy.fraction_train < 1:
-        _log.warning("Without a server nobody samples clients, so every peer takes part in every round")
+    for name in ("train_metrics_aggr_fn", "evaluate_metrics_aggr_fn"):
+        if getattr(strategy, name) is not getattr(FedAvg(), name):
+            raise GossipError(f"{name}: needs a server, because a peer sees only its own metrics; remove it")
     if isinstance(strategy, GossipStrategy):
         return strategy
-    names = ("weighted_by_key", "arrayrecord_key", "configrecord_key", "fraction_evaluate")
+    names = ("weighted_by_key", "arrayrecord_key", "configrecord_key", *Sampling.model_fields)
     arguments = {name: getattr(strategy, name) for name in names}
     return GossipStrategy(proximal_mu=getattr(strategy, "proximal_mu", None), **arguments)
 
@@ -105,4 +140,17 @@ def choose_terms(
         train_config=train_config,
         evaluate_config=evaluate_config,
         evaluates=strategy.fraction_evaluate > 0,
+        sampling=_read_sampling(strategy, peers),
     )
+
+
+def _read_sampling(strategy: FedAvg, peers: int) -> Sampling:
+    """Return a strategy's sampling. `peers=1` overrides FedAvg's default minimum of two. Raises GossipError."""
+    values = {name: getattr(strategy, name) for name in Sampling.model_fields}
+    if peers == 1:
+        values |= {name: 1 for name, value in values.items() if name.startswith("min_") and value == 2}
+    try:
+        return Sampling(**values)
+    except ValidationError as error:
+        problem = error.errors()[0]
+        raise GossipError(f"{problem['loc'][0]}={problem['input']!r}: {problem['msg'].lower()}") from None

@@ -1,6 +1,7 @@
 """Training without a coordinator, shared by autonomous agents and `symphony_fl.flower.Peer`. Imports no torch.
 
 loop.py           the order of merging, training and evaluation
+pace.py           measured speed, for waits and local work; attendance.py: each member's rounds
 assignment.py     the persisted facts from which a member resumes; progress.py: its state, for display
 network.py        delivery of the loop's packets
 invitations.py    the text that admits a member; joining.py: its exchange with a sponsor

@@ -1,8 +1,14 @@
 """The loop of a member without a coordinator (the paper, sections 3 and 5.1).
 
 The loop decides whether to merge, train or evaluate next, and a subclass does the work. Members number their rounds
-alike, so that a round's updates can be compared. A member waits briefly for live peers that are one round behind, and
-skips rounds when it is far behind the median. An invalid checkpoint, claim or revocation raises `Refusal`.
+alike, so that a round's updates can be compared. The model forgets a member's data in rounds without it, so:
+
+- A member waits for every live peer's update, for a time that follows from its own speed (`pace.py`).
+- The last third of the rounds also waits for absent members, for up to half of the run's duration.
+- A returning member continues at the median round, and trains nothing once the others have finished.
+- A failed round has an update without training, so that nobody waits for it.
+
+An invalid checkpoint, claim or revocation raises `Refusal`.
 """
 
 from __future__ import annotations
@@ -35,10 +41,15 @@ from symphony_fl.exchange.replication.packets import (
 from symphony_fl.exchange.replication.records import MAX_MEMBERS, Schedule, open_claim, open_revocation
 from symphony_fl.exchange.replication.replicator import Replicator, Terms
 from symphony_fl.mesh.assignment import Assignment
-from symphony_fl.mesh.progress import EndReason, RunPhase
+from symphony_fl.mesh.attendance import Attendance, Stamps
+from symphony_fl.mesh.pace import Pace, read_seconds
+from symphony_fl.mesh.progress import SUMMARY, EndReason, MemberRounds, RunPhase, RunSummary
 from symphony_fl.refusals import Expired, Refusal, Replayed, Revoked, TooMany, WrongPeer, WrongState
+from symphony_fl.storage.folders import write_atomically
 
 SETTLE_TIMEOUTS = 4
+MAX_FAILURES = 3  # in a row, which end a member
+ABSENCE_SHARE = 0.5  # of a run's duration, for which its last rounds wait for absent members
 
 R = TypeVar("R")
 logger = getLogger("flwr")
@@ -49,7 +60,7 @@ class Pacing(Protocol):
 
     @property
     def max_wait(self) -> float:
-        """The seconds to wait before a round for the live peers' last updates."""
+        """The seconds to wait before a round for the live peers' last updates, unless rounds are long."""
         ...
 
     @property
@@ -80,7 +91,11 @@ class RoundLoop(ABC, Generic[R]):
     rejected : invitations and revocations that were rejected since the start, by reason
     final : the evaluation of the current state, once training has ended and the live members agree
     quorum : the number of members that the first round waits for
-    max_lag : rounds behind the median from which rounds are skipped
+    min_members : the number of live members that every round waits for
+    wait_limit : the seconds that no wait for a slow or absent member exceeds
+    short_since : the time since which fewer than `min_members` are present, or None
+    failure : the exception of the last round, if it failed
+    summary : each member's rounds so far, and warnings
     """
 
     def __init__(
@@ -102,7 +117,21 @@ class RoundLoop(ABC, Generic[R]):
         self.phase: RunPhase = "waiting"
         self.final: dict[str, Any] | None = None
         self.inventory = b""
-        self.quorum, self.max_lag = terms.founders, options.window // 2
+        self.quorum, self.min_members, self.wait_limit = terms.founders, 1, options.max_wait
+        self.short_since: float | None = None
+        self.failure: Exception | None = None
+        self.summary = RunSummary()
+        self._pace, self._attendance = Pace(), Attendance.load(folder)
+        if self._attendance.folded < self.checkpoint.info.round:
+            self._attendance.restart(self.checkpoint.info.round)
+        self._stamps: Stamps = {}
+        self._stamps_by_blob: dict[BlobId, Stamps] = {}
+        self._warnings: dict[str, list[str]] = {}  # about this member, by topic
+        self._failures = 0  # in a row
+        self._overdue: dict[int, int] = {}  # each stuck peer's newest round when the wait for it expired
+        self._held = 0.0  # seconds waited for absent members
+        self._is_awaiting = self._attendance.closed < self.last_round  # after its end, for last updates
+        self._has_discarded = False  # whether the last training was discarded
         assignment.starts = max(assignment.starts + 1, int(wall_clock()) // 60)
         assignment.save(folder)
         members = Membership(number, self._list_neighbours, options.peer_timeout, clock())
@@ -118,7 +147,7 @@ class RoundLoop(ABC, Generic[R]):
         self.replicator.add_records(assignment.records)
         self._applied: bytes | None = None  # digest of the records that the state reflects
         self._first_round = 1
-        self._idle_since = clock()
+        self._idle_since = self._settling_since = clock()
         self._newest: dict[int, int] = {}  # round of each author's newest stored update
         self._apply_records()
         self.replicator.status = self.replicator.status._replace(round=self.round)
@@ -165,6 +194,10 @@ class RoundLoop(ABC, Generic[R]):
         """Return the stored updates."""
 
     @abstractmethod
+    def _read_stamps(self, blob: BlobId, data: bytes) -> Stamps:
+        """Return the stamp of each member that contributed to a stored update."""
+
+    @abstractmethod
     def _change_members(self, schedule: Schedule, joiners: Mapping[int, str]) -> None:
         """Accept the `joiners`' did:keys, and recompute the state from the updates that `schedule` allows.
 
@@ -188,8 +221,11 @@ class RoundLoop(ABC, Generic[R]):
         """Persist the state."""
 
     @abstractmethod
-    def _advance(self, round: int) -> R:
-        """Evaluate the previous round if due, else train `round`, commit and call `publish`. Return the report."""
+    def _advance(self, round: int) -> R | None:
+        """Evaluate the previous round if due, else train `round` with `_try_training`, commit and call `publish`.
+
+        Return the report, or None if the work was discarded.
+        """
 
     @abstractmethod
     def _evaluate_final(self, round: int) -> tuple[R, dict[str, Any]]:
@@ -200,6 +236,8 @@ class RoundLoop(ABC, Generic[R]):
         """The reason why this member trains no further round, or empty."""
         if self.number in self.replicator.log.schedule.removed:
             return "revoked"
+        if self._failures >= min(MAX_FAILURES, self.last_round):
+            return "failed"
         if self._own_round >= self.last_round:
             return "rounds"
         if self.replicator.stop:
@@ -217,9 +255,10 @@ class RoundLoop(ABC, Generic[R]):
         """The last round that this member must not train again.
 
         It is the latest of its committed round, its newest stored update (peers may hold more than a restored backup),
-        and the round before its join.
+        the round before its join, and the one with which the run ended.
         """
-        return max(self.round, self._newest.get(self.number, 0), min(self._first_round - 1, self.last_round))
+        skipped = min(max(self._first_round - 1, self._attendance.closed), self.last_round)
+        return max(self.round, self._newest.get(self.number, 0), skipped)
 
     @property
     def is_newcomer(self) -> bool:
@@ -233,12 +272,25 @@ class RoundLoop(ABC, Generic[R]):
         """
         with self.lock:
             now = self.clock()
+            self.replicator.members.tick(now)
             received, missing = dict(self.replicator.received), self.replicator.list_missing(now)
             alive, elected = self.replicator.list_alive(now), self.replicator.elect(now)
         self._apply_records()  # after the snapshot, so that they cover every received update
         self._reconcile(received, alive, elected)
+        if paused:  # its owner may be repairing it
+            self._failures, self._idle_since = 0, now
+        self._idle_since = max(self._idle_since, self.replicator.members.woke)
+        if self._has_missed_end(alive):
+            self._close(self.last_round)
+        expecting = self._lacks_members(alive, now) or self._expects_updates(alive, bool(missing), now)
+        self._is_awaiting = (
+            expecting and not paused and self._attendance.closed < self._own_round == self.last_round
+        )
         self.announce(paused=paused)
         if paused:
+            return None
+        if self.ended_by == "failed":
+            self.phase = "failed"
             return None
         if self.is_newcomer and self.ended_by != "revoked" and not self._has_caught_up(elected):
             self.phase, self._idle_since = "waiting", now
@@ -248,17 +300,21 @@ class RoundLoop(ABC, Generic[R]):
         checkpoint, round = self.checkpoint.info, self._choose_round(alive)
         if not (self._newest or checkpoint.round) and self._count_joined() < self.quorum:
             round, self._idle_since = None, now
-        expecting = missing or self._expects_peers(alive)
         if (
             round is None
             or elected > checkpoint  # its download is under way
             or round > min(checkpoint.round + self.replicator.terms.span, self.last_round)
-            or (expecting and now - self._idle_since < self.options.max_wait)
+            or expecting
+            or self._is_reconnecting(alive, now)
+            or self._holds_for_absent(round, alive, now)
         ):
             self.phase = "waiting"
             return None
         self.phase = "training"
-        return self._advance(round)
+        report = self._advance(round)
+        if report is not None:
+            self._pace.record_work(self.clock() - now)
+        return report
 
     def count(self, metrics: Mapping[str, float]) -> None:
         """Add each value to the counter of that name, for the next report. Thread-safe."""
@@ -280,6 +336,11 @@ class RoundLoop(ABC, Generic[R]):
         """
         blobs, checkpoint = self._list_updates(), self.checkpoint
         self._newest = {blob.author: blob.round for blob in sorted(blobs)}
+        known = self._stamps_by_blob
+        self._stamps_by_blob = {
+            blob: known.get(blob) or self._read_stamps(blob, blobs[blob]) for blob in sorted(blobs)
+        }
+        self._stamps = {key: stamp for one in self._stamps_by_blob.values() for key, stamp in one.items()}
         if checkpoint.data:
             blobs[checkpoint.info.blob] = checkpoint.data
         inventory = hash_inventory(blobs)
@@ -292,18 +353,20 @@ class RoundLoop(ABC, Generic[R]):
                     self.phase = "settling"
             self.replicator.set_keys(self._list_keys())
             self.replicator.publish(blobs, checkpoint.info, set(merged or ()))
+        self._summarize(has_ended=self.final is not None)
 
     def announce(self, *, paused: bool) -> None:
         """Set the round and phase of this member's heartbeats, and persist new membership records and a stop order.
 
+        A heartbeat with an inventory shows that the member has ended and awaits nobody.
         Also enters or leaves the "paused" phase. Thread-safe.
         """
         with self.lock:
             done = bool(self.ended_by)
             self.replicator.status = self.replicator.status._replace(
-                round=self.round,
-                phase="paused" if paused else "done" if done else "training",
-                inventory=self.inventory if done else b"",
+                round=max(self.round, self._attendance.closed),
+                phase="paused" if paused or self.ended_by == "failed" else "done" if done else "training",
+                inventory=self.inventory if done and not self._is_awaiting else b"",
             )
             if paused and self.final is None:
                 self.phase = "paused"
@@ -440,7 +503,10 @@ class RoundLoop(ABC, Generic[R]):
             is_due = elected == before and self._find_frontier(alive) >= before.round + 2 * window
             if not (is_due or self.replicator.can_derive(elected)):
                 return
+            if (last := before.round + window) > self._attendance.folded:  # or a crash followed the count
+                self._attendance.members, self._attendance.folded = self._count_rounds(last, last), last
             self._fold(window)
+        self._attendance.save(self.folder)
         self._commit()
         self.publish()
 
@@ -457,27 +523,98 @@ class RoundLoop(ABC, Generic[R]):
         except Refusal as error:
             self.count({f"refused/{error.name}": 1})
             return
+        self._attendance.restart(elected.round)
         self.count({"checkpoints_adopted": 1})
         logger.warning("adopted the network's checkpoint of round %d", elected.round)
 
     def _find_frontier(self, alive: Mapping[int, Status]) -> int:
         """Return the upper median round of the newest stored updates of this member and its live, unpaused peers.
 
-        A minority cannot raise it. Late joiners without an update are left out.
+        If the median of all members is later, return that. A minority cannot raise either. Late joiners without an
+        update are left out.
         """
-        members = [member for member, status in alive.items() if status.phase != "paused"]
-        rounds = {member: self._newest.get(member, 0) for member in [self.number, *members]}
-        voting = [round for member, round in rounds.items() if not self.replicator.is_newcomer(member, round)]
-        return median_high(voting or [0])
+        active = [member for member, status in alive.items() if status.phase != "paused"]
+        medians = []
+        for members in (active, self.replicator.roster):
+            rounds = {member: self._newest.get(member, 0) for member in [self.number, *members]}
+            voting = [
+                round for member, round in rounds.items() if not self.replicator.is_newcomer(member, round)
+            ]
+            medians.append(median_high(voting or [0]))
+        return max(medians)
 
-    def _expects_peers(self, alive: Mapping[int, Status]) -> bool:
-        """Return whether a peer is about to finish this member's last round, or none has sent a heartbeat yet."""
-        if alive and not any(status.counter for status in alive.values()):
-            return True
-        return any(
-            status.phase != "paused" and self._is_finishing(member) and not self._has_passed(status)
+    def _has_missed_end(self, alive: Mapping[int, Status]) -> bool:
+        """Return whether the others have trained the last round, and none of them awaits this member's update."""
+        return self._own_round < self.last_round <= self._find_frontier(alive) and not any(
+            self._newest.get(member, 0) >= self.last_round
+            and status.phase != "paused"
+            and not status.inventory
             for member, status in alive.items()
         )
+
+    def _close(self, round: int) -> None:
+        """Persist that the run has ended with `round`. Only an extension lets this member train or wait again."""
+        self._attendance.closed = round
+        self._attendance.save(self.folder)
+
+    def _lacks_members(self, alive: Mapping[int, Status], now: float) -> bool:
+        """Return whether too few members are connected or through with the last round, and set `short_since`."""
+        present = {self.number, *(member for member, status in alive.items() if status.counter)}
+        present |= {member for member, round in self._newest.items() if round >= self.last_round}
+        if len(present) >= self.min_members or self._attendance.closed >= self.last_round:
+            self.short_since = None
+            return False
+        self._idle_since = now
+        if self.short_since is None and self._count_joined() >= self.quorum:
+            self.short_since = now
+        return True
+
+    def _is_reconnecting(self, alive: Mapping[int, Status], now: float) -> bool:
+        """Return whether the peers' state is still unknown after a start, or may be outdated after a suspension."""
+        is_unknown = bool(alive) and not any(status.counter for status in alive.values())
+        return is_unknown or now - self.replicator.members.woke < self.options.peer_timeout / 2
+
+    @property
+    def _patience(self) -> float:
+        """The seconds to wait for a live peer: `max_wait`, or longer if this member's own work is long."""
+        if not self._pace.longest_wait:  # it has just started
+            self._pace.record_work(self._list_speeds().get(self.number, 0.0))
+        return max(self.options.max_wait, min(self._pace.longest_wait, self.wait_limit))
+
+    def _expects_updates(self, alive: Mapping[int, Status], is_downloading: bool, now: float) -> bool:
+        """Return whether to wait for updates that live peers owe or hold.
+
+        A peer that outlasts the wait is awaited again after its next update.
+        """
+        active = {member: status for member, status in alive.items() if status.phase != "paused"}
+        owing = {
+            member: self._newest.get(member, 0)
+            for member, status in active.items()
+            if self._is_finishing(member) and not self._has_passed(status)
+        }
+        if now - self._idle_since >= self._patience:
+            self._overdue |= owing
+            return False
+        announced = median_high([self._own_round, *(status.round for status in active.values())])
+        is_behind = announced > max(self._own_round, self._find_frontier(alive)) + 1
+        return is_downloading or is_behind or bool(owing.items() - self._overdue.items())
+
+    def _holds_for_absent(self, round: int, alive: Mapping[int, Status], now: float) -> bool:
+        """Return whether `round` waits for a paused or silent member, and charge the wait to the run's allowance."""
+        remaining, period = self.last_round - round + 1, self._pace.period
+        present = {member for member, status in alive.items() if status.phase != "paused" or status.inventory}
+        absent = self.replicator.roster.keys() - present - {self.number}
+        if (
+            3 * remaining > self.last_round + 1
+            or all(self._newest.get(member, 0) >= round for member in absent)
+            or self._held >= min(ABSENCE_SHARE * self.last_round * period, self.wait_limit)
+            or (self.seconds_left or math.inf) < (remaining + 1) * period
+        ):
+            return False
+        if not self._held:
+            logger.info("round %d waits a while for the absent members %s", round, sorted(absent))
+        self._held, self._idle_since = self._held + now - self._idle_since, now
+        return True
 
     def _has_passed(self, peer: Status) -> bool:
         """Return whether a peer is beyond this member's last round, and an update of it is no longer in transit."""
@@ -485,31 +622,118 @@ class RoundLoop(ABC, Generic[R]):
         return lead > 1 or (lead >= 0 and self.clock() - self._idle_since > self.options.peer_timeout)
 
     def _is_finishing(self, agent: int) -> bool:
-        """Return whether `agent` owes an update for this member's most recent round, and delivered the one before."""
-        return self._newest.get(agent, 0) == self._own_round - 1 and self.replicator.log.schedule.counts(
-            agent, self._own_round
-        )
+        """Return whether `agent` owes an update for this member's most recent round, however far behind it is."""
+        round = self._own_round
+        return self._newest.get(agent, 0) < round and self.replicator.log.schedule.counts(agent, round)
 
     def _choose_round(self, alive: Mapping[int, Status]) -> int | None:
-        """Return the round to train next: after this member's last and the checkpoint, within `max_lag` of the median.
+        """Return the round to train next: after this member's last and the checkpoint, and at least the median.
 
-        A late joiner starts no earlier than the median. Subclasses may return None to wait.
+        Subclasses may return None to wait.
         """
-        behind = self._find_frontier(alive) - (0 if self.is_newcomer else self.max_lag)
-        return max(self._own_round + 1, self.checkpoint.info.round + 1, behind)
+        return max(self._own_round + 1, self.checkpoint.info.round + 1, self._find_frontier(alive))
+
+    def _list_speeds(self, since: int = 0) -> dict[int, float]:
+        """Return the seconds per full round of the members that have trained in round `since` or later."""
+        stated = (
+            (member, read_seconds(stamp)) for (round, member), stamp in self._stamps.items() if round >= since
+        )
+        return {member: seconds for member, seconds in stated if seconds}
+
+    def _plan_share(self, round: int) -> float:
+        """Return the share of the work of `round` that this member can do without delaying most others."""
+        speeds = self._list_speeds(round - 2)
+        return self._pace.plan_share(speeds[member] for member in speeds.keys() - {self.number})
+
+    def _try_training(self, round: int, train: Callable[[], None]) -> bool | None:
+        """Call `train`, and return whether it succeeded, or None if the round must get no update at all.
+
+        That is so after the failure that ends this member. It is also so, though never twice in a row, if the process
+        was suspended meanwhile, because the others may have moved on.
+        """
+        began = self.clock()
+        try:
+            train()
+        except Exception as error:
+            logger.warning("round %d failed: %s: %s", round, type(error).__name__, error, exc_info=True)
+            self.failure, self._failures = error, self._failures + 1
+            cause = self._describe_failure(error)
+            if self.ended_by != "failed":
+                self._warnings["train"] = [f"member {self.number} failed in round {round}: {cause}"]
+                return False
+            self._warnings["train"] = [
+                f"member {self.number} stopped in round {round} after repeated failures: {cause}"
+            ]
+            self._report_end()
+            return None
+        self.failure, self._failures = None, 0
+        with self.lock:
+            self.replicator.members.tick(self.clock())
+        self._has_discarded = self.replicator.members.woke > began and not self._has_discarded
+        return None if self._has_discarded else True
+
+    def _note_failed_evaluation(self, round: int, error: Exception) -> None:
+        """Log the exception of an evaluation, and add a warning."""
+        logger.warning("the evaluation of round %d failed", round, exc_info=error)
+        cause = self._describe_failure(error)
+        self._warnings["evaluate"] = [f"member {self.number} could not evaluate round {round}: {cause}"]
+
+    def _note_change(self, is_unchanged: bool) -> None:
+        """Add a warning if the final model is the initial one."""
+        self._warnings["change"] = [
+            "the run trained nothing: the weights are the initial ones"
+        ] * is_unchanged
+
+    def _describe_failure(self, error: Exception) -> str:
+        """Return the cause of a failure, without private text."""
+        return type(error).__name__
+
+    def _count_rounds(self, last: int, due: int) -> dict[int, MemberRounds]:
+        """Return all members' rounds up to `last`, where the updates up to round `due` should have arrived."""
+        schedule = self.replicator.log.schedule
+        members = {*range(schedule.founders), *schedule.tenures}
+        last = min(last, self.checkpoint.info.round + self.replicator.terms.span)
+        return self._attendance.count(members, self._stamps, schedule, last, due)
+
+    def _summarize(self, *, has_ended: bool) -> None:
+        """Update `summary`. A stop or a time limit may leave members one round apart."""
+        due = self._own_round - (not has_ended or self.ended_by != "rounds")
+        members = self._count_rounds(max([self._own_round, *self._newest.values()]), due)
+        warnings = self._attendance.list_warnings(members)
+        own = [warning for topic in self._warnings.values() for warning in topic]
+        self.summary = RunSummary(members=members, warnings=warnings + own)
+
+    def _report_end(self) -> None:
+        """Complete, store and log `summary`."""
+        self._summarize(has_ended=True)
+        write_atomically(self.folder / SUMMARY, self.summary.model_dump_json().encode())
+        logger.info("%s", self.summary.describe())
+        for warning in self.summary.warnings:
+            logger.warning("%s", warning)
 
     def _settle(self, alive: Mapping[int, Status]) -> R | None:
         """Run the final evaluation once the live members hold the same updates, and return its report, else None.
 
-        It runs again only if more updates arrive. Peers that keep training or disagree delay it only until this member
-        has been idle for `SETTLE_TIMEOUTS` peer timeouts.
+        It runs again only if more updates arrive. Peers that keep training or disagree delay it for a limited time.
         """
         if self.final is not None:
             return None
         self.phase = "settling"
-        if not self._is_agreed(alive) and self.clock() - self._idle_since < self._settle_seconds:
+        is_agreed, is_busy = self._is_agreed(alive), any(one.phase == "training" for one in alive.values())
+        if self._is_awaiting or (is_busy and self.clock() - self._idle_since < self._patience):
+            self._settling_since = self.clock()
             return None
+        if (
+            not is_agreed
+            and self.clock() - max(self._idle_since, self._settling_since) < self._settle_seconds
+        ):
+            return None
+        self._warnings["agreement"] = (
+            [] if is_agreed else ["a live member ended with other updates, so its model differs"]
+        )
         report, final = self._evaluate_final(self._own_round)
+        self._close(self._own_round)
+        self._report_end()
         with self.lock:
             self.final, self.phase = final, "finished"
         self._idle_since = self.clock()

@@ -94,7 +94,9 @@ def test_self_play_remembers_and_repeats_a_killed_round(tmp_path: Path) -> None:
     first = agent.train(1)
     assert agent.memory is not None and agent.memory.newest() == 1 and len(agent.memory) > 0
     assert 0 < first.metrics["proposals/valid"] <= 1 and first.metrics["difficulty"] >= 1
-    agent._improve(2)  # killed between the memory's transaction and the home's commit
+    agent.learn_round(
+        2, agent.recipe.learner.steps
+    )  # killed between the memory's transaction and the home's commit
     assert agent.memory.newest() == 2
     agent.close()
     agent = _open(tmp_path, 0, recipe)

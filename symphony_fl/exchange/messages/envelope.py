@@ -177,9 +177,14 @@ def read_again(data: bytes, session: Session) -> tuple[np.ndarray, np.ndarray]:
     return indices, _read_values(header, payload[header.index_bytes :], session.codec)
 
 
+def read_header(data: bytes) -> Header:
+    """Return the header of an envelope that was verified before."""
+    return _split_envelope(data, len(data))[0]
+
+
 def said_by(data: bytes) -> tuple[bytes, int]:
     """Return the signer's key hint and the round of an envelope that was verified before."""
-    header = _split_envelope(data, len(data))[0]
+    header = read_header(data)
     return header.sender, header.round
 
 

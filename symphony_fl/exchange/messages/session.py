@@ -114,6 +114,7 @@ class Update:
     adapter : 16-byte digest of the sender's adapter when it sealed.
     rewards : the sender's self-reported rewards.
     heard : 4 bytes of a digest of the updates that the sender received for an earlier round; 0 for none.
+        Runs without a coordinator compare inventories instead, and send the stamp of `mesh/pace.py` here.
     """
 
     sender: str

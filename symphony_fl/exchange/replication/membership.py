@@ -6,6 +6,7 @@ compared. For one timeout after the start or their join, agents without a heartb
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Callable, Collection, Sequence
 from typing import NamedTuple
@@ -42,6 +43,15 @@ class Membership:
         self.joined: dict[int, float] = {}  # arrival of each joiner's record
         self.contacts: dict[int, float] = {}  # arrival of each agent's last packet
         self._neighbours = neighbours
+        self.woke = -math.inf  # the end of this process's last suspension
+        self._ticked = math.inf
+
+    def tick(self, now: float) -> None:
+        """Note that this process runs. After a suspension, the peers' silence proves nothing, as after a start."""
+        if now - self._ticked > self.timeout:
+            self.started = self.woke = now
+            self.heartbeats, self.joined, self.contacts = {}, {}, {}
+        self._ticked = now
 
     def record(self, agent: int, status: Status, signed: bytes, now: float) -> None:
         """Store an agent's status and its signed bytes as a heartbeat at `now`, unless its counter has not risen."""

@@ -264,6 +264,7 @@ class Replicator:
 
         Their contents count as sent from now on.
         """
+        self.members.tick(now)
         self._renew_status(now)
         selected = (self.members.select_peers(now) | self.offers.keys()) & self.roster.keys()
         for agent in selected:

@@ -116,10 +116,10 @@ def test_an_agent_that_rolled_back_receives_the_lost_updates_again(
     network.play(2)
     learn = Agent._learn
 
-    def fail_once(agent: Agent, round: int) -> dict[str, float]:
+    def fail_once(agent: Agent, *arguments) -> dict[str, float]:
         if agent.number == 1 and "refused/diverged" not in agent.metrics:
             raise FloatingPointError("not finite")
-        return learn(agent, round)
+        return learn(agent, *arguments)
 
     with monkeypatch.context() as patch:
         patch.setattr(Agent, "_learn", fail_once)

@@ -28,9 +28,9 @@ SMALL = """
 
 
 class Network:
-    def __init__(self, folder, *overrides, loss=0.0):
+    def __init__(self, folder, *overrides, loss=0.0, defaults=SMALL):
         self.folder, self.loss = folder, loss
-        self.recipe = check_recipe(load_recipe("given_tasks", [*SMALL, *overrides]))
+        self.recipe = check_recipe(load_recipe("given_tasks", [*defaults, *overrides]))
         self.now, self.rng = 0.0, random.Random(0)
         self.loops, self.paused, self.sides, self.sent = {}, set(), {}, {}
         self.packets = Counter()
