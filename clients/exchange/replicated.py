@@ -63,7 +63,7 @@ class ReplicatedExchange(Exchange):
         """Return the state to persist, including the checkpoint and the membership schedule."""
         tenures = [(member, *tenure) for member, tenure in self.schedule.tenures.items()]
         return super().arrays() | {
-            CHECKPOINT_ARRAY: np.frombuffer(self.checkpoint.data, np.uint8),
+            CHECKPOINT_ARRAY: np.frombuffer(self.checkpoint.data[:], np.uint8),
             SCHEDULE_ARRAY: np.array(tenures, np.int64).reshape(-1, 3),
         }
 

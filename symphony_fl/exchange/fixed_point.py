@@ -18,8 +18,10 @@ LIMIT = 2.0**20
 
 def to_grid(values: np.ndarray) -> np.ndarray:
     """Clip finite values to ±2^20 and round them to int64 multiples of 2^-40. Exact for float32 of at least 2^-17."""
-    wide = values.astype(np.float64)
-    np.clip(wide, -LIMIT, LIMIT, out=wide)
+    # Scaling by a power of two and rounding are exact in float32 too.
+    wide: np.ndarray = np.clip(
+        values if values.dtype == np.float32 else values.astype(np.float64), -LIMIT, LIMIT
+    )
     wide *= 2.0**FRACTION_BITS
     return np.rint(wide, out=wide).astype(np.int64)
 

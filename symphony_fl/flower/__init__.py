@@ -11,7 +11,7 @@ protocol.py          the messages; errors.py: the exception
 traffic.py           byte counters and the logger protocol; mlflow_logger.py: MLflow logging
 baseline.py          the same logging for Flower's own strategies
 serverless.py        `Peer`; terms.py: its run's terms; peer_loop.py: its rounds; replica.py: its shared model
-peer_directory.py    a peer's files
+peer_directory.py    a peer's files; scratch.py: its temporary ones
 __main__.py          a peer from the command line; app_folder.py: its app
 """
 

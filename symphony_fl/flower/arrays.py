@@ -16,7 +16,7 @@ import numpy as np
 from flwr.app import Array, ArrayRecord
 from pydantic import Field, NonNegativeInt
 
-from symphony_fl.exchange.flat import Layout, Vector, flatten
+from symphony_fl.exchange.flat import Layout, Vector
 from symphony_fl.flower.errors import GossipError
 
 STATISTICS = ("*running_mean*", "*running_var*", "*moving_mean*", "*moving_var*", "*batch_stats*")
@@ -87,8 +87,9 @@ class ModelFormat:
                 f"the arrays differ from initial_arrays: missing {sorted(names - set(record))[:3]}, "
                 f"unexpected {sorted(set(record) - names)[:3]}; use the same model on the server and the clients"
             )
-        arrays = {name: array.numpy() for name, array in record.items()}
-        for name, shape, _, _ in self.specs:
+        arrays, weights, parts = {}, np.empty(self.layout.size, np.float32), self.layout.slices()
+        for name, shape, _, is_buffer in self.specs:
+            arrays[name] = record[name].numpy()
             if arrays[name].shape != shape:
                 raise GossipError(
                     f"shape mismatch: array {name!r} is {arrays[name].shape}, but {shape} in initial_arrays; "
@@ -98,14 +99,13 @@ class ModelFormat:
                 raise GossipError(
                     f"array {name!r} contains NaN or infinity; check the data and the learning rate"
                 )
+            if not is_buffer:
+                weights[parts[name]] = arrays.pop(name).reshape(-1)
         for spec, dtype in self._buffers:
             if dtype.kind != "f" and not np.array_equal(arrays[spec.name].astype(dtype), arrays[spec.name]):
                 raise GossipError(
                     f"array {spec.name!r} does not fit {spec.dtype}; make it a float in initial_arrays"
                 )
-        weights, _ = flatten(
-            {name: arrays[name].astype(np.float32, copy=False) for name in self.layout.names}
-        )
         return Model(
             weights, b"".join(arrays[spec.name].astype(dtype).tobytes() for spec, dtype in self._buffers)
         )

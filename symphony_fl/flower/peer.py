@@ -17,7 +17,7 @@ import numpy as np
 from flwr.app import Array, ArrayRecord, RecordDict
 
 from symphony_fl.exchange.aggregation.sums import average_values, widen_session
-from symphony_fl.exchange.fixed_point import LIMIT, from_grid, to_grid
+from symphony_fl.exchange.fixed_point import LIMIT
 from symphony_fl.exchange.flat import DIGEST_BYTES
 from symphony_fl.exchange.messages.envelope import compress, decompress, open_envelope, seal
 from symphony_fl.exchange.messages.header import RewardReport
@@ -130,6 +130,10 @@ class GossipClient:
         """The changes that are still to be sent, float32 [P]. Only after `seal_update`, under ``epidemic``."""
         return self._rule_arrays["residual"]
 
+    @residual.setter
+    def residual(self, residual: np.ndarray) -> None:
+        self._rule_arrays = {"residual": residual}
+
     @property
     def max_packet_bytes(self) -> int:
         """An upper bound on the size of a serialized update, allowing for buffers that do not compress."""
@@ -168,36 +172,56 @@ class GossipClient:
         ``metric`` is the shared metric's value. Unsent changes go into the residual; under ``average``, the trained
         weights become the client's instead. Raises GossipError for invalid arrays or an excessive change.
         """
-        trained, rule, round = self.format.read_record(record), self._build_rule(), self.state.merged + 1
-        start = self._weights
-        if any(spec.dtype == "float16" for spec in self.format.specs):  # rounding is not an update
-            start = self.format.read_record(self.format.build_record(self.model)).weights
-        if self.scale != 1:
-            trained.weights[:] = start + np.float32(self.scale) * (trained.weights - start)
-        rule.start(start)
-        if "residual" in self._rule_arrays:
-            rule.state["residual"][:] = to_grid(self._rule_arrays.pop("residual"))
-        offer = rule.offer(trained.weights)
-        indices = self._session.selection.select(offer.score, round)
-        if not self._session.selection.shared:  # a sign cannot encode zero
-            changed = indices[offer.score[indices] != 0]
-            indices = changed if changed.size else indices[:1]
-        values = offer.values[indices]
-        del offer
-        if rule.forwards and np.abs(values).max() >= LIMIT:
-            raise GossipError(
-                f"a weight changed by {LIMIT:,.0f} or more; rescale the data or use rule='average'"
-            )
-        packet, sent = self._seal_packet(
-            self._session, round, indices, values, trained.buffers, examples, metric
-        )
-        rule.record(trained.weights, indices, sent, round)
-        if rule.forwards:
-            self._rule_arrays = {"residual": from_grid(rule.state["residual"])}
+        trained, round = self.format.read_record(record), self.state.merged + 1
+        if self.settings.rule != "average":
+            packet = self._seal_change(trained, round, examples, metric)
         else:
+            rule = self._build_rule()
+            rule.start(self._read_start())
+            offer = rule.offer(trained.weights)
+            indices = self._select(offer.score, round)
+            packet, sent = self._seal_packet(
+                self._session, round, indices, offer.values[indices], trained.buffers, examples, metric
+            )
+            rule.record(trained.weights, indices, sent, round)
             self._weights, self._rule_arrays = trained.weights, rule.state
         self.state = self.state._replace(pending=(round, packet))
         return packet
+
+    def _seal_change(self, trained: Model, round: int, examples: float, metric: float | None) -> Packet:
+        """Sign the change plus the residual, as `Epidemic` would. `trained.weights` becomes the new residual."""
+        pending = trained.weights
+        pending -= self._read_start()
+        if self.scale != 1:
+            pending *= np.float32(self.scale)
+        if "residual" in self._rule_arrays:
+            pending += self._rule_arrays.pop("residual")
+        if max(pending.max(), -pending.min()) >= LIMIT:
+            raise GossipError(
+                f"a weight changed by {LIMIT:,.0f} or more; rescale the data or use rule='average'"
+            )
+        indices = self._select(pending, round)
+        part = slice(None) if indices.size == pending.size else indices
+        packet, sent = self._seal_packet(
+            self._session, round, indices, pending[part], trained.buffers, examples, metric
+        )
+        pending[part] -= sent
+        if self.settings.residual_decay:
+            pending *= np.float32(1 - self.settings.residual_decay)
+        self.residual = pending
+        return packet
+
+    def _read_start(self) -> np.ndarray:
+        """Return the weights as the app received them, since rounding to float16 is not an update."""
+        if any(spec.dtype == "float16" for spec in self.format.specs):
+            return self.format.read_record(self.format.build_record(self.model)).weights
+        return self._weights
+
+    def _select(self, score: np.ndarray, round: int) -> np.ndarray:
+        """Return the indices to send. Unless the mask is shared, zeros are left out, which a sign cannot encode."""
+        indices = self._session.selection.select(score, round)
+        changed = indices if self._session.selection.shared else indices[score[indices] != 0]
+        return changed if changed.size else indices[:1]
 
     def seal_empty(self) -> Packet:
         """Sign an update without examples, which has no weight in its round."""

@@ -6,19 +6,22 @@ invitation             the run's invitation, with the current members' addresses
 initial, checkpoint    the initial model, and the sum of the updates that are no longer stored
 updates/               the updates since then, which are verified again when they are read
 progress               its last round, with that round's update, the residual and the metrics
+scratch/               large values of the running process
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from functools import cached_property
 from pathlib import Path
 from typing import NamedTuple
 
 import msgpack
 from pydantic import TypeAdapter, ValidationError
 
-from symphony_fl.exchange.replication.packets import hash_blob
+from symphony_fl.exchange.replication.packets import Blob, hash_blob
 from symphony_fl.flower.errors import GossipError
+from symphony_fl.flower.scratch import Scratch
 from symphony_fl.mesh.assignment import ASSIGNMENT, Assignment
 from symphony_fl.storage.folders import made, write_atomically
 
@@ -34,11 +37,11 @@ class Progress(NamedTuple):
 
     round: int
     update: bytes
-    residual: bytes
+    residual: Blob
     metrics: Metrics
 
 
-_PROGRESS = TypeAdapter(Progress)
+_PROGRESS = TypeAdapter(tuple[int, bytes, bytes, Metrics])
 
 
 class PeerDirectory:
@@ -47,6 +50,11 @@ class PeerDirectory:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self._updates = made(folder / "updates")
+
+    @cached_property
+    def scratch(self) -> Scratch:
+        """The temporary files of this process."""
+        return Scratch(self.folder / "scratch")
 
     def read_assignment(self) -> Assignment | None:
         """Load the run's signed manifest, membership records and addresses; None before the peer has entered a run.
@@ -59,7 +67,7 @@ class PeerDirectory:
         except ValidationError:
             raise self.build_error(ASSIGNMENT) from None
 
-    def write(self, name: str, data: bytes) -> None:
+    def write(self, name: str, data: bytes | memoryview) -> None:
         """Write a file atomically, with a version and a checksum."""
         write_atomically(self.folder / name, bytes([VERSION]) + hash_blob(data) + data)
 
@@ -75,29 +83,31 @@ class PeerDirectory:
 
     def write_progress(self, progress: Progress) -> None:
         """Save the last trained round with its update, residual and metrics, in one atomic write."""
-        self.write("progress", msgpack.packb(progress))
+        packer = msgpack.Packer(autoreset=False)
+        packer.pack(progress._replace(residual=progress.residual[:]))
+        self.write("progress", packer.getbuffer())
 
     def read_progress(self) -> Progress:
         """Return the last saved progress, or that of round 0 if there is none. Raises GossipError if it is corrupt."""
         data = self.read("progress")
         return (
-            _PROGRESS.validate_python(msgpack.unpackb(data, strict_map_key=False))
+            Progress(*_PROGRESS.validate_python(msgpack.unpackb(data, strict_map_key=False)))
             if data
             else Progress(0, b"", b"", {})
         )
 
-    def write_updates(self, stored: Mapping[str, bytes]) -> None:
+    def write_updates(self, stored: Mapping[str, Blob]) -> None:
         """Write the missing updates, one file per key, and delete the files of all keys that are not in `stored`."""
         wanted = {key.replace("/", "_"): data for key, data in stored.items()}
         present = {file.name for file in self._updates.iterdir()}
         for name in wanted.keys() - present:
-            write_atomically(self._updates / name, wanted[name])
+            write_atomically(self._updates / name, wanted[name][:])
         for name in present - wanted.keys():
             (self._updates / name).unlink(missing_ok=True)
 
-    def read_updates(self) -> list[bytes]:
+    def read_updates(self) -> Iterator[bytes]:
         """Return the stored updates, unverified."""
-        return [file.read_bytes() for file in sorted(self._updates.iterdir())]
+        return (file.read_bytes() for file in sorted(self._updates.iterdir()))
 
     def build_error(self, name: str) -> GossipError:
         """Return the error for a file that cannot be used."""

@@ -10,14 +10,14 @@ import contextlib
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import chain
 from logging import getLogger
 from typing import Any
 
-import numpy as np
 from flwr.app import ArrayRecord, ConfigRecord, Context, Message, MetricRecord, RecordDict
 
 from symphony_fl.exchange.replication.checkpoint import MAX_HEADER_BYTES, Checkpoint
-from symphony_fl.exchange.replication.packets import BlobId
+from symphony_fl.exchange.replication.packets import Blob, BlobId
 from symphony_fl.exchange.replication.records import Schedule
 from symphony_fl.exchange.replication.replicator import Terms
 from symphony_fl.exchange.replication.updates import parse_updates
@@ -27,6 +27,7 @@ from symphony_fl.flower.peer import GossipClient
 from symphony_fl.flower.peer_directory import PeerDirectory, Progress
 from symphony_fl.flower.protocol import encode_value
 from symphony_fl.flower.replica import Replica
+from symphony_fl.flower.scratch import read_vector
 from symphony_fl.flower.traffic import Stage
 from symphony_fl.flower.unsupported import explain_failure
 from symphony_fl.mesh.assignment import Assignment
@@ -89,18 +90,19 @@ class PeerLoop(RoundLoop[int]):
     ) -> None:
         self.replica, self._directory, self._app = replica, directory, app
         self.progress = directory.read_progress()
-        self._start = memoryview(replica.initial.weights.astype("<f4").tobytes() + replica.initial.buffers)
+        self.progress = self.progress._replace(residual=directory.scratch.store(self.progress.residual[:]))
         self._evaluates = replica.terms.evaluates
         self._evaluated, self._failed_evaluations = -1, 0
         if data := directory.read("checkpoint"):
             replica.load_checkpoint(self._parse_checkpoint(data))
+        del data
         self._saved = replica.checkpoint.info
         limits = replica.max_update_bytes, MAX_HEADER_BYTES + 8 * replica.format.layout.size
         terms = Terms(run, assignment.operator, 3 * replica.window, *limits, founders=1)
         super().__init__(number, key, directory.folder, terms, timing, assignment, clock)
         self.min_members = replica.terms.sampling.min_members
         self.quorum = max(replica.terms.peers, self.min_members)
-        replica.merge([*directory.read_updates(), *filter(None, [self.progress.update])])
+        replica.merge(chain(directory.read_updates(), filter(None, [self.progress.update])))
         self.publish()
         self.announce(paused=False)
 
@@ -125,9 +127,9 @@ class PeerLoop(RoundLoop[int]):
         """Verify the serialized updates, add them to the replica in memory, and count rejections. Keys are ignored."""
         self.count(self.replica.merge(messages.values()))
 
-    def read_start(self) -> memoryview:
+    def read_start(self) -> Blob:
         """Return the initial weights as little-endian float32, followed by the buffers, for a joiner."""
-        return self._start
+        return self.replica.initial
 
     def _list_keys(self) -> dict[int, str]:
         return dict(self.replica.keys)
@@ -138,7 +140,7 @@ class PeerLoop(RoundLoop[int]):
         index = ring.index(number)
         return [ring[(index + offset) % len(ring)] for offset in range(-NEIGHBOURS, NEIGHBOURS + 1)]
 
-    def _list_updates(self) -> dict[BlobId, bytes]:
+    def _list_updates(self) -> dict[BlobId, Blob]:
         return parse_updates(self.replica.stored)
 
     def _change_members(self, schedule: Schedule, joiners: Mapping[int, str]) -> None:
@@ -161,7 +163,7 @@ class PeerLoop(RoundLoop[int]):
     def _commit(self) -> None:
         """Write the checkpoint, if it has changed, and then the stored updates to the peer's directory."""
         if self.checkpoint.info != self._saved:  # before the updates that it replaces are deleted
-            self._directory.write("checkpoint", self.checkpoint.data)
+            self._directory.write("checkpoint", self.checkpoint.data[:])
             self._saved = self.checkpoint.info
         self._directory.write_updates(self.replica.stored)
 
@@ -211,7 +213,7 @@ class PeerLoop(RoundLoop[int]):
             progress = self.progress._replace(round=round, update=encode_value((round, client.seal_empty())))
         self._directory.write_progress(progress)
         self.progress = progress
-        self.merge({"own": progress.update})
+        self.count(self.replica.merge([progress.update], is_own=True))
         self._commit()
         self.publish()
         self._idle_since = self.clock()
@@ -219,8 +221,7 @@ class PeerLoop(RoundLoop[int]):
 
     def _train(self, round: int) -> tuple[Progress, RecordDict]:
         """Train with the ClientApp. Return the progress to commit, and the reply without its arrays."""
-        residual = np.frombuffer(self.progress.residual, "<f4") if self.progress.residual else None
-        client, planned = self.replica.build_client(round, residual), max(self._plan_share(round), MIN_WORK)
+        client, planned = self.replica.build_client(round), max(self._plan_share(round), MIN_WORK)
         began = self.clock()
         content = self._call_app("train", round, client, {WORK_SHARE: planned} if planned < 1 else {})
         share = next((one[WORK_SHARE] for one in content.metric_records.values() if WORK_SHARE in one), 1.0)
@@ -229,10 +230,11 @@ class PeerLoop(RoundLoop[int]):
                 f"the train reply's {WORK_SHARE!r} is {share}; it must be above 0 and at most 1"
             )
         client.stamp, client.scale = self._pace.record_round(began, self.clock(), share), 1 / share
+        if self.progress.residual:
+            client.residual = read_vector(self.progress.residual, "<f4", client.format.layout.size)
         update = encode_value((round, extract_update(client, content)))
-        return Progress(
-            round, update, client.residual.astype("<f4").tobytes(), self.progress.metrics
-        ), content
+        residual = self._directory.scratch.store(client.residual.astype("<f4", copy=False).data)
+        return Progress(round, update, residual, self.progress.metrics), content
 
     def _evaluate_final(self, round: int) -> tuple[int, dict[str, Any]]:
         """Evaluate the model after `round` and persist the state. Return `round` and the value of `final`."""

@@ -264,7 +264,8 @@ class Peer:
         terms, did, initial = RunTerms.decode(manifest.settings), _derive_did(key), directory.read("initial")
         if hash_blob(initial) != manifest.start:
             raise directory.build_error("initial")
-        replica = Replica(terms, invitation.run, key, ModelFormat(terms.arrays).read_bytes(initial))
+        replica = Replica(terms, invitation.run, key, initial, directory.scratch)
+        del initial
         replica.keys = dict(manifest.keys)
         agent_id = 0 if replica.keys[0] == did else derive_number(did)
 

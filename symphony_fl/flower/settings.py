@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Literal
 
+import numpy as np
 from pydantic import BaseModel, ConfigDict, Field
 
 from symphony_fl.exchange.aggregation.tree import SHARED_MASKS
@@ -14,7 +15,7 @@ from symphony_fl.exchange.messages.header import MAX_REPORT_NAME
 from symphony_fl.exchange.messages.session import Session
 from symphony_fl.exchange.rules import RULES
 from symphony_fl.exchange.rules.outer_step import derive_outer_step
-from symphony_fl.exchange.selection.selection import build_selection
+from symphony_fl.exchange.selection.selection import Dense, build_selection
 from symphony_fl.flower.errors import GossipError
 
 SMALL_MODEL = 1024  # weights up to which compression saves little compared with the headers
@@ -31,6 +32,13 @@ class _AtMost:
     def at(self, round: int) -> float:
         """Return the maximum fraction of coordinates to send, which is the same in every round."""
         return self.density
+
+
+class _CompactDense(Dense):
+    """`Dense` with int32 indices, since int64 ones would be twice the size of the model."""
+
+    def indices(self, round: int, count: int) -> np.ndarray:
+        return np.arange(count, dtype=np.int32) if count == self.size else super().indices(round, count)
 
 
 class GossipSettings(BaseModel):
@@ -92,5 +100,7 @@ class GossipSettings(BaseModel):
             raise GossipError("the settings lack a selection, a density or a codec")
         density = _AtMost(self.density) if self.selection == "topk" else self.density
         selection = build_selection(self.selection, layout, density, seed=self.seed)
+        if self.selection == "dense":
+            selection = _CompactDense(layout.size)
         kind = RULES[self.rule].kind  # type: ignore[attr-defined]
         return Session(run, run, layout.digest, kind, selection, build_codec(self.codec))

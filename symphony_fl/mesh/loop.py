@@ -31,6 +31,7 @@ from symphony_fl.exchange.replication.membership import Membership
 from symphony_fl.exchange.replication.packets import (
     CHECKPOINT,
     MAX_ROUND,
+    Blob,
     BlobId,
     CheckpointInfo,
     Record,
@@ -174,7 +175,7 @@ class RoundLoop(ABC, Generic[R]):
         """Merge messages in memory. Updates that a crash loses before the next commit are fetched again."""
 
     @abstractmethod
-    def read_start(self) -> memoryview:
+    def read_start(self) -> Blob | memoryview:
         """Return the bytes of the initial weights, for a joiner. Thread-safe."""
 
     def read_rotations(self) -> bytes:
@@ -190,7 +191,7 @@ class RoundLoop(ABC, Generic[R]):
         """Return a member's neighbours in the graph."""
 
     @abstractmethod
-    def _list_updates(self) -> dict[BlobId, bytes]:
+    def _list_updates(self) -> Mapping[BlobId, Blob]:
         """Return the stored updates."""
 
     @abstractmethod
@@ -277,6 +278,7 @@ class RoundLoop(ABC, Generic[R]):
             alive, elected = self.replicator.list_alive(now), self.replicator.elect(now)
         self._apply_records()  # after the snapshot, so that they cover every received update
         self._reconcile(received, alive, elected)
+        del received  # training needs the memory
         if paused:  # its owner may be repairing it
             self._failures, self._idle_since = 0, now
         self._idle_since = max(self._idle_since, self.replicator.members.woke)
@@ -334,11 +336,11 @@ class RoundLoop(ABC, Generic[R]):
         `merged` names downloads that have been processed. If the offered set or the membership has changed, the final
         evaluation is discarded, so that it runs again.
         """
-        blobs, checkpoint = self._list_updates(), self.checkpoint
+        blobs, checkpoint = dict(self._list_updates()), self.checkpoint
         self._newest = {blob.author: blob.round for blob in sorted(blobs)}
         known = self._stamps_by_blob
         self._stamps_by_blob = {
-            blob: known.get(blob) or self._read_stamps(blob, blobs[blob]) for blob in sorted(blobs)
+            blob: known.get(blob) or self._read_stamps(blob, blobs[blob][:]) for blob in sorted(blobs)
         }
         self._stamps = {key: stamp for one in self._stamps_by_blob.values() for key, stamp in one.items()}
         if checkpoint.data:

@@ -17,6 +17,8 @@ BLOCK = 1024
 """The default number of values that share one scale."""
 _CHUNK_SIZE = 1 << 15
 """The approximate number of values encoded at once."""
+_INT4_PAIRS = (np.stack(np.divmod(np.arange(256), 16), axis=1) - 8).astype(np.float32).view(np.uint64).ravel()
+"""The two float32 levels of each byte, as one word."""
 
 
 class _Scaled(ABC):
@@ -155,12 +157,10 @@ class Int4(_MaxScaled):
         return scales, nibbles[0::2] << 4 | nibbles[1::2]
 
     def _decode_levels(self, codes: np.ndarray, count: int) -> np.ndarray:
-        nibbles = np.empty(2 * codes.size, dtype=np.uint8)
-        nibbles[0::2], nibbles[1::2] = codes >> 4, codes & 15
-        if not nibbles[:count].all() or nibbles[count:].any():
+        levels: np.ndarray = _INT4_PAIRS.take(codes).view(np.float32)
+        if levels[:count].min() == -8 or (levels[count:] != -8).any():
             raise CodingError("int4: invalid code or padding")
-        levels: np.ndarray = nibbles[:count].astype(np.float32) - np.float32(8)
-        return levels
+        return levels[:count]
 
 
 class Int2(_Scaled):

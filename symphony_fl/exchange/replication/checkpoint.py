@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
-from symphony_fl.exchange.replication.packets import CheckpointInfo, hash_blob
+from symphony_fl.exchange.replication.packets import Blob, CheckpointInfo, hash_blob
 from symphony_fl.identity.canonical import pack, unpack
 from symphony_fl.refusals import Malformed
 
@@ -21,16 +21,19 @@ class Checkpoint:
     """A serialized checkpoint. The default is the empty one before round 1."""
 
     info: CheckpointInfo = field(default_factory=CheckpointInfo)
-    data: bytes = b""
+    data: Blob = b""
 
     @classmethod
     def parse(cls, data: bytes, size: int) -> Checkpoint:
         """Parse a serialized checkpoint for an adapter of `size` parameters. Raises Malformed or WrongVersion."""
-        fields = unpack(data, "checkpoint", VERSION)
+        head, marker = data[: -8 * size], _mark_bytes(8 * size)  # the total is too large to copy
+        if not head.endswith(marker):
+            raise Malformed(f"checkpoint: must hold {size} parameters")
+        fields = unpack(head.removesuffix(marker) + _mark_bytes(0), "checkpoint", VERSION)
         if list(map(type, fields)) != [int, int, int, bytes, bytes, bytes]:
             raise Malformed("checkpoint: unexpected fields")
         _, round, updates, parent, senders, total = fields
-        if len(total) != 8 * size or len(senders) % 16:
+        if total or len(senders) % 16:
             raise Malformed(f"checkpoint: must hold {size} parameters")
         return cls(CheckpointInfo(round, updates, hash_blob(data), parent), data)
 
@@ -39,13 +42,20 @@ class Checkpoint:
 
         `state` is the `Epidemic.state` of a rule that has merged those updates and closed their rounds.
         """
-        arrays = [state.get(name, np.zeros(0)).astype("<i8").tobytes() for name in (HEARD, TOTAL)]
-        data = pack([VERSION, round, self.info.updates + updates, self.info.digest, *arrays])
+        senders, total = (np.ascontiguousarray(state.get(name, ()), "<i8") for name in (HEARD, TOTAL))
+        head = pack([VERSION, round, self.info.updates + updates, self.info.digest, senders.tobytes(), b""])
+        data = b"".join([head.removesuffix(_mark_bytes(0)), _mark_bytes(total.nbytes), total.data])
         return Checkpoint.parse(data, state[TOTAL].size)
 
     def read_arrays(self) -> dict[str, np.ndarray]:
         """Return the update sum and the recent (round, sender) pairs under their `Epidemic.state` keys; {} if empty."""
         if not self.data:
             return {}
-        senders, total = unpack(self.data, "checkpoint", VERSION)[-2:]
+        senders, total = unpack(self.data[:], "checkpoint", VERSION)[-2:]
         return {HEARD: np.frombuffer(senders, "<i8").reshape(-1, 2), TOTAL: np.frombuffer(total, "<i8")}
+
+
+def _mark_bytes(length: int) -> bytes:
+    """Return the canonical msgpack prefix of `length` bytes."""
+    code, width = (0xC4, 1) if length < 1 << 8 else (0xC5, 2) if length < 1 << 16 else (0xC6, 4)
+    return bytes([code]) + length.to_bytes(width, "big")

@@ -5,7 +5,7 @@ Every function that verifies input raises `Refusal` if it is invalid.
 
 import hashlib
 from collections.abc import Iterable, Sequence
-from typing import Annotated, Any, Literal, NamedTuple, TypeVar
+from typing import Annotated, Any, Literal, NamedTuple, Protocol, TypeVar
 
 from pydantic import Field, StrictBool, StrictBytes, TypeAdapter, ValidationError
 
@@ -29,6 +29,14 @@ Count = Annotated[int, Field(strict=True, ge=0, lt=1 << 63)]
 Digest = Annotated[bytes, Field(strict=True, max_length=20)]
 Phase = Literal["training", "paused", "done"]
 T = TypeVar("T")
+
+
+class Blob(Protocol):
+    """Bytes that need not be in memory. `blob[:]` reads all of them."""
+
+    def __len__(self) -> int: ...
+
+    def __getitem__(self, part: slice, /) -> bytes: ...
 
 
 class BlobId(NamedTuple):
@@ -104,7 +112,7 @@ _PACKET, _STATUS = TypeAdapter(Packet), TypeAdapter(Status)
 _STOP: TypeAdapter[tuple[()]] = TypeAdapter(tuple[()])
 
 
-def hash_blob(data: bytes) -> bytes:
+def hash_blob(data: bytes | memoryview) -> bytes:
     """Return the 160-bit digest that identifies a blob."""
     return hashlib.sha256(data).digest()[:20]
 

@@ -17,6 +17,7 @@ from symphony_fl.exchange.replication.downloads import Downloads
 from symphony_fl.exchange.replication.membership import Membership, elect_checkpoint
 from symphony_fl.exchange.replication.packets import (
     CHECKPOINT,
+    Blob,
     BlobId,
     CheckpointInfo,
     Chunk,
@@ -106,11 +107,11 @@ class Replicator:
         self._key = key
         self._downloads = downloads
         self._counter = counter
-        self._blobs: Mapping[BlobId, bytes] = {}
+        self._blobs: Mapping[BlobId, Blob] = {}
         self._rejected: set[BlobId] = set()
         self._peers: dict[int, _Peer] = {}
 
-    def publish(self, blobs: Mapping[BlobId, bytes], checkpoint: CheckpointInfo, merged: set[BlobId]) -> None:
+    def publish(self, blobs: Mapping[BlobId, Blob], checkpoint: CheckpointInfo, merged: set[BlobId]) -> None:
         """Replace the blobs and the checkpoint that this agent offers to peers, and drop `merged` from `received`.
 
         Blobs in `merged` but not in `blobs` were invalid, and are not fetched again until the checkpoint or the

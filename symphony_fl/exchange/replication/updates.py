@@ -7,8 +7,11 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Mapping, MutableMapping
+from typing import TypeVar
 
 from symphony_fl.exchange.replication.packets import BlobId
+
+T = TypeVar("T")
 
 
 def format_key(blob: BlobId) -> str:
@@ -16,7 +19,7 @@ def format_key(blob: BlobId) -> str:
     return f"{blob.round}/{blob.author}/{blob.digest.hex()}"
 
 
-def parse_updates(stored: Mapping[str, bytes]) -> dict[BlobId, bytes]:
+def parse_updates(stored: Mapping[str, T]) -> dict[BlobId, T]:
     """Return the stored updates by identifier."""
     parts = ((name.split("/"), data) for name, data in stored.items())
     return {
@@ -25,7 +28,7 @@ def parse_updates(stored: Mapping[str, bytes]) -> dict[BlobId, bytes]:
     }
 
 
-def add_update(stored: MutableMapping[str, bytes], blob: BlobId, data: bytes) -> bool:
+def add_update(stored: MutableMapping[str, T], blob: BlobId, data: T) -> bool:
     """Store an update, and return False if `stored` holds a different one of the same author and round.
 
     `data` is the verified, serialized update, and `blob` its identifier.

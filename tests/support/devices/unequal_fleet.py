@@ -136,11 +136,15 @@ class PeerFleet(Fleet):
             return reply
 
         for index, (key, did) in enumerate(zip(keys, dids, strict=True)):
-            replica = Replica(terms, run, key, ModelFormat(terms.arrays).read_record(arrays))
+            directory, model = (
+                PeerDirectory(folder / str(index)),
+                ModelFormat(terms.arrays).read_record(arrays),
+            )
+            replica = Replica(terms, run, key, model.weights.tobytes() + model.buffers, directory.scratch)
             replica.keys = {0: dids[0]}
             context = Context(1, 2, {"partition-id": index}, RecordDict(), run_config or {})
             self.loops[index] = PeerLoop(
-                *(index and derive_number(did), key, run, replica, PeerDirectory(folder / str(index))),
+                *(index and derive_number(did), key, run, replica, directory),
                 Assignment(operator=dids[0], records=records),
                 Timing(timeout, 30, replica.window),
                 LocalApp(handle, context, None, lambda *_: None),
