@@ -164,13 +164,12 @@ class AgentLoop(RoundLoop[Report]):
         with the root of their number, so the divisor is the share's root.
         """
         recipe, full = self.agent.recipe, self.agent.recipe.learner.steps
-        faster = [
-            n for n, seconds in self._list_speeds(round - 2).items() if is_slower(self._pace.seconds, seconds)
-        ]
+        speeds = {n: seconds for n, seconds in self._list_speeds(round - 2).items() if n != self.number}
+        faster = [n for n, seconds in speeds.items() if is_slower(self._pace.seconds, seconds)]
         unique = set(recipe.skills_of(self.number)).difference(*map(recipe.skills_of, faster))
         if unique or not full or recipe.feedback.name != "none":  # feedback has its own steps
             return full, self._weigh_update()
-        steps = math.ceil(full * max(self._plan_share(round), self._min_work))
+        steps = math.ceil(full * max(self._pace.plan_share(speeds.values()), self._min_work))
         return steps, max(math.sqrt(full / steps), self._weigh_update())
 
     def _weigh_update(self) -> float:

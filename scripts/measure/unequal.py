@@ -5,7 +5,6 @@
 Jobs
     toy                 agents with the toy model and one skill each; with `--set tasks.split=all`, all three each
     digits              `Peer` with an MLP, on a Dirichlet split; a skill is the accuracy on a member's mix of labels
-    digits-short        the same with an app that follows `work-share`
 
 Scenarios
     undisturbed
@@ -44,7 +43,7 @@ def build_toy(folder: Path, seed: int, overrides: list[str]) -> tuple[Fleet, Sco
     return fleet, lambda: [fleet.loops[0].final["metrics"][f"accuracy/{skill}"] for skill in SKILLS]
 
 
-def build_digits(folder: Path, seed: int, *, shortens: bool) -> tuple[Fleet, Scorer]:
+def build_digits(folder: Path, seed: int) -> tuple[Fleet, Scorer]:
     """Return the peers, and a function that tests the first one's model on each member's mix of labels."""
     from scripts.bench_drop_in import Digits, split_dirichlet
 
@@ -55,9 +54,8 @@ def build_digits(folder: Path, seed: int, *, shortens: bool) -> tuple[Fleet, Sco
     def train(message: Message, context: Context) -> Message:
         index, config = context.node_config["partition-id"], message.content["config"]
         rows = np.random.default_rng([seed, index, config["server-round"]]).permutation(parts[index])
-        share = config.get("work-share", 1.0) if shortens else 1.0
-        arrays = task.train(message.content["arrays"], rows[: round(share * len(rows))])
-        metrics = MetricRecord({"num-examples": len(rows), "work-share": share})
+        arrays = task.train(message.content["arrays"], rows)
+        metrics = MetricRecord({"num-examples": len(rows)})
         return Message(RecordDict({"arrays": arrays, "metrics": metrics}), reply_to=message)
 
     def score() -> list[float]:
@@ -94,7 +92,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("job", choices=["toy", "digits", "digits-short"])
+    parser.add_argument("job", choices=["toy", "digits"])
     parser.add_argument("scenarios", nargs="+")
     parser.add_argument("--seeds", type=int, nargs="+", default=[0, 1, 2])
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="Recipe override.")
@@ -107,7 +105,7 @@ def main() -> None:
                 fleet, score = (
                     build_toy(Path(folder), seed, options.set)
                     if options.job == "toy"
-                    else build_digits(Path(folder), seed, shortens=options.job == "digits-short")
+                    else build_digits(Path(folder), seed)
                 )
                 results.append(run_scenario(fleet, score, scenario, seed))
         means = {key: np.mean([one[key] for one in results], axis=0).round(3).tolist() for key in results[0]}

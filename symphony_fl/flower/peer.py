@@ -66,10 +66,7 @@ class GossipClient:
         self.settings = GossipSettings.model_validate_json(state.setup.settings)
         self.format = ModelFormat(state.setup.arrays)
         self.rejected = 0
-        self.stamp, self.scale = (
-            0,
-            1.0,
-        )  # of a `Peer`'s next update: see `mesh/pace.py`; the factor on its change
+        self.stamp = 0  # of a `Peer`'s next update; see `mesh/pace.py`
         self._session = self.settings.build_session(state.setup.run, self.format.layout)
         self._weights = arrays.pop("weights")
         self._rule_arrays = arrays
@@ -192,8 +189,6 @@ class GossipClient:
         """Sign the change plus the residual, as `Epidemic` would. `trained.weights` becomes the new residual."""
         pending = trained.weights
         pending -= self._read_start()
-        if self.scale != 1:
-            pending *= np.float32(self.scale)
         if "residual" in self._rule_arrays:
             pending += self._rule_arrays.pop("residual")
         if max(pending.max(), -pending.min()) >= LIMIT:

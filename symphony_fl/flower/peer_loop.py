@@ -1,7 +1,6 @@
 """A Flower app's work in the loop of `mesh/loop.py`: it calls the ClientApp with the messages that FedAvg sends.
 
-Only the app can shorten its training. A slow peer's config suggests a `WORK_SHARE`. If the reply's metrics state the
-share that was done, the change is divided by it, as in FedNova (Wang et al. 2020).
+The app decides how much it trains, so a slow peer is awaited, as by a FedAvg server.
 """
 
 from __future__ import annotations
@@ -37,7 +36,6 @@ from symphony_fl.mesh.pace import FAILED, UNSAMPLED
 from symphony_fl.refusals import FromTheFuture
 
 NEIGHBOURS = 3  # on each side of a ring, so that up to seven peers are fully connected
-WORK_SHARE, MIN_WORK = "work-share", 0.25
 _log = getLogger("flwr")
 
 
@@ -221,15 +219,9 @@ class PeerLoop(RoundLoop[int]):
 
     def _train(self, round: int) -> tuple[Progress, RecordDict]:
         """Train with the ClientApp. Return the progress to commit, and the reply without its arrays."""
-        client, planned = self.replica.build_client(round), max(self._plan_share(round), MIN_WORK)
-        began = self.clock()
-        content = self._call_app("train", round, client, {WORK_SHARE: planned} if planned < 1 else {})
-        share = next((one[WORK_SHARE] for one in content.metric_records.values() if WORK_SHARE in one), 1.0)
-        if isinstance(share, list) or not 0 < share <= 1:
-            raise GossipError(
-                f"the train reply's {WORK_SHARE!r} is {share}; it must be above 0 and at most 1"
-            )
-        client.stamp, client.scale = self._pace.record_round(began, self.clock(), share), 1 / share
+        client, began = self.replica.build_client(round), self.clock()
+        content = self._call_app("train", round, client)
+        client.stamp = self._pace.record_round(began, self.clock(), 1.0)
         if self.progress.residual:
             client.residual = read_vector(self.progress.residual, "<f4", client.format.layout.size)
         update = encode_value((round, extract_update(client, content)))
@@ -253,7 +245,7 @@ class PeerLoop(RoundLoop[int]):
         self._evaluated = round
         if round and self._evaluates and self._is_sampled("evaluate", round):
             try:
-                content = self._call_app("evaluate", round, self.replica.build_client(round + 1), {})
+                content = self._call_app("evaluate", round, self.replica.build_client(round + 1))
             except Exception as error:
                 self._failed_evaluations += 1
                 if str(error).startswith("No evaluate function registered"):
@@ -269,18 +261,14 @@ class PeerLoop(RoundLoop[int]):
             if (metrics := self._app.evaluate_fn(round, self.replica.build_arrays(round))) is not None:
                 self._record(round, "server", RecordDict({"metrics": metrics}))
 
-    def _call_app(
-        self, stage: Stage, round: int, client: GossipClient, extra: dict[str, float]
-    ) -> RecordDict:
+    def _call_app(self, stage: Stage, round: int, client: GossipClient) -> RecordDict:
         """Send the ClientApp FedAvg's train or evaluate message with `client`'s model, and return the reply's content.
 
-        `extra` is added to the config. Raises GossipError for an error reply.
+        Raises GossipError for an error reply.
         """
         terms = self.replica.terms
         values: dict[str, Any] = terms.train_config if stage == "train" else terms.evaluate_config
-        config = RecordDict(
-            {terms.settings.configrecord_key: ConfigRecord(values | extra | {"server-round": round})}
-        )
+        config = RecordDict({terms.settings.configrecord_key: ConfigRecord(values | {"server-round": round})})
         message = Message(
             build_content(client, config), self._app.context.node_id, stage, group_id=str(round)
         )

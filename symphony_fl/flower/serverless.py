@@ -30,7 +30,7 @@ from symphony_fl.flower.strategy import EvaluateFn
 from symphony_fl.flower.terms import RunTerms, Sampling, choose_terms, convert_strategy
 from symphony_fl.flower.traffic import RoundLogger, Stage, Traffic
 from symphony_fl.identity.did_key import did_from_public_key, generate_private_key, public_key_of
-from symphony_fl.mesh.addresses import AddressError, checked_address
+from symphony_fl.mesh.addresses import MAX_ADDRESSES, AddressError, checked_address
 from symphony_fl.mesh.assignment import Assignment
 from symphony_fl.mesh.endpoint import PORT_MAPPING_NOTICE, Endpoint, EndpointError, open_device_endpoint
 from symphony_fl.mesh.invitations import (
@@ -300,6 +300,7 @@ class Peer:
                 stack.push(lambda kind, *_: logger.finish(failed=kind is not None))
             network = stack.enter_context(closing(DirectNetwork(loop, endpoint, wakeup.set)))
             _log.info("This peer is member %d", agent_id)
+            network.learn_addresses(_merge_addresses(loop, invitation))
             self._publish_invitation(loop, endpoint, invitation)
             self._on_invitation(self.invitation)
             self._drive(loop, network, wakeup, lambda: self._publish_invitation(loop, endpoint, invitation))
@@ -370,6 +371,18 @@ class Peer:
         if text != self.invitation:
             self.invitation = text
             write_atomically(loop.folder / "invitation", f"{text}\n".encode())
+
+
+def _merge_addresses(loop: PeerLoop, invitation: Invitation) -> dict[int, tuple[str, ...]]:
+    """Return the members' addresses in an invitation, mixed with the stored ones, since either may be outdated."""
+    listed, stored = dict(invitation.sponsors), loop.assignment.addresses
+    return {
+        member: tuple(dict.fromkeys([*listed[did][: MAX_ADDRESSES // 2], *stored.get(member, ())]))[
+            :MAX_ADDRESSES
+        ]
+        for member, did in loop.replicator.roster.items()
+        if did in listed and member != loop.number
+    }
 
 
 def _found_run(

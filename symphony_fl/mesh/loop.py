@@ -642,11 +642,6 @@ class RoundLoop(ABC, Generic[R]):
         )
         return {member: seconds for member, seconds in stated if seconds}
 
-    def _plan_share(self, round: int) -> float:
-        """Return the share of the work of `round` that this member can do without delaying most others."""
-        speeds = self._list_speeds(round - 2)
-        return self._pace.plan_share(speeds[member] for member in speeds.keys() - {self.number})
-
     def _try_training(self, round: int, train: Callable[[], None]) -> bool | None:
         """Call `train`, and return whether it succeeded, or None if the round must get no update at all.
 

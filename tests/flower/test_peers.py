@@ -96,6 +96,8 @@ def test_only_the_invitation_admits_a_peer(tmp_path):
 
     first, second = run_peers(tmp_path, 2, 2, try_others)
     assert read_bytes(first) == read_bytes(second)
+    assert {n: rounds.trained for n, rounds in first.members.items()} == {0: 2, second.member: 2}
+    assert not first.warnings
 
 
 @pytest.mark.integration
@@ -114,6 +116,9 @@ def test_a_directory_resumes_only_its_own_run(tmp_path):
     [
         ({"strategy": FedAdam()}, "FedAdam: its code needs a server"),
         ({"strategy": GossipStrategy(rule="tree")}, "need a server"),
+        ({"strategy": FedAvg(train_metrics_aggr_fn=max)}, "train_metrics_aggr_fn: needs a server"),
+        ({"strategy": FedAvg(min_train_nodes=500)}, "min_train_nodes=500"),
+        ({"strategy": FedAvg(fraction_train=0.0)}, "fraction_train=0.0"),
         ({"peers": 0}, "peers=0"),
         ({"relay": "relay.example"}, "https URL"),
     ],
@@ -198,3 +203,13 @@ def test_survivors_agree_after_the_founder_dies_one_restarts_and_one_joins_late(
     assert len({result["weight"].tobytes() + result["steps"].tobytes() for result in results}) == 1
     optimum = np.average([peer_app.find_optimum(n) for n in peers], axis=0, weights=[2, 3, 4, 5])
     assert np.corrcoef(results[0]["weight"], optimum)[0, 1] > 0.7
+
+
+@pytest.mark.integration
+def test_a_peer_below_the_strategys_minimum_fails_instead_of_training_alone(app, tmp_path, capfd):
+    with ExitStack() as stack:
+        start = partial(start_process, stack, app, tmp_path)
+        founder, invitation = start(0, "--peer-timeout", "2", "--timeout", "2")
+        start(1, "--join", invitation, die=1)
+        assert founder.wait(600) == 2
+    assert "min_*_nodes need 2 peers" in capfd.readouterr().err and not (tmp_path / "0.npz").exists()

@@ -1,9 +1,11 @@
 """Slow, absent and failing peers on a virtual clock."""
 
+import tracemalloc
+
 import numpy as np
 import peer_app
 import pytest
-from flwr.app import Array
+from flwr.app import Array, ArrayRecord, Message, MetricRecord, RecordDict
 from flwr.serverapp.strategy import FedAvg
 from unequal_fleet import ROUND_SECONDS, PeerFleet
 
@@ -35,17 +37,47 @@ def assert_fedavg(fleet, rounds):
         np.testing.assert_allclose(fleet.read_arrays(index)["weight"].numpy(), weight, atol=1e-5)
 
 
-def test_a_slow_app_may_do_less_and_keeps_its_weight(build):
-    def app(message, context):
-        share = message.content["config"]["factor"] = message.content["config"].get("work-share", 1.0)
-        reply = peer_app.client(message, context)
-        reply.content["metrics"]["work-share"] = share
-        return reply
+def test_a_slow_peer_is_awaited(build):
+    fleet = build(3)
+    fleet.slowdown[2] = 20
+    assert_fedavg(fleet, [ALL] * 3)
+    assert not fleet.loops[0].summary.warnings
 
-    fleet = build(6, app)
-    fleet.slowdown[2] = 5
-    assert_fedavg(fleet, [ALL] * 6)
-    assert fleet.now < 6 * 5 * ROUND_SECONDS / 2 and not fleet.loops[0].summary.warnings
+
+def test_peers_with_their_values_in_files_agree_after_late_updates_and_checkpoints(build, monkeypatch):
+    monkeypatch.setattr("symphony_fl.flower.scratch.MIN_BYTES", 1)
+    monkeypatch.setattr("symphony_fl.flower.replica._CHUNK", 64)
+    fleet = build(16, density=0.1, min_train_nodes=1, min_evaluate_nodes=1, min_available_nodes=1)
+    fleet.run_to_round(3)
+    fleet.offline.add(2)
+    fleet.run_to_round(7)
+    fleet.offline.clear()
+    fleet.finish()
+    replica = fleet.loops[0].replica
+    replica.load_checkpoint(replica.checkpoint)  # it forgets its cached sums
+    assert len(list((fleet.loops[0].folder / "scratch").iterdir())) == len(replica.stored) + 4
+    assert len({fleet.read_arrays(index)["weight"].data for index in ALL}) == 1
+    assert fleet.count_rounds(2) == [(16, 0, 0)] * 3
+
+
+def test_a_peer_holds_few_copies_of_a_large_model(tmp_path):
+    def app(message, context):
+        arrays = ArrayRecord(
+            {name: Array(one.numpy() + 1) for name, one in message.content["arrays"].items()}
+        )
+        return Message(
+            RecordDict({"arrays": arrays, "metrics": MetricRecord({"num-examples": 1})}), reply_to=message
+        )
+
+    initial = ArrayRecord({f"w{n}": Array(np.zeros(100_000, np.float32)) for n in range(10)})
+    tracemalloc.start()
+    try:
+        fleet = PeerFleet(tmp_path, app, initial, 11, peers=1)
+        fleet.finish()
+        assert tracemalloc.get_traced_memory()[1] < 7 * initial.count_bytes()
+    finally:
+        tracemalloc.stop()
+    np.testing.assert_allclose(fleet.read_arrays()["w9"].numpy(), 11, atol=0.02)
 
 
 def test_a_stuck_peer_costs_one_timeout(build):

@@ -1,11 +1,15 @@
 """Peer directories, terms, invitations and join messages of earlier releases stay valid."""
 
 import json
+import queue
+from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 
 import numpy as np
+import peer_app
 import pytest
-from released_jobs import PEER_ROUNDS, resume_peers
+from flwr.serverapp.strategy import FedAvg
+from released_jobs import PEER_ROUNDS, build_peer, resume_peers
 
 from symphony_fl.edge.invitations import Invitations, split_invitation
 from symphony_fl.edge.keys import node_key
@@ -28,6 +32,23 @@ def test_interrupted_peers_resume_to_the_same_weights(unpack):
     for result, weight in zip(resume_peers(folder), np.load(folder / "weights.npy"), strict=True):
         np.testing.assert_allclose(result.arrays["weight"].numpy(), weight, atol=1e-6)
         assert list(result.train_metrics_clientapp) == list(range(1, PEER_ROUNDS + 1))
+        assert "missed" in result.warnings[0]
+
+
+@pytest.mark.quic
+@pytest.mark.integration
+def test_peers_that_lost_their_ports_meet_through_a_new_invitation(unpack):
+    folder, invitations = unpack("0.3", "peers"), queue.Queue()
+    for file in folder.glob("*/direct-port"):
+        file.unlink()
+    for file in folder.glob("*/assignment.json"):  # another test may be using these ports and keys
+        file.write_text(json.dumps(json.loads(file.read_text()) | {"addresses": {}}))
+    founder = build_peer(folder, 0, on_invitation=invitations.put)
+    with ThreadPoolExecutor(1) as pool:
+        first = pool.submit(founder.start, peer_app.build_arrays(), PEER_ROUNDS, strategy=FedAvg())
+        second = build_peer(folder, 1).join(invitations.get(timeout=60))
+    assert first.result().arrays["weight"].data == second.arrays["weight"].data
+    assert [rounds.missed for rounds in second.members.values()] == [0, 0]
 
 
 def test_a_joiner_sends_the_recorded_requests_and_reads_their_replies(unpack):

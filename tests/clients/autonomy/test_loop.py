@@ -113,8 +113,8 @@ def test_deadline_ends_the_run(tmp_path):
     assert {(loop.ended_by, loop.agent.state.round) for loop in network.loops.values()} == {("time", 3)}
 
 
-def test_paused_agents_forward_updates_and_delay_nobody(tmp_path):
-    network = Network(tmp_path, "rounds=3")
+def test_paused_agents_forward_updates_and_cost_no_timeout(tmp_path):
+    network = Network(tmp_path, "rounds=3", "strategy.max_wait=20")
     network.paused = {1, 3}
     network.run_until(lambda: network.loops[0].final)
     assert network.now < network.recipe.strategy.max_wait and network.loops[1].agent.state.round == 0

@@ -131,8 +131,7 @@ class PeerFleet(Fleet):
         def handle(message, context):
             reply = app(message, context)
             if message.metadata.message_type == "train":
-                share = reply.content["metrics"].get("work-share", 1.0)
-                self.work(context.node_config["partition-id"], int(message.metadata.group_id), share)
+                self.work(context.node_config["partition-id"], int(message.metadata.group_id))
             return reply
 
         for index, (key, did) in enumerate(zip(keys, dids, strict=True)):
