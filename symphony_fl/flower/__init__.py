@@ -18,8 +18,17 @@ __main__.py          a peer from the command line; app_folder.py: its app
 from symphony_fl.flower.errors import GossipError
 from symphony_fl.flower.mlflow_logger import MlflowLogger
 from symphony_fl.flower.mod import gossip_mod
-from symphony_fl.flower.serverless import Peer
+from symphony_fl.flower.serverless import Peer, PeerResult
 from symphony_fl.flower.strategy import GossipStrategy
 from symphony_fl.flower.traffic import RoundLogger, Traffic
 
-__all__ = ["GossipError", "GossipStrategy", "MlflowLogger", "Peer", "RoundLogger", "Traffic", "gossip_mod"]
+__all__ = [
+    "GossipError",
+    "GossipStrategy",
+    "MlflowLogger",
+    "Peer",
+    "PeerResult",
+    "RoundLogger",
+    "Traffic",
+    "gossip_mod",
+]

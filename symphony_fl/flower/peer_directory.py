@@ -11,14 +11,17 @@ scratch/               large values of the running process
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Iterator, Mapping
 from functools import cached_property
+from itertools import chain
 from pathlib import Path
 from typing import NamedTuple
 
 import msgpack
 from pydantic import TypeAdapter, ValidationError
 
+from symphony_fl.exchange.replication.checkpoint import mark_bytes
 from symphony_fl.exchange.replication.packets import Blob, hash_blob
 from symphony_fl.flower.errors import GossipError
 from symphony_fl.flower.scratch import Scratch
@@ -27,6 +30,7 @@ from symphony_fl.storage.folders import made, write_atomically
 
 VERSION = 1
 _CHECKSUM_BYTES = 20
+_CHUNK_BYTES = 1 << 20
 
 Metrics = dict[str, dict[int, dict[str, int | float | list[int] | list[float]]]]
 """Stage -> round -> metrics."""
@@ -67,9 +71,21 @@ class PeerDirectory:
         except ValidationError:
             raise self.build_error(ASSIGNMENT) from None
 
-    def write(self, name: str, data: bytes | memoryview) -> None:
-        """Write a file atomically, with a version and a checksum."""
-        write_atomically(self.folder / name, bytes([VERSION]) + hash_blob(data) + data)
+    def write(self, name: str, *parts: Blob) -> None:
+        """Write the concatenated parts atomically, with a version and a checksum, without loading them whole."""
+
+        def read_chunks() -> Iterator[bytes]:
+            return (
+                part[start : start + _CHUNK_BYTES]
+                for part in parts
+                for start in range(0, len(part), _CHUNK_BYTES)
+            )
+
+        checksum = hashlib.sha256()
+        for chunk in read_chunks():
+            checksum.update(chunk)
+        head = bytes([VERSION]) + checksum.digest()[:_CHECKSUM_BYTES]
+        write_atomically(self.folder / name, lambda: chain([head], read_chunks()))
 
     def read(self, name: str) -> bytes:
         """Return the data that `write` stored; empty if missing. Raises GossipError for a bad checksum or version."""
@@ -83,9 +99,9 @@ class PeerDirectory:
 
     def write_progress(self, progress: Progress) -> None:
         """Save the last trained round with its update, residual and metrics, in one atomic write."""
-        packer = msgpack.Packer(autoreset=False)
-        packer.pack(progress._replace(residual=progress.residual[:]))
-        self.write("progress", packer.getbuffer())
+        round, update, residual, metrics = progress
+        head = msgpack.Packer().pack_array_header(4) + msgpack.packb(round) + mark_bytes(len(update))
+        self.write("progress", head, update, mark_bytes(len(residual)), residual, msgpack.packb(metrics))
 
     def read_progress(self) -> Progress:
         """Return the last saved progress, or that of round 0 if there is none. Raises GossipError if it is corrupt."""

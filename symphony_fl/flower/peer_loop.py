@@ -161,7 +161,7 @@ class PeerLoop(RoundLoop[int]):
     def _commit(self) -> None:
         """Write the checkpoint, if it has changed, and then the stored updates to the peer's directory."""
         if self.checkpoint.info != self._saved:  # before the updates that it replaces are deleted
-            self._directory.write("checkpoint", self.checkpoint.data[:])
+            self._directory.write("checkpoint", self.checkpoint.data)
             self._saved = self.checkpoint.info
         self._directory.write_updates(self.replica.stored)
 

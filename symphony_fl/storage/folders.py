@@ -203,15 +203,18 @@ def is_locked(path: Path) -> bool:
     return False
 
 
-def write_atomically(path: Path, data: bytes, mode: int = 0o600) -> None:
+def write_atomically(path: Path, data: bytes | Callable[[], Iterator[bytes]], mode: int = 0o600) -> None:
     """Write a file atomically and durably: it is always the old or the new version, and survives a power cut.
 
     The caller must hold a lock on the directory, because an earlier call's temporary file is overwritten.
+    `data` may be a function that yields the bytes in chunks.
     """
     write_all_atomically([path], data, mode)
 
 
-def write_all_atomically(paths: Sequence[Path], data: bytes, mode: int = 0o600) -> None:
+def write_all_atomically(
+    paths: Sequence[Path], data: bytes | Callable[[], Iterator[bytes]], mode: int = 0o600
+) -> None:
     """Write the same bytes atomically to several files in one directory.
 
     The files are replaced in order, and all survive a power cut once this returns.
@@ -221,7 +224,7 @@ def write_all_atomically(paths: Sequence[Path], data: bytes, mode: int = 0o600) 
         temporary.unlink(missing_ok=True)  # an existing file would keep its mode
         descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
         with os.fdopen(descriptor, "wb") as file:
-            file.write(data)
+            file.writelines(data() if callable(data) else [data])
             file.flush()
             os.fsync(file.fileno())
     for path in paths:

@@ -60,7 +60,9 @@ def test_peers_with_their_values_in_files_agree_after_late_updates_and_checkpoin
     assert fleet.count_rounds(2) == [(16, 0, 0)] * 3
 
 
-def test_a_peer_holds_few_copies_of_a_large_model(tmp_path):
+def test_a_peer_holds_few_copies_of_a_large_model(tmp_path, monkeypatch):
+    monkeypatch.setattr("symphony_fl.flower.scratch.MIN_BYTES", 1)
+
     def app(message, context):
         arrays = ArrayRecord(
             {name: Array(one.numpy() + 1) for name, one in message.content["arrays"].items()}

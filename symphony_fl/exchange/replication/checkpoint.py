@@ -26,10 +26,10 @@ class Checkpoint:
     @classmethod
     def parse(cls, data: bytes, size: int) -> Checkpoint:
         """Parse a serialized checkpoint for an adapter of `size` parameters. Raises Malformed or WrongVersion."""
-        head, marker = data[: -8 * size], _mark_bytes(8 * size)  # the total is too large to copy
+        head, marker = data[: -8 * size], mark_bytes(8 * size)  # the total is too large to copy
         if not head.endswith(marker):
             raise Malformed(f"checkpoint: must hold {size} parameters")
-        fields = unpack(head.removesuffix(marker) + _mark_bytes(0), "checkpoint", VERSION)
+        fields = unpack(head.removesuffix(marker) + mark_bytes(0), "checkpoint", VERSION)
         if list(map(type, fields)) != [int, int, int, bytes, bytes, bytes]:
             raise Malformed("checkpoint: unexpected fields")
         _, round, updates, parent, senders, total = fields
@@ -44,7 +44,7 @@ class Checkpoint:
         """
         senders, total = (np.ascontiguousarray(state.get(name, ()), "<i8") for name in (HEARD, TOTAL))
         head = pack([VERSION, round, self.info.updates + updates, self.info.digest, senders.tobytes(), b""])
-        data = b"".join([head.removesuffix(_mark_bytes(0)), _mark_bytes(total.nbytes), total.data])
+        data = b"".join([head.removesuffix(mark_bytes(0)), mark_bytes(total.nbytes), total.data])
         return Checkpoint.parse(data, state[TOTAL].size)
 
     def read_arrays(self) -> dict[str, np.ndarray]:
@@ -55,7 +55,7 @@ class Checkpoint:
         return {HEARD: np.frombuffer(senders, "<i8").reshape(-1, 2), TOTAL: np.frombuffer(total, "<i8")}
 
 
-def _mark_bytes(length: int) -> bytes:
+def mark_bytes(length: int) -> bytes:
     """Return the canonical msgpack prefix of `length` bytes."""
     code, width = (0xC4, 1) if length < 1 << 8 else (0xC5, 2) if length < 1 << 16 else (0xC6, 4)
     return bytes([code]) + length.to_bytes(width, "big")

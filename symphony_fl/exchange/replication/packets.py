@@ -112,7 +112,7 @@ _PACKET, _STATUS = TypeAdapter(Packet), TypeAdapter(Status)
 _STOP: TypeAdapter[tuple[()]] = TypeAdapter(tuple[()])
 
 
-def hash_blob(data: bytes | memoryview) -> bytes:
+def hash_blob(data: bytes) -> bytes:
     """Return the 160-bit digest that identifies a blob."""
     return hashlib.sha256(data).digest()[:20]
 
