@@ -6,6 +6,7 @@ The app decides how much it trains, so a slow peer is awaited, as by a FedAvg se
 from __future__ import annotations
 
 import contextlib
+import gc
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -36,6 +37,7 @@ from symphony_fl.mesh.pace import FAILED, UNSAMPLED
 from symphony_fl.refusals import FromTheFuture
 
 NEIGHBOURS = 3  # on each side of a ring, so that up to seven peers are fully connected
+LARGE_MODEL_BYTES = 16 << 20
 _log = getLogger("flwr")
 
 
@@ -115,6 +117,13 @@ class PeerLoop(RoundLoop[int]):
     @property
     def checkpoint(self) -> Checkpoint:
         return self.replica.checkpoint
+
+    def step(self, *, paused: bool = False) -> int | None:
+        """Advance as `RoundLoop` does, then free large arrays, which reference cycles in Flower's records retain."""
+        round = super().step(paused=paused)
+        if round is not None and self.replica.format.nbytes >= LARGE_MODEL_BYTES:
+            gc.collect()
+        return round
 
     def is_complete(self) -> bool:
         """Return whether the final model is evaluated and no downloaded update is waiting to be merged."""

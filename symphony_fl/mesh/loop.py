@@ -16,6 +16,7 @@ from __future__ import annotations
 import math
 import threading
 import time
+import traceback
 from abc import ABC, abstractmethod
 from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping, Sequence
@@ -653,6 +654,7 @@ class RoundLoop(ABC, Generic[R]):
             train()
         except Exception as error:
             logger.warning("round %d failed: %s: %s", round, type(error).__name__, error, exc_info=True)
+            traceback.clear_frames(error.__traceback__)  # their tensors would outlive the round
             self.failure, self._failures = error, self._failures + 1
             cause = self._describe_failure(error)
             if self.ended_by != "failed":

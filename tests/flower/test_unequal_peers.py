@@ -60,8 +60,10 @@ def test_peers_with_their_values_in_files_agree_after_late_updates_and_checkpoin
     assert fleet.count_rounds(2) == [(16, 0, 0)] * 3
 
 
+@pytest.mark.integration
 def test_a_peer_holds_few_copies_of_a_large_model(tmp_path, monkeypatch):
     monkeypatch.setattr("symphony_fl.flower.scratch.MIN_BYTES", 1)
+    monkeypatch.setattr("symphony_fl.flower.peer_loop.LARGE_MODEL_BYTES", 1)
 
     def app(message, context):
         arrays = ArrayRecord(

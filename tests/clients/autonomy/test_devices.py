@@ -1,6 +1,8 @@
 """Agent processes over QUIC on loopback. The test plays the server."""
 
 import json
+import os
+import signal
 import time
 from contextlib import ExitStack
 
@@ -59,10 +61,10 @@ def launch(folder, *overrides, with_addresses=True):
         call(folder, number, LAUNCH, config)
 
 
-def wait_for(folder, condition, meanwhile=lambda: None):
+def wait_for(folder, condition, meanwhile=lambda: None, devices=3):
     deadline = time.monotonic() + 300
     while True:
-        states = [health(folder / str(number)).get("autonomous") for number in range(3)]
+        states = [health(folder / str(number)).get("autonomous") for number in range(devices)]
         if all(states) and condition(states):
             return
         assert time.monotonic() < deadline, (states, (folder / "0" / "agent.log").read_text()[-2000:])
@@ -138,3 +140,27 @@ def test_owner_pauses_stops_and_continues_alone(tmp_path, start):
     update_control(paused, paused=False)
     wait_for(tmp_path, are_finished)
     assert [health(tmp_path / str(number))["errors"] for number in range(3)] == [0, 0, 0]
+
+
+@pytest.mark.slow
+def test_a_throttled_device_is_awaited_and_one_that_wakes_after_the_end_changes_nothing(tmp_path, start):
+    def read_final(number):
+        return json.loads(call(tmp_path, number, SYNC, {CONFIRMED: 0})[CONFIG][FINAL])["adapter"]
+
+    processes = [start(number) for number in range(3)]
+    update_control(tmp_path / "1", cpu_share=0.1)
+    launch(tmp_path, "learner.steps=4", "strategy.max_wait=1")
+    wait_for(tmp_path, lambda states: min(state["round"] for state in states) >= 1)
+    update_control(tmp_path / "2", paused=True)
+    wait_for(
+        tmp_path, lambda states: states[2]["phase"] == "paused" and states[0]["round"] > states[2]["round"]
+    )
+    os.kill(processes[2].pid, signal.SIGSTOP)
+    wait_for(tmp_path, are_finished, devices=2)
+    adapter = read_final(0)
+    update_control(tmp_path / "2", paused=False)
+    os.kill(processes[2].pid, signal.SIGCONT)
+    wait_for(tmp_path, are_finished)
+    assert {read_final(number) for number in range(3)} == {adapter}
+    members = health(tmp_path / "2")["autonomous"]["summary"]["members"]
+    assert members["1"]["trained"] == 6 and members["2"]["missed"]
