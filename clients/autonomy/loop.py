@@ -29,6 +29,7 @@ from symphony_fl.mesh.loop import RoundLoop
 from symphony_fl.mesh.pace import FAILED, is_slower
 from symphony_fl.mesh.progress import MemberRounds
 
+MIN_WORK = 0.25  # the least share of its steps that a slow agent takes
 MAX_WEIGHT = 1.5  # of an update that makes up for lost rounds
 
 logger = getLogger("flwr")
@@ -52,7 +53,6 @@ class AgentLoop(RoundLoop[Report]):
         super().__init__(agent.number, agent.key, folder, terms, options, assignment, clock, wall_clock)
         self.replicator.is_pinned = agent.known_keys.pins is not None
         self.wait_limit = agent.recipe.limits.round_timeout if options.max_wait else 0.0
-        self._min_work = options.min_work
         self._evaluated = 0  # the last round whose evaluation was attempted
         self._needs_scores = agent.recipe.requests and not self._has_scores()
         self.publish()
@@ -169,7 +169,7 @@ class AgentLoop(RoundLoop[Report]):
         unique = set(recipe.skills_of(self.number)).difference(*map(recipe.skills_of, faster))
         if unique or not full or recipe.feedback.name != "none":  # feedback has its own steps
             return full, self._weigh_update()
-        steps = math.ceil(full * max(self._pace.plan_share(speeds.values()), self._min_work))
+        steps = math.ceil(full * max(self._pace.plan_share(speeds.values()), MIN_WORK))
         return steps, max(math.sqrt(full / steps), self._weigh_update())
 
     def _weigh_update(self) -> float:

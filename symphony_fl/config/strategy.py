@@ -55,9 +55,6 @@ class AutonomousOptions(ComponentOptions):
         low=0,
         high=86400,
     )
-    min_work: float = option(
-        0.25, "least share of learner.steps that a slow device takes; 1: all steps", above=0, high=1
-    )
     peer_timeout: float = option(
         30.0, "seconds of silence after which a peer is routed around", low=2, high=3600
     )

@@ -37,9 +37,7 @@ def test_a_slow_agent_changes_nothing_but_the_time(tmp_path, undisturbed, slowdo
     assert fleet.loops[0].final["adapter"] == undisturbed
 
 
-@pytest.mark.parametrize(
-    ("options", "share"), [("tasks.split=all", 0.25), ("tasks.split=all strategy.min_work=1", 1), ("", 1)]
-)
+@pytest.mark.parametrize(("options", "share"), [("tasks.split=all", 0.25), ("", 1)])
 def test_a_slow_agent_does_less_if_others_train_its_skills(tmp_path, options, share):
     fleet = AgentFleet(tmp_path, *SMALL, "agents=2", "rounds=2", "learner.steps=4", *options.split())
     fleet.slowdown[1] = 5
