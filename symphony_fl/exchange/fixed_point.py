@@ -23,7 +23,8 @@ def to_grid(values: np.ndarray) -> np.ndarray:
         values if values.dtype == np.float32 else values.astype(np.float64), -LIMIT, LIMIT
     )
     wide *= 2.0**FRACTION_BITS
-    return np.rint(wide, out=wide).astype(np.int64)
+    np.rint(wide, out=wide)
+    return wide.astype(np.int64)
 
 
 def from_grid(units: np.ndarray) -> np.ndarray:

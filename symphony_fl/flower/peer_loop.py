@@ -34,6 +34,7 @@ from symphony_fl.mesh.assignment import Assignment
 from symphony_fl.mesh.attendance import Stamps
 from symphony_fl.mesh.loop import MAX_FAILURES, RoundLoop
 from symphony_fl.mesh.pace import FAILED, UNSAMPLED
+from symphony_fl.mesh.progress import read_summary
 from symphony_fl.refusals import FromTheFuture
 
 NEIGHBOURS = 3  # on each side of a ring, so that up to seven peers are fully connected
@@ -240,6 +241,11 @@ class PeerLoop(RoundLoop[int]):
     def _evaluate_final(self, round: int) -> tuple[int, dict[str, Any]]:
         """Evaluate the model after `round` and persist the state. Return `round` and the value of `final`."""
         self._evaluate(round)
+        if (earlier := read_summary(self.folder)) and self._attendance.closed:
+            if earlier.members != self._count_rounds(round, round):
+                self._warnings["late"] = [
+                    "updates that arrived after the end changed the arrays; test them again"
+                ]
         self._note_change(self.replica.is_unchanged())
         self._commit()
         self._directory.write_progress(self.progress)

@@ -66,6 +66,7 @@ class Replica:
         self.window = max(MIN_WINDOW, terms.settings.window)
         self.stored: dict[str, Blob] = {}
         self._weightless: set[BlobId] = set()  # the stored updates without examples
+        self._sums: dict[int, _Sum] = {}  # by last round: the newest, and those that will be checkpoints
         self.keys: dict[int, str] = {}
         self.schedule = Schedule(1)
         self._state = PeerState(Setup(run, terms.settings.model_dump_json(), terms.arrays), b"", key, 0, b"")
@@ -163,7 +164,7 @@ class Replica:
     def load_checkpoint(self, checkpoint: Checkpoint) -> None:
         """Replace the checkpoint, and drop the stored updates outside the span of rounds that follows it."""
         self.checkpoint = Checkpoint(checkpoint.info, self._scratch.store(checkpoint.data[:]))
-        self._sums: dict[int, _Sum] = {}  # by last round: the newest, and those that will be checkpoints
+        self._sums = {}
         self.reschedule(self.schedule)
 
     def reschedule(self, schedule: Schedule) -> None:

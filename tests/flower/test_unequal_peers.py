@@ -175,6 +175,15 @@ def test_a_peer_that_wakes_after_the_end_discards_its_round(build):
     assert "trained in 1 of its 4 rounds (3 missed)" in fleet.loops[2].summary.warnings[0]
 
 
+def test_updates_after_the_end_are_reported(build):
+    fleet = build(2, min_train_nodes=1, min_evaluate_nodes=1, min_available_nodes=1)
+    fleet.offline.add(2)
+    fleet.finish(0, 1)
+    fleet.offline.clear()
+    fleet.finish()
+    assert "arrived after the end" in fleet.loops[0].summary.warnings[-1]
+
+
 def test_peers_sample_themselves_as_fedavg_would(tmp_path):
     strategy = FedAvg(fraction_train=0.5, fraction_evaluate=0.75)
     fleet = PeerFleet(tmp_path, peer_app.client, peer_app.build_arrays(), 6, 4, strategy, {"step.size": 0.5})

@@ -79,7 +79,7 @@ def are_finished(states):
 @pytest.mark.integration
 def test_restarted_device_rejoins_without_the_server(tmp_path, start):
     processes = [start(number) for number in range(3)]
-    launch(tmp_path, "ledger=true", "requests=true", "selfplay.share=2")
+    launch(tmp_path, "ledger=true", "requests=true", "selfplay.share=2", "strategy.peer_timeout=30")
     wait_for(tmp_path, lambda states: states[1]["round"] >= 2)
     processes[1].kill()
     processes[1].wait()
