@@ -131,7 +131,7 @@ class RoundLoop(ABC, Generic[R]):
         self._warnings: dict[str, list[str]] = {}  # about this member, by topic
         self._failures = 0  # in a row
         self._overdue: dict[int, int] = {}  # each stuck peer's newest round when the wait for it expired
-        self._held = 0.0  # seconds waited for absent members
+        self._allowance: float | None = None  # the seconds left to wait for absent members
         self._is_awaiting = self._attendance.closed < self.last_round  # after its end, for last updates
         self._has_discarded = False  # whether the last training was discarded
         assignment.starts = max(assignment.starts + 1, int(wall_clock()) // 60)
@@ -610,13 +610,20 @@ class RoundLoop(ABC, Generic[R]):
         if (
             3 * remaining > self.last_round + 1
             or all(self._newest.get(member, 0) >= round for member in absent)
-            or self._held >= min(ABSENCE_SHARE * self.last_round * period, self.wait_limit)
             or (self.seconds_left or math.inf) < (remaining + 1) * period
         ):
             return False
-        if not self._held:
-            logger.info("round %d waits a while for the absent members %s", round, sorted(absent))
-        self._held, self._idle_since = self._held + now - self._idle_since, now
+        if self._allowance is None:  # set once, because waiting lengthens the period
+            self._allowance = min(ABSENCE_SHARE * self.last_round * period, self.wait_limit)
+            logger.info(
+                "round %d waits up to %.0f s for the absent members %s",
+                round,
+                self._allowance,
+                sorted(absent),
+            )
+        if self._allowance <= 0:
+            return False
+        self._allowance, self._idle_since = self._allowance - (now - self._idle_since), now
         return True
 
     def _has_passed(self, peer: Status) -> bool:

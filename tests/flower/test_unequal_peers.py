@@ -164,6 +164,15 @@ def test_the_last_rounds_wait_for_an_absent_peer(build):
     assert_fedavg(fleet, [ALL] * 9)
 
 
+def test_the_wait_for_a_lost_peer_is_not_renewed_when_rounds_get_longer(build):
+    fleet = build(12)
+    fleet.suspended.add(2)
+    fleet.run_to_round(9)
+    fleet.slowdown[0], began = 3, fleet.now
+    fleet.finish(0, 1)
+    assert fleet.now - began < 11 * ROUND_SECONDS
+
+
 def test_a_peer_that_wakes_after_the_end_discards_its_round(build):
     fleet = build(4)
     fleet.run_to_round(1)
