@@ -26,7 +26,7 @@ from symphony_fl.metrics.history import History
 from symphony_fl.metrics.regressions import describe_regressions
 from symphony_fl.metrics.validation import read_validation
 from symphony_fl.storage.completions import Completion, read_completions
-from symphony_fl.storage.folders import home_folder, write_json
+from symphony_fl.storage.folders import count_recorded_agents, home_folder, write_json
 from symphony_fl.storage.versions import add_version
 from symphony_fl.tracking.datasets import hash_task
 from symphony_fl.tracking.tracker import Tracker
@@ -58,7 +58,7 @@ def publish(
         "recipe": recipe.name,
         "seed": recipe.seed,
         "status": status,
-        **history.summary(recipe.agents),
+        **history.summary(count_recorded_agents(folder, recipe.agents)),
         **_summarize_rollouts(recipe, history),
         **_compute_honest_accuracy(recipe, history),
         **_summarize_learning(recipe, history),
@@ -259,7 +259,7 @@ def _summarize_expertise(recipe: Recipe, history: History) -> dict[str, dict[str
 
 def _publish_partitions(recipe: Recipe, folder: Path, tracker: Tracker) -> None:
     """Plot how a simulation divides its rows among the agents. A server of devices has no rows."""
-    if not recipe.tasks.rows or not home_folder(folder, 0).is_dir():
+    if recipe.autonomous or not recipe.tasks.rows or not home_folder(folder, 0).is_dir():
         return
     from symphony_fl.reports.partition import plot_partition  # loads matplotlib
 
@@ -304,7 +304,7 @@ def _publish_capabilities(
 ) -> None:
     """Write each agent's last per-skill scores by did:key to `capabilities.json` and MLflow; skip if any is missing."""
     dids = {member.agent: member.did for member in roster.members()}
-    if len(dids) < recipe.agents:
+    if len(dids) < count_recorded_agents(folder, recipe.agents):
         return  # a resumed run failed to gather its agents again
     tasks = recipe.tasks
     vectors = capability_vectors(history, history.rounds("evaluate")[-1], tasks.skills, tasks.held_out)

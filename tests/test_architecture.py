@@ -121,6 +121,7 @@ MAY_IMPORT = {
             "identity",
             "launch",
             "learning",
+            "mesh",
             "metrics",
             "reports",
             "requests",

@@ -13,20 +13,23 @@ from clients.protocol.greeting import Greeting, check_run_name
 from clients.service.service import Service
 from symphony_fl.build.checks import check_recipe
 from symphony_fl.config.recipe import RecipeError, recipe_from_json
+from symphony_fl.edge.membership import FIRST_REPORT
 from symphony_fl.exchange.flat import digest
 from symphony_fl.exchange.messages.session import hash_run
 from symphony_fl.identity.did_key import did_from_public_key, public_key_of
 from symphony_fl.mesh.assignment import Assignment
-from symphony_fl.mesh.invitations import Invitation, open_manifest
+from symphony_fl.mesh.invitations import Invitation, open_manifest, parse_invitation
 from symphony_fl.mesh.joining import InvitationRejectedError, Joiner
+from symphony_fl.storage.folders import write_json
 
 
-def join_run(service: Service, invitation: Invitation) -> None:
+def join_run(service: Service, invitation: Invitation, confirmed: str = "") -> None:
     """Fetch an autonomous run's recipe and initial adapter from a member, join it and start the agent's loop.
 
     Does nothing if the device has joined this run before.
 
-    The invitation is used only after the device has accepted the recipe and loaded the model.
+    The invitation is used only after the device has accepted the recipe and loaded the run's base weights.
+    If the owner has `confirmed` a recipe's JSON, the run must have that recipe, and the initial adapter is evaluated.
 
     Raises
     ------
@@ -48,9 +51,19 @@ def join_run(service: Service, invitation: Invitation) -> None:
         service.open_endpoint(key, invitation.relay), invitation, did_from_public_key(public_key_of(key))
     )
     manifest = joiner.fetch_manifest()
+    if confirmed and (manifest.name, manifest.settings) != (invitation.name, confirmed):
+        raise InvitationRejectedError("the run's settings have changed since they were confirmed; join again")
     agent = _open_agent(service, manifest.name, manifest.settings)
     if hash_run(manifest.name, agent.recipe.identity) != invitation.run:
         raise InvitationRejectedError("the run's manifest does not match the invitation")
+    if manifest.base and manifest.base != agent.base_digest:
+        service.release_model()
+        if not agent.state.round:
+            agent.home.discard()
+        raise InvitationRejectedError(
+            f"this device's copy of {agent.recipe.model.name} has other base weights than the run's "
+            f"({agent.base_digest[:8]}, not {manifest.base[:8]}); get the founder's version, then join again"
+        )
     if digest(agent.initial) != manifest.start:
         data = joiner.fetch_start(
             4 * agent.initial.size, lambda data: digest(_decode(data)) == manifest.start
@@ -58,6 +71,8 @@ def join_run(service: Service, invitation: Invitation) -> None:
         agent.begin_with(_decode(data))
         service.close()  # an agent reads its theta_0 when it is opened
         agent = _open_agent(service, manifest.name, manifest.settings)
+    if confirmed:
+        _evaluate_start(agent)
     assignment, welcome = joiner.join(time.time())
     newest = max(record.round for record in assignment.records)
     agent.admit(dict(manifest.keys), welcome.rotations, newest)
@@ -73,10 +88,14 @@ def found_run(service: Service, body: bytes) -> bytes:
     """Answer the owner's `symphony start`: open a run, and launch it if the request has its signed manifest.
 
     `body` is a JSON object with `run` and `recipe`, and to launch also `manifest` (hex), `operator` and `deadline`.
+    `evaluate` asks for a report of round 0. With `invitation` and `recipe`, the device joins that run instead.
     Return the agent's identity and addresses as JSON. Raises RecipeError if the device still trains in a run, or lacks
     the adapter that the recipe starts from.
     """
     request = json.loads(body)
+    if "invitation" in request:
+        join_run(service, parse_invitation(request["invitation"]), request["recipe"])
+        return b"{}"
     if service.autonomous is not None and not service.autonomous.loop.ended_by:
         raise RecipeError(f"this device still trains in run {service.run}; stop that run first")
     agent = _open_agent(service, request["run"], request["recipe"])
@@ -88,10 +107,19 @@ def found_run(service: Service, body: bytes) -> bytes:
         manifest, operator = bytes.fromhex(request["manifest"]), request["operator"]
         open_manifest(manifest, agent.exchange.session.run, operator)
         service.launch(Assignment(operator=operator, deadline=request["deadline"], manifest=manifest))
+    elif request.get("evaluate"):
+        _evaluate_start(agent)
     assert service.peer_to_peer is not None
     addresses = json.loads(service.peer_to_peer.addresses())
     identity = {"did": agent.did, "base": agent.base_digest, "start": digest(agent.initial).hex()}
     return json.dumps(identity | {"number": agent.number, "addresses": addresses}).encode()
+
+
+def _evaluate_start(agent: Agent) -> None:
+    """Store the report of round 0, which a server would request, with the agent's identity."""
+    agent.begin()
+    identity = {"kind": "evaluate", "round": 0, "did": agent.did, "base": agent.base_digest}
+    write_json(agent.home.folder / FIRST_REPORT, identity | agent.evaluate(0).details())
 
 
 def _open_agent(service: Service, run: str, recipe_json: str) -> Agent:

@@ -51,9 +51,10 @@ class Members:
         return next(iter(self._state.agents.values())).start
 
     def seal_manifest(self) -> bytes:
-        """Sign and return the run's name, recipe, member keys and initial adapter digest, for late joiners."""
+        """Sign and return the run's name, recipe, member keys and weights' digests, for late joiners."""
         keys = [(member.agent, member.did) for member in self._roster.members()]
-        manifest = Manifest(self._name, self._recipe.to_json(), keys, bytes.fromhex(self._start))
+        base = self._roster.members()[0].base
+        manifest = Manifest(self._name, self._recipe.to_json(), keys, bytes.fromhex(self._start), base)
         return seal_manifest(self._key, self.log.run, manifest)
 
     def list_orders(self) -> list[bytes]:

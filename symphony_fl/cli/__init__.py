@@ -4,7 +4,7 @@ main.py              the list of commands, and error handling; __main__.py: `pyt
 runs.py              commands that start runs; results.py: that read results; devices.py: of devices and networks
 members.py           commands that start, invite, list and revoke the members of a network
 comparisons.py       runs of several recipes and seeds
-train.py             a run from a dataset and a model name
+train.py             a run from a dataset and a model name; peers.py: the same with invited devices
 recipes.py           commands about recipes and their options; data.py: real data for them
 adapters.py          chat, eval and export; predict.py: answers for a whole table
 run_list.py          the list of runs; examples.py: a copy of the example data

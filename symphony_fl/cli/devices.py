@@ -19,6 +19,26 @@ from symphony_fl.cli.members import network_folder as network_folder
 DEFAULT_PORT = 9092
 LOCK_SECONDS = 10.0  # an agent process may still be exiting
 
+DeviceDirectory = Annotated[
+    str | None,
+    typer.Option("--device", metavar="DIR", help="Device directory (default: ~/.symphony-fl/device)."),
+]
+Direct = Annotated[
+    str,
+    typer.Option(
+        "--direct",
+        metavar="IP:PORT",
+        help="UDP listen address for other devices (default: any port, all interfaces).",
+    ),
+]
+Announce = Annotated[
+    str,
+    typer.Option(
+        "--announce",
+        metavar="IP:PORT",
+        help="Public UDP address, if a router forwards the port.",
+    ),
+]
 CpuShare = Annotated[
     float | None,
     typer.Option(
@@ -35,7 +55,7 @@ SelfPlay = Annotated[
 
 def up(
     join: Annotated[
-        str, typer.Option("--join", metavar="TEXT", help="Invitation printed by `symphony invite`.")
+        str, typer.Option("--join", metavar="TEXT", help="Invitation printed by `train --peers` or `invite`.")
     ] = "",
     superlink: Annotated[
         str, typer.Option("--superlink", metavar="HOST:PORT", help="Network address, if --join is not used.")
@@ -53,10 +73,7 @@ def up(
     insecure: Annotated[
         bool, typer.Option("--insecure", help="Disable TLS and authentication. For testing only.")
     ] = False,
-    device: Annotated[
-        str | None,
-        typer.Option("--device", metavar="DIR", help="Device directory (default: ~/.symphony-fl/device)."),
-    ] = None,
+    device: DeviceDirectory = None,
     memory: Annotated[
         float, typer.Option("--memory", min=0, metavar="GB", help="Free memory required to start.")
     ] = 1.0,
@@ -83,22 +100,8 @@ def up(
             "--threads", min=1, metavar="N", help="PyTorch threads. Overrides the run's limits.threads."
         ),
     ] = None,
-    direct: Annotated[
-        str,
-        typer.Option(
-            "--direct",
-            metavar="IP:PORT",
-            help="UDP listen address for exchange.transport=iroh (default: any port, all interfaces).",
-        ),
-    ] = "",
-    announce: Annotated[
-        str,
-        typer.Option(
-            "--announce",
-            metavar="IP:PORT",
-            help="Public UDP address, if a router forwards the port.",
-        ),
-    ] = "",
+    direct: Direct = "",
+    announce: Announce = "",
     model: Annotated[
         list[str] | None,
         typer.Option(
@@ -119,21 +122,23 @@ def up(
         list[str] | None,
         typer.Option(
             "--data",
-            metavar="NAME=PATH",
+            metavar="[NAME=]PATH",
             help="Private dataset, SQLite file or folder of documents for the skill NAME. Repeatable.",
         ),
     ] = None,
     test: Annotated[
         list[str] | None,
         typer.Option(
-            "--test", metavar="NAME=PATH", help="Private test file or folder for the skill NAME. Repeatable."
+            "--test",
+            metavar="[NAME=]PATH",
+            help="Private test file or folder for the skill NAME. Repeatable.",
         ),
     ] = None,
     reward: Annotated[
         list[str] | None,
         typer.Option(
             "--reward",
-            metavar="NAME=FILE.py:FUNCTION",
+            metavar="[NAME=]FILE.py:FUNCTION",
             help="Reward function, NAME=MODULE:FUNCTION or NAME=model:MODEL[:LABEL], for the skill NAME. Repeatable.",
         ),
     ] = None,
@@ -150,39 +155,51 @@ def up(
     unlabelled: Annotated[
         list[str] | None,
         typer.Option(
-            metavar="NAME=PATH", help="Private rows without answers for the skill NAME. Repeatable."
+            metavar="[NAME=]PATH", help="Private rows without answers for the skill NAME. Repeatable."
         ),
     ] = None,
     questions: Annotated[
         list[str] | None,
         typer.Option(
-            metavar="NAME=PATH", help="Private questions about the database of the skill NAME. Repeatable."
+            metavar="[NAME=]PATH", help="Private questions about the database of the skill NAME. Repeatable."
         ),
     ] = None,
     writer: Annotated[
         list[str] | None,
         typer.Option(
-            metavar="NAME=MODEL", help="Model or URL#MODEL that writes questions about that database."
+            metavar="[NAME=]MODEL", help="Model or URL#MODEL that writes questions about that database."
         ),
     ] = None,
     no_server: Annotated[
         bool, typer.Option("--no-server", help="Connect to no network, and wait for `symphony start`.")
     ] = False,
+    yes: Annotated[
+        bool,
+        typer.Option(
+            "--yes", "-y", help="Accept the invitation's model and task, and share your labels' names."
+        ),
+    ] = False,
 ) -> int:
-    """Connect this device to a network and run its agent until stopped."""
+    """Join a run of `train --peers`, or connect this device to a network until stopped."""
+    from symphony_fl.config.bindings import Bindings
     from symphony_fl.config.resources import parse_memory
-    from symphony_fl.edge.bindings import parse_bindings
+    from symphony_fl.edge.bindings import lacks_name, parse_bindings, parse_skill_bindings
     from symphony_fl.edge.device import Device, Needs
     from symphony_fl.edge.device import up as device_up
+    from symphony_fl.edge.invitations import PEERS_PREFIX
     from symphony_fl.storage.folders import symphony_folder
 
     try:
         budget = parse_memory(memory_limit)
     except ValueError as error:
         raise typer.BadParameter(str(error), param_hint="--memory-limit") from None
-    bindings = parse_bindings(
-        data or [], test or [], reward or [], unlabelled or [], questions or [], writer or []
-    )
+    inputs = [values or [] for values in (data, test, reward, unlabelled, questions, writer)]
+    is_peer = join and (yes or join.strip().startswith(PEERS_PREFIX) or any(map(lacks_name, data or ())))
+    if yes and not join:
+        raise typer.BadParameter("needs --join", param_hint="--yes")
+    bindings = Bindings() if is_peer else parse_bindings(*inputs)
+    options = (threads or 0, longest, direct, announce, model or [], source or [], bindings, budget)
+    needs = Needs(memory, disk, accelerator)
     folder = Path(device) if device else symphony_folder() / "device"
     root = Path(root_certificates).expanduser().resolve() if root_certificates else None
     register = None
@@ -197,14 +214,18 @@ def up(
             raise typer.BadParameter(
                 f"cannot be combined with {named}; the invitation already sets them", param_hint="--join"
             )
+        if is_peer:
+            from symphony_fl.cli.peers import follow_run, join_run
+
+            peer = Device(folder, 0, "", None, False, *options, cpu_share, self_play)
+            return follow_run(join_run(join, peer, needs, partial(parse_skill_bindings, inputs), yes=yes))
         number, superlink, root, register = _accept_invitation(folder, join)
     if not (superlink or join or no_server) or number is None:
         raise typer.BadParameter(
             "is required unless both --superlink and --number are given", param_hint="--join"
         )
-    options = (threads or 0, longest, direct, announce, model or [], source or [], bindings, budget)
     joined = Device(folder, number, superlink, root, insecure, *options, cpu_share, self_play, register)
-    return 128 + device_up(joined, Needs(memory, disk, accelerator), _print_line)
+    return 128 + device_up(joined, needs, _print_line)
 
 
 def control(
@@ -222,10 +243,7 @@ def control(
             show_default=False,
         ),
     ] = None,
-    device: Annotated[
-        str | None,
-        typer.Option("--device", metavar="DIR", help="Device directory (default: ~/.symphony-fl/device)."),
-    ] = None,
+    device: DeviceDirectory = None,
 ) -> int:
     """Pause, resume or limit training on this device, and print its settings."""
     from symphony_fl.edge.control import update_control

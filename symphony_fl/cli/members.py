@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import shlex
 import sys
 import time
 from dataclasses import asdict
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from symphony_fl.cli.arguments import ResultFile, Settings, check_folder, complete_recipe, write_result
+
+if TYPE_CHECKING:
+    from symphony_fl.config.options import Recipe
 
 Network = Annotated[
     str | None,
@@ -77,7 +81,7 @@ def start(
         f"folder {folder}\nTraining starts when {checked.agents} devices have joined. On each other device, run one of:"
     )
     for agent_id in sorted(set(range(checked.agents)) - run.keys.keys()):
-        print(f"symphony up --join {run.invite(agent_id, hours)}")
+        print(f"symphony up {_list_required_options(checked)}--join {run.invite(agent_id, hours)}")
     print(
         f"End the run with: symphony stop {quote_path(folder)} --device {quote_path(_locate_device(device))}"
     )
@@ -227,6 +231,20 @@ def network_folder(named: str | None) -> Path:
     from symphony_fl.storage.folders import symphony_folder
 
     return Path(named).expanduser().resolve() if named else symphony_folder() / "network"
+
+
+def _list_required_options(recipe: Recipe) -> str:
+    """Return the options of `symphony up` without which a device rejects the recipe, each followed by a space."""
+    from symphony_fl.config.allowed import SHIPPED_MODELS
+    from symphony_fl.training.shared_task import name_model
+
+    words = [] if (model := name_model(recipe)) in SHIPPED_MODELS else ["--model", model]
+    for rows in recipe.tasks.rows:
+        words += ["--data", f"{rows.name}=FILE", *["--test", f"{rows.name}=TEST_FILE"] * bool(rows.test)]
+        words += ["--reward", f"{rows.name}=FILE.py:FUNCTION"] * len(rows.rewards)
+    for entry in (*recipe.tasks.sources, *recipe.tasks.tests):
+        words += ["--source", entry]
+    return "".join(f"{shlex.quote(word)} " for word in words)
 
 
 def _find_run(network: str | None, run: str | None) -> Path | None:

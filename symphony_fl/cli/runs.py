@@ -20,7 +20,7 @@ from symphony_fl.cli.arguments import (
     distinct,
     write_result,
 )
-from symphony_fl.storage.folders import quote_path
+from symphony_fl.storage.folders import MEMBER, quote_path
 
 if TYPE_CHECKING:
     from symphony_fl.config.options import Recipe
@@ -93,6 +93,14 @@ def resume(
     folder = named_run(run_folder)
     if not (folder / "recipe.json").is_file():
         raise FolderError(f"{folder}: is not a run directory (no recipe.json)")
+    if (folder / MEMBER).exists():
+        if settings or network is not None or in_process:
+            raise typer.BadParameter(
+                "a run with peers resumes unchanged; to train further, use train --peers --from"
+            )
+        from symphony_fl.cli.peers import follow_run
+
+        return follow_run(folder, json_file)
     _check_place(network, in_process)
     from symphony_fl.launch.run_directory import load_resumed_recipe
 
@@ -120,6 +128,14 @@ def stop(
 
     if run_folder is not None:
         folder = named_run(run_folder)
+        if (folder / MEMBER).exists():
+            from symphony_fl.edge.member import read_member
+
+            if (member := read_member(folder)).invitation:
+                raise typer.BadParameter(
+                    "only the founder can end this run; Ctrl-C in its terminal leaves it"
+                )
+            device = device or str(member.device.folder)
         token = issue_stop(folder)
         if device is None:
             if is_served(folder) and not find_server_problem(folder, time.time()):

@@ -11,6 +11,7 @@ from typing import Annotated
 import typer
 
 from symphony_fl.cli.arguments import InProcess, OnNetwork, ResultFile, check_folder
+from symphony_fl.cli.devices import Announce, DeviceDirectory, Direct
 from symphony_fl.cli.runs import _check_place, _run_one
 
 
@@ -123,10 +124,25 @@ def train(
     start: Annotated[
         str, typer.Option("--from", metavar="RUN_OR_ADAPTER", help="Continue from this run or PEFT folder.")
     ] = "",
+    peers: Annotated[
+        int | None,
+        typer.Option(
+            min=2, max=128, metavar="N", help="Train on N devices, this one included, and print invitations."
+        ),
+    ] = None,
+    device: DeviceDirectory = None,
+    direct: Direct = "",
+    announce: Announce = "",
 ) -> int:
     """Train a model on your data with gossiping agents."""
     if dry_run and json_file:
         raise typer.BadParameter("a dry run has no result", param_hint="--json")
+    if peers and (agents or network is not None or in_process):
+        raise typer.BadParameter(
+            "cannot be combined with --agents, --network or --in-process", param_hint="--peers"
+        )
+    if not peers and (device or direct or announce):
+        raise typer.BadParameter("--device, --direct and --announce need --peers")
     _check_place(network, in_process)
     from symphony_fl.build.preflight import preflight
     from symphony_fl.launch.flower import new_run_folder
@@ -170,10 +186,20 @@ def train(
         word.partition("=")[2] for word in overrides if word.startswith(("strategy=", "strategy.name="))
     ]
     on_devices = network is not None or (dry_run and strategies[-1:] == ["autonomous"])
-    recipe = plan_training(
-        TrainRequest(data, model, agents, partition, rows, overrides, on_devices, epochs, minutes, start),
-        report,
+    request = TrainRequest(
+        data, model, peers or agents, partition, rows, overrides, on_devices, epochs, minutes, start
     )
+    if peers:
+        from symphony_fl.cli.peers import follow_run, found_run
+        from symphony_fl.edge.device import Device
+        from symphony_fl.storage.folders import symphony_folder
+
+        founder = Device(
+            Path(device or symphony_folder() / "device"), 0, "", None, False, direct=direct, announce=announce
+        )
+        folder = found_run(request, founder, folder, dry_run=dry_run)
+        return 0 if folder is None else follow_run(folder, json_file)
+    recipe = plan_training(request, report)
     folder = folder or new_run_folder(recipe)
     if dry_run:
         if not on_devices:

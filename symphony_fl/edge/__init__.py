@@ -15,6 +15,7 @@ society.py        requests from a device's user to the other devices
 frames.py         the socket protocol of the ClientApp, the agent process and health checks
 stop_order.py     the signed order that ends an autonomous run
 membership.py     such a run's start without a server, its invitations and revocations
+lobby.py          the agreement before a run of `train --peers`; member.py: one device's part in it
 problems.py       the kinds of a device's failures; notices.py: their display by `symphony up`
 status.py         `symphony status`; refused_runs.py: counters of rejected runs
 

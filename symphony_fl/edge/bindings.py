@@ -66,6 +66,22 @@ def parse_bindings(
     return Bindings(_parse_paths("--data", data), _parse_paths("--test", test), functions, *files, writers)
 
 
+def lacks_name(entry: str) -> bool:
+    """Return whether an option's value is a plain path or function, instead of `NAME=VALUE`."""
+    name, equals, _ = entry.partition("=")
+    return not (equals and name.isidentifier())
+
+
+def parse_skill_bindings(options: Sequence[Sequence[str]], skill: str) -> Bindings:
+    """Call `parse_bindings` with these arguments, in which a value without a name belongs to `skill`."""
+    try:
+        return parse_bindings(
+            *([f"{skill}={one}" if lacks_name(one) else one for one in values] for values in options)
+        )
+    except EdgeError as error:
+        raise EdgeError(str(error).replace(f" {skill}=", " ", 1)) from None
+
+
 def write_bindings(device: Path, bindings: Bindings) -> None:
     """Save the owner's data paths, rewards and writer models in a device's folder, replacing the earlier ones."""
     write_atomically(device / BINDINGS_FILE, json.dumps(asdict(bindings), indent=1).encode())

@@ -23,7 +23,8 @@ import ssl
 import subprocess
 import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -35,7 +36,7 @@ from symphony_fl.edge.bindings import write_bindings
 from symphony_fl.edge.control import Control, update_control
 from symphony_fl.edge.downloads import download_models
 from symphony_fl.edge.frames import HEALTH, OK, connect, receive_frame, send_frame
-from symphony_fl.edge.invitations import UnreachableError
+from symphony_fl.edge.invitations import ACTIVE_RUN, RUN_INVITATION, UnreachableError
 from symphony_fl.edge.keys import identity, node_key
 from symphony_fl.edge.node_log import Connection, last_words, why_node_ended
 from symphony_fl.edge.notices import Notices
@@ -43,7 +44,7 @@ from symphony_fl.edge.supervisor import Program, Supervisor, Unit
 from symphony_fl.environment import APP_FOLDER, PYTHON, build_child_environment
 from symphony_fl.learning.model.free_memory import read_free_memory
 from symphony_fl.learning.model.hardware import Accelerator, is_cpu, probe_hardware
-from symphony_fl.storage.folders import locked
+from symphony_fl.storage.folders import locked, write_atomically
 from symphony_fl.storage.private import EdgeError, private_folder
 
 HEALTH_SECONDS = 5.0  # timeout of a health check
@@ -110,11 +111,19 @@ class Needs:
     accelerator: str = "none"
 
 
-def up(device: Device, needs: Needs, say: Callable[[str], None]) -> int:
+def up(
+    device: Device,
+    needs: Needs,
+    say: Callable[[str], None],
+    *,
+    run: str = "",
+    until: Callable[[], bool] = lambda: False,
+) -> int:
     """Check and set up the device, then supervise its agent process and SuperNode until SIGTERM or Ctrl-C.
 
     Return that signal's number. The setup creates missing keys, saves the owner's settings and downloads the models.
-    `say` receives status lines for the user.
+    `say` receives status lines for the user. With `run`, the device resumes no other run. It also stops, and 0 is
+    returned, once `until` returns True.
 
     Raises
     ------
@@ -131,17 +140,15 @@ def up(device: Device, needs: Needs, say: Callable[[str], None]) -> int:
         say(f"public key for admitting this device to the network: {public}")
     if device.superlink:
         check_flower(["clients.flower_patches.internals"], environment(folder, device.threads))
-    with locked(folder / "up.lock", 1.0, EdgeError(f"{folder}: this device is already running")):
+    with lock_device(folder), _select_run(folder, run) if run else nullcontext():
         logs = _create_folder(folder / "logs")
         control = update_control(folder, cpu_share=device.cpu_share, self_play=device.self_play)
         if control != Control():
             say(f"{control.describe()}; change this with: symphony control")
         write_bindings(folder, device.bindings)
-        accelerator = _select_accelerator(needs.accelerator)
-        devices = () if needs.accelerator == "none" else (accelerator.device if accelerator else "cpu",)
-        write_resources(folder, Resources(device.threads, device.memory_limit, devices=devices))
+        write_resources(folder, resources := choose_resources(device, needs))
         if models := [*device.models, *filter(is_model_writer, device.bindings.writer.values())]:
-            usable = probe_hardware().select(devices[0] if devices else "auto")
+            usable = probe_hardware().select(resources.devices[0] if resources.devices else "auto")
             budget = device.memory_limit or max([read_free_memory(), *(one.free for one in usable)])
             download_models(models, budget, say)
         for name, path in device.bindings.data.items():
@@ -154,15 +161,48 @@ def up(device: Device, needs: Needs, say: Callable[[str], None]) -> int:
         connection = Connection(logs / "node.log", device.superlink, say)
         notices = Notices(lambda: health(folder), logs / "agent.log", say)
 
-        def report_changes() -> None:
+        def report_changes() -> bool:
             """Report changes in the agent's health and, once the device is registered, in its connection."""
             if registered.is_set():
                 connection.look()
             notices.look()
+            return until()
 
         stopped_by = supervisor.run([agent, node], report_changes)
-    say("stopped")
+    if stopped_by:
+        say("stopped")
     return stopped_by
+
+
+def lock_device(folder: Path) -> AbstractContextManager[None]:
+    """Hold the lock of a running device. Raises EdgeError if another command has it."""
+    return locked(
+        folder / "up.lock",
+        1.0,
+        EdgeError(f"{folder}: this device is already running; stop it, or name another --device"),
+    )
+
+
+def choose_resources(device: Device, needs: Needs) -> Resources:
+    """Return the owner's threads, memory budget and accelerator."""
+    accelerator = _select_accelerator(needs.accelerator)
+    devices = () if needs.accelerator == "none" else (accelerator.device if accelerator else "cpu",)
+    return Resources(device.threads, device.memory_limit, devices=devices)
+
+
+@contextmanager
+def _select_run(folder: Path, run: str) -> Iterator[None]:
+    """Make the device resume `run` within the block. Its earlier run and unused invitation are restored afterwards."""
+    files = folder / ACTIVE_RUN, folder / RUN_INVITATION
+    earlier = {file: file.read_bytes() for file in files if file.exists()}
+    (folder / RUN_INVITATION).unlink(missing_ok=True)
+    write_atomically(folder / ACTIVE_RUN, run.encode())
+    try:
+        yield
+    finally:
+        (folder / ACTIVE_RUN).unlink(missing_ok=True)
+        for file, content in earlier.items():
+            write_atomically(file, content)
 
 
 def _register(device: Device, registered: threading.Event, say: Callable[[str], None]) -> None:

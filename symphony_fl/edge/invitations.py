@@ -33,6 +33,8 @@ from symphony_fl.storage.private import EdgeError, private_folder
 AUTHORITY_PATH, JOIN_PATH = "/v1/join/authority", "/v1/join"
 FOLDER, AUTHORITY = "invitations", "network.pem"
 NUMBER = "number"  # in a device's folder: that of its last invitation to a run
+ACTIVE_RUN = "active-run"  # in the device's folder: the name of the run to resume
+PEERS_PREFIX = "peers."  # marks an invitation to a run of `symphony train --peers`
 RUN_INVITATION = "run-invitation"  # in a device's folder, until the agent has used it
 MAX_JOIN = 4096  # maximum bytes of a join request
 SECONDS = 30.0  # the device's timeout for the network
@@ -76,7 +78,7 @@ def split_invitation(text: str) -> tuple[Invitation | None, run_invitations.Invi
 
     A part that the text lacks is None. Raises EdgeError if it is malformed, or is for a Flower app's peer.
     """
-    text = "".join(text.split())
+    text = "".join(text.split()).removeprefix(PEERS_PREFIX)
     head, _, tail = text.rpartition("/")
     if not tail.startswith(run_invitations.PREFIX):
         return read_invitation(text), None

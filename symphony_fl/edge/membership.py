@@ -25,6 +25,7 @@ from symphony_fl.storage.private import EdgeError
 
 FOUND, REVOKE = "found", "revoke"  # words of the agent process's socket
 REVOCATIONS = "revocations"  # in a run's directory: one signed order per number
+FIRST_REPORT = "first-report.json"  # in a state directory: the evaluation before training
 LOAD_SECONDS = 3600.0  # for the first device to load its model and data
 
 
@@ -156,9 +157,10 @@ def deliver_revocation(device: Path, token: str) -> tuple[int, int]:
     return agent_id, round
 
 
-def start_run(recipe: Recipe, folder: Path, device: Path) -> OperatedRun:
+def start_run(recipe: Recipe, folder: Path, device: Path, *, is_member: bool = False) -> OperatedRun:
     """Create an autonomous run in `folder`, and launch it without a server on a local device, its first member.
 
+    With `is_member`, `folder` is that device's own run directory (`member.py`), and the device evaluates round 0.
     Raises EdgeError if the device is down, has an id outside the recipe's agents, or rejects the run.
     """
     assert isinstance(recipe.strategy, AutonomousOptions)
@@ -167,14 +169,21 @@ def start_run(recipe: Recipe, folder: Path, device: Path) -> OperatedRun:
             f"--device {device}: has number {agent_id}, but the recipe's agents are 0 to {recipe.agents - 1}"
         )
     name = read_run_name(folder)
-    request: dict[str, Any] = {"run": name, "recipe": recipe.to_json()}
-    first = _ask_founder(device, request)
-    prepare_folder(recipe, folder)
+    request: dict[str, Any] = {"run": name, "recipe": recipe.to_json(), "evaluate": is_member}
+    first = ask_device(device, request)
+    if not is_member:
+        prepare_folder(recipe, folder)
     key, deadline = (
         load_operator_key(folder),
         time.time() + recipe.strategy.seconds if recipe.strategy.seconds else None,
     )
-    manifest = Manifest(name, recipe.to_json(), [(agent_id, first["did"])], bytes.fromhex(first["start"]))
+    manifest = Manifest(
+        name,
+        recipe.to_json(),
+        [(agent_id, first["did"])],
+        bytes.fromhex(first["start"]),
+        first["base"],
+    )
     write_json(
         folder / AGENTS,
         {str(agent_id): {"did": first["did"], "node": "", "base": first["base"], "version": ""}},
@@ -183,7 +192,7 @@ def start_run(recipe: Recipe, folder: Path, device: Path) -> OperatedRun:
     AutonomousState(deadline=deadline, agents={agent_id: state}).save(folder)
     signed = seal_manifest(key, hash_run(name, recipe.identity), manifest)
     operator = did_from_public_key(public_key_of(key))
-    _ask_founder(device, request | {"manifest": signed.hex(), "operator": operator, "deadline": deadline})
+    ask_device(device, request | {"manifest": signed.hex(), "operator": operator, "deadline": deadline})
     return OperatedRun(folder)
 
 
@@ -228,10 +237,10 @@ def list_peer_devices(device: Path) -> list[DeviceEntry]:
     return sorted(entries, key=lambda entry: entry.number)
 
 
-def _ask_founder(device: Path, request: dict[str, Any]) -> dict[str, Any]:
-    """Have a local device open a new run, and launch it if the request has a manifest. Raises EdgeError.
+def ask_device(device: Path, request: dict[str, Any]) -> dict[str, Any]:
+    """Have a local device open, launch or join a run, as `clients/service/invited.py` describes. Raises EdgeError.
 
-    Return its `did`, `number` and `addresses`, and the digests of its base model (`base`) and adapter (`start`).
+    A founder returns its `did`, `number` and `addresses`, and the digests of its model (`base`) and adapter (`start`).
     """
     reply: dict[str, Any] = json.loads(
         send_order(device, FOUND, json.dumps(request).encode().hex(), LOAD_SECONDS)

@@ -94,12 +94,12 @@ class Supervisor:
         self.say = say
         self._stopped_by = 0
 
-    def run(self, units: Sequence[Unit], tick: Callable[[], None] = lambda: None) -> int:
+    def run(self, units: Sequence[Unit], tick: Callable[[], bool | None] = lambda: None) -> int:
         """Supervise until SIGTERM or Ctrl-C, then stop the units in reverse order. Call `tick` after every poll.
 
         Returns
         -------
-        The signal's number.
+        The signal's number, or 0 if `tick` returned True, which also ends the supervision.
         """
         previous_handlers = {
             signum: signal.signal(signum, self._request_stop) for signum in (signal.SIGTERM, signal.SIGINT)
@@ -108,7 +108,8 @@ class Supervisor:
             while not self._stopped_by:
                 for unit in units:
                     self._supervise(unit)
-                tick()
+                if tick():
+                    break
                 time.sleep(TICK)
         finally:
             for unit in reversed(units):

@@ -10,6 +10,7 @@ import subprocess
 import sys
 from datetime import UTC, datetime
 from importlib.metadata import version
+from itertools import pairwise
 from pathlib import Path
 
 import psutil
@@ -38,6 +39,10 @@ def origin(checkout: Path) -> dict[str, str]:
     command.
     """
     program, *words = sys.argv or ["python"]
+    words = [  # an invitation is a secret
+        "INVITATION" if previous == "--join" else "--join=INVITATION" if word.startswith("--join=") else word
+        for previous, word in pairwise([program, *words])
+    ]
     return {
         "command": shlex.join([Path(program).name or "python", *words]),
         "user": _get_user(),

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import re
 import socket
 from collections.abc import Callable, Coroutine, Mapping
@@ -75,6 +76,7 @@ class Endpoint:
     Attributes
     ----------
     sponsor : answers a joiner's did:key and request, on a worker thread; None rejects joiners
+    join_request_bytes : the size limit of such a request
     blocked : the did:keys of removed members, which neither send nor receive anything
 
     Raises
@@ -99,6 +101,7 @@ class Endpoint:
         self._tasks: set[asyncio.Task[None]] = set()
         self.loop = LoopThread("endpoint")
         self.sponsor: Callable[[str, bytes], bytes] | None = None
+        self.join_request_bytes = JOIN_REQUEST_BYTES
         self.blocked: frozenset[str] = frozenset()
         self.links, self.replication = (
             Links(
@@ -167,6 +170,12 @@ class Endpoint:
         except EndpointError as error:
             logger.warning("endpoint: not closed cleanly: %s", error)
         self.loop.stop(STEP_SECONDS)
+
+    def release(self) -> None:
+        """Close the endpoint for good and free its port, which iroh holds until its objects are deleted."""
+        self.close()
+        del self._endpoint
+        gc.collect()
 
     # --- sending
 
@@ -314,7 +323,7 @@ class Endpoint:
         try:
             async with asyncio.timeout(STEP_SECONDS):
                 stream = await connection.accept_bi()
-                request = bytes(await stream.recv().read_to_end(JOIN_REQUEST_BYTES))
+                request = bytes(await stream.recv().read_to_end(self.join_request_bytes))
             reply = await asyncio.to_thread(sponsor, did, request)
             async with asyncio.timeout(_compute_timeout(len(reply))):
                 await stream.send().write_all(reply)

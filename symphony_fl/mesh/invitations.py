@@ -29,12 +29,16 @@ _VERSION = 1
 
 
 class Manifest(NamedTuple):
-    """A run's name, its settings as JSON, its first members' keys, and the digest of its initial weights."""
+    """A run's name, its settings as JSON, its first members' keys, and the digest of its initial weights.
+
+    `base` is the digest of the frozen weights under an adapter; empty without one, or if an older release signed it.
+    """
 
     name: StrictStr
     settings: StrictStr
     keys: list[tuple[Count, StrictStr]]
     start: Digest
+    base: StrictStr = ""
 
 
 class Invitation(NamedTuple):
@@ -74,7 +78,7 @@ _MANIFEST, _INVITATION = TypeAdapter(Manifest), TypeAdapter(Invitation)
 
 def seal_manifest(operator_key: bytes, run: bytes, manifest: Manifest) -> bytes:
     """Serialize and sign a run's description for joiners, with the operator's private key."""
-    return seal_signed("manifest", operator_key, run, manifest)
+    return seal_signed("manifest", operator_key, run, manifest if manifest.base else manifest[:-1])
 
 
 def open_manifest(data: bytes, run: bytes, operator: str) -> Manifest:

@@ -11,7 +11,7 @@ A joiner repeats `join`, with the round of its record, at members that may have 
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from logging import getLogger
 from typing import Annotated, Any, Literal, NamedTuple, TypeVar
@@ -28,14 +28,24 @@ from symphony_fl.mesh.endpoint import Endpoint
 from symphony_fl.mesh.invitations import Invitation, Manifest, open_manifest
 from symphony_fl.mesh.loop import RoundLoop
 from symphony_fl.mesh.mail_handler import Destination
-from symphony_fl.refusals import Expired, Malformed, Refusal, Replayed, Revoked, TooMany, WrongState
+from symphony_fl.refusals import (
+    Expired,
+    Malformed,
+    Oversized,
+    Refusal,
+    Replayed,
+    Revoked,
+    TooMany,
+    WrongState,
+)
 
 CHUNK_BYTES = 2 << 20
-_VERSION = 1
+VERSION = 1
 _REASONS = {
     Expired.name: "it has expired",
     Replayed.name: "it was already used, or this key is already a member under another number",
     Revoked.name: "its number was revoked",
+    Oversized.name: "the task would have too many labels",
     TooMany.name: "the run admits no further members",
 }
 
@@ -74,14 +84,14 @@ def answer_joiner(loop: RoundLoop[Any], addresses: list[str], did: str, request:
     """
     try:
         try:
-            _, action, claim, offset = _REQUEST.validate_python(unpack(request, "join request", _VERSION))
+            _, action, claim, offset = _REQUEST.validate_python(unpack(request, "join request", VERSION))
         except ValueError:
             raise Malformed("the join request is malformed") from None
         loop.check_claim(claim, did)
         if action == "manifest":
-            return pack([_VERSION, "", loop.assignment.manifest])
+            return pack([VERSION, "", loop.assignment.manifest])
         if action == "start":
-            return pack([_VERSION, "", bytes(loop.read_start()[offset : offset + CHUNK_BYTES])])
+            return pack([VERSION, "", bytes(loop.read_start()[offset : offset + CHUNK_BYTES])])
         with loop.lock:
             loop.admit(claim, did, offset)
             book = {**loop.assignment.addresses, loop.number: tuple(addresses)}
@@ -92,17 +102,17 @@ def answer_joiner(loop: RoundLoop[Any], addresses: list[str], did: str, request:
                 loop.read_rotations(),
                 0 if loop.seconds_left is None else 1 + round(loop.seconds_left),
             )
-        return pack([_VERSION, "", welcome])
+        return pack([VERSION, "", welcome])
     except Refusal as error:
         loop.count_rejection("invitation", error)
         logger.warning("rejected an invitation: %s", error)
-        return pack([_VERSION, error.name, b""])
+        return pack([VERSION, error.name, b""])
 
 
 def build_introduction(loop: RoundLoop[Any]) -> bytes | None:
     """Return the request that repeats a member's join, or None if its current key has no join record."""
     record = loop.replicator.log.find_join(loop.number, loop.replicator.roster[loop.number])
-    return None if record is None else pack([_VERSION, "join", record.order, record.round])
+    return None if record is None else pack([VERSION, "join", record.order, record.round])
 
 
 def merge_welcome(loop: RoundLoop[Any], sponsor: int, reply: bytes) -> None:
@@ -111,7 +121,7 @@ def merge_welcome(loop: RoundLoop[Any], sponsor: int, reply: bytes) -> None:
     `reply` is the output of `answer_joiner` at the member with the id `sponsor`.
     """
     with suppress(ValueError), loop.lock:
-        _, _, fields = unpack(reply, "join reply", _VERSION)
+        _, _, fields = unpack(reply, "join reply", VERSION)
         loop.replicator.add_records(_WELCOME.validate_python(fields).records, sponsor, loop.clock())
 
 
@@ -137,6 +147,10 @@ class Joiner:
             return open_manifest(self._manifest, self._invitation.run, self._invitation.operator)
 
         return self._ask("manifest", read)
+
+    def accept_draft(self, labels: Sequence[str]) -> int:
+        """Accept the task of a run that has not started, add `labels` to it, and return the number of ready members."""
+        return self._ask("accept", TypeAdapter[int](Count).validate_python, list(labels))
 
     def fetch_start(self, size: int, is_valid: Callable[[bytes], bool]) -> bytes:
         """Download the run's initial weights of `size` bytes, starting over at another member if `is_valid` fails.
@@ -199,17 +213,20 @@ class Joiner:
                 assignment.addresses = other.addresses | assignment.addresses
         return assignment, welcome
 
-    def _ask(self, action: Action, read: Callable[[object], T], offset: int = 0) -> T:
+    def _ask(
+        self, action: Action | Literal["accept"], read: Callable[[object], T], argument: int | list[str] = 0
+    ) -> T:
         """Send a request to each listed member in turn, until `read` parses a reply, and return its result.
 
-        Members that fail move to the end of the list. `offset` is the byte offset for "start" and the earliest round
-        for "join". If all fail, raises InvitationRejectedError if any rejected the invitation, else JoinError.
+        Members that fail move to the end of the list. `argument` is the byte offset for "start", the earliest round
+        for "join", and the labels for "accept".
+        If all fail, raises InvitationRejectedError if any rejected the invitation, else JoinError.
         """
-        request, rejection = pack([_VERSION, action, self._invitation.claim(self._did), offset]), ""
+        request, rejection = pack([VERSION, action, self._invitation.claim(self._did), argument]), ""
         for sponsor in list(self._sponsors):
             reply = self._endpoint.call(Destination(sponsor[0], tuple(sponsor[1]), request))
             try:
-                _, error, value = unpack(reply or b"", "join reply", _VERSION)
+                _, error, value = unpack(reply or b"", "join reply", VERSION)
                 if not error:
                     return read(value)
                 rejection = _REASONS.get(str(error), "it is not valid for the run that they are in")

@@ -121,6 +121,7 @@ class DirectNetwork:
                 alive=alive,
                 contact_seconds=None if beat is None else round(now - beat.time, 1),
                 route="gossip" if alive else "none",
+                agrees=beat is not None and beat.status.inventory == self._loop.inventory,
                 did=keys[peer],
                 joined=log.schedule.tenures.get(peer, (1, 0))[0],
                 revoked=log.schedule.removed.get(peer, 0),
@@ -244,5 +245,6 @@ class DirectNetwork:
             data = queue.popleft()
             if await links.send(did, self._loop.assignment.addresses.get(peer, ()), KIND, data):
                 self.sent += len(data)
+                self._loop.count({"direct_sent": len(data)})
             else:
                 queue.clear()

@@ -121,7 +121,11 @@ def _describe_accuracy(result: Mapping[str, Any]) -> list[tuple[str, str]]:
     """Return the summary lines on accuracy and held-out loss; none for a run without gold answers."""
     if not result.get("has_answers", True):
         return []
-    after = f"{_format_number(result['accuracy_after'], '.3f')}  (all skills, mean of {_count_agents(result)} agents)"
+    is_member = "member" in result
+    scope = (
+        "this device's held-out rows" if is_member else f"all skills, mean of {_count_agents(result)} agents"
+    )
+    after = f"{_format_number(result['accuracy_after'], '.3f')}  ({scope})"
     fields = ", ".join(f"{name} {score:.3f}" for name, score in result.get("fields", {}).items())
     return [
         ("accuracy before", _format_number(result["accuracy_before"], ".3f")),
@@ -132,7 +136,7 @@ def _describe_accuracy(result: Mapping[str, Any]) -> list[tuple[str, str]]:
             else []
         ),
         *([("by field", fields)] if fields else []),
-        ("lowest agent", _format_number(result["accuracy_min_agent"], ".3f")),
+        *([] if is_member else [("lowest agent", _format_number(result["accuracy_min_agent"], ".3f"))]),
     ]
 
 
@@ -273,7 +277,7 @@ def ways(results: Iterable[Mapping[str, Any]]) -> str:
     Results of earlier versions name no runtime, because Flower was the only one.
     """
     counts = Counter(str(result.get("runtime", "flower")) for result in results)
-    words = {"flower": "through Flower", "in-process": "in-process"}
+    words = {"flower": "through Flower", "in-process": "in-process", "peers": "with peers"}
     if len(counts) == 1:
         return words[next(iter(counts))]
     return ", ".join(f"{count} {words[name]}" for name, count in sorted(counts.items()))

@@ -24,6 +24,7 @@ EXPERIMENT = "symphony-fl"  # the default in a tracking store
 SQLITE = "sqlite:///"  # URI prefix of a SQLite tracking store
 EVALUATIONS = "evaluations"  # in a simulation's directory: results that its agents share while it runs
 RUN_LINKS = "run-links"  # in the Symphony directory: symbolic links to runs in other places
+MEMBER = "member.json"  # marks the run directory of one device among peers
 ORIGIN = "origin.json"  # a run's provenance: user, command, commit and machine
 
 
@@ -151,6 +152,11 @@ def run_folder(run_dir: str, run_id: int) -> Path:
 def home_folder(run: Path, agent: int) -> Path:
     """Return an agent's state directory in a simulated run."""
     return run / "agents" / f"{agent:04d}"
+
+
+def count_recorded_agents(run: Path, agents: int) -> int:
+    """Return how many of a run's `agents` its directory records: all, or only this device among peers."""
+    return 1 if (run / MEMBER).exists() else agents
 
 
 def default_tracking_uri() -> str:

@@ -22,6 +22,7 @@ VERSIONS = {
     "result.json": 1,
     "tracking.json": 1,  # also covers the records in tracking.jsonl
     "autonomous.json": 1,
+    "member.json": 1,
     "proposals.json": 1,
     "completions.json": 1,
     "validation.json": 1,

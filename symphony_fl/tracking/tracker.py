@@ -48,6 +48,7 @@ Metric names (the paper, section 6.4, in the field's words):
                                                     as the receiver reports; part of bytes/received
     delivered, fallback/<why>                       edges on which the round's update was accepted directly; edges on
                                                     which it went by the mailbox instead
+    direct_sent                                     autonomous: bytes that the agent sent directly
     bytes/mailbox, mailbox/<i>                      autonomous: bytes that came through the server, from agent i
     carried/{flower,superlink}                      autonomous: the server's byte counts since the agent's last report
     bytes/flower                                    bytes of the whole Flower message contents, both directions
@@ -111,7 +112,7 @@ from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.environment import hide_password
 from symphony_fl.storage.event_files import event_files
-from symphony_fl.storage.folders import ORIGIN, locked, quote_path, safe_name
+from symphony_fl.storage.folders import ORIGIN, count_recorded_agents, locked, quote_path, safe_name
 from symphony_fl.tracking.datasets import hash_task, list_datasets
 from symphony_fl.tracking.delivery import SpoolDelivery
 from symphony_fl.tracking.destination import resolve_destination
@@ -158,7 +159,7 @@ class Tracker:
         event_files(uri)  # rejects an unusable destination
         self._spool = Spool(folder)
         self._folder = folder
-        self._children = recipe.agents if recipe.tracking.agents else 0
+        self._children = count_recorded_agents(folder, recipe.agents) if recipe.tracking.agents else 0
         self._measured_round = 0
         measure_system(folder)  # starts the first interval of CPU use
         if self._spool.count:

@@ -1,0 +1,218 @@
+"""`symphony train --peers` and `symphony up --join` with its invitation: one command on each device."""
+
+from __future__ import annotations
+
+import shlex
+import shutil
+import sys
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+import typer
+
+from symphony_fl.build.resources import set_local_resources
+from symphony_fl.cli.arguments import write_result
+from symphony_fl.config.allowed import Allowed
+from symphony_fl.config.bindings import Bindings
+from symphony_fl.config.options import Recipe
+from symphony_fl.config.recipe import load_recipe, recipe_from_json
+from symphony_fl.config.rows import MAX_LABELS
+from symphony_fl.data.names import list_names
+from symphony_fl.edge.device import Device, Needs, check, check_options, choose_resources
+from symphony_fl.edge.frames import FrameError, check_place
+from symphony_fl.edge.invitations import PEERS_PREFIX, split_invitation
+from symphony_fl.edge.lobby import MAX_LABEL_LENGTH, Lobby, await_start, borrow_endpoint, can_share_label
+from symphony_fl.edge.member import RunMember, read_member, run_member
+from symphony_fl.edge.stop_order import OPERATOR_KEY
+from symphony_fl.environment import require_extra
+from symphony_fl.identity.did_key import generate_private_key
+from symphony_fl.launch.flower import new_run_folder
+from symphony_fl.launch.prebuild import download_models
+from symphony_fl.launch.run_directory import AGENTS, RECIPE, check_tracking
+from symphony_fl.mesh.invitations import Manifest
+from symphony_fl.mesh.joining import Joiner
+from symphony_fl.reports.tables import summary_table
+from symphony_fl.storage.folders import MEMBER, closed_run_folder, safe_name, symphony_folder
+from symphony_fl.storage.private import EdgeError, private_file, private_folder
+from symphony_fl.training import shared_task
+from symphony_fl.training.plan import TrainRequest
+
+_say = partial(print, flush=True)
+
+
+def found_run(request: TrainRequest, device: Device, folder: Path | None, *, dry_run: bool) -> Path | None:
+    """Plan a task, print its invitations, wait for the members, and return the new run directory; None if `dry_run`."""
+    device = _prepare_device(device, Needs())
+    recipe, bindings = shared_task.plan_shared_task(request, _say)
+    folder = folder or new_run_folder(recipe)
+    _check_name(folder.name)
+    device = _allow_task(replace(device, bindings=bindings), recipe)
+    check_tracking(recipe)
+    shared_task.check_own_data(shared_task.bind_recipe(recipe, bindings), [], _say)
+    if dry_run:
+        return None
+    download_models(recipe, _say)
+    rows, key = recipe.tasks.rows[0], generate_private_key()
+    with borrow_endpoint(device, recipe.exchange.relay) as (endpoint, did):
+        lobby = Lobby(
+            key,
+            folder.name,
+            shared_task.reset_tracking(recipe),
+            _say,
+        )
+        invitations = lobby.serve(endpoint, did)
+        rewards = "".join(f" --reward {shlex.quote(entry)}" for entry in rows.rewards)
+        _say("\nSend each other member one of these secret commands. FILE is their own data.")
+        for invitation in invitations:
+            _say(f"\nsymphony up --join {PEERS_PREFIX}{invitation} --data FILE{rewards}")
+        _say(f"\nwaiting for them on UDP {', '.join(endpoint.addresses())}; Ctrl-C cancels the invitations")
+        if (labels := lobby.wait()) != rows.labels:
+            recipe, _ = shared_task.plan_shared_task(request, lambda line: None, labels)
+            _say(f"agreed labels: {shared_task.describe_task(recipe)['labels']}")
+    private_file(closed_run_folder(folder) / OPERATOR_KEY, key)
+    member = RunMember(folder.name, shared_task.reset_tracking(recipe).to_json(), device, Needs())
+    member.save(folder, shared_task.bind_recipe(recipe, bindings))
+    return folder
+
+
+def join_run(text: str, device: Device, needs: Needs, bind: Callable[[str], Bindings], *, yes: bool) -> Path:
+    """Agree on an invitation's task, and return this device's run directory. A member gets its existing one.
+
+    `bind` returns the owner's files for a skill's name, and `yes` answers the questions.
+    """
+    to_network, invitation = split_invitation(text)
+    if invitation is None or to_network is not None:
+        raise EdgeError(
+            "--join: a network's device serves many runs, so it takes --data NAME=PATH and no --yes"
+        )
+    if not bind("task").data:
+        raise EdgeError("--data: is required; name your own file, database or folder")
+    device = _prepare_device(replace(device, number=invitation.number), needs)
+    folder = symphony_folder() / "runs" / f"{_check_name(invitation.name)}-member-{invitation.number}"
+    if (folder / MEMBER).is_file() and (member := read_member(folder)).invitation == str(invitation):
+        if (folder / AGENTS).exists():
+            local, stored = load_recipe(str(folder / RECIPE)), member.device
+            if (bind(local.tasks.rows[0].name), device.folder) != (stored.bindings, stored.folder):
+                raise EdgeError(f"this run began with other files or another --device; see {folder / MEMBER}")
+            device = replace(device, bindings=stored.bindings, models=stored.models)
+            replace(member, device=device, needs=needs).save(folder, local)
+            return folder
+        shutil.rmtree(folder)  # its join failed, so it holds no results
+    elif (folder / MEMBER).exists():
+        raise EdgeError(f"{folder}: belongs to another invitation; resume that run, or remove the folder")
+    with borrow_endpoint(device, invitation.relay) as (endpoint, did):
+        joiner = Joiner(endpoint, invitation, did)
+        manifest = joiner.fetch_manifest()
+        draft = _read_task(manifest)
+        _show_task(draft)
+        device = _allow_task(replace(device, bindings=bind(draft.tasks.rows[0].name)), draft)
+        _confirm("Download this model if needed, and train it on your data?", yes=yes)
+        labels = _agree_on_labels(
+            shared_task.bind_recipe(draft, device.bindings), has_started=bool(manifest.keys), yes=yes
+        )
+        download_models(draft, _say)
+        manifest = await_start(joiner, labels, draft.agents, _say)
+    recipe = _read_task(manifest)
+    _allow_task(device, recipe)
+    if shared_task.differs_beyond_labels(draft, recipe):
+        _show_task(recipe)
+        _confirm("The task's settings have changed. Continue?", yes=yes)
+    elif recipe.tasks.rows[0].labels != draft.tasks.rows[0].labels:
+        _say(f"agreed labels: {shared_task.describe_task(recipe).get('labels')}")
+    member = RunMember(invitation.name, manifest.settings, device, needs, str(invitation))
+    member.save(folder, shared_task.bind_recipe(recipe, device.bindings))
+    return folder
+
+
+def follow_run(folder: Path, json_file: str | None = None) -> int:
+    """Train as the member of a run directory until the run ends, print its summary, and return 0."""
+    result = run_member(folder, _say)
+    write_result(json_file, result)
+    _say(summary_table(result))
+    return 0
+
+
+def _prepare_device(device: Device, needs: Needs) -> Device:
+    """Check the device before anyone waits for it, and apply its owner's limits to this process's memory checks."""
+    require_extra("iroh", ["iroh"], "training with peers")
+    check_options(device)
+    folder = private_folder(device.folder)
+    check(folder, needs)
+    try:
+        check_place(folder / "agent.sock")
+    except FrameError as error:
+        raise EdgeError(f"--device: {error}") from None
+    set_local_resources(replace(choose_resources(device, needs), at_once=1))
+    return replace(device, folder=folder)
+
+
+def _check_name(name: str) -> str:
+    """Return a run's name if it is safe as a directory's on every device. Raises EdgeError."""
+    if name != safe_name(name) or not name[0].isalnum() or len(name) > 128:
+        raise EdgeError(
+            f"run name {name!r:.140}: must be at most 128 letters and digits, with '.', '_' or '-' between"
+        )
+    return name
+
+
+def _read_task(manifest: Manifest) -> Recipe:
+    """Parse a manifest's recipe, without the founder's tracking store. Raises EdgeError unless it has one dataset."""
+    recipe = recipe_from_json(manifest.settings)
+    if len(recipe.tasks.rows) != 1:
+        raise EdgeError(
+            f"--data: this run has {len(recipe.tasks.rows)} datasets; give each as NAME=PATH, without --yes"
+        )
+    return shared_task.reset_tracking(recipe)
+
+
+def _show_task(recipe: Recipe) -> None:
+    for topic, text in shared_task.describe_task(recipe).items():
+        _say(f"{topic:<10} {text}")
+
+
+def _allow_task(device: Device, recipe: Recipe) -> Device:
+    """Return the device with the task's model allowed. Raises unless the task uses only the owner's other files."""
+    model, skill = shared_task.name_model(recipe), recipe.tasks.rows[0].name
+    if device.models and not {model, recipe.model.name} & set(device.models):
+        raise EdgeError(f"--model {device.models[0]}: the run trains {model}")
+    if unknown := device.bindings.names - {skill}:
+        raise EdgeError(f"{min(unknown)}=: the task is named {skill!r}; give the file without a name")
+    if Path(model).is_absolute() and not Path(model).is_dir():
+        raise EdgeError(
+            f"{model}: the model is a folder on the founder's machine; copy it to the same path here"
+        )
+    Allowed(frozenset([model]), frozenset(device.sources), device.bindings).check(recipe)
+    return replace(device, models=[model])
+
+
+def _agree_on_labels(local: Recipe, *, has_started: bool, yes: bool) -> list[str]:
+    """Check the owner's data, and return the labels that it adds once the owner agrees to share them."""
+    labels, rows = shared_task.find_new_labels(local), local.tasks.rows[0]
+    if labels and has_started:
+        raise EdgeError(
+            f"{rows.source}: the run has started without the labels {list_names(labels)}; remove their rows"
+        )
+    if (unfit := [label for label in labels if not can_share_label(label)]) or len(
+        labels + rows.labels
+    ) > MAX_LABELS:
+        raise EdgeError(
+            f"{rows.source}: cannot add the answer {(unfit or labels)[0]!r:.80}; a task has at most {MAX_LABELS} "
+            f"labels, each one line of up to {MAX_LABEL_LENGTH} characters"
+        )
+    shared_task.check_own_data(local, labels, _say)
+    if labels:
+        _say(
+            f"Your data adds the labels {', '.join(map(repr, labels))}. To keep one private, remove its rows."
+        )
+        _confirm("Share these names with all members?", yes=yes)
+    return labels
+
+
+def _confirm(question: str, *, yes: bool) -> None:
+    """Raise EdgeError unless the user agrees at the terminal, or has passed --yes."""
+    if not yes and not sys.stdin.isatty():
+        raise EdgeError(f"{question} There is no terminal to ask; add --yes to agree")
+    if not yes and not typer.confirm(question):
+        raise EdgeError("not joined; the invitation stays valid")

@@ -1,0 +1,246 @@
+"""`symphony train --peers` and `symphony up --join`: the agreement on a task, and a run of real commands."""
+
+import csv
+import io
+import json
+import os
+import shlex
+import shutil
+import subprocess
+import sys
+from contextlib import ExitStack
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from symphony_fl.cli.main import main
+from symphony_fl.cli.members import _list_required_options
+from symphony_fl.config.recipe import load_recipe
+from symphony_fl.edge.device import Device, Needs
+from symphony_fl.edge.lobby import Lobby, borrow_endpoint
+from symphony_fl.edge.member import RunMember
+from symphony_fl.mesh.invitations import issue_invitation
+from symphony_fl.mesh.joining import InvitationRejectedError, Joiner
+from symphony_fl.storage.private import private_folder
+from symphony_fl.training import shared_task
+from symphony_fl.training.plan import TrainRequest
+
+pytest.importorskip("iroh")
+pytestmark = pytest.mark.quic
+LOCAL = ["--direct", "127.0.0.1:0"]
+KEY = bytes(32)
+
+
+@pytest.fixture
+def folder(tmp_path_factory, monkeypatch):
+    from symphony_fl.build import resources
+
+    monkeypatch.setattr(resources, "_local", resources._local)  # the commands set it
+    monkeypatch.chdir(path := tmp_path_factory.mktemp("p"))  # a socket's path is limited to 100 bytes
+    return path
+
+
+def write_rows(name, *labels, header=("text", "label")):
+    with open(name, "w", newline="") as file:
+        csv.writer(file).writerows([header, *((f"{name} {n}", labels[n % len(labels)]) for n in range(60))])
+    return name
+
+
+@pytest.fixture
+def task(folder, chat_model):
+    return TrainRequest([write_rows("mine.csv", "late", "money")], chat_model, 3)
+
+
+@pytest.fixture
+def open_endpoint(folder):
+    with ExitStack() as stack:
+        yield lambda name: stack.enter_context(
+            borrow_endpoint(Device(private_folder(folder / name), 0, "", None, False, direct=LOCAL[1]), "")
+        )
+
+
+@pytest.fixture
+def lobby(task, open_endpoint):
+    lines = []
+    lobby = Lobby(KEY, "run", shared_task.plan_shared_task(task, lambda line: None)[0], lines.append)
+    lobby.invitations, lobby.lines = lobby.serve(*open_endpoint("founder")), lines
+    return lobby
+
+
+@pytest.mark.parametrize(
+    ("options", "typed", "message"),
+    [
+        ("--data theirs.csv", None, "add --yes"),
+        ("--data theirs.csv", "n\n", "not joined"),
+        ("--data theirs.csv", "y\nn\n", "'secret'. To keep one private"),
+        ("--yes", None, "--data: is required"),
+        ("--yes --data lost.csv", None, "--data lost.csv: no such file"),
+        ("--yes --data other=theirs.csv", None, "the task is named 'mine'"),
+        ("--yes --data theirs.csv --model smollm2", None, "the run trains"),
+        ("--yes --data columns.csv", None, "needs the columns of the task"),
+        ("--yes --data long.csv", None, "cannot add the answer"),
+    ],
+)
+def test_nothing_is_shared_without_consent_and_usable_data(
+    lobby, options, typed, message, monkeypatch, capsys
+):
+    write_rows("theirs.csv", "late", "secret"), write_rows("long.csv", "late", "x" * 65)
+    write_rows("columns.csv", "late", header=("body", "kind"))
+    monkeypatch.setattr(sys, "stdin", io.StringIO(typed))
+    sys.stdin.isatty = lambda: typed is not None
+    assert (
+        main(["up", "--join", f"peers.{lobby.invitations[0]}", "--device", "d", *LOCAL, *options.split()])
+        == 2
+    )
+    assert message in "".join(capsys.readouterr()) and not lobby.lines
+
+
+def test_the_lobby_bounds_labels_and_admits_each_invitation_once(lobby, open_endpoint):
+    (ann, ann_did), (bob, bob_did), (first, second) = (
+        open_endpoint("a"),
+        open_endpoint("b"),
+        lobby.invitations,
+    )
+    many = [f"{n:060}" for n in range(198)]
+    assert Joiner(ann, first, ann_did).accept_draft(many) == 2
+    for invitation, labels, message in [
+        (first, [], "already used"),
+        (second, ["one more"], "too many labels"),
+        (second, ["two\nlines"], "not valid"),
+        (issue_invitation(KEY, "run", first.run, 2, -5, dict(first.sponsors)), [], "expired"),
+        (issue_invitation(b"x" * 32, "run", first.run, 2, 60, dict(first.sponsors)), [], "not valid"),
+    ]:
+        with pytest.raises(InvitationRejectedError, match=message):
+            Joiner(bob, invitation, bob_did).accept_draft(labels)
+    assert Joiner(bob, second, bob_did).accept_draft([]) == 3
+    assert lobby.wait() == ["late", "money", *many]
+
+
+def test_labels_are_merged_by_spelling_and_stay_text(task, folder):
+    draft, bindings = shared_task.plan_shared_task(task, print)
+    theirs = replace(
+        bindings, data={"mine": str(folder / write_rows("b.csv", "Late", "${oc.env:HOME}", "no"))}
+    )
+    new = shared_task.find_new_labels(shared_task.bind_recipe(draft, theirs))
+    assert new == ["${oc.env:HOME}", "no"]
+    final, _ = shared_task.plan_shared_task(task, print, ["late", "money", *new, "No"])
+    assert not shared_task.differs_beyond_labels(draft, final)
+    assert shared_task.differs_beyond_labels(draft, final.model_copy(update={"requests": True}))
+    member = RunMember("run", final.to_json(), Device(folder, 1, "", None, False), Needs())
+    member.save(folder / "run", shared_task.bind_recipe(final, theirs))
+    assert load_recipe("run/recipe.json").tasks.rows[0].labels == ["${oc.env:HOME}", "late", "money", "no"]
+
+
+def test_a_founder_with_one_label_still_plans_a_classifier(task):
+    request = replace(task, data=[write_rows("one.csv", "late")])
+    assert shared_task.plan_shared_task(request, print)[0].tasks.rows[0].labels == ["late"]
+
+
+def test_the_shared_recipe_names_no_private_path(task, folder, chat_model):
+    Path("judge.py").write_text("def score(completions, **columns):\n    return [0.0] * len(completions)\n")
+    rows = {"rewards": ["judge.py:score"], "test": write_rows("test.csv", "late")}
+    request = replace(task, rows=rows, overrides=[f"tracking.uri=sqlite:///{folder}/own.db"])
+    recipe, bindings = shared_task.plan_shared_task(request, print)
+    assert str(folder) not in shared_task.reset_tracking(recipe).to_json()
+    assert (bindings.test, bindings.rewards) == (
+        {"mine": f"{folder}/test.csv"},
+        {"mine": [f"{folder}/judge.py:score"]},
+    )
+    assert (
+        _list_required_options(recipe)
+        == f"--model {chat_model} --data mine=FILE --reward mine=FILE.py:FUNCTION "
+    )
+
+
+@pytest.mark.integration
+def test_one_command_each_leads_to_one_adapter(folder, chat_model, monkeypatch, capsys):
+    from empty_store import copy_empty_store
+    from mlflow import MlflowClient
+    from safetensors.torch import load_file
+
+    def start(home, *words):
+        process = subprocess.Popen(
+            ["timeout", "900", sys.executable, "-m", "symphony_fl.cli", *words, *LOCAL],
+            env=os.environ | {"SYMPHONY_HOME": str(folder / home)},
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+        )
+        stack.enter_context(process), stack.callback(process.terminate)
+        return process
+
+    def read_until(process, text):
+        lines = []
+        while text not in (line := process.stdout.readline()):
+            assert line, "".join(lines)
+            lines.append(line)
+        return line
+
+    write_rows("mine.csv", "late", "money"), write_rows("FILE", "late", "login")
+    for home in "ab":
+        copy_empty_store(private_folder(folder / home) / "mlflow.db")
+    with ExitStack() as stack:
+        founder = start(
+            "a",
+            "train",
+            "mine.csv",
+            "--model",
+            chat_model,
+            "--peers",
+            "2",
+            "rounds=2",
+            "tracking.plots=false",
+        )
+        command = shlex.split(read_until(founder, "symphony up"))[1:]
+        for process in (start("b", *command, "--yes"), founder):
+            output = process.stdout.read()
+            assert process.wait() == 0, output
+            assert "agreed labels: 'late', 'login', 'money'" in output and "round 2/2" in output
+    for home in "ab":
+        monkeypatch.setenv("SYMPHONY_HOME", str(folder / home))
+        assert main(["runs"]) == 0 and "completed" in capsys.readouterr().out
+        assert (
+            main(["predict", "mine.csv", "--to", f"{home}.csv"])
+            == main(["export", "--to", f"{home}/out"])
+            == 0
+        )
+        (file,) = Path(home).glob("runs/*/result.json")
+        result = json.loads(file.read_text())
+        assert (
+            result["states_agree"]
+            and result["accuracy_before"] is not None
+            and result["bytes_sent_per_agent"]
+        )
+        tracked = MlflowClient(f"sqlite:///{folder}/{home}/mlflow.db").get_run(result["mlflow_run"])
+        assert tracked.data.metrics["result/rounds"] == 2 and command[2] not in str(tracked.data.tags)
+    assert main(["report"]) == 0
+    assert len({Path(home, "out/adapter_model.safetensors").read_bytes() for home in "ab"}) == 1
+    assert all(weights.any() for weights in load_file("b/out/adapter_model.safetensors").values())
+
+
+@pytest.mark.integration
+def test_other_base_weights_are_rejected_at_the_join(task, folder):
+    from device import fork_agent, health
+    from safetensors.torch import load_file, save_file
+
+    from symphony_fl.edge.bindings import write_bindings
+    from symphony_fl.edge.membership import ask_device, start_run
+    from symphony_fl.storage.private import EdgeError
+
+    model = shutil.copytree(task.model, folder / "model")
+    recipe, bindings = shared_task.plan_shared_task(replace(task, model=str(model)), print)
+    with ExitStack() as stack:
+        for number in range(2):
+            write_bindings(device := private_folder(folder / str(number)), bindings)
+            stack.callback(fork_agent(device, number, "--model", str(model), *LOCAL).kill)
+        run = start_run(recipe, folder / "run", folder / "0")
+        request = {"invitation": str(run.invite(1, 1)), "recipe": recipe.to_json()}
+        original = (file := model / "model.safetensors").rename(folder / "original")
+        save_file({name: 2 * weights for name, weights in load_file(original).items()}, file)
+        with pytest.raises(EdgeError, match="other base weights"):
+            ask_device(device, request)
+        assert not health(folder / "0")["autonomous"]["peers"]
+        original.replace(file)
+        ask_device(device, request)
+        assert list(health(folder / "0")["autonomous"]["peers"]) == ["1"]
