@@ -365,19 +365,22 @@ def status(
         run_status,
         run_table,
     )
-    from symphony_fl.storage.folders import list_run_folders, named_run, symphony_folder
+    from symphony_fl.storage.folders import MEMBER, is_locked, list_run_folders, named_run, symphony_folder
     from symphony_fl.storage.private import EdgeError
 
     has_selection = device is not None or run is not None
     folder = Path(device or symphony_folder() / "device").expanduser()
     runs = symphony_folder() / "runs"
     report: dict[str, Any] = {}
-    if device is not None or (not has_selection and folder.exists()):
+    has_left = list_run_folders(MEMBER) and not is_locked(folder / "up.lock")  # it ends with a run of peers
+    if device is not None or (not has_selection and folder.exists() and not has_left):
         report["device"] = device_status(folder)
         print(f"device {folder}\n{device_lines(report['device'])}")
     if run is not None or (not has_selection and list_run_folders("history.jsonl")):
         where = newest_run(runs) if run in (None, "newest") else named_run(str(run))
         agents, server = run_status(where), describe_server(where, time.time())
+        if (where / MEMBER).exists():
+            server = "none; agent 0 is this device"
         report |= {"run": str(where), "server": server, "agents": [asdict(agent) for agent in agents]}
         print(f"run {where}\n  server: {server}\n{run_table(agents, time.time())}")
     if not report:

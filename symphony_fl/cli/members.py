@@ -206,10 +206,11 @@ def devices(
     json_file: ResultFile = None,
 ) -> int:
     """List a run's devices: number, key, state and last contact."""
+    from symphony_fl.edge.member import read_member
     from symphony_fl.edge.membership import list_peer_devices, list_run_devices
     from symphony_fl.edge.status import align_columns, newest_run
     from symphony_fl.launch.progress import format_age
-    from symphony_fl.storage.folders import list_run_folders, named_run, symphony_folder
+    from symphony_fl.storage.folders import MEMBER, list_run_folders, named_run, symphony_folder
 
     if run and device:
         raise typer.BadParameter("cannot be combined with --run", param_hint="--device")
@@ -219,7 +220,10 @@ def devices(
         entries = list_peer_devices(source)
     else:
         source = named_run(run) if run else _find_run(None, None) or newest_run(symphony_folder() / "runs")
-        entries = list_run_devices(source, time.time())
+        if (source / MEMBER).exists():  # only the device knows the other members
+            entries = list_peer_devices(read_member(source).device.folder)
+        else:
+            entries = list_run_devices(source, time.time())
     rows = [(str(one.number), one.key, one.state, format_age(one.contact_seconds)) for one in entries]
     print(f"{source}\n{align_columns([('number', 'key', 'state', 'last contact'), *rows])}")
     write_result(json_file, {"devices": [asdict(entry) for entry in entries]})

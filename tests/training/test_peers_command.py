@@ -155,7 +155,7 @@ def test_the_shared_recipe_names_no_private_path(task, folder, chat_model):
 
 @pytest.mark.integration
 def test_one_command_each_leads_to_one_adapter(folder, chat_model, monkeypatch, capsys):
-    from empty_store import copy_empty_store
+    from empty_store import empty_store
     from mlflow import MlflowClient
     from safetensors.torch import load_file
 
@@ -179,7 +179,7 @@ def test_one_command_each_leads_to_one_adapter(folder, chat_model, monkeypatch, 
 
     write_rows("mine.csv", "late", "money"), write_rows("FILE", "late", "login")
     for home in "ab":
-        copy_empty_store(private_folder(folder / home) / "mlflow.db")
+        empty_store(private_folder(folder / home))
     with ExitStack() as stack:
         founder = start(
             "a",
@@ -214,7 +214,7 @@ def test_one_command_each_leads_to_one_adapter(folder, chat_model, monkeypatch, 
         )
         tracked = MlflowClient(f"sqlite:///{folder}/{home}/mlflow.db").get_run(result["mlflow_run"])
         assert tracked.data.metrics["result/rounds"] == 2 and command[2] not in str(tracked.data.tags)
-    assert main(["report"]) == 0
+    assert main(["report"]) == main(["status"]) == 0
     assert len({Path(home, "out/adapter_model.safetensors").read_bytes() for home in "ab"}) == 1
     assert all(weights.any() for weights in load_file("b/out/adapter_model.safetensors").values())
 
