@@ -130,7 +130,7 @@ def borrow_endpoint(device: Device, relay: str) -> Iterator[tuple[Endpoint, str]
             try:
                 yield endpoint, key.did
             finally:
-                endpoint.release()
+                endpoint.close()
         except (EndpointError, JoinError) as error:
             raise EdgeError(str(error)) from None
 

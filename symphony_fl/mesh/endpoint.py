@@ -112,7 +112,7 @@ class Endpoint:
             for protocol in (SOCIETY, REPLICATION)
         )
         try:
-            self._endpoint = self._wait(self._bind(key, bind), STEP_SECONDS)
+            self._endpoint: Any = self._wait(self._bind(key, bind), STEP_SECONDS)
         except BaseException:
             self.loop.stop(STEP_SECONDS)
             raise
@@ -125,7 +125,8 @@ class Endpoint:
     def addresses(self) -> list[str]:
         """Return this endpoint's current addresses, the announced one first."""
         candidates = [self._announce] if self._announce else []
-        for text in self._endpoint.addr().direct_addresses():
+        endpoint = self._endpoint  # another thread may close it
+        for text in () if endpoint is None else endpoint.addr().direct_addresses():
             try:
                 candidates.append(checked_address(text))
             except AddressError:
@@ -164,17 +165,15 @@ class Endpoint:
 
     def close(self) -> None:
         """Close the socket and stop the endpoint's thread, aborting any deliveries in progress."""
+        if self._endpoint is None:
+            return
         self._handler = None
         try:
             self._wait(self._close(), 2 * STEP_SECONDS)
         except EndpointError as error:
             logger.warning("endpoint: not closed cleanly: %s", error)
         self.loop.stop(STEP_SECONDS)
-
-    def release(self) -> None:
-        """Close the endpoint for good and free its port, which iroh holds until its objects are deleted."""
-        self.close()
-        del self._endpoint
+        self._endpoint = None  # iroh holds the port until its objects are deleted
         gc.collect()
 
     # --- sending
@@ -467,6 +466,8 @@ def open_device_endpoint(
     with contextlib.suppress(OSError, ValueError, EndpointError):
         return Endpoint(key, f"{host}:{int((device / PORT_FILE).read_text())}", announce, relay)
     endpoint = Endpoint(key, bind, announce, relay)
+    if (device / PORT_FILE).exists():
+        logger.warning("endpoint: the last port is taken, so peers and invitations have an outdated address")
     write_atomically(device / PORT_FILE, str(endpoint.find_port(ipv6=host.startswith("["))).encode())
     return endpoint
 

@@ -43,7 +43,10 @@ class RunAgent:
     @property
     def private_key(self) -> bytes:
         """The agent's Ed25519 private key as 32 raw bytes, read from its state directory."""
-        return open_key_file(self.home / KEY_FILE).private_key
+        home = self.home.resolve()  # a device has one key for all its runs
+        return open_key_file(
+            (home.parents[1] if home.parent.name == "homes" else self.home) / KEY_FILE
+        ).private_key
 
 
 class FinishedRun:

@@ -159,6 +159,9 @@ def test_one_command_each_leads_to_one_adapter(folder, chat_model, monkeypatch, 
     from mlflow import MlflowClient
     from safetensors.torch import load_file
 
+    from symphony_fl.identity.did_key import did_from_public_key, public_key_of
+    from symphony_fl.serving.finished_run import FinishedRun
+
     def start(home, *words):
         process = subprocess.Popen(
             ["timeout", "900", sys.executable, "-m", "symphony_fl.cli", *words, *LOCAL],
@@ -215,6 +218,8 @@ def test_one_command_each_leads_to_one_adapter(folder, chat_model, monkeypatch, 
         tracked = MlflowClient(f"sqlite:///{folder}/{home}/mlflow.db").get_run(result["mlflow_run"])
         assert tracked.data.metrics["result/rounds"] == 2 and command[2] not in str(tracked.data.tags)
     assert main(["report"]) == main(["status"]) == 0
+    (agent,) = FinishedRun(file.parent).agents
+    assert did_from_public_key(public_key_of(agent.private_key)) == agent.did
     assert len({Path(home, "out/adapter_model.safetensors").read_bytes() for home in "ab"}) == 1
     assert all(weights.any() for weights in load_file("b/out/adapter_model.safetensors").values())
 
