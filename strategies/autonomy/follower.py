@@ -101,7 +101,9 @@ def follow(folder: Path) -> None:
         outcome, error = _summarize(member, progress, previous), None
         started -= previous.get("seconds", 0.0)
         if progress.ended_by in ("failed", "revoked"):
-            error = EdgeError(f"this device left the run: {progress.ended_by}")
+            error = EdgeError(
+                "; ".join([f"this device left the run: {progress.ended_by}", *progress.summary.warnings])
+            )
         publish(RUNTIME, recipe, folder, roster, history, tracker, time.monotonic() - started, error, outcome)
     if error is not None:
         raise error
@@ -126,13 +128,14 @@ def _collect(member: RunMember, recipe: Recipe, collector: Collector, history: H
         if line != shown or time.monotonic() - shown_at > REPEAT_SECONDS:
             shown, shown_at = line, time.monotonic()
             print(line)
-        if FINAL not in reply or progress.backlog:
+        if (FINAL not in reply and progress.phase != "failed") or progress.backlog:
             busy_at = time.monotonic()
             continue
-        is_needed = any(peer.alive and not peer.agrees for peer in progress.peers.values())
+        is_needed = FINAL in reply and any(peer.alive and not peer.agrees for peer in progress.peers.values())
         if time.monotonic() - busy_at > (LINGER_SECONDS if is_needed else 2 * POLL_SECONDS):
-            round, report = collector.read_final(reply[FINAL])
-            collector.store_evaluations(max(round, 1, *history.rounds("evaluate")), {0: report})
+            if FINAL in reply:
+                round, report = collector.read_final(reply[FINAL])
+                collector.store_evaluations(max(round, 1, *history.rounds("evaluate")), {0: report})
             return progress
 
 
@@ -164,6 +167,8 @@ def _summarize(member: RunMember, progress: Progress, previous: dict[str, Any]) 
     missing = [index for index, peer in peers.items() if index in unconfirmed and not peer.agrees]
     return {
         "member": member.device.number,
+        "member_rounds": progress.summary.model_dump(mode="json")["members"],
+        "member_warnings": progress.summary.warnings,
         "ended_by": progress.ended_by,
         "missing_agents": missing,
         "shared_state": progress.state,

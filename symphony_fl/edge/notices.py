@@ -7,6 +7,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
+from symphony_fl.mesh.progress import RunSummary
+
 POLL_SECONDS = 5.0
 
 
@@ -42,10 +44,13 @@ class Notices:
             "run": self._shown.get("run", ""),
         }
         if progress and health.get("run"):
-            ended = {"": "member of", "revoked": "revoked from"}.get(
+            ended = {"": "member of", "revoked": "revoked from", "failed": "failed in"}.get(
                 progress["ended_by"], "finished training in"
             )
             lines["run"] = f"{ended} the autonomous run {health['run']}"
+            if progress.get("phase") in ("finished", "failed"):
+                summary = RunSummary.model_validate(progress.get("summary", {}))
+                lines["rounds"] = "; warning: ".join([summary.describe(), *summary.warnings])
         for kind, line in lines.items():
             if line != self._shown.get(kind, "") and (line or kind == "problem"):
                 self._say(line or "the device works again")

@@ -15,6 +15,7 @@ from symphony_fl.edge.supervisor import tail
 from symphony_fl.launch.autonomous_state import STOP_FILE, read_autonomous_state
 from symphony_fl.launch.progress import counted, format_age
 from symphony_fl.launch.reachability import find_server_problem
+from symphony_fl.mesh.progress import RunSummary
 from symphony_fl.storage.folders import list_run_folders
 from symphony_fl.storage.private import EdgeError
 from symphony_fl.storage.versions import check_file_version, read_result
@@ -168,6 +169,8 @@ def _describe_autonomy(progress: dict[str, Any]) -> list[tuple[str, str]]:
         ("server contact", format_age(progress["server_seconds"])),
         ("backlog", f"{counted(progress['backlog'], 'report')} waiting, {progress['dropped']} dropped"),
     ]
+    if (summary := RunSummary.model_validate(progress.get("summary", {}))).members:
+        rows += [("rounds", summary.describe()), *(("warning", line) for line in summary.warnings)]
     if progress.get("rejected"):
         rows.append(("rejected", _format_value(progress["rejected"])))
     for peer_id, peer in progress["peers"].items():

@@ -19,7 +19,6 @@ class PeerProgress(BaseModel):
     alive: bool
     contact_seconds: NonNegativeFloat | None  # since its last heartbeat; None if there was none
     route: Literal["direct", "mailbox", "gossip", "none"]
-    agrees: bool = False  # it has ended with this member's updates
     did: str = Field(default="", max_length=64)
     joined: NonNegativeInt = 1  # its first round
     revoked: NonNegativeInt = 0  # the first round that does not count, or 0

@@ -99,6 +99,7 @@ def summary(result: Mapping[str, Any]) -> list[tuple[str, str]]:
     """Return a run's result.json as (label, value) lines: warnings, status, accuracy, traffic and locations."""
     return [
         *(("warning", line) for line in describe_regressions(result)),
+        *(("warning", line) for line in result.get("member_warnings", ())),
         ("status", result["status"]),
         *_describe_accuracy(result),
         *_describe_held_out(result),
@@ -157,6 +158,13 @@ def _describe_autonomy(result: Mapping[str, Any]) -> list[tuple[str, str]]:
         (
             "shared state",
             "identical on the finished agents" if result["states_agree"] else "differs between agents",
+        ),
+        (
+            "rounds trained",
+            ", ".join(
+                f"member {index}: {rounds['trained']}"
+                for index, rounds in result.get("member_rounds", {}).items()
+            ),
         ),
         ("missing agents", ", ".join(map(str, result["missing_agents"]))),
         (

@@ -215,6 +215,7 @@ def test_one_command_each_leads_to_one_adapter(folder, chat_model, monkeypatch, 
             and result["accuracy_before"] is not None
             and result["bytes_sent_per_agent"]
         )
+        assert [rounds["trained"] for rounds in result["member_rounds"].values()] == [2, 2]
         tracked = MlflowClient(f"sqlite:///{folder}/{home}/mlflow.db").get_run(result["mlflow_run"])
         assert tracked.data.metrics["result/rounds"] == 2 and command[2] not in str(tracked.data.tags)
     assert main(["report"]) == main(["status"]) == 0
