@@ -149,7 +149,8 @@ def find_new_labels(local: Recipe) -> list[str]:
             try:
                 counts += _count_answers(rows, source, split)
             except DataError as error:
-                raise DataError(f"{error}; the file needs the columns of the task above") from None
+                hint = "; the file needs the columns of the task above" * ("column" in str(error))
+                raise DataError(f"{error}{hint}") from None
     labels = {fold_label(label): label for label in rows.labels}
     for answer, count in counts.most_common():
         if count > MAX_TYPO_ROWS or not find_intended_label(answer, labels.values()):

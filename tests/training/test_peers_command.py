@@ -180,7 +180,7 @@ def test_one_command_each_leads_to_one_adapter(folder, chat_model, monkeypatch, 
             lines.append(line)
         return line
 
-    write_rows("mine.csv", "late", "money"), write_rows("FILE", "late", "login")
+    write_rows("mine.csv", "late", "money"), write_rows("theirs.csv", "late", "login")
     for home in "ab":
         empty_store(private_folder(folder / home))
     with ExitStack() as stack:
@@ -195,7 +195,7 @@ def test_one_command_each_leads_to_one_adapter(folder, chat_model, monkeypatch, 
             "rounds=2",
             "tracking.plots=false",
         )
-        command = shlex.split(read_until(founder, "symphony up"))[1:]
+        command = shlex.split(read_until(founder, "symphony up").replace(" FILE", " theirs.csv"))[1:]
         for process in (start("b", *command, "--yes"), founder):
             output = process.stdout.read()
             assert process.wait() == 0, output
