@@ -41,7 +41,7 @@ from symphony_fl.flower.protocol import (
     decode_reports,
     encode_record,
 )
-from symphony_fl.flower.settings import GossipSettings
+from symphony_fl.flower.settings import GossipSettings, expand_indices
 from symphony_fl.identity.did_key import did_from_public_key, generate_private_key, public_key_of
 from symphony_fl.refusals import Refusal
 
@@ -176,7 +176,7 @@ class GossipClient:
             rule = self._build_rule()
             rule.start(self._read_start())
             offer = rule.offer(trained.weights)
-            indices = self._select(offer.score, round)
+            indices = expand_indices(self._select(offer.score, round), offer.score.size)
             packet, sent = self._seal_packet(
                 self._session, round, indices, offer.values[indices], trained.buffers, examples, metric
             )
@@ -228,11 +228,11 @@ class GossipClient:
     def preview_update(self, packet: Packet, round: int) -> Model:
         """Return the model that one update alone would lead to. Raises Refusal and GossipError."""
         update, buffers = self.open_update(packet, round)
-        weights = self._weights.copy()
+        weights, indices = self._weights.copy(), expand_indices(update.indices, self._weights.size)
         if self.settings.rule == "average":
-            weights[update.indices] = update.values
+            weights[indices] = update.values
         else:
-            weights[update.indices] += np.float32(self.settings.step_size or 1.0) * update.values
+            weights[indices] += np.float32(self.settings.step_size or 1.0) * update.values
         return Model(weights, buffers)
 
     def sum_packets(self, inputs: Inputs) -> Packet | None:
@@ -331,7 +331,8 @@ class GossipClient:
                 self.rejected += 1
                 continue
             values = update.values * np.float32(weight) if rule.forwards else update.values
-            received.append(Received(sender, weight, round, update.indices, values))
+            indices = expand_indices(update.indices, self._weights.size)
+            received.append(Received(sender, weight, round, indices, values))
             all_buffers.append(buffers)
             reports += [(round, report.mean, packet.examples) for report in update.rewards[:1]]
         if received:

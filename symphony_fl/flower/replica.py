@@ -33,7 +33,7 @@ from symphony_fl.mesh.pace import FAILED, UNSAMPLED
 from symphony_fl.refusals import Malformed, Refusal, Revoked, TooStale, UnknownSender
 
 MIN_WINDOW = 5  # rounds by which an update may be late; a peer stores up to three times as many
-_CHUNK = 1 << 16  # weights per step, so that intermediate arrays stay in the CPU cache
+_CHUNK = 1 << 15  # weights per step, so that intermediate arrays stay in the CPU cache
 
 Signed = tuple[int, Packet]
 """An update as it is stored and replicated: its round, which the envelope confirms, and its packet."""

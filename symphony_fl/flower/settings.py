@@ -35,10 +35,18 @@ class _AtMost:
 
 
 class _CompactDense(Dense):
-    """`Dense` with int32 indices, since int64 ones would be twice the size of the model."""
+    """`Dense` without an index array, which would be twice the size of the model.
+
+    Its indices have the right length, but are out of range and take no memory. `expand_indices` gives real ones.
+    """
 
     def indices(self, round: int, count: int) -> np.ndarray:
-        return np.arange(count, dtype=np.int32) if count == self.size else super().indices(round, count)
+        return np.broadcast_to(count, count) if count == self.size else super().indices(round, count)
+
+
+def expand_indices(indices: np.ndarray, size: int) -> np.ndarray:
+    """Return an update's indices into a model of ``size`` weights, also if the update is dense."""
+    return np.arange(size) if indices.size == size else indices
 
 
 class GossipSettings(BaseModel):
