@@ -29,7 +29,7 @@ from symphony_fl.mesh.loop import RoundLoop
 from symphony_fl.mesh.pace import FAILED, is_slower
 from symphony_fl.mesh.progress import MemberRounds
 
-MIN_WORK = 0.25  # the least share of its steps that a slow agent takes
+MIN_WORK = 1 / 3  # the least share of its steps that a slow agent takes
 MAX_WEIGHT = 1.5  # of an update that makes up for lost rounds
 
 logger = getLogger("flwr")

@@ -37,9 +37,9 @@ def test_a_slow_agent_changes_nothing_but_the_time(tmp_path, undisturbed, slowdo
     assert fleet.loops[0].final["adapter"] == undisturbed
 
 
-@pytest.mark.parametrize(("options", "share"), [("tasks.split=all", 0.25), ("", 1)])
+@pytest.mark.parametrize(("options", "share"), [("tasks.split=all", 1 / 3), ("", 1)])
 def test_a_slow_agent_does_less_if_others_train_its_skills(tmp_path, options, share):
-    fleet = AgentFleet(tmp_path, *SMALL, "agents=2", "rounds=2", "learner.steps=4", *options.split())
+    fleet = AgentFleet(tmp_path, *SMALL, "agents=2", "rounds=2", "learner.steps=3", *options.split())
     fleet.slowdown[1] = 5
     fleet.finish()
     assert [list_metrics(loop)[2].get("work_share", 1) for loop in fleet.loops.values()] == [1, share]
