@@ -1,5 +1,6 @@
 """Peer directories, terms, invitations and join messages of earlier releases stay valid."""
 
+import gc
 import json
 import queue
 from concurrent.futures import ThreadPoolExecutor
@@ -49,6 +50,20 @@ def test_peers_that_lost_their_ports_meet_through_a_new_invitation(unpack):
         second = build_peer(folder, 1).join(invitations.get(timeout=60))
     assert first.result().arrays["weight"].data == second.arrays["weight"].data
     assert [rounds.missed for rounds in second.members.values()] == [0, 0]
+
+
+@pytest.mark.quic
+@pytest.mark.integration
+def test_a_peer_resumed_in_the_same_process_keeps_its_port(tmp_path):
+    ports = set()
+    gc.disable()  # closing must free the port without it
+    try:
+        for _ in range(2):
+            build_peer(tmp_path, 0).start(peer_app.build_arrays(), 1, peers=1)
+            ports.add((tmp_path / "0/direct-port").read_text())
+    finally:
+        gc.enable()
+    assert len(ports) == 1
 
 
 def test_a_joiner_sends_the_recorded_requests_and_reads_their_replies(unpack):
