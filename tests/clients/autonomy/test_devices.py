@@ -1,7 +1,6 @@
 """Agent processes over QUIC on loopback. The test plays the server."""
 
 import json
-import os
 import signal
 import time
 from contextlib import ExitStack
@@ -155,11 +154,11 @@ def test_a_throttled_device_is_awaited_and_one_that_wakes_after_the_end_changes_
     wait_for(
         tmp_path, lambda states: states[2]["phase"] == "paused" and states[0]["round"] > states[2]["round"]
     )
-    os.kill(processes[2].pid, signal.SIGSTOP)
+    processes[2].send_signal(signal.SIGSTOP)
     wait_for(tmp_path, are_finished, devices=2)
     adapter = read_final(0)
     update_control(tmp_path / "2", paused=False)
-    os.kill(processes[2].pid, signal.SIGCONT)
+    processes[2].send_signal(signal.SIGCONT)
     wait_for(tmp_path, are_finished)
     assert {read_final(number) for number in range(3)} == {adapter}
     members = health(tmp_path / "2")["autonomous"]["summary"]["members"]
