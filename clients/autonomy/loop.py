@@ -167,7 +167,9 @@ class AgentLoop(RoundLoop[Report]):
         speeds = {n: seconds for n, seconds in self._list_speeds(round - 2).items() if n != self.number}
         faster = [n for n, seconds in speeds.items() if is_slower(self._pace.seconds, seconds)]
         unique = set(recipe.skills_of(self.number)).difference(*map(recipe.skills_of, faster))
-        if unique or not full or recipe.feedback.name != "none":  # feedback has its own steps
+        # A few steps on rewards alone are too noisy, and feedback has its own steps.
+        can_shorten = full and getattr(recipe.learner, "supervised", 0) and recipe.feedback.name == "none"
+        if unique or not can_shorten:
             return full, self._weigh_update()
         steps = math.ceil(full * max(self._pace.plan_share(speeds.values()), MIN_WORK))
         return steps, max(math.sqrt(full / steps), self._weigh_update())

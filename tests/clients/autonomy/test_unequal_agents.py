@@ -37,9 +37,24 @@ def test_a_slow_agent_changes_nothing_but_the_time(tmp_path, undisturbed, slowdo
     assert fleet.loops[0].final["adapter"] == undisturbed
 
 
-@pytest.mark.parametrize(("options", "share"), [("tasks.split=all", 1 / 3), ("", 1)])
+@pytest.mark.parametrize(
+    ("options", "share"),
+    [("tasks.split=all learner.supervised=2", 1 / 3), ("tasks.split=all", 1), ("learner.supervised=2", 1)],
+)
 def test_a_slow_agent_does_less_if_others_train_its_skills(tmp_path, options, share):
-    fleet = AgentFleet(tmp_path, *SMALL, "agents=2", "rounds=2", "learner.steps=3", *options.split())
+    (file := tmp_path / "rows.csv").write_text(
+        "prompt,answer\n" + "".join(f"{n}=,{n % 2}\n" for n in range(60))
+    )
+    rows = json.dumps(
+        [
+            {"name": name, "source": str(file), "prompt": "prompt", "answer": "answer", "max_new_tokens": 2}
+            for name in ("one", "two")
+        ]
+    )
+    tasks = f"tasks.rows={rows}", "tasks.skills=[one,two]"
+    fleet = AgentFleet(
+        tmp_path, *SMALL[:-1], *tasks, "agents=2", "rounds=2", "learner.steps=3", *options.split()
+    )
     fleet.slowdown[1] = 5
     fleet.finish()
     assert [list_metrics(loop)[2].get("work_share", 1) for loop in fleet.loops.values()] == [1, share]
