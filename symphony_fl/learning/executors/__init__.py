@@ -2,7 +2,7 @@
 
     sql.py             SQL queries and result comparison; sql_guard.py: the restrictions on a query;
                        sql_functions.py: the allowed functions; sql_worker.py: the worker process;
-                       sql_process.py: its parent, which enforces the deadline
+                       sql_process.py: its parent, which enforces the deadline; sql_catalogue.py: tables and keys
     python.py          calls of small pure functions, in a confined process
     python_syntax.py   the allowed subset of Python
     python_worker.py   the worker process

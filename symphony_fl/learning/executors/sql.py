@@ -4,22 +4,21 @@ There are two layers of defence: a guarded connection (sql_guard.py), and a self
 (sql_worker.py) that is killed when it misses its deadline (sql_process.py). Database files are trusted; only
 queries are not. Files are opened with `mode=ro&immutable=1`.
 
-Results are compared by Spider's execution accuracy (Yu et al., arXiv 1809.08887; evaluator of Zhong et al.,
-arXiv 2010.02840): as multisets of rows, or as lists if the *gold* query is ordered. Column names are ignored,
-as there. Departures: column order matters (Spider tries all permutations), and "ordered" means a top-level
-ORDER BY found by a parser (Spider searches the text). Numbers are compared to 9 significant digits.
+Results are compared without their column names, and numbers to 9 significant digits. The reward is in
+skills/sql/reward.py.
 """
 
 from __future__ import annotations
 
 import itertools
+import sqlite3
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from types import TracebackType
 from typing import Any
 
-from symphony_fl.learning.executors.sql_functions import Cell
+from symphony_fl.learning.executors.sql_functions import Cell, define_collations
 from symphony_fl.learning.executors.sql_guard import Row, SqlError, SqlLimits
 from symphony_fl.learning.executors.sql_process import PROCESS, File
 from symphony_fl.storage.text import half_pair
@@ -50,6 +49,15 @@ class Database:
             The file does not exist.
         """
         return cls(File.at(path))
+
+    def connect(self) -> sqlite3.Connection:
+        """Open a connection outside the sandbox, only for reading the catalogue. The caller closes it."""
+        if isinstance(self._source, File):
+            connection = sqlite3.connect(f"{self._source.path.as_uri()}?mode=ro&immutable=1", uri=True)
+        else:
+            (connection := sqlite3.connect(":memory:")).executescript(self._source)
+        define_collations(connection)
+        return connection
 
     def __enter__(self) -> Database:
         return self
@@ -140,8 +148,13 @@ def parse(query: str) -> Any:
 
 def same_result(gold: Sequence[Row], rows: Sequence[Row], ordered: bool) -> bool:
     """Return whether two results are equal, as lists if ``ordered`` and otherwise as multisets."""
-    expected, actual = ([tuple(map(_canonicalize_cell, row)) for row in result] for result in (gold, rows))
+    expected, actual = canonicalize_rows(gold), canonicalize_rows(rows)
     return expected == actual if ordered else Counter(expected) == Counter(actual)
+
+
+def canonicalize_rows(rows: Sequence[Row]) -> list[Row]:
+    """Return rows in the form in which they are compared."""
+    return [tuple(map(_canonicalize_cell, row)) for row in rows]
 
 
 def _canonicalize_cell(cell: Cell) -> Cell:

@@ -3,8 +3,8 @@
 Most are SQLite's own. Three groups are overridden:
 
 - LIKE and GLOB match in linear time, where SQLite's take exponential time for patterns with many wildcards.
-- Date functions delegate to SQLite, but fail if the result depends on the clock or the time zone: 'now',
-  'localtime', or a call without a time.
+- Date functions delegate to SQLite, with the caller's time for 'now'. Without one, they fail if the result depends on
+  the clock or the time zone.
 - Square roots, powers and logarithms, which not every SQLite is built with.
 """
 
@@ -22,6 +22,7 @@ _MAX_PATTERN = 100  # characters
 _DATES = {"date": 0, "time": 0, "datetime": 0, "julianday": 0, "unixepoch": 0, "strftime": 1}
 """The index of each date function's time argument."""
 _CLOCK_MODIFIERS = frozenset({"now", "localtime", "utc", "subsec", "subsecond"})
+_CLOCKS = {"current_date": "date", "current_time": "time", "current_timestamp": "datetime"}
 
 _MATHEMATICS: dict[str, Callable[..., float]] = {
     "sqrt": math.sqrt,
@@ -39,14 +40,33 @@ _MATHEMATICS: dict[str, Callable[..., float]] = {
 FUNCTIONS = frozenset(
     "abs avg char coalesce count cume_dist dense_rank first_value format group_concat hex ifnull iif instr lag "
     "last_value lead length like lower ltrim max min nth_value ntile nullif percent_rank printf rank replace round "
-    "row_number rtrim sign substr substring sum total trim typeof unicode upper".split()
-) | {"glob", *_DATES, *_MATHEMATICS}
+    "row_number rtrim sign substr substring sum total trim typeof unicode upper "
+    "-> ->> json_array_length json_extract json_type json_valid".split()
+) | {"glob", *_DATES, *_CLOCKS, *_MATHEMATICS}
 
 
-def define(connection: sqlite3.Connection, look: Callable[[], None]) -> None:
+def list_collations(statement: str) -> set[str]:
+    """Return the collations in a CREATE statement that only an application defines, such as Android's LOCALIZED."""
+    return set(re.findall(r"\bcollate\W+(\w+)", statement.lower())) - {"binary", "nocase", "rtrim"}
+
+
+def define_collations(connection: sqlite3.Connection) -> None:
+    """Replace an application's collations by one that ignores case."""
+
+    def compare(first: str, second: str) -> int:
+        return (first.casefold() > second.casefold()) - (first.casefold() < second.casefold())
+
+    for (statement,) in connection.execute(
+        "SELECT sql FROM sqlite_master WHERE sql LIKE '%collate%'"
+    ).fetchall():
+        for name in list_collations(statement):
+            connection.create_collation(name, compare)
+
+
+def define(connection: sqlite3.Connection, look: Callable[[], None], now: Callable[[], str] = str) -> None:
     """Register the pattern, date and math functions on a connection, in place of SQLite's own.
 
-    Every LIKE and GLOB first calls ``look``, which enforces the deadline.
+    Every LIKE and GLOB first calls ``look``, which enforces the deadline. ``now`` returns the query's time, if any.
     """
 
     def with_deadline(match: Callable[[Cell, Cell], bool | None]) -> Callable[[Cell, Cell], bool | None]:
@@ -58,8 +78,9 @@ def define(connection: sqlite3.Connection, look: Callable[[], None]) -> None:
 
     connection.create_function("like", 2, with_deadline(like), deterministic=True)
     connection.create_function("glob", 2, with_deadline(glob), deterministic=True)
-    for name in _DATES:
-        connection.create_function(name, -1, functools.partial(_call_date_function, name), deterministic=True)
+    for name in (*_DATES, *_CLOCKS):
+        function = functools.partial(_call_date_function, _CLOCKS.get(name, name), now)
+        connection.create_function(name, 0 if name in _CLOCKS else -1, function, deterministic=True)
     for name, compute in _MATHEMATICS.items():
         arity = 2 if compute is math.pow else 1
         connection.create_function(
@@ -148,10 +169,13 @@ def _get_plain_connection() -> sqlite3.Connection:
     return sqlite3.connect(":memory:", check_same_thread=False)
 
 
-def _call_date_function(name: str, *arguments: Cell) -> Cell:
-    """Call SQLite's own date function. Raises ValueError if the result would depend on the clock or time zone."""
+def _call_date_function(name: str, now: Callable[[], str], *arguments: Cell) -> Cell:
+    """Call SQLite's own date function. Raises ValueError if it needs the clock and `now` gives no time."""
     times = arguments[_DATES[name] :]
-    if not times or any(
+    if now():
+        if not times or str(times[0]).lower() == "now":
+            arguments = (*arguments[: _DATES[name]], now(), *times[1:])
+    elif not times or any(
         isinstance(argument, str) and argument.lower() in _CLOCK_MODIFIERS for argument in times
     ):
         raise ValueError(f"{name}: the result depends on the current time or time zone")

@@ -17,9 +17,10 @@ from __future__ import annotations
 import functools
 import sqlite3
 import time
+from collections.abc import Iterable
 from dataclasses import dataclass
 
-from symphony_fl.learning.executors.sql_functions import FUNCTIONS, Cell, define
+from symphony_fl.learning.executors.sql_functions import FUNCTIONS, Cell, define, define_collations
 
 Row = tuple[Cell, ...]
 
@@ -41,6 +42,12 @@ _LIMITS = {
 }
 
 
+class Rows(list[Row]):
+    """A query's rows, with the names of its columns."""
+
+    columns: tuple[str, ...] = ()
+
+
 class SqlError(ValueError):
     """A query failed. ``reason`` is forbidden, time, memory, too_long, too_large, invalid or died."""
 
@@ -52,12 +59,20 @@ class SqlError(ValueError):
 
 @dataclass(frozen=True)
 class SqlLimits:
-    """Limits per query: wall-clock seconds, characters of SQL, rows, and total bytes of all cells."""
+    """Limits per query: wall-clock seconds, characters of SQL, rows, and total bytes of all cells.
+
+    Attributes
+    ----------
+    now : the UTC time that 'now' stands for; empty: queries cannot use the clock.
+    hidden : in lower case, each `table.column` that cannot be read, even by a view; `table.` forbids counting rows.
+    """
 
     seconds: float = 1.0
     query_chars: int = 2000
     rows: int = 5000
     result_bytes: int = 1_000_000
+    now: str = ""
+    hidden: tuple[str, ...] = ()
 
 
 class Guard:
@@ -65,7 +80,7 @@ class Guard:
 
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._connection = connection
-        self._deadline = 0.0
+        self._deadline, self._limits = 0.0, SqlLimits()
         tables = connection.execute(
             "SELECT name FROM sqlite_master WHERE type IN ('table', 'view')"
         ).fetchall()
@@ -74,7 +89,8 @@ class Guard:
         # Spilled rows then count against the heap limit instead of filling the disk.
         connection.execute("PRAGMA temp_store = MEMORY")
         connection.execute(f"PRAGMA hard_heap_limit = {HEAP_BYTES}")
-        define(connection, self._check_deadline)
+        define_collations(connection)
+        define(connection, self._check_deadline, lambda: self._limits.now)
         connection.text_factory = _decode_text
         for limit, value in _LIMITS.items():
             connection.setlimit(limit, value)
@@ -88,7 +104,7 @@ class Guard:
         """Release the page cache."""
         self._execute_trusted("PRAGMA shrink_memory")
 
-    def query(self, sql: str, limits: SqlLimits, backwards: bool) -> list[Row]:
+    def query(self, sql: str, limits: SqlLimits, backwards: bool) -> Rows:
         """Run one SELECT and return all rows. ``backwards`` reverses the scan order of unordered rows.
 
         Raises
@@ -98,7 +114,7 @@ class Guard:
         """
         if backwards:
             self._execute_trusted("PRAGMA reverse_unordered_selects = ON")
-        self._deadline = time.monotonic() + limits.seconds
+        self._deadline, self._limits = time.monotonic() + limits.seconds, limits
         self._connection.set_progress_handler(self._is_late, _PROGRESS_INTERVAL)
         try:
             cursor = self._connection.execute(sql)
@@ -106,7 +122,9 @@ class Guard:
                 raise SqlError("invalid", "not a query")
             if cursor.description in _list_explain_columns():
                 raise SqlError("forbidden", "EXPLAIN")
-            return _fetch_rows(cursor, limits)
+            rows = fetch_rows(cursor, limits)
+            rows.columns = tuple(column[0][:100] for column in cursor.description)
+            return rows
         except (sqlite3.Error, sqlite3.Warning) as error:  # Warning: several statements, in Python 3.11
             raise SqlError(_classify_error(error), str(error)) from None
         except MemoryError:
@@ -132,6 +150,8 @@ class Guard:
 
     def _authorize(self, action: int, first: str | None, second: str | None, *_: str | None) -> int:
         """Allow only SELECT, recursion, reads of the known tables, and `FUNCTIONS`. SQLite's authorizer callback."""
+        if action == sqlite3.SQLITE_READ and f"{first}.{second}".lower() in self._limits.hidden:
+            return sqlite3.SQLITE_DENY
         # count(*) reads a table without a column, and is the only read for which a WITH's own table is reported
         internal = first is not None and first.lower().startswith(("sqlite_", "pragma_"))
         allowed = (
@@ -169,9 +189,9 @@ def _classify_error(error: Exception) -> str:
     return "too_large" if "too big" in text else "invalid"
 
 
-def _fetch_rows(cursor: sqlite3.Cursor, limits: SqlLimits) -> list[Row]:
+def fetch_rows(cursor: Iterable[Row], limits: SqlLimits) -> Rows:
     """Fetch all rows. Raises SqlError (`too_large`) beyond the limit on rows or on bytes."""
-    rows: list[Row] = []
+    rows = Rows()
     size = 0
     for row in cursor:
         size += sum(len(cell) if isinstance(cell, (str, bytes)) else 8 for cell in row)

@@ -27,7 +27,7 @@ from typing import Any
 
 from symphony_fl.learning.executors.process import START_SECONDS, SandboxError, end, read_layers, start
 from symphony_fl.learning.executors.sql_functions import Cell
-from symphony_fl.learning.executors.sql_guard import COLUMNS, Row, SqlError, SqlLimits
+from symphony_fl.learning.executors.sql_guard import COLUMNS, Row, Rows, SqlError, SqlLimits
 
 GRACE_SECONDS = 0.5  # added to a query's timeout, for a clean error or the transfer of its rows
 _MAIN = "from symphony_fl.learning.executors.sql_worker import main; main()"
@@ -139,7 +139,7 @@ class SqlProcess:
 
     def _ensure_worker(self, source: File | str) -> subprocess.Popen[bytes]:
         """Return the worker, starting one if there is none or if it has not opened the file."""
-        if isinstance(source, File):
+        if isinstance(source, File) and self._files[-1:] != [source]:
             if source in self._files:
                 self._files.remove(source)
             elif self._process is not None:
@@ -189,7 +189,7 @@ class SqlProcess:
             "forget": forget,
             "sql": sql,
             "backwards": backwards,
-            "limits": [limits.seconds, limits.query_chars, limits.rows, limits.result_bytes],
+            "limits": list(vars(limits).values()),
         }
 
     def _send_query(
@@ -199,8 +199,8 @@ class SqlProcess:
 
         A timeout, a malformed reply or any other exception also kills the worker.
         """
-        # In JSON, an emoji takes 12 bytes, and a cell without text at most 24.
-        max_bytes = 1024 + 12 * limits.result_bytes + 4 * COLUMNS * limits.rows
+        # In JSON, an emoji takes 12 bytes, and a cell without text at most 24. Column names have 100 characters.
+        max_bytes = 1024 + 12 * limits.result_bytes + COLUMNS * (4 * limits.rows + 1204)
         deadline = time.monotonic() + limits.seconds + GRACE_SECONDS
         try:
             _send(worker, request, deadline)
@@ -233,7 +233,8 @@ def _read_answer(body: bytes, limits: SqlLimits) -> list[Row]:
         message = json.loads(body)
         if "error" in message and message["error"] in _REASONS:
             raise SqlError(message["error"], str(message["detail"])[:200])
-        rows = [tuple(map(_decode_cell, row)) for row in message["rows"]]
+        rows = Rows(tuple(map(_decode_cell, row)) for row in message["rows"])
+        rows.columns = tuple(map(str, message.get("columns", ())))
     except SqlError:
         raise
     except (ValueError, TypeError, KeyError, RecursionError, MemoryError):

@@ -5,10 +5,10 @@ A frame is the length of its body, 4 bytes, and the body, JSON.
     first in    {"files": [path, ...]}
     first out   {"layers": [...]} once confined, or {"broken": "why not"}
     then in     {"database": key, "script": text or null, "forget": [key, ...], "sql": text, "backwards": bool,
-                 "limits": [seconds, query_chars, rows, result_bytes]}
-    and out     {"rows": [[cell, ...], ...]} or {"error": reason, "detail": text}; bytes are {"hex": text}
+                 "limits": [seconds, query_chars, rows, result_bytes, now, hidden]}
+    and out     {"rows": [[cell, ...], ...], "columns": [name, ...]} or {"error": reason, "detail": text}
 
-The file at index i has the key -1 - i. Scripts have keys from 0 upwards.
+Bytes are {"hex": text}. The file at index i has the key -1 - i. Scripts have keys from 0 upwards.
 """
 
 from __future__ import annotations
@@ -83,7 +83,8 @@ def _run_script(script: str) -> Guard | str:
 def _run_query(database: Guard, request: dict[str, Any]) -> dict[str, Any]:
     """Run a request's query and return the reply: `rows`, or `error` and `detail`."""
     try:
-        return {"rows": database.query(request["sql"], SqlLimits(*request["limits"]), request["backwards"])}
+        rows = database.query(request["sql"], SqlLimits(*request["limits"]), request["backwards"])
+        return {"rows": rows, "columns": rows.columns}
     except SqlError as error:
         return {"error": error.reason, "detail": error.detail[:200]}
 

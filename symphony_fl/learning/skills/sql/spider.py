@@ -7,7 +7,7 @@ A Spider folder holds
     database/<db_id>/<db_id>.sqlite
 
 The hub has the rows (`xlangai/spider`) but not the databases, which are always read from the folder. A question is
-judged on its one database, as Spider does. Rows whose own query gives no result there (a misspelt column, too many
+judged on its database and on variants. Rows whose own query gives no result there (a misspelt column, too many
 rows) are dropped on loading, with a warning. Slow ones stay: how long a query takes depends on the machine.
 """
 

@@ -138,6 +138,8 @@ def _generate_script(
             _draw_column(name, kind, sizes, table.name, words, numbers, rng) for name, kind in table.columns
         ]
         definition = ", ".join(f'"{name}" {_TYPES[kind]}' for name, kind in table.columns)
+        for parent in (name for name in sizes if f"{name}_id" in dict(table.columns)):
+            definition += f', FOREIGN KEY ("{parent}_id") REFERENCES "{parent}" (id)'
         lines.append(f'CREATE TABLE "{table.name}" ({definition});')
         values = (f"({', '.join(row)})" for row in zip(*columns, strict=True))
         lines.append(f'INSERT INTO "{table.name}" VALUES {", ".join(values)};')

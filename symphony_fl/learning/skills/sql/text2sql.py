@@ -8,8 +8,8 @@ arXiv 1809.08887.
     SQL: SELECT count(*) FROM singer WHERE age > 30
 
 Two worlds: small generated schemas (tables.py, questions.py) and Spider's databases (spider.py). A query is
-right if its result equals the gold query's on every database of the question (executors/sql.py: when results are
-equal). A proposal is one line, ``tables | question | query``. The query's result is computed; that the question
+right if its result equals the gold query's on every database of the question, and on variants of them
+(reward.py). A proposal is one line, ``tables | question | query``. The query's result is computed; that the question
 asks for it cannot be checked here.
 """
 
@@ -35,6 +35,7 @@ from symphony_fl.learning.skills.base import (
     draw_difficulty,
 )
 from symphony_fl.learning.skills.sql.questions import SHOTS, Question, draw_question
+from symphony_fl.learning.skills.sql.reward import agrees, agrees_on_variants
 from symphony_fl.learning.skills.sql.tables import (
     HEADER_CHARS,
     SchemaError,
@@ -165,16 +166,17 @@ class Text2SQL:
             try:
                 databases = [stack.enter_context(each) for each in self.world.databases(header, task.answer)]
                 gold = [gold_rows(database, task.answer) for database in databases]
-                ordered = is_ordered(task.answer)
+                parse(task.answer)
             except (SchemaError, SqlError) as error:
                 _LOG.warning("skill %s: cannot score a task: %s: %.200s", self.name, error, task.answer)
                 return 0.0
             try:
                 return float(
                     all(
-                        same_result(rows, database.query(query, limits), ordered)
+                        agrees(database, task.answer, rows, query, limits)
                         for database, (rows, limits) in zip(databases, gold, strict=True)
                     )
+                    and agrees_on_variants(databases[0], task.answer, query, GOLD_LIMITS)
                 )
             except SqlError:
                 return 0.0

@@ -69,7 +69,7 @@ def test_templates_are_good_proposals() -> None:
         ("SELECT name FROM singer WHERE age > 30", "SELECT name FROM singer WHERE age > 29", 0),
         ("SELECT name FROM singer WHERE name = 'Bo'", "SELECT name FROM singer WHERE name = 'BO'", 0),
         ("SELECT age FROM singer WHERE name LIKE 'B%'", "SELECT age FROM singer WHERE name = 'B'", 0),
-        ("SELECT count(*) FROM singer", "SELECT max(id) FROM singer", 1),  # ids are 1, 2, ...
+        ("SELECT count(*) FROM singer", "SELECT max(id) FROM singer", 0),
         ("SELECT count(*) FROM singer", "SELECT count(*) FROM concert", 0),
         ("SELECT count(*) FROM singer", "SELECT count(DISTINCT name) FROM singer", 0),
         ("SELECT name FROM singer ORDER BY age", "SELECT name FROM singer ORDER BY age DESC", 0),
